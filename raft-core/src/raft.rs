@@ -194,6 +194,8 @@ impl Raft {
             Event::Applied(_) => {} // Handled in `handle`.
             Event::Timer => self.on_timer(),
             Event::Receive(envelope) => self.on_receive(envelope),
+            Event::Propose { requests, .. } | Event::Read { requests, .. }
+                if requests.count == 0 => {}
             Event::Propose { requests, entries } => self.on_propose(requests, entries),
             Event::Read { requests, lease } => self.on_read(requests, lease),
             Event::Admin { request, operation } => self.on_admin(request, operation),
@@ -234,7 +236,6 @@ impl Raft {
 
     fn on_propose(&mut self, requests: Requests, entries: Entries) {
         match &mut self.role {
-            _ if requests.count == 0 => {}
             Role::Follower(role) => role.on_propose(&mut self.node, requests, entries),
             Role::PreCandidate(_) | Role::Candidate(_) => self.refuse_as_not_leader(requests),
             Role::Leader(role) => role.on_propose(&mut self.node, requests, entries),
@@ -243,7 +244,6 @@ impl Raft {
 
     fn on_read(&mut self, requests: Requests, lease: bool) {
         match &mut self.role {
-            _ if requests.count == 0 => {}
             Role::Follower(role) => role.on_read(&mut self.node, requests),
             Role::PreCandidate(_) | Role::Candidate(_) => self.refuse_as_not_leader(requests),
             Role::Leader(role) if lease => role.on_lease_read(&mut self.node, requests),
