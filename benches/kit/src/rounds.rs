@@ -13,7 +13,7 @@ pub struct Effort {
     pub rounds: usize,
     /// The duration of one round.
     pub round: Duration,
-    /// Whether candidates reach a steady state before they are measured.
+    /// Runs the candidates before the measurement until they reach a steady state.
     pub warm_up: bool,
 }
 
