@@ -236,6 +236,9 @@ impl Leader {
         for (&peer, progress) in &mut self.peers {
             send_appends(node, peer, progress);
         }
+        // The appends have carried the commit index, unless a peer's window is full.
+        let knows_commit = |peer: &Progress| peer.commit_sent >= node.commit.min(peer.matched);
+        self.commit_notice_at.take_if(|_| self.peers.values().all(knows_commit));
     }
 
     pub(crate) fn on_append_reply(&mut self, node: &mut Node, peer: NodeId, reply: AppendReply) {

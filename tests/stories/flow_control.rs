@@ -396,7 +396,29 @@ story! { loaded_entries_that_were_overwritten_are_discarded, r#"
 "# }
 
 story! { the_commit_delay_starts_with_the_first_unsent_commit_index, r#"
-    # Each proposal would otherwise restart the delay.
+    # Each commit would otherwise restart the delay.
+    nodes 2 commit_notice=2ms
+    elect N1
+    run 150ms
+    propose N1 a
+    deliver append
+    propose N1 b
+    deliver append-reply
+    > N1: a committed at 2
+    advance-clock * 1ms
+    run 0ms
+    deliver append
+    deliver append-reply
+    > N1: b committed at 3
+    messages commit
+    advance-clock * 1ms
+    run 0ms
+    messages commit
+    > N1>N2 t1 commit 3
+"# }
+
+story! { the_commit_delay_ends_when_an_append_carries_the_commit_index, r#"
+    # A steady writer would otherwise cause a needless message in each period.
     nodes 2 commit_notice=2ms
     elect N1
     run 150ms
@@ -411,6 +433,9 @@ story! { the_commit_delay_starts_with_the_first_unsent_commit_index, r#"
     deliver append
     deliver append-reply
     > N1: b committed at 3
+    messages commit
+    advance-clock * 1ms
+    run 0ms
     messages commit
     advance-clock * 1ms
     run 0ms
