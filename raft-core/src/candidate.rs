@@ -38,6 +38,7 @@ impl Votes {
 pub(crate) struct PreCandidate {
     pub(crate) retry_at: Untracked<Instant>,
     votes: Votes,
+    has_withdrawn: bool,
 }
 
 impl PreCandidate {
@@ -48,7 +49,12 @@ impl PreCandidate {
         for peer in node.other_voters() {
             node.send(peer, Message::PreVote { last });
         }
-        Self { retry_at: Untracked(node.next_election()), votes }
+        Self { retry_at: Untracked(node.next_election()), votes, has_withdrawn: false }
+    }
+
+    /// Gives up this round in favour of another pre-candidate. The next one starts at `retry_at`.
+    pub(crate) fn withdraw_until(&mut self, retry_at: Instant) {
+        (self.has_withdrawn, self.retry_at.0) = (true, retry_at);
     }
 
     pub(crate) fn record_vote(&mut self, voter: NodeId, granted: bool) {
@@ -56,7 +62,7 @@ impl PreCandidate {
     }
 
     pub(crate) fn wins(&self, node: &Node) -> bool {
-        self.votes.wins(node)
+        !self.has_withdrawn && self.votes.wins(node)
     }
 }
 

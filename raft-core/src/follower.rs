@@ -15,7 +15,7 @@ pub(crate) struct Follower {
     /// The time of the next election. With a leader, the time at which it counts as lost.
     pub(crate) election_at: Untracked<Instant>,
     /// The time of the last message from the leader.
-    heard_at: Untracked<Instant>,
+    pub(crate) heard_at: Untracked<Instant>,
     reads: FollowerReads,
 }
 

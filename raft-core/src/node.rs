@@ -81,6 +81,8 @@ pub(crate) struct Node {
     /// The number of elections that may still start early, because the last leader is lost. Zero as
     /// soon as there is another leader.
     pub(crate) early_elections: Untracked<u8>,
+    /// The last leader, from its loss until this node has a leader again.
+    pub(crate) lost_leader: Untracked<Option<NodeId>>,
     pub(crate) now: Untracked<Instant>,
     rng: Untracked<Pcg32>,
     /// The hard state in storage, including the write in progress.
@@ -160,6 +162,7 @@ impl Node {
             last_read_request: Untracked(rng.next_u64() >> 1),
             pauses: Untracked(Pauses::new(&config)),
             early_elections: Untracked(0),
+            lost_leader: Untracked(None),
             now: Untracked(now),
             rng: Untracked(rng),
             written_state: saved.hard_state,

@@ -276,7 +276,10 @@ impl Raft {
         }
         match &mut self.role {
             Role::Follower(role) if now < role.election_at.0 => {}
-            &mut Role::Follower(Follower { leader: Some(leader), .. }) => self.on_lost(leader),
+            &mut Role::Follower(Follower { leader: Some(leader), heard_at, .. }) => {
+                self.node.pauses.on_silent(leader, heard_at.0);
+                self.on_lost(leader);
+            }
             Role::Follower(role) if self.node.has_granted_lease() => {
                 role.election_at.0 = self.node.next_election();
             }
@@ -301,6 +304,7 @@ impl Raft {
     fn on_lost(&mut self, peer: NodeId) {
         if matches!(&self.role, Role::Follower(role) if role.leader == Some(peer)) {
             self.node.early_elections.0 = EARLY_ELECTIONS_MAX;
+            self.node.lost_leader.0 = Some(peer);
             self.become_follower(None);
             self.campaign_early();
         }
@@ -325,8 +329,12 @@ impl Raft {
             self.reported_role = RoleChange { term, role, leader, last: self.node.log.last() };
             self.node.effects.push(Effect::RoleChanged(self.reported_role));
             if leader.is_some() && (known.term, known.leader) != (term, leader) {
-                // A heartbeat interval is at least half a round trip, so replies arrive within two.
-                let answered_by = self.node.now.0 + self.node.config.heartbeat_interval * 2;
+                let answered_by = match self.node.lost_leader.take() {
+                    // A leader that was lost and replaced is not expected to reply.
+                    Some(lost) if Some(lost) != leader => self.node.now.0,
+                    // A heartbeat interval is at least half a round trip.
+                    Some(_) | None => self.node.now.0 + self.node.config.heartbeat_interval * 2,
+                };
                 self.node.proposals.on_new_leader(answered_by);
             }
             self.node.resolve_transfer(|_| leader.is_some(), leader);

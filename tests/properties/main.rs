@@ -1,6 +1,7 @@
 //! Tests of properties that hold in all random simulations of a cluster. A failure prints its seed
 //! and the command that replays it.
 
+mod failover;
 mod joint;
 mod minorities;
 mod partial_partitions;

@@ -48,8 +48,8 @@ story! { a_leader_in_a_minority_partition_steps_down, r#"
     > N1 is pre-candidate t1
     heal
     run 3s
+    > N2 is follower t2
     > N1 is follower t2 of N3
-    > N2 is follower t2 of N3
     status
     > N1 follower t2 of N3, commit 4, last 4:t2
     > N2 follower t2 of N3, commit 4, last 4:t2

@@ -14,7 +14,8 @@ story! { a_split_vote_is_resolved_by_the_next_election, r#"
     campaign N3 N5
     > N3 is pre-candidate t3
     > N5 is pre-candidate t3
-    # Both run a pre-vote first, and both would get a majority.
+    # Both run a pre-vote first, and both would get a majority. N5 does not hear of its rival.
+    drop pre-vote N3>N5
     deliver pre-vote
     deliver pre-vote-reply
     > N3 is candidate t4
@@ -245,6 +246,23 @@ story! { the_next_election_starts_soon_when_the_leaders_process_has_ended, r#"
     > N3 is pre-candidate t1
     > N3 is candidate t2
     > N3 is leader t2
+"# }
+
+story! { simultaneous_early_elections_do_not_split_the_vote, r#"
+    nodes 3
+    elect N1
+    crash N1
+    hold N2>N3
+    hold N3>N2
+    gone N1 N2 N3
+    run 30ms
+    > N3 is pre-candidate t1
+    > N2 is pre-candidate t1
+    heal
+    run 10ms
+    > N2 is candidate t2
+    > N3 is follower t2
+    > N2 is leader t2
 "# }
 
 story! { a_false_report_of_the_leaders_end_deposes_no_leader, r#"

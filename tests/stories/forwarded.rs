@@ -73,3 +73,16 @@ story! { a_lost_request_is_unknown, r#"
     > N2: c unknown
     > N2: t unknown
 "# }
+
+story! { a_proposal_forwarded_to_a_killed_leader_ends_with_the_election, r#"
+    nodes 3
+    elect N1
+    crash N1
+    propose N2 a
+    gone N1 N2 N3
+    run 50ms
+    > N3 is pre-candidate t1
+    > N3 is candidate t2
+    > N3 is leader t2
+    > N2: a unknown
+"# }

@@ -29,13 +29,14 @@ impl Raft {
         if to != self.node.id() || from == to || !self.accepts_term(term) {
             return;
         }
+        self.node.pauses.on_message(from, self.node.now.0, &self.node.config);
         // Vote requests do not depose a leader that this node hears from (thesis §4.2.3). Pre-votes
         // and their granted replies change no term (thesis §9.6).
         match envelope.message {
             Message::PreVote { last } => {
                 let hears_leader = self.hears_leader() || self.node.has_granted_lease();
                 if self.node.on_pre_vote(from, term, last, hears_leader) == Verdict::Granted {
-                    self.postpone_early_election();
+                    self.postpone_early_election(from);
                 }
                 return;
             }
@@ -239,12 +240,21 @@ impl Raft {
     }
 
     /// Gives the candidate of a granted pre-vote time to win, if this node is about to start an
-    /// early election too.
-    fn postpone_early_election(&mut self) {
-        if let Role::Follower(role) = &mut self.role
-            && let Some(at) = self.node.early_election()
-        {
-            role.election_at.0 = role.election_at.0.max(at);
+    /// early election too. If both have started, the node with the higher id withdraws, because they
+    /// would split the vote.
+    fn postpone_early_election(&mut self, candidate: NodeId) {
+        match &mut self.role {
+            Role::Follower(role) => {
+                if let Some(at) = self.node.early_election() {
+                    role.election_at.0 = role.election_at.0.max(at);
+                }
+            }
+            Role::PreCandidate(role) if candidate < self.node.id() => {
+                if let Some(at) = self.node.early_election() {
+                    role.withdraw_until(at);
+                }
+            }
+            Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_) => {}
         }
     }
 }
