@@ -30,6 +30,7 @@ use tower::Service;
 
 use super::audit::AuditLog;
 use super::authority::WithValidAuthority;
+use super::cork::Corked;
 use super::identity::Peer;
 use super::limits::{
     ACCEPT_PAUSE, CLOSE_TIME_MAX, CONNECTION_WINDOW, HANDSHAKE_TIME_MAX, HTTP1_BUFFER_MAX,
@@ -66,6 +67,7 @@ impl Connections {
         http.http1().header_read_timeout(None).max_buf_size(HTTP1_BUFFER_MAX);
         http.http2()
             .timer(TokioTimer::new())
+            .auto_date_header(false)
             .max_concurrent_streams(config.max_concurrent_streams)
             .max_header_list_size(HTTP2_HEADERS_MAX)
             .initial_stream_window_size(STREAM_WINDOW)
@@ -190,7 +192,8 @@ impl Connections {
             extensions.get_or_insert_default::<Peer>().address = address;
         }
         let tracked = Tracked { service, activity: Arc::clone(&activity), extensions };
-        let connection = TokioIo::new(WithValidAuthority::new(socket));
+        let socket = Corked::new(Box::new(WithValidAuthority::new(socket)));
+        let connection = TokioIo::new(socket.clone());
         let mut served = pin!(self.http.serve_connection(connection, tracked));
         let mut is_intolerable = pin!(async {
             tokio::select! {
@@ -199,7 +202,7 @@ impl Connections {
             }
         });
         let ended = tokio::select! {
-            ended = served.as_mut() => Some(ended),
+            ended = socket.drive(served.as_mut()) => Some(ended),
             () = is_intolerable.as_mut() => return,
             () = activity.close_due(self.idle_time_max) => None,
             _ = stop.changed() => None,
@@ -209,7 +212,7 @@ impl Connections {
             None => {
                 served.as_mut().graceful_shutdown();
                 tokio::select! {
-                    ended = served => ended,
+                    ended = socket.drive(served) => ended,
                     () = is_intolerable => return,
                     () = activity.close_timeout() => Ok(()),
                 }

@@ -41,6 +41,8 @@ pub(super) const UNREAD_SMALL_BYTES_MAX: usize = 128 << 20;
 pub(super) const LARGE_BYTES_MIN: usize = 64 << 10;
 /// The minimum size of a response that counts as unread. [`REQUESTS_MAX`] limits the smaller ones.
 pub(super) const UNREAD_BYTES_MIN: usize = 4 << 10;
+/// The maximum size of the small responses that a connection sends together: one TLS record.
+pub(super) const CORKED_BYTES_MAX: usize = 16 << 10;
 /// The maximum time for a client to read a response. Allows 100 MiB at 175 KiB/s.
 pub(super) const UNREAD_TIME_MAX: Duration = Duration::from_secs(600);
 /// The same limit while unread responses use more than half of a budget.

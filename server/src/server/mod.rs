@@ -18,6 +18,7 @@ mod call_layer;
 mod cluster;
 mod compactor;
 mod connection;
+mod cork;
 mod corruption;
 mod disk_stream;
 mod election;
