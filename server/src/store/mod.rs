@@ -84,7 +84,7 @@ use state::State;
 use tables::Tables;
 
 /// Limits of a batch that is quick to apply; see [`Store::is_quick`].
-const QUICK_ENTRIES_MAX: usize = 4;
+const QUICK_ENTRIES_MAX: usize = 32;
 const QUICK_BYTES_MAX: usize = 16 << 10;
 
 /// Memory and disk settings of the store. They do not affect the replicated state.
