@@ -151,6 +151,23 @@ impl Shared {
         self.changed.notify_all();
     }
 
+    /// Replaces the view of the tables by a newer one, with a flush that may be empty.
+    pub fn renew_base(&self) -> Result<(), StoreError> {
+        let newest = self.read().base.tables.db.seqno();
+        let is_renewed = |state: &State| state.base.snapshot.seqno() > newest;
+        // A flush that is in progress may have taken its view already.
+        while !is_renewed(&self.read()) {
+            let mut state = self.write();
+            if state.frozen.is_none() {
+                state.freeze();
+            }
+            drop(state);
+            self.request_flush();
+            self.wait_until(|state| is_renewed(state) || state.frozen.is_none())?;
+        }
+        Ok(())
+    }
+
     /// Blocks until `ready` returns true. The condition is checked after each step of the flusher.
     pub fn wait_until(&self, ready: impl Fn(&State) -> bool) -> Result<(), StoreError> {
         let mut control = self.control();
@@ -258,6 +275,8 @@ fn run(shared: &Shared, interval: Duration) {
                 return;
             }
         }
+        // Taking the lock ensures that a waiter either sees the new state or is already waiting.
+        drop(shared.control());
         shared.changed.notify_all();
     }
 }

@@ -229,7 +229,7 @@ impl StoreReader {
         let tables = base.tables.clone();
         // This view would retain the deleted data.
         drop(base);
-        tables.rewrite()
+        tables.rewrite(|| self.0.renew_base())
     }
 
     /// Returns the size of the store.

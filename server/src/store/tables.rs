@@ -6,8 +6,9 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 
+use fjall::compaction::Leveled;
 use fjall::config::{FilterPolicy, PartitioningPolicy};
-use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions};
 
 use super::base::{LocalMark, Mark};
 use super::error::StoreError;
@@ -16,6 +17,10 @@ use super::format::MARK;
 
 /// The maximum number of open table files. `server/limits.rs` reserves these descriptors.
 const OPEN_FILES_MAX: usize = 128;
+
+/// The size of the files that merges write. Each file is synced at once, and a sync of the log on the
+/// same disk waits until that is done. With fjall's default of 64 MB, it waits eight times as long.
+const FILE_BYTES: u64 = 8 << 20;
 
 /// Writes wait for background merges while a table has more sorted runs than this.
 const RUNS_MAX: usize = 12;
@@ -110,6 +115,9 @@ impl Tables {
         // do not fit into the cache, so each search would read them from the file.
         let searched = || {
             KeyspaceCreateOptions::default()
+                .compaction_strategy(Arc::new(
+                    Leveled::default().with_table_target_size(FILE_BYTES),
+                ))
                 .filter_block_partitioning_policy(PartitioningPolicy::all(true))
                 .index_block_partitioning_policy(PartitioningPolicy::all(true))
         };
@@ -130,19 +138,53 @@ impl Tables {
 
     /// Rewrites the tables without data that no view can see. This takes long, but does not block
     /// readers or writers.
-    pub fn rewrite(&self) -> Result<(), StoreError> {
+    ///
+    /// `renew_view` must replace the store's own view, so that the old files can be deleted. Files
+    /// that other views still use are deleted by a later merge.
+    pub fn rewrite(
+        &self,
+        renew_view: impl FnOnce() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
         let _rewriting = self.rewriting.lock().unwrap_or_else(PoisonError::into_inner);
-        for table in [&self.revisions, &self.index, &self.keys] {
-            // An empty ingestion makes fjall update its list of open views.
-            table.start_ingestion()?.finish()?;
-            table.major_compact()?;
+        // A file is deleted with its last handle. Without these handles, fjall would delete all
+        // files at once, and lock readers out meanwhile.
+        let mut old_files = Vec::new();
+        for table in self.all() {
+            old_files.extend(table.tree.current_version().iter_tables().cloned());
+            table
+                .tree
+                .major_compact(FILE_BYTES, self.oldest_view()?)
+                .map_err(fjall::Error::from)?;
+        }
+        renew_view()?;
+        let oldest_view = self.oldest_view()?;
+        for table in self.all() {
+            let mut versions = table.tree.get_version_history_lock();
+            versions.maintenance(table.path(), oldest_view).map_err(fjall::Error::from)?;
+        }
+        for file in old_files {
+            let path = Arc::clone(&file.path);
+            drop(file);
+            // The file system frees the blocks now, instead of gigabytes within a sync of the log.
+            sync_parent(&path).map_err(fjall::Error::Io)?;
         }
         Ok(())
     }
 
+    /// Returns the sequence number before which no open view needs replaced rows or files.
+    fn oldest_view(&self) -> Result<u64, StoreError> {
+        // An empty ingestion makes fjall update its list of open views.
+        self.keys.start_ingestion()?.finish()?;
+        Ok(self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc())
+    }
+
+    fn all(&self) -> [&Keyspace; 3] {
+        [&self.revisions, &self.index, &self.keys]
+    }
+
     /// Returns the disk usage of the tables in bytes.
     pub fn disk_bytes(&self) -> u64 {
-        [&self.keys, &self.revisions, &self.index].into_iter().map(Keyspace::disk_space).sum()
+        self.all().into_iter().map(Keyspace::disk_space).sum()
     }
 
     /// Returns true if writes must wait for background merges, because reads would have to search too
@@ -154,11 +196,7 @@ impl Tables {
 
     /// Returns the largest number of sorted runs that a read of one table may have to search.
     pub fn runs(&self) -> usize {
-        [&self.keys, &self.revisions, &self.index]
-            .into_iter()
-            .map(Keyspace::l0_table_count)
-            .max()
-            .unwrap_or(0)
+        self.all().into_iter().map(Keyspace::l0_table_count).max().unwrap_or(0)
     }
 }
 
@@ -182,7 +220,11 @@ fn remove(path: &Path) -> Result<(), StoreError> {
 /// Renames a directory, and syncs its parent to make the new name durable.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
-    let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty());
+    sync_parent(to)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     fs::File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 

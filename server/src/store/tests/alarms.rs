@@ -1,5 +1,7 @@
 //! Tests of alarms, size accounting and defragmentation.
 
+use std::path::Path;
+
 use kontiki::Index;
 
 use super::snapshot::{read, wait_for_sweep};
@@ -211,6 +213,29 @@ fn defragmenting_after_a_compaction_reduces_the_size() {
     let reader = fixture.reader();
     assert_eq!(reader.hash(None).expect("the store works"), compacted);
     assert!(reader.size().bytes < full.bytes / 8);
+}
+
+/// Returns the sizes of all files in `dir` and below it.
+fn file_sizes(dir: &Path) -> Vec<u64> {
+    // A merge may delete a file meanwhile.
+    let entries = dir.read_dir().expect("a directory").flatten();
+    let sizes = entries.flat_map(|entry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => file_sizes(&entry.path()),
+        metadata => metadata.iter().map(|metadata| metadata.len()).collect(),
+    });
+    sizes.collect()
+}
+
+#[test]
+fn defragmenting_replaces_the_old_files_by_small_ones() {
+    let mut fixture = Fixture::new(lazy());
+    for key in 0..48 {
+        fixture.put(&format!("key {key}"), &incompressible_text(key, 256 << 10));
+    }
+    fixture.reader().defragment().expect("the store works");
+    let files = file_sizes(&fixture.directory.path().join("keyspaces"));
+    assert_eq!(files.iter().sum::<u64>() >> 20, 12, "MiB in {files:?}");
+    assert!(files.iter().all(|bytes| *bytes < 9 << 20), "{files:?}");
 }
 
 #[test]
