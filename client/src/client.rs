@@ -11,7 +11,7 @@ use tonic::{Response, Status};
 
 use crate::dial::Dialer;
 use crate::endpoint::{Connection, Endpoint};
-use crate::error::{ClientError, ErrorStatus, Outcome, root_cause};
+use crate::error::{ClientError, ErrorStatus, LEADER_REPLACED, Outcome, root_cause};
 use crate::login::{Channel, Login, is_token_refused};
 use crate::options::{Options, Timeouts};
 use crate::url::ClientUrl;
@@ -201,7 +201,10 @@ impl Client {
                 Attempt::Failed(_, status) => {
                     let (endpoint, status) = (endpoint.url.clone(), ErrorStatus(status));
                     if retry == Retry::Never {
-                        self.switch_from(at);
+                        // After an election, this node works, and the next may be the failed leader.
+                        if status.0.message() != LEADER_REPLACED {
+                            self.switch_from(at);
+                        }
                         return Some(Err(ClientError::Unknown { endpoint, status }));
                     }
                     failures.can_retry = true;

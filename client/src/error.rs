@@ -93,6 +93,9 @@ pub(crate) enum Outcome {
 
 /// Message of a rejected membership change. Its code, Unavailable, would leave the outcome open.
 const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
+/// Message of a node that has lost a write with its former leader, and has a new one.
+pub(crate) const LEADER_REPLACED: &str =
+    "etcdserver: request timed out, possibly due to previous leader failure";
 /// Message of a learner for requests that it does not serve.
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 

@@ -23,9 +23,6 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         for load in work.loads.drain(..) {
             spawn_load(self.reader.clone(), load, self.reports.clone());
         }
-        for (caller, result) in work.ended.drain(..) {
-            caller.end(result, self.clock);
-        }
         for members in work.members.drain(..) {
             match members {
                 MembershipUpdate::InForce(index, membership) => {
@@ -47,7 +44,10 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         if !work.snapshots.is_empty() {
             self.do_snapshot_jobs();
         }
-        self.refresh_views();
+        self.refresh_views(); // First, so that callers see the leader that their result refers to.
+        for (caller, result) in self.work.ended.drain(..) {
+            caller.end(result, self.clock);
+        }
     }
 
     fn do_snapshot_jobs(&mut self) {

@@ -122,3 +122,19 @@ async fn the_only_server_is_not_left() {
     proxy.slow_down(Duration::from_secs(2));
     client.put(put()).await.expect("the answer arrives at last");
 }
+
+/// The other server may be the leader that has fallen silent.
+#[tokio::test]
+async fn a_server_that_has_a_new_leader_is_not_left() {
+    for (reason, writes) in [(", possibly due to previous leader failure", 2), ("", 1)] {
+        let lost = Status::unavailable(format!("etcdserver: request timed out{reason}"));
+        let (fake, port) = Fake::start(Answer::Refuse(lost)).await;
+        let (_other, other_port) = Fake::start(Answer::Good).await;
+        let client = client(&[port, other_port], PATIENCE);
+        let error = client.put(put()).await.expect_err("the write is lost");
+        assert!(matches!(error, ClientError::Unknown { .. }), "{error}");
+        fake.answer(Answer::Good);
+        client.put(put()).await.expect("written");
+        assert_eq!(fake.seen(), (0, writes), "{error}");
+    }
+}

@@ -114,8 +114,9 @@ impl Backend {
     /// is applied; this one keeps rejected commands out of the log.
     async fn require_permission(&self, caller: &Caller, action: &Action) -> Result<(), Status> {
         if self.reader.authorize(caller, action).is_err() {
-            // Another node may have applied the permission already.
-            self.linearizable().await?;
+            // Another node may have applied the permission already. Rare steps are boxed, because
+            // the future of every call is copied several times.
+            Box::pin(self.linearizable()).await?;
             self.reader.authorize(caller, action)?;
         }
         Ok(())
@@ -138,7 +139,7 @@ impl Backend {
             );
             let action = AlarmAction::Activate.into();
             let raise = Action::Alarm(AlarmRequest { action, member_id, alarm });
-            if let Err(status) = self.replicate(&Caller::Node, raise).await {
+            if let Err(status) = Box::pin(self.replicate(&Caller::Node, raise)).await {
                 tracing::warn!(%status, "cannot raise the NOSPACE alarm");
             }
         }
@@ -158,6 +159,7 @@ impl Backend {
         if command.len() > self.config.max_request_bytes {
             return Err(KvError::RequestTooLarge.into());
         }
+        let term = self.node.leadership().current().term;
         match self.node.propose(command).await {
             Ok(Applied { response, .. }) => response.map_err(Status::from),
             Err(
@@ -170,7 +172,12 @@ impl Backend {
             Err(ProposeError::Refused(Refused::TooLarge)) => Err(KvError::RequestTooLarge.into()),
             Err(ProposeError::Stopped) => Err(stopped()),
             // `Unknown`, or a variant added later.
-            Err(_) => Err(refusal::unknown()),
+            Err(_) => {
+                // As in etcd, the message tells clients whether this node has a new leader.
+                let now = self.node.leadership().current();
+                let has_new_leader = now.term > term && now.leader.is_some();
+                Err(if has_new_leader { refusal::unknown() } else { timed_out() })
+            }
         }
     }
 

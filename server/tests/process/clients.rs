@@ -54,3 +54,31 @@ async fn a_client_leaves_a_frozen_leader() {
         cluster.nodes[leader].resume();
     }
 }
+
+/// Clients stay with a node that has a new leader, and leave one that has none.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_error_for_a_lost_write_tells_whether_there_is_a_new_leader() {
+    let cluster = Cluster::start().await;
+    for (frozen, has_new_leader) in [(1, true), (2, false)] {
+        // On a busy machine, the election may come before the write or after its end.
+        with_deadline("a lost write with the right error", async {
+            loop {
+                let leader = cluster.leader().await;
+                let follower = cluster.endpoint((leader + 2) % 3).parse().expect("a URL");
+                let timeouts = Timeouts { command: DEADLINE, ..Timeouts::default() };
+                let client = Client::new(vec![follower], timeouts);
+                client.get("key").await.expect("the follower knows the leader");
+                let frozen = || (0..frozen).map(|at| &cluster.nodes[(leader + at) % 3]);
+                frozen().for_each(|node| node.pause());
+                let written = client.put(PutRequest::new("key", "")).await;
+                frozen().for_each(|node| node.resume());
+                if let Err(error) = written
+                    && error.to_string().contains("previous leader failure") == has_new_leader
+                {
+                    break;
+                }
+            }
+        })
+        .await;
+    }
+}
