@@ -47,6 +47,9 @@ pub(crate) struct CompareArgs {
     /// Number of rounds; the result is their median
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = positive)]
     rounds: usize,
+    /// Number of times in each round that the leader is killed, shut down and frozen
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    outages: usize,
     /// Maximum number of connections, spread over the nodes and starting with the leader
     #[arg(long, value_name = "N", default_value_t = 6, value_parser = positive)]
     conns: usize,
@@ -89,8 +92,8 @@ struct Measured {
     rss_after: u64,
     /// One report per case.
     reports: Vec<Report>,
-    /// The longest time without a successful write in each outage of the leader.
-    gaps_ms: Vec<f64>,
+    /// One gap per outage of the leader.
+    gaps: Vec<failover::Gap>,
 }
 
 pub(super) fn run(args: CompareArgs) -> Result<ExitCode, Failure> {
@@ -164,13 +167,13 @@ async fn measure(kind: Kind, args: &CompareArgs, dir: &Path) -> Result<Measured,
         reports.push(report);
     }
     let rss_after = system.rss_max();
-    let gaps_ms = match kind {
+    let gaps = match kind {
         Kind::Null => Vec::new(),
-        Kind::Etcd | Kind::Kontiki => failover::longest_gaps(&mut system).await?,
+        Kind::Etcd | Kind::Kontiki => failover::gaps(&mut system, args.outages).await?,
     };
     let version = system.version();
     system.stop().await;
-    Ok(Measured { kind, version, rss_at_rest, rss_after, reports, gaps_ms })
+    Ok(Measured { kind, version, rss_at_rest, rss_after, reports, gaps })
 }
 
 fn load_of(case: Case, args: &CompareArgs, endpoints: &[ClientUrl], processes: Vec<u32>) -> Load {
@@ -192,17 +195,12 @@ fn load_of(case: Case, args: &CompareArgs, endpoints: &[ClientUrl], processes: V
 }
 
 impl Measured {
-    /// Returns the median report of each case and gap of each outage, and the maximum memory.
+    /// Returns the median report of each case, all gaps, and the maximum memory.
     fn median(rounds: Vec<Self>) -> Self {
         let reports = (0..cases().len()).map(|case| {
             let mut reports: Vec<_> = rounds.iter().map(|round| &round.reports[case]).collect();
             reports.sort_by(|a, b| a.throughput.total_cmp(&b.throughput));
             reports[reports.len() / 2].clone()
-        });
-        let gaps = (0..rounds[0].gaps_ms.len()).map(|outage| {
-            let mut gaps: Vec<_> = rounds.iter().map(|round| round.gaps_ms[outage]).collect();
-            gaps.sort_by(f64::total_cmp);
-            gaps[gaps.len() / 2]
         });
         let most = |bytes: fn(&Self) -> u64| rounds.iter().map(bytes).max().unwrap_or(0);
         Self {
@@ -211,7 +209,7 @@ impl Measured {
             rss_at_rest: most(|round| round.rss_at_rest),
             rss_after: most(|round| round.rss_after),
             reports: reports.collect(),
-            gaps_ms: gaps.collect(),
+            gaps: rounds.iter().flat_map(|round| &round.gaps).copied().collect(),
         }
     }
 }

@@ -117,9 +117,8 @@ async fn measure(running: &mut Running, args: &ScaleArgs) -> Result<Measured, Fa
     let mut phases = vec![load.during("normal operation", system, async { Ok(()) }).await?];
     phases.push(load.during("compaction", system, compact(&client)).await?);
     phases.push(load.during("defragmentation", system, defragment(&client)).await?);
-    phases.push(load.during("backup", system, back_up(&client)).await?);
-    // Kontiki deletes the old files some seconds after the defragmentation, with the next flush.
     let disk_defragmented = system.disk_max();
+    phases.push(load.during("backup", system, back_up(&client)).await?);
 
     system.fail(&last, Outage::Terminated).await?;
     system.recover(&last)?;

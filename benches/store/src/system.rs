@@ -36,7 +36,8 @@ pub(super) enum Kind {
 }
 
 /// A way for a node to fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) enum Outage {
     /// The process ends at once (SIGKILL).
     Killed,
@@ -284,6 +285,8 @@ impl System {
         std::fs::remove_dir_all(&node.data_dir).map_err(|error| {
             Failure::new(format!("cannot remove {}: {error}", node.data_dir.display()))
         })?;
+        // Freeing the old data keeps the disk busy, and is no part of what is measured next.
+        rustix::fs::sync();
         let peer_ur_ls = vec![node.peer_url.clone()];
         cluster.add_member(MemberAddRequest { peer_ur_ls, is_learner: false }).await?;
         node.program.args.push("--initial-cluster-state=existing".to_owned());

@@ -51,6 +51,23 @@ fn a_store_keeps_accepting_writes_during_maintenance() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_comparison_measures_each_outage_of_the_leader() {
+    let port = format!("--base-port={}", kontiki_server::ports::free_base());
+    let small = ["--duration=0.2", "--warmup=0.1", "--key-space=10", "--outages=1"];
+    let output = bench(&[&["compare", "--systems=kontiki", "--json", &port], &small[..]].concat());
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let results: Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
+    let gaps = results[0]["gaps"].as_array().expect("a list");
+    let outages: Vec<_> = gaps.iter().map(|gap| &gap["outage"]).collect();
+    assert_eq!(outages, ["killed", "terminated", "frozen"]);
+    // Followers wait half a second for a silent leader, so no writer can see a much shorter gap.
+    for writers in ["fixed_rate_ms", "sequential_ms"] {
+        assert!(gaps[2][writers].as_f64() > Some(300.0), "{results:#}");
+    }
+}
+
+#[test]
 fn rejects_invalid_arguments_with_a_reason() {
     for (args, expected) in [
         (&["put", "--clients=0"][..], "give a whole number above zero"),

@@ -2,7 +2,7 @@
 
 use std::iter::once;
 
-use super::failover::OUTAGES;
+use super::failover::{Gap, OUTAGES};
 use super::{Measured, cases};
 use crate::system::Outage;
 use kontiki_server::cli::{Align, Table};
@@ -32,18 +32,29 @@ pub(super) fn markdown(results: &[Measured]) -> String {
             format!("{:.0}", result.reports[at].cpu_us)
         });
     }
-    for (at, outage) in OUTAGES.iter().enumerate() {
+    for outage in OUTAGES {
         let event = match outage {
             Outage::Killed => "is killed",
             Outage::Terminated => "shuts down",
             Outage::Frozen => "freezes",
         };
-        row(format!("longest write gap when the leader {event}, ms"), &|result| {
-            result.gaps_ms.get(at).map_or("–".to_owned(), |gap| format!("{gap:.0}"))
-        });
+        let cell = |result: &Measured, time: fn(&Gap) -> f64| {
+            let gaps = result.gaps.iter().filter(|gap| gap.outage == outage);
+            median_and_max(gaps.map(time).collect())
+        };
+        let name = |writers| format!("leader {event}, {writers}: median / longest gap, ms");
+        row(name("fixed rate"), &|result| cell(result, |gap| gap.fixed_rate_ms));
+        row(name("sequential"), &|result| cell(result, |gap| gap.sequential_ms));
     }
     let megabytes = |bytes: u64| format!("{:.0}", bytes as f64 / 1e6);
     row("memory of a node at rest, MB".to_owned(), &|result| megabytes(result.rss_at_rest));
     row("memory of a node after the load, MB".to_owned(), &|result| megabytes(result.rss_after));
     table.markdown()
+}
+
+fn median_and_max(mut values: Vec<f64>) -> String {
+    values.sort_by(f64::total_cmp);
+    values
+        .last()
+        .map_or("–".to_owned(), |max| format!("{:.0} / {max:.0}", values[values.len() / 2]))
 }
