@@ -38,7 +38,7 @@ impl Votes {
 pub(crate) struct PreCandidate {
     pub(crate) retry_at: Untracked<Instant>,
     votes: Votes,
-    has_withdrawn: bool,
+    pub(crate) has_withdrawn: bool,
 }
 
 impl PreCandidate {

@@ -9,20 +9,20 @@ const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Returns groups of three with a leader, one for each seed.
-fn groups() -> impl Iterator<Item = (u64, Cluster)> {
-    (0..crate::number("KONTIKI_SEEDS").unwrap_or(3)).map(|seed| {
-        let mut cluster = Cluster::new(Options { seed, ..Options::default() });
+/// Returns groups with a leader, one for each seed.
+fn groups(nodes: u64) -> impl Iterator<Item = (u64, Cluster)> {
+    (0..crate::number("KONTIKI_SEEDS").unwrap_or(3)).map(move |seed| {
+        let mut cluster = Cluster::new(Options { nodes, seed, ..Options::default() });
         cluster.run_for(Duration::from_secs(10));
         (seed, cluster)
     })
 }
 
-/// Disturbs each group a hundred times, with three seconds in between. Returns the most disturbances
-/// that have caused an election in one group.
+/// Disturbs groups of three a hundred times, with three seconds in between. Returns the most
+/// disturbances that have caused an election in one group.
 fn elections_max(name: &str, disturb: impl Fn(&mut Cluster)) -> u64 {
     let (mut total, mut most, mut hours) = (0, 0, 0.0);
-    for (_, mut cluster) in groups() {
+    for (_, mut cluster) in groups(3) {
         let (mut elections, began) = (0, cluster.clock());
         for _ in 0..100 {
             let term = cluster.term();
@@ -83,7 +83,7 @@ fn repeated_long_pauses_depose_only_the_first_leader() {
 #[test]
 fn a_killed_leader_is_replaced_within_a_heartbeat_interval() {
     let mut longest = Duration::ZERO;
-    for (seed, mut cluster) in groups() {
+    for (seed, mut cluster) in [3, 5, 7].into_iter().flat_map(groups) {
         let leader = cluster.leader().expect("a leader");
         cluster.crash(leader, 0);
         cluster.run_for(millis(2)); // The followers fail to connect.

@@ -249,7 +249,7 @@ impl Raft {
                     role.election_at.0 = role.election_at.0.max(at);
                 }
             }
-            Role::PreCandidate(role) if candidate < self.node.id() => {
+            Role::PreCandidate(role) if candidate < self.node.id() && !role.has_withdrawn => {
                 if let Some(at) = self.node.early_election() {
                     role.withdraw_until(at);
                 }
