@@ -141,6 +141,9 @@ pub enum StoreError {
         "the key-value store is in use by another process: stop it or choose another data directory"
     )]
     InUse,
+    /// The store was closed while a caller waited for it.
+    #[error("the key-value store is closed: retry after the node has restarted")]
+    Closed,
     /// The directory is not in a known format.
     #[error("the key-value store has an unknown format: upgrade kontiki or restore a backup")]
     UnknownFormat,

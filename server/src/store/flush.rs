@@ -5,7 +5,7 @@
 //! contain rows with revisions after the mark. Readers ignore these rows, and applying the log
 //! again overwrites them with identical ones.
 
-use fjall::{Keyspace, UserKey};
+use fjall::{Keyspace, UserKey, UserValue};
 
 use super::base::{Base, LocalMark, Mark, encode_mark};
 use super::delta::Delta;
@@ -41,11 +41,8 @@ pub(super) fn write_changes(
 
 /// Writes the rows of `revisions`.
 pub(super) fn write_revisions(tables: &Tables, delta: &Delta) -> Result<(), StoreError> {
-    let mut rows = tables.revisions.start_ingestion()?;
-    for change in delta.since(Revision::NONE) {
-        rows.write(change.at.row(), change.encode())?;
-    }
-    Ok(rows.finish()?)
+    let changes = delta.since(Revision::NONE).iter();
+    write_run(&tables.revisions, changes.map(|change| (change.at.row(), Some(change.encode()))))
 }
 
 /// Writes the rows of `index`: one for each deletion, and one for each version that is no longer
@@ -55,44 +52,27 @@ pub(super) fn write_index(
     delta: &Delta,
     compacted: i64,
 ) -> Result<(), StoreError> {
-    let mut rows = tables.index.start_ingestion()?;
-    for history in delta.histories() {
-        let mut oldest = None;
-        for (age, change) in history.enumerate() {
-            if age > 0 || change.put.is_none() {
-                rows.write(index_row(&change.key, change.at), index_value(change))?;
-            }
-            oldest = Some(change);
-        }
+    let rows = delta.histories().flat_map(|history| {
         // The version before the first of these changes is already in the tables, unless it was
         // compacted.
-        if let Some(oldest) = oldest
-            && oldest.keeps_previous(compacted)
-        {
-            rows.write(index_row(&oldest.key, oldest.previous), INDEX_PUT)?;
-        }
-    }
-    Ok(rows.finish()?)
+        let oldest = history.clone().last().filter(|oldest| oldest.keeps_previous(compacted));
+        let before = oldest.map(|it| (index_row(&it.key, it.previous), Some(INDEX_PUT)));
+        let indexed = history.enumerate().filter(|(age, change)| *age > 0 || change.put.is_none());
+        indexed.map(|(_, it)| (index_row(&it.key, it.at), Some(index_value(it)))).chain(before)
+    });
+    write_run(&tables.index, rows)
 }
 
 /// Writes the newest version of each key, removes deleted keys, and writes the mark atomically with
 /// them.
 fn write_keys(tables: &Tables, delta: &Delta, mark: Option<Vec<u8>>) -> Result<(), StoreError> {
-    let mut rows = tables.keys.start_ingestion()?;
-    for mut history in delta.histories() {
-        let oldest = history.clone().last();
-        let Some(newest) = history.next() else { continue };
-        let was_there = oldest.is_some_and(|oldest| !oldest.previous.is_none());
-        match &newest.put {
-            Some(put) => rows.write(key_row(&newest.key), encode_version(newest.at, put))?,
-            None if was_there => rows.write_tombstone(key_row(&newest.key))?,
-            None => {}
-        }
-    }
-    if let Some(mark) = mark {
-        rows.write(MARK, mark)?;
-    }
-    Ok(rows.finish()?)
+    let rows = delta.histories().filter_map(|history| {
+        let newest = history.clone().next()?;
+        let version = newest.put.as_ref().map(|put| encode_version(newest.at, put));
+        let was_there = || history.last().is_some_and(|oldest| !oldest.previous.is_none());
+        (version.is_some() || was_there()).then(|| (key_row(&newest.key), version))
+    });
+    write_run(&tables.keys, rows.chain(mark.map(|mark| (MARK.to_vec(), Some(mark)))))
 }
 
 /// Writes only the mark.
@@ -101,9 +81,7 @@ pub(super) fn write_mark(
     mark: &Mark,
     local: &LocalMark,
 ) -> Result<(), StoreError> {
-    let mut rows = tables.keys.start_ingestion()?;
-    rows.write(MARK, encode_mark(mark, local))?;
-    Ok(rows.finish()?)
+    write_run(&tables.keys, [(MARK, Some(encode_mark(mark, local)))])
 }
 
 /// Removes rows from a table. `rows` must be sorted and unique.
@@ -111,9 +89,24 @@ pub(super) fn remove<R: Into<UserKey>>(
     table: &Keyspace,
     rows: impl IntoIterator<Item = R>,
 ) -> Result<(), StoreError> {
-    let mut removed = table.start_ingestion()?;
-    for row in rows {
-        removed.write_tombstone(row)?;
+    write_run(table, rows.into_iter().map(|row| (row, None::<UserValue>)))
+}
+
+/// Writes sorted rows atomically. A row without a value is removed.
+fn write_run(
+    table: &Keyspace,
+    rows: impl IntoIterator<Item = (impl Into<UserKey>, Option<impl Into<UserValue>>)>,
+) -> Result<(), StoreError> {
+    let mut rows = rows.into_iter().peekable();
+    if rows.peek().is_none() {
+        return Ok(()); // Fjall would leave an empty file behind.
     }
-    Ok(removed.finish()?)
+    let mut run = table.start_ingestion()?;
+    for (key, value) in rows {
+        match value {
+            Some(value) => run.write(key, value)?,
+            None => run.write_tombstone(key)?,
+        }
+    }
+    Ok(run.finish()?)
 }

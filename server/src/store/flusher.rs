@@ -179,6 +179,9 @@ impl Shared {
             if ready(&self.read()) {
                 return Ok(());
             }
+            if control.is_stopping {
+                return Err(StoreError::Closed);
+            }
             control = self.changed.wait(control).unwrap_or_else(PoisonError::into_inner);
         }
     }

@@ -139,28 +139,28 @@ impl Tables {
     /// Rewrites the tables without data that no view can see. This takes long, but does not block
     /// readers or writers.
     ///
-    /// `renew_view` must replace the store's own view, so that the old files can be deleted. Files
-    /// that other views still use are deleted by a later merge.
+    /// `renew_view` must replace the store's own view with a flush. Old files that other views still
+    /// use are deleted by a later merge.
     pub fn rewrite(
         &self,
-        renew_view: impl FnOnce() -> Result<(), StoreError>,
+        renew_view: impl Fn() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let _rewriting = self.rewriting.lock().unwrap_or_else(PoisonError::into_inner);
+        // Fjall updates this number in each flush, while the previous view is still open.
+        let oldest_view = || self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+        renew_view()?;
         // A file is deleted with its last handle. Without these handles, fjall would delete all
         // files at once, and lock readers out meanwhile.
         let mut old_files = Vec::new();
         for table in self.all() {
             old_files.extend(table.tree.current_version().iter_tables().cloned());
-            table
-                .tree
-                .major_compact(FILE_BYTES, self.oldest_view()?)
-                .map_err(fjall::Error::from)?;
+            table.tree.major_compact(FILE_BYTES, oldest_view()).map_err(fjall::Error::from)?;
         }
-        renew_view()?;
-        let oldest_view = self.oldest_view()?;
+        renew_view()?; // Closes the view of the old files.
+        renew_view()?; // Lets fjall notice that.
         for table in self.all() {
             let mut versions = table.tree.get_version_history_lock();
-            versions.maintenance(table.path(), oldest_view).map_err(fjall::Error::from)?;
+            versions.maintenance(table.path(), oldest_view()).map_err(fjall::Error::from)?;
         }
         for file in old_files {
             let path = Arc::clone(&file.path);
@@ -169,13 +169,6 @@ impl Tables {
             sync_parent(&path).map_err(fjall::Error::Io)?;
         }
         Ok(())
-    }
-
-    /// Returns the sequence number before which no open view needs replaced rows or files.
-    fn oldest_view(&self) -> Result<u64, StoreError> {
-        // An empty ingestion makes fjall update its list of open views.
-        self.keys.start_ingestion()?.finish()?;
-        Ok(self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc())
     }
 
     fn all(&self) -> [&Keyspace; 3] {

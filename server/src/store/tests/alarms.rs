@@ -239,6 +239,25 @@ fn defragmenting_replaces_the_old_files_by_small_ones() {
 }
 
 #[test]
+fn flushes_leave_no_empty_files() {
+    let mut fixture = Fixture::new(lazy());
+    for key in 0..20 {
+        fixture.put(&format!("key {key}"), "a new key has no row in the index");
+        fixture.store().flush().expect("the store works");
+    }
+    (fixture.store, fixture.reader) = (None, None);
+    let files = file_sizes(&fixture.directory.path().join("keyspaces"));
+    assert!(!files.contains(&0), "{files:?}");
+}
+
+#[test]
+fn defragmenting_a_closed_store_fails() {
+    let mut fixture = Fixture::new(lazy());
+    fixture.store = None;
+    assert!(matches!(fixture.reader().defragment(), Err(crate::store::StoreError::Closed)));
+}
+
+#[test]
 fn defragmenting_completes_pending_compactions() {
     let mut fixture = Fixture::new(lazy());
     fixture.put("before", "the view");
