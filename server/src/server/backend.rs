@@ -176,7 +176,7 @@ impl Backend {
                 // As in etcd, the message tells clients whether this node has a new leader.
                 let now = self.node.leadership().current();
                 let has_new_leader = now.term > term && now.leader.is_some();
-                Err(if has_new_leader { refusal::unknown() } else { timed_out() })
+                Err(if has_new_leader { refusal::leader_replaced() } else { timed_out() })
             }
         }
     }

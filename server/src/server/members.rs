@@ -45,10 +45,9 @@ impl Backend {
             // The change was already made by an earlier request whose response was lost.
             E::Refused(ChangeError::NothingChanges) => Ok(self.node.membership().current().index),
             E::Refused(reason) => Err(refusal::change(reason)),
-            E::NotLeader { .. } | E::Busy => Err(timed_out()),
             E::Stopped => Err(stopped()),
-            // Unknown outcome, or a variant added later.
-            _ => Err(refusal::unknown()),
+            // No leader in time, an unknown outcome, or a variant added later.
+            _ => Err(timed_out()),
         })
     }
 
@@ -57,8 +56,7 @@ impl Backend {
         use TransferLeadershipError as E;
         match self.node.transfer_leadership(to).await {
             Ok(leader) => Ok(leader.get()),
-            Err(E::NotLeader { .. } | E::Busy) => Err(timed_out()),
-            Err(E::TimedOut) => Err(refusal::unknown()),
+            Err(E::NotLeader { .. } | E::Busy | E::TimedOut) => Err(timed_out()),
             Err(E::Stopped) => Err(stopped()),
             Err(reason) => Err(refusal::transfer(&reason)),
         }

@@ -71,8 +71,8 @@ pub(super) fn bad_urls() -> Status {
     Status::invalid_argument("etcdserver: given member URLs are invalid")
 }
 
-/// The outcome of the request is unknown.
-pub(super) fn unknown() -> Status {
+/// The outcome of the request is unknown, and this node has a new leader.
+pub(super) fn leader_replaced() -> Status {
     Status::unavailable("etcdserver: request timed out, possibly due to previous leader failure")
 }
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use kontiki_client::concurrency::{Mutex, Session, SessionOptions};
-use kontiki_client::{Client, Timeouts};
+use kontiki_client::{Client, ClientError, Timeouts};
 use kontiki_server::proto::etcdserverpb::{PutRequest, WatchCreateRequest};
 
 use crate::kit::{Cluster, DEADLINE, rounds, text, with_deadline};
@@ -72,9 +72,10 @@ async fn the_error_for_a_lost_write_tells_whether_there_is_a_new_leader() {
                 frozen().for_each(|node| node.pause());
                 let written = client.put(PutRequest::new("key", "")).await;
                 frozen().for_each(|node| node.resume());
-                if let Err(error) = written
-                    && error.to_string().contains("previous leader failure") == has_new_leader
-                {
+                let Err(ClientError::Unknown { status, .. }) = written else { continue };
+                let names_new_leader = status.to_string().contains("previous leader failure");
+                assert!(has_new_leader || !names_new_leader, "{status}");
+                if names_new_leader == has_new_leader {
                     break;
                 }
             }
