@@ -221,7 +221,7 @@ fn conditions(args: &CompareArgs, results: &[Measured], file_system: &str) -> St
     format!(
         "{}; {cores} cores shared with the load generator, {file_system}, heartbeat 100 ms, \
          election timeout 1000 ms; values of {} bytes, {} keys at random, up to {} connections \
-         spread over the nodes (one client: the leader), {:.0} s a case, median of {} rounds.",
+         spread over the nodes (one client: the leader), {} s a case, median of {} rounds.",
         versions.join(", "),
         args.value_size,
         args.key_space,
