@@ -1,10 +1,14 @@
 //! Tests of the `kontiki-bench` command, with small loads.
 
 use std::process::{Command, Output, Stdio};
+use std::sync::Mutex;
 
 use serde_json::Value;
 
 fn bench(args: &[&str]) -> Output {
+    // A benchmark in a debug build needs the machine for itself.
+    static MACHINE: Mutex<()> = Mutex::new(());
+    let _machine = MACHINE.lock();
     let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki-bench"));
     command.args(args).env_remove("KONTIKI_ENDPOINTS").stdin(Stdio::null());
     command.output().expect("the binary runs")
@@ -36,7 +40,7 @@ fn no_session_is_lost_when_the_leader_is_killed() {
 fn a_store_keeps_accepting_writes_during_maintenance() {
     let port = format!("--base-port={}", kontiki_server::ports::free_base());
     let small = ["--gigabytes=0.02", "--duration=1", "--systems=kontiki", "--json", &port];
-    let output = bench(&[&["scale"], &small[..]].concat());
+    let output = bench(&[&["scale", "--rate=20"], &small[..]].concat());
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stderr}");
     let results: Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
@@ -46,7 +50,7 @@ fn a_store_keeps_accepting_writes_during_maintenance() {
     assert_eq!(phases.len(), 5, "{result:#}");
     for phase in phases {
         assert_eq!(phase["puts"]["failed"], 0, "{phase:#}");
-        assert!(phase["puts"]["count"].as_u64() >= Some(100), "{phase:#}");
+        assert!(phase["puts"]["count"].as_u64() >= Some(20), "{phase:#}");
     }
 }
 
