@@ -19,7 +19,7 @@ use super::format::MARK;
 const OPEN_FILES_MAX: usize = 128;
 
 /// The size of the files that merges write. Each file is synced at once, and a sync of the log on the
-/// same disk waits until that is done. With fjall's default of 64 MB, it waits eight times as long.
+/// same disk waits until that is done. With fjall's default of 64 MB, that can take 80 ms.
 const FILE_BYTES: u64 = 8 << 20;
 
 /// Writes wait for background merges while a table has more sorted runs than this.
