@@ -66,26 +66,16 @@ impl Entry {
     }
 }
 
-/// Consecutive entries, shared by reference count. Cloning and slicing do not allocate, and a
-/// single entry is stored inline.
+/// Consecutive entries, shared by reference count. Cloning does not allocate.
 #[derive(Clone, Default)]
-pub struct Entries(Inner);
-
-#[derive(Clone, Default)]
-enum Inner {
-    #[default]
-    None,
-    One(Entry),
-    Many {
-        all: Arc<[Entry]>,
-        start: usize,
-        end: usize,
-    },
+pub struct Entries {
+    all: Option<Arc<[Entry]>>,
+    size_bytes: usize,
 }
 
 impl Entries {
     /// An empty sequence.
-    pub const EMPTY: Self = Self(Inner::None);
+    pub const EMPTY: Self = Self { all: None, size_bytes: 0 };
 
     /// Returns entries with these commands for a proposal. The leader sets their indexes and terms
     /// when it appends them.
@@ -98,51 +88,28 @@ impl Entries {
         payloads.into_iter().map(entry).collect()
     }
 
-    /// Returns the entries in `range`, which is relative to the start of the sequence.
+    /// Returns the entries in `range`, which is relative to the start of the sequence. Their
+    /// payloads are shared, not copied.
     ///
     /// # Panics
     /// Panics if `range` reaches past the end.
     #[must_use]
     pub fn slice(&self, range: Range<usize>) -> Self {
         assert!(range.start <= range.end && range.end <= self.len(), "the range is too long");
-        match (&self.0, range.len()) {
-            (_, 0) | (Inner::None, _) => Self::EMPTY,
-            (Inner::One(entry), _) => Self(Inner::One(entry.clone())),
-            (Inner::Many { all, start, .. }, 1) => {
-                Self(Inner::One(all[start + range.start].clone()))
-            }
-            (Inner::Many { all, start, .. }, _) => Self(Inner::Many {
-                all: Arc::clone(all),
-                start: start + range.start,
-                end: start + range.end,
-            }),
-        }
+        if range.len() == self.len() { self.clone() } else { self[range].iter().cloned().collect() }
     }
 
     /// Returns the size that all limits count for these entries.
     pub fn size_bytes(&self) -> usize {
-        self.iter().map(Entry::size_bytes).sum()
+        self.size_bytes
     }
 
     /// Sets the indexes, starting at `first`, and the term. Copies the entries only if they are
     /// shared.
     pub(crate) fn stamp(&mut self, first: Index, term: Term) {
-        let stamp = |entries: &mut [Entry]| {
-            for (entry, index) in entries.iter_mut().zip(first.0..) {
-                (entry.index, entry.term) = (Index(index), term);
-            }
-        };
-        match &mut self.0 {
-            Inner::None => {}
-            Inner::One(entry) => (entry.index, entry.term) = (first, term),
-            Inner::Many { all, start, end } => match Arc::get_mut(all) {
-                Some(entries) => stamp(&mut entries[*start..*end]),
-                None => {
-                    let mut own: Vec<Entry> = all[*start..*end].to_vec();
-                    stamp(&mut own);
-                    *self = own.into();
-                }
-            },
+        let Some(all) = &mut self.all else { return };
+        for (entry, index) in Arc::make_mut(all).iter_mut().zip(first.0..) {
+            (entry.index, entry.term) = (Index(index), term);
         }
     }
 }
@@ -152,43 +119,27 @@ impl Deref for Entries {
 
     #[inline]
     fn deref(&self) -> &[Entry] {
-        match &self.0 {
-            Inner::None => &[],
-            Inner::One(entry) => core::slice::from_ref(entry),
-            Inner::Many { all, start, end } => &all[*start..*end],
-        }
+        self.all.as_deref().unwrap_or_default()
     }
 }
 
 impl From<Vec<Entry>> for Entries {
-    fn from(mut entries: Vec<Entry>) -> Self {
-        if entries.len() <= 1 {
-            return entries.pop().map(Self::from).unwrap_or_default();
-        }
-        let end = entries.len();
-        Self(Inner::Many { all: entries.into(), start: 0, end })
+    fn from(entries: Vec<Entry>) -> Self {
+        Self::from_iter(entries)
     }
 }
 
 impl From<Entry> for Entries {
     fn from(entry: Entry) -> Self {
-        Self(Inner::One(entry))
+        Self::from_iter([entry])
     }
 }
 
 impl FromIterator<Entry> for Entries {
     fn from_iter<I: IntoIterator<Item = Entry>>(entries: I) -> Self {
-        let mut entries = entries.into_iter();
-        if entries.size_hint().1.is_some_and(|most| most <= 1) {
-            return entries.next().map(Self::from).unwrap_or_default();
-        }
         // With a known length, this collects straight into the shared allocation.
-        let all: Arc<[Entry]> = entries.collect();
-        match &*all {
-            [] => Self::EMPTY,
-            [one] => one.clone().into(),
-            [_, _, ..] => Self(Inner::Many { start: 0, end: all.len(), all }),
-        }
+        let all: Arc<[Entry]> = entries.into_iter().collect();
+        Self { size_bytes: all.iter().map(Entry::size_bytes).sum(), all: Some(all) }
     }
 }
 

@@ -10,6 +10,7 @@ use crate::{
 
 /// An event, to be passed to [`Raft::handle`](crate::Raft::handle).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[repr(u8)]
 pub enum Event {
     /// [`Raft::deadline`](crate::Raft::deadline) has passed. Timers that fire early are ignored.
     Timer,
@@ -89,6 +90,7 @@ pub enum Event {
 /// Effects may be performed in any order, except that [`Persist`](Effect::Persist) effects must
 /// keep their order, and so must [`Apply`](Effect::Apply) and [`Install`](Effect::Install) effects.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[repr(u8)]
 pub enum Effect {
     /// Write this to storage, make it durable, and report [`Event::Persisted`].
     Persist(Write),

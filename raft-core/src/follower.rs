@@ -35,6 +35,7 @@ impl Follower {
         self.leader.is_some() && node.now.0 < self.election_at.0
     }
 
+    #[inline(always)]
     fn on_leader(&mut self, node: &mut Node, leader: NodeId) {
         debug_assert!(self.leader.is_none_or(|known| known == leader), "one leader per term");
         if self.leader.is_some() {
@@ -48,6 +49,7 @@ impl Follower {
 
     /// Handles AppendEntries: appends the entries if the log matches at `append.previous` (Raft
     /// §5.3).
+    #[inline(always)]
     pub(crate) fn on_append(&mut self, node: &mut Node, leader: NodeId, append: Append) {
         self.on_leader(node, leader);
         let (previous, covered) = (append.previous, append.last_covered());
@@ -111,6 +113,7 @@ impl Follower {
     }
 
     /// Handles a new commit index, which never exceeds what the leader knows this node to have.
+    #[inline(always)]
     pub(crate) fn on_commit(&mut self, node: &mut Node, leader: NodeId, commit: Index) {
         self.on_leader(node, leader);
         if commit <= node.log.last_index() {
@@ -200,6 +203,7 @@ fn above(entries: Entries, commit: Index) -> Entries {
 
 /// Returns whether a received append is valid: its entries are consecutive, and their terms neither
 /// decrease nor exceed the sender's term.
+#[inline(always)]
 pub(crate) fn is_well_formed(append: &Append, term: crate::Term) -> bool {
     let LogPosition { term: mut newest, mut index } = append.previous;
     if append.previous.index.0.checked_add(append.entries.len() as u64 + 1).is_none() {

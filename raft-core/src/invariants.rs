@@ -20,6 +20,7 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
+    #[cold]
     pub(crate) fn of(raft: &Raft) -> Self {
         let commit = raft.commit_index();
         Self {
@@ -36,6 +37,7 @@ impl Summary {
     }
 
     /// Checks the new state, and the step from the recorded state to it.
+    #[cold]
     pub(crate) fn check(&self, after: &Raft) {
         self.check_state(after);
         self.check_step(after);

@@ -5,7 +5,7 @@ mod membership;
 mod replication;
 mod transfer;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -17,6 +17,7 @@ use self::replication::{
 use self::transfer::Transfer;
 use crate::admin::Caller;
 use crate::node::Node;
+use crate::peers::Peers;
 use crate::progress::{Progress, ProgressState};
 use crate::reads::{LeaderReads, Reader};
 use crate::untracked::Untracked;
@@ -29,7 +30,7 @@ use crate::{
 /// removal yet. A lease that was given up is not used again in this term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leader {
-    pub(crate) peers: BTreeMap<NodeId, Progress>,
+    pub(crate) peers: Peers,
     pub(crate) heartbeat_at: Untracked<Instant>,
     /// When to send a new commit index to followers that have not received it with an append.
     commit_notice_at: Option<Untracked<Instant>>,
@@ -82,7 +83,7 @@ impl Leader {
         let (last, now) = (node.log.last_index(), node.now.0);
         let inherited = node.log.bytes_after(node.commit.min(node.log.durable()));
         let mut leader = Self {
-            peers: BTreeMap::new(),
+            peers: Peers::default(),
             heartbeat_at: Untracked(now + node.config.heartbeat_interval),
             commit_notice_at: None,
             quorum_until: Untracked(now + node.config.election_timeout),
@@ -141,7 +142,7 @@ impl Leader {
         }
         if self.commit_notice_at.is_some_and(|at| at.0 <= node.now.0) {
             self.commit_notice_at = None;
-            for (&peer, progress) in &mut self.peers {
+            for (peer, progress) in self.peers.iter_mut() {
                 send_commit(node, peer, progress);
             }
         }
@@ -158,7 +159,7 @@ impl Leader {
 
     fn heartbeat(&mut self, node: &mut Node) {
         self.heartbeat_at = Untracked(node.now.0 + node.config.heartbeat_interval);
-        for (&peer, progress) in &self.peers {
+        for (peer, progress) in self.peers.iter() {
             let commit = node.commit.min(progress.matched);
             node.send(
                 peer,
@@ -194,7 +195,7 @@ impl Leader {
             return;
         }
         let outcome = self.propose(node, entries);
-        if let (Ok(_), Some(progress)) = (outcome, self.peers.get_mut(&peer)) {
+        if let (Ok(_), Some(progress)) = (outcome, self.peers.get_mut(peer)) {
             progress.forwarded = node.log.last_index();
         }
         node.send(peer, Message::ProposeReply { requests, outcome });
@@ -233,7 +234,7 @@ impl Leader {
     }
 
     fn replicate(&mut self, node: &mut Node) {
-        for (&peer, progress) in &mut self.peers {
+        for (peer, progress) in self.peers.iter_mut() {
             send_appends(node, peer, progress);
         }
         // The appends have carried the commit index, unless a peer's window is full.
@@ -242,7 +243,7 @@ impl Leader {
     }
 
     pub(crate) fn on_append_reply(&mut self, node: &mut Node, peer: NodeId, reply: AppendReply) {
-        let Some(progress) = self.peers.get_mut(&peer) else { return };
+        let Some(progress) = self.peers.get_mut(peer) else { return };
         progress.heard_at = node.now;
         match reply {
             AppendReply::Accept { matched } if matched > node.log.last_index() => {}
@@ -262,7 +263,7 @@ impl Leader {
                 if matched > node.commit {
                     return self.advance_commit(node);
                 }
-                let Some(progress) = self.peers.get_mut(&peer) else { return };
+                let Some(progress) = self.peers.get_mut(peer) else { return };
                 // Others may have committed these entries before this peer had them.
                 let notice = send_or_delay_commit(node, peer, progress);
                 self.schedule_commit_notice(node, notice);
@@ -288,7 +289,7 @@ impl Leader {
     /// to its own durable index, and only if it is a voter.
     fn advance_commit(&mut self, node: &mut Node) {
         let (id, durable, peers) = (node.id(), node.log.durable(), &self.peers);
-        let matched = |voter| if voter == id { durable } else { peers[&voter].matched };
+        let matched = |voter| if voter == id { durable } else { peers[voter].matched };
         let held = node.membership.quorum_value(&mut self.indexes, matched);
         let held = held.unwrap_or(Index::ZERO);
         if held <= node.commit || node.log.term_at(held) != Some(node.term) {
@@ -304,7 +305,7 @@ impl Leader {
     /// Sends the new commit index to the followers, immediately or with the next append.
     fn announce_commit(&mut self, node: &mut Node) {
         let mut notice = CommitNotice::UpToDate;
-        for (&peer, progress) in &mut self.peers {
+        for (peer, progress) in self.peers.iter_mut() {
             send_appends(node, peer, progress);
             if send_or_delay_commit(node, peer, progress) == CommitNotice::Delayed {
                 notice = CommitNotice::Delayed;
@@ -334,7 +335,7 @@ impl Leader {
         peer: NodeId,
         (round, sent_at): (Round, Instant),
     ) {
-        let Some(progress) = self.peers.get_mut(&peer) else { return };
+        let Some(progress) = self.peers.get_mut(peer) else { return };
         progress.heard_at = node.now;
         if sent_at <= node.now.0 {
             progress.lease_start.0 = progress.lease_start.0.max(sent_at);
@@ -391,7 +392,7 @@ impl Leader {
     /// present.
     fn quorum_time(&mut self, node: &Node, time: impl Fn(&Progress) -> Instant) -> Instant {
         let (id, now, peers) = (node.id(), node.now.0, &self.peers);
-        let reached = |voter| if voter == id { now } else { time(&peers[&voter]) };
+        let reached = |voter| if voter == id { now } else { time(&peers[voter]) };
         node.membership.quorum_value(&mut self.times, reached).unwrap_or(Instant(0))
     }
 
@@ -410,7 +411,7 @@ impl Leader {
     /// Answers the reads of the current round once a quorum has confirmed the leader (thesis §6.4).
     fn confirm_round(&mut self, node: &mut Node) {
         let (id, newest, peers) = (node.id(), self.reads.newest_round, &self.peers);
-        let has_answered = |voter| voter == id || peers[&voter].round_acked >= newest;
+        let has_answered = |voter| voter == id || peers[voter].round_acked >= newest;
         if !node.membership.has_quorum(has_answered) {
             return;
         }
@@ -430,7 +431,7 @@ impl Leader {
 
     /// Handles entries that were read from storage for a peer.
     pub(crate) fn on_loaded(&mut self, node: &mut Node, peer: NodeId, entries: Entries) {
-        let Some(progress) = self.peers.get_mut(&peer) else { return };
+        let Some(progress) = self.peers.get_mut(peer) else { return };
         progress.loading = false;
         let known = |entry: &Entry| node.log.term_at(entry.index) == Some(entry.term);
         let wanted = entries.first().is_some_and(|first| first.index == progress.next);
@@ -442,7 +443,7 @@ impl Leader {
 
     /// Handles the end of a snapshot transfer.
     pub(crate) fn on_snapshot_sent(&mut self, node: &mut Node, peer: NodeId, last: Option<Index>) {
-        let Some(progress) = self.peers.get_mut(&peer) else { return };
+        let Some(progress) = self.peers.get_mut(peer) else { return };
         progress.on_snapshot_sent(last, &node.log, node.now.0);
         send_appends(node, peer, progress);
     }
@@ -482,10 +483,10 @@ impl Leader {
     /// Checks the invariants.
     pub(crate) fn check(&self, node: &Node) {
         for member in node.membership.members() {
-            let known = member.id == node.id() || self.peers.contains_key(&member.id);
+            let known = member.id == node.id() || self.peers.get(member.id).is_some();
             assert!(known, "the leader tracks every member: {:?}", member.id);
         }
-        for (peer, progress) in &self.peers {
+        for (peer, progress) in self.peers.iter() {
             assert!(
                 progress.matched < progress.next,
                 "acknowledged entries are not sent: {peer:?}"

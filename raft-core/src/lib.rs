@@ -22,6 +22,8 @@
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
+// The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
+// changes to them with `benches/pump.rs`.
 #![cfg_attr(not(feature = "std"), no_std)]
 
 extern crate alloc;
@@ -42,6 +44,7 @@ mod membership;
 mod message;
 mod node;
 mod pauses;
+mod peers;
 mod ports;
 mod progress;
 mod proposals;

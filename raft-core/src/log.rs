@@ -29,11 +29,12 @@ pub(crate) struct Log {
     writing: VecDeque<(Ticket, Index, Untracked<Instant>)>,
 }
 
-/// Entries that were appended together, and their size.
+/// Entries that were appended together, and their indexes. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Chunk {
     entries: Entries,
-    bytes: usize,
+    first: Index,
+    last: Index,
 }
 
 /// A change of the log that must be written to storage.
@@ -44,12 +45,13 @@ pub(crate) struct LogChange {
 }
 
 impl Chunk {
-    fn first(&self) -> Index {
-        self.entries[0].index
+    fn new(entries: Entries) -> Self {
+        let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
+        Self { entries, first, last }
     }
 
-    fn last(&self) -> Index {
-        Index(self.first().0 + self.entries.len() as u64 - 1)
+    fn bytes(&self) -> usize {
+        self.entries.size_bytes()
     }
 }
 
@@ -100,21 +102,16 @@ impl Log {
     }
 
     /// Appends entries at the end of the log.
+    #[inline(always)]
     pub(crate) fn append(&mut self, entries: Entries) {
-        let Some(first) = entries.first() else { return };
-        let (mut run, mut start) = (first.term, first.index);
-        let mut bytes = 0;
-        for entry in entries.iter() {
-            if entry.term != run {
-                self.terms.push(start, entry.index.prev(), run);
-                (run, start) = (entry.term, entry.index);
-            }
-            bytes += entry.size_bytes();
+        if entries.is_empty() {
+            return;
         }
-        let last = entries[entries.len() - 1].index;
-        self.terms.push(start, last, run);
-        self.recent_bytes += bytes;
-        self.recent.push_back(Chunk { entries, bytes });
+        for run in entries.chunk_by(|one, next| one.term == next.term) {
+            self.terms.push(run[0].index, run[run.len() - 1].index, run[0].term);
+        }
+        self.recent_bytes += entries.size_bytes();
+        self.recent.push_back(Chunk::new(entries));
     }
 
     /// Appends a leader's entries after `previous` (Raft §5.3, AppendEntries steps 2 to 4). Returns
@@ -150,18 +147,17 @@ impl Log {
             *index = (*index).min(last);
         }
         while let Some(chunk) = self.recent.back_mut() {
-            if chunk.last() <= last {
+            if chunk.last <= last {
                 break;
             }
-            self.recent_bytes -= chunk.bytes;
-            if chunk.first() > last {
+            self.recent_bytes -= chunk.bytes();
+            if chunk.first > last {
                 self.recent.pop_back();
                 continue;
             }
-            let kept = (last.0 - chunk.first().0 + 1) as usize;
-            chunk.entries = chunk.entries.slice(0..kept);
-            chunk.bytes = chunk.entries.size_bytes();
-            self.recent_bytes += chunk.bytes;
+            let kept = (last.0 - chunk.first.0 + 1) as usize;
+            *chunk = Chunk::new(chunk.entries.slice(0..kept));
+            self.recent_bytes += chunk.bytes();
         }
     }
 
@@ -169,18 +165,17 @@ impl Log {
     pub(crate) fn compact(&mut self, base: LogPosition) {
         self.terms.compact(base);
         while let Some(chunk) = self.recent.front_mut() {
-            if chunk.first() > base.index {
+            if chunk.first > base.index {
                 break;
             }
-            self.recent_bytes -= chunk.bytes;
-            if chunk.last() <= base.index {
+            self.recent_bytes -= chunk.bytes();
+            if chunk.last <= base.index {
                 self.recent.pop_front();
                 continue;
             }
-            let gone = (base.index.0 - chunk.first().0 + 1) as usize;
-            chunk.entries = chunk.entries.slice(gone..chunk.entries.len());
-            chunk.bytes = chunk.entries.size_bytes();
-            self.recent_bytes += chunk.bytes;
+            let gone = (base.index.0 - chunk.first.0 + 1) as usize;
+            *chunk = Chunk::new(chunk.entries.slice(gone..chunk.entries.len()));
+            self.recent_bytes += chunk.bytes();
         }
     }
 
@@ -220,42 +215,40 @@ impl Log {
 
     /// Returns the index of the first entry in memory, or the one after the last entry.
     pub(crate) fn recent_first(&self) -> Index {
-        self.recent.front().map_or(self.last_index().next(), Chunk::first)
+        self.recent.front().map_or(self.last_index().next(), |chunk| chunk.first)
     }
 
     /// Returns the entries `first..=last` up to `bytes_max`, but at least one, or `None` if `first`
-    /// is not in memory. Entries that were appended together are shared, not copied.
+    /// is not in memory. A whole chunk is shared; otherwise only the payloads are.
     pub(crate) fn recent(&self, first: Index, last: Index, bytes_max: usize) -> Option<Entries> {
-        // Fast path: the newest entries, exactly as they were appended.
-        if let Some(newest) = self.recent.back()
-            && (newest.first(), newest.last()) == (first, last)
-            && newest.bytes <= bytes_max
-        {
+        let newest = self.recent.back()?;
+        if (newest.first, newest.last) == (first, last) && newest.bytes() <= bytes_max {
             return Some(newest.entries.clone());
         }
+        self.search_recent(first, last, bytes_max)
+    }
+
+    #[inline(never)]
+    fn search_recent(&self, first: Index, last: Index, bytes_max: usize) -> Option<Entries> {
         if first < self.recent_first() || first > last || last > self.last_index() {
             return None;
         }
         let newest = self.recent.len() - 1;
-        let at = if self.recent[newest].first() <= first {
+        let at = if self.recent[newest].first <= first {
             newest
         } else {
-            self.recent.partition_point(|chunk| chunk.first() <= first) - 1
+            self.recent.partition_point(|chunk| chunk.first <= first) - 1
         };
         let chunk = &self.recent[at];
-        if first == chunk.first() && last == chunk.last() && chunk.bytes <= bytes_max {
-            return Some(chunk.entries.clone());
-        }
-        let start = (first.0 - chunk.first().0) as usize;
+        let start = (first.0 - chunk.first.0) as usize;
         let count = (last.0 - first.0 + 1) as usize;
         let (taken, bytes) = fitting(&chunk.entries[start..], count, bytes_max);
-        let head = chunk.entries.slice(start..start + taken);
         let whole = start + taken == chunk.entries.len();
-        // Combine small chunks into one message. Large chunks are sent alone, without a copy.
+        // Combine small chunks into one message. Large chunks are sent alone.
         if taken == count || !whole || bytes >= bytes_max / 2 {
-            return Some(head);
+            return Some(chunk.entries.slice(start..start + taken));
         }
-        let (mut all, mut bytes): (Vec<Entry>, usize) = (head.to_vec(), bytes);
+        let (mut all, mut bytes): (Vec<Entry>, usize) = (chunk.entries[start..].to_vec(), bytes);
         for chunk in self.recent.range(at + 1..) {
             let room = bytes_max.saturating_sub(bytes);
             if chunk.entries[0].size_bytes() > room || all.len() == count {
@@ -273,9 +266,9 @@ impl Log {
 
     /// Returns the size of the entries after `index` that are in memory.
     pub(crate) fn bytes_after(&self, index: Index) -> usize {
-        let newer = self.recent.iter().rev().take_while(|chunk| chunk.last() > index);
-        let size = |chunk: &Chunk| match chunk.first() > index {
-            true => chunk.bytes,
+        let newer = self.recent.iter().rev().take_while(|chunk| chunk.last > index);
+        let size = |chunk: &Chunk| match chunk.first > index {
+            true => chunk.bytes(),
             false => {
                 chunk.entries.iter().filter(|it| it.index > index).map(Entry::size_bytes).sum()
             }
@@ -287,10 +280,10 @@ impl Log {
     pub(crate) fn evict(&mut self, bytes_max: usize) {
         while self.recent_bytes > bytes_max {
             let Some(oldest) = self.recent.front() else { break };
-            if oldest.last() > self.durable {
+            if oldest.last > self.durable {
                 break;
             }
-            self.recent_bytes -= oldest.bytes;
+            self.recent_bytes -= oldest.bytes();
             self.recent.pop_front();
         }
     }
@@ -317,7 +310,7 @@ impl Log {
             }
         }
         assert_eq!(next, self.last_index().next(), "recent entries end where the log ends");
-        let bytes: usize = self.recent.iter().map(|chunk| chunk.bytes).sum();
+        let bytes: usize = self.recent.iter().map(|chunk| chunk.bytes()).sum();
         assert_eq!(bytes, self.recent_bytes, "the size of the recent entries is correct");
     }
 }

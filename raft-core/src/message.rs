@@ -23,6 +23,7 @@ pub struct Envelope {
 /// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[repr(u8)]
 pub enum Message {
     /// Asks whether the receiver would vote for the sender in the next term (thesis §9.6). Changes
     /// no state.

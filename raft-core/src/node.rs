@@ -311,6 +311,7 @@ impl Node {
 
     /// Sends a message that does not depend on durable state. Drops it if its term is not durable
     /// yet.
+    #[inline(always)] // Builds the message in place.
     pub(crate) fn send(&mut self, to: NodeId, message: Message) {
         if self.term_ticket > self.durable_ticket {
             return;
@@ -320,6 +321,7 @@ impl Node {
     }
 
     /// Sends a message once all changes up to the end of the current event are durable.
+    #[inline(always)]
     pub(crate) fn send_when_durable(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, message);
         self.defer(Deferred::Send(envelope));
@@ -340,6 +342,7 @@ impl Node {
         });
     }
 
+    #[inline(always)]
     fn defer(&mut self, item: Deferred) {
         const NEVER: Ticket = Ticket(u64::MAX);
         self.outbox.push_back((NEVER, item));
@@ -380,18 +383,14 @@ impl Node {
         self.log.evict(self.config.recent_bytes_max);
         // The log is repaired once it reaches its former end again, or has entries of a later term:
         // then the missing entries were not committed.
-        let held = self.log.position_at(self.log.durable());
-        if self
-            .repair_target
-            .is_some_and(|repair_target| held.is_some_and(|held| held >= repair_target.last))
-        {
-            self.repair_target = None;
-        }
+        let log = &self.log;
+        self.repair_target.take_if(|target| log.position_at(log.durable()) >= Some(target.last));
         self.send_deferred()
     }
 
     /// Sends the messages whose writes are durable. Returns whether this candidate's vote for
     /// itself is among them.
+    #[inline(always)]
     fn send_deferred(&mut self) -> bool {
         let durable = self.durable_ticket;
         let mut own_vote = false;
@@ -444,16 +443,22 @@ impl Node {
             self.proposals.on_timer(Instant(u64::MAX), &mut self.effects);
             return;
         }
-        self.write();
+        let state = HardState { term: self.term, vote: self.vote, commit: self.commit };
+        // A new commit index alone needs no write, because the node learns it again after a restart.
+        let is_promise =
+            (self.written_state.term, self.written_state.vote) != (state.term, state.vote);
+        if is_promise || self.change.is_some() || self.mark.is_some() {
+            self.write(state);
+        }
         if self.deferred_in_event > 0 {
             for (needs, _) in self.outbox.iter_mut().rev().take(self.deferred_in_event) {
                 *needs = self.newest_ticket;
             }
             self.deferred_in_event = 0;
-            // Without a write in progress, messages are sent immediately. A candidacy always
-            // writes.
-            let own_vote = self.send_deferred();
-            assert!(!own_vote, "a candidate's own vote needs a write");
+            if self.durable_ticket == self.newest_ticket {
+                let own_vote = self.send_deferred(); // No write is in progress.
+                assert!(!own_vote, "a candidate's own vote needs a write");
+            }
         }
         if self.applying < self.log.base().index {
             // The log no longer has the next entries for the state machine, so restore a snapshot.
@@ -472,15 +477,8 @@ impl Node {
         }
     }
 
-    /// Writes the changes of this event, if there are any. A new commit index alone needs no write,
-    /// because the node learns it again after a restart.
-    fn write(&mut self) {
-        let state = HardState { term: self.term, vote: self.vote, commit: self.commit };
-        let is_promise =
-            (self.written_state.term, self.written_state.vote) != (state.term, state.vote);
-        if !is_promise && self.change.is_none() && self.mark.is_none() {
-            return;
-        }
+    /// Writes the changes of this event.
+    fn write(&mut self, state: HardState) {
         let LogChange { truncate, entries } = self.change.take().unwrap_or_default();
         if let Some(last) = truncate {
             self.retention.truncate(last);

@@ -52,12 +52,16 @@ impl Pauses {
     }
 
     /// Records a pause that has ended now.
+    #[inline]
     pub(crate) fn record(&mut self, pause: Duration, now: Instant, config: &Config) {
-        let is_over = now > self.until;
-        if pause <= self.longest && !is_over {
-            return; // The common case, for every message of the leader.
+        if pause > self.longest || now > self.until {
+            self.update(pause, now, config);
         }
-        if is_over {
+    }
+
+    #[cold]
+    fn update(&mut self, pause: Duration, now: Instant, config: &Config) {
+        if now > self.until {
             (self.longest_before, self.longest) = (self.longest, Duration::ZERO);
             self.until = now + config.election_timeout * MEMORY;
         }

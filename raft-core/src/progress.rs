@@ -112,6 +112,7 @@ impl Rejoin {
 
 /// The way in which a peer receives entries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[repr(u8)]
 pub(crate) enum ProgressState {
     /// The position at which the logs agree is unknown. Only one append is sent at a time.
     Probe {

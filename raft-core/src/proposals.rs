@@ -101,6 +101,7 @@ impl Proposals {
     }
 
     /// Ends the proposals whose outcome is decided by a new commit index.
+    #[inline]
     pub(crate) fn on_commit(&mut self, commit: Index, log: &Log, effects: &mut Vec<Effect>) {
         while let Some(appended) = self.appended.front_mut() {
             if appended.first > commit {
@@ -111,6 +112,13 @@ impl Proposals {
                 Some(rest) => *appended = rest,
             }
         }
+        if !self.orphaned.is_empty() {
+            self.resolve_orphaned(commit, log, effects);
+        }
+    }
+
+    #[cold]
+    fn resolve_orphaned(&mut self, commit: Index, log: &Log, effects: &mut Vec<Effect>) {
         let newest = log.term_at(commit);
         self.orphaned.retain_mut(|(appended, _)| {
             match appended.resolve_up_to(commit, log, effects) {

@@ -51,6 +51,7 @@ pub struct Raft {
 
 /// The role, with the state that exists only in this role.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[repr(u8)]
 pub(crate) enum Role {
     Follower(Follower),
     PreCandidate(PreCandidate),
@@ -135,11 +136,12 @@ impl Raft {
     ///
     /// This never fails: outdated events are ignored, and refusals are effects. If `now` is earlier
     /// than in a previous call, the previous time is used.
+    #[inline(always)] // Leaves one branch if the caller knows the kind of the event.
     pub fn handle(&mut self, now: Instant, event: Event, effects: &mut Vec<Effect>) {
         if let Event::Applied(index) = event {
             return self.node.on_applied(index); // No effect follows from it.
         }
-        let before = self.node.config.check_invariants.then(|| Summary::of(self));
+        let before = self.node.config.check_invariants.then(|| Box::new(Summary::of(self)));
         mem::swap(&mut self.node.effects, effects);
         self.node.now.0 = self.node.now.0.max(now);
         if self.node.failed {
@@ -147,8 +149,7 @@ impl Raft {
         } else {
             self.dispatch(event);
         }
-        self.node.end_event();
-        self.report_role_change();
+        self.end_event();
         mem::swap(&mut self.node.effects, effects);
         if let Some(before) = before {
             before.check(self);
@@ -176,6 +177,7 @@ impl Raft {
     }
 
     /// Handles an event after a storage failure. This node no longer takes part in the protocol.
+    #[inline(always)]
     fn dispatch_failed(&mut self, event: Event) {
         match event {
             Event::Propose { requests, .. } | Event::Read { requests, .. } => {
@@ -322,22 +324,29 @@ impl Raft {
         }
     }
 
+    fn end_event(&mut self) {
+        self.node.end_event();
+        let known = &self.reported_role;
+        if (known.term, known.role, known.leader) != (self.node.term, self.role(), self.leader()) {
+            self.report_role_change();
+        }
+    }
+
+    #[cold]
     fn report_role_change(&mut self) {
         let (term, role, leader) = (self.node.term, self.role(), self.leader());
         let known = self.reported_role;
-        if (known.term, known.role, known.leader) != (term, role, leader) {
-            self.reported_role = RoleChange { term, role, leader, last: self.node.log.last() };
-            self.node.effects.push(Effect::RoleChanged(self.reported_role));
-            if leader.is_some() && (known.term, known.leader) != (term, leader) {
-                let answered_by = match self.node.lost_leader.take() {
-                    // A leader that was lost and replaced is not expected to reply.
-                    Some(lost) if Some(lost) != leader => self.node.now.0,
-                    // A heartbeat interval is at least half a round trip.
-                    Some(_) | None => self.node.now.0 + self.node.config.heartbeat_interval * 2,
-                };
-                self.node.proposals.on_new_leader(answered_by);
-            }
-            self.node.resolve_transfer(|_| leader.is_some(), leader);
+        self.reported_role = RoleChange { term, role, leader, last: self.node.log.last() };
+        self.node.effects.push(Effect::RoleChanged(self.reported_role));
+        if leader.is_some() && (known.term, known.leader) != (term, leader) {
+            let answered_by = match self.node.lost_leader.take() {
+                // A leader that was lost and replaced is not expected to reply.
+                Some(lost) if Some(lost) != leader => self.node.now.0,
+                // A heartbeat interval is at least half a round trip.
+                Some(_) | None => self.node.now.0 + self.node.config.heartbeat_interval * 2,
+            };
+            self.node.proposals.on_new_leader(answered_by);
         }
+        self.node.resolve_transfer(|_| leader.is_some(), leader);
     }
 }

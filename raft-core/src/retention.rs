@@ -23,6 +23,8 @@ struct Stretch {
     /// `None` if the entries were written before the start.
     bytes: Option<u64>,
     since: Instant,
+    /// Entries from this time on begin the next stretch.
+    until: Instant,
 }
 
 impl Retention {
@@ -32,7 +34,7 @@ impl Retention {
         let ends = (1..=u128::from(STRETCHES))
             .map(|part| Index(base.0 + (entries * part / u128::from(STRETCHES)) as u64));
         let mut stretches: VecDeque<Stretch> =
-            ends.map(|last| Stretch { last, bytes: None, since: now }).collect();
+            ends.map(|last| Stretch { last, bytes: None, since: now, until: now }).collect();
         let mut before = base;
         stretches.retain(|stretch| core::mem::replace(&mut before, stretch.last) < stretch.last);
         Self(stretches)
@@ -41,18 +43,18 @@ impl Retention {
     /// Adds entries that are being written now.
     pub(crate) fn add(&mut self, last: Index, bytes: usize, now: Instant, config: &Config) {
         let bytes = bytes as u64;
-        let (bytes_max, age_max) =
-            (config.log_retention_bytes / u64::from(STRETCHES), config.log_retention / STRETCHES);
+        let bytes_max = config.log_retention_bytes / u64::from(STRETCHES);
         if let Some(newest) = self.0.back_mut()
             && let Some(held) = &mut newest.bytes
             && *held + bytes <= bytes_max
-            && now.since(newest.since) < age_max
+            && now < newest.until
         {
             *held += bytes;
             newest.last = last;
             return;
         }
-        self.0.push_back(Stretch { last, bytes: Some(bytes), since: now });
+        let until = now + config.log_retention / STRETCHES;
+        self.0.push_back(Stretch { last, bytes: Some(bytes), since: now, until });
         if self.0.len() > STRETCHES_MAX
             && let Some(oldest) = self.0.pop_front()
             && let Some(next) = self.0.front_mut()

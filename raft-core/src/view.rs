@@ -154,7 +154,7 @@ impl Raft {
             needs_snapshot: matches!(progress.state, ProgressState::Snapshot),
         };
         leader.into_iter().flat_map(move |leader| {
-            leader.peers.iter().map(move |(&id, progress)| view(leader, id, progress))
+            leader.peers.iter().map(move |(id, progress)| view(leader, id, progress))
         })
     }
 
@@ -169,9 +169,9 @@ impl Raft {
     /// Returns the last matching index of each peer. Empty unless this node is the leader.
     pub fn matched(&self) -> impl Iterator<Item = (NodeId, Index)> + '_ {
         let peers = match &self.role {
-            Role::Leader(role) => Some(&role.peers),
+            Role::Leader(role) => Some(role.peers.iter()),
             _ => None,
         };
-        peers.into_iter().flatten().map(|(&peer, progress)| (peer, progress.matched))
+        peers.into_iter().flatten().map(|(peer, progress)| (peer, progress.matched))
     }
 }

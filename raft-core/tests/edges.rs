@@ -72,11 +72,11 @@ impl Hand {
     fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.raft.handle(self.now, event, &mut effects);
-        let tickets = effects.iter().filter_map(|effect| match effect {
+        let mut tickets = effects.iter().filter_map(|effect| match effect {
             Effect::Persist(write) => Some(write.ticket),
             _ => None,
         });
-        self.newest = tickets.last().unwrap_or(self.newest);
+        self.newest = tickets.next_back().unwrap_or(self.newest);
         effects
     }
 

@@ -144,7 +144,7 @@ impl Leader {
 
     /// Returns whether a learner could vote now: it has caught up, and works.
     fn is_ready(&self, node: &Node, id: NodeId) -> bool {
-        self.peers.get(&id).is_some_and(|progress| {
+        self.peers.get(id).is_some_and(|progress| {
             let catch_up = progress.catch_up.as_ref();
             let has_caught_up = catch_up.is_some_and(|catch_up| catch_up.done);
             has_caught_up && self.works(node, id)
@@ -163,7 +163,7 @@ impl Leader {
             return node.log.durable() >= lag_threshold && !node.is_stalled();
         }
         let (now, timeout) = (node.now.0, node.config.election_timeout);
-        self.peers.get(&id).is_some_and(|progress| progress.works(now, timeout, lag_threshold))
+        self.peers.get(id).is_some_and(|progress| progress.works(now, timeout, lag_threshold))
     }
 
     /// Appends the probe entry that the voters in `after` must hold before the joint phase begins.
@@ -178,7 +178,7 @@ impl Leader {
     /// Returns the reason why the joint phase cannot begin yet, if there is one.
     fn joint_obstacle(&self, node: &Node, pending: &PendingJoint) -> Option<ChangeError> {
         let PendingJoint { after, probe, .. } = pending;
-        let held = |id| match self.peers.get(&id) {
+        let held = |id| match self.peers.get(id) {
             _ if id == node.id() => node.log.durable(),
             progress => progress.map_or(Index::ZERO, |progress| progress.matched),
         };
@@ -228,7 +228,7 @@ impl Leader {
         let (now, timeout) = (node.now.0, node.config.election_timeout);
         let is_live = |id| {
             let is_live = |progress: &Progress| progress.is_live(now, timeout);
-            id == node.id() || self.peers.get(&id).is_some_and(is_live)
+            id == node.id() || self.peers.get(id).is_some_and(is_live)
         };
         let is_held_up =
             !self.has_working_quorum(node, joint) && self.has_working_quorum(node, before);
@@ -257,8 +257,7 @@ impl Leader {
     pub(super) fn track_members(&mut self, node: &Node) {
         let (last, now) = (node.log.last_index(), node.now.0);
         for member in node.membership.members().iter().filter(|member| member.id != node.id()) {
-            let fresh = || Progress::new(last, now);
-            let progress = self.peers.entry(member.id).or_insert_with(fresh);
+            let progress = self.peers.get_or_insert(member.id, Progress::new(last, now));
             progress.untrack_at = None; // Its removal may have been reverted.
             if node.membership.is_voter(member.id) {
                 progress.catch_up = None;
@@ -267,8 +266,8 @@ impl Leader {
             }
         }
         let untrack_at = Untracked(now + node.config.election_timeout * REMOVAL_NOTICE);
-        for (id, progress) in &mut self.peers {
-            if node.membership.member(*id).is_none() && progress.untrack_at.is_none() {
+        for (id, progress) in self.peers.iter_mut() {
+            if node.membership.member(id).is_none() && progress.untrack_at.is_none() {
                 progress.untrack_at = Some(untrack_at);
             }
         }
@@ -347,6 +346,6 @@ impl Leader {
                 node.now.0 < at.0 && !knows
             })
         };
-        self.peers.retain(|_, progress| stays(progress));
+        self.peers.retain(stays);
     }
 }

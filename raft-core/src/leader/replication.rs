@@ -17,7 +17,15 @@ pub(super) fn has_room(node: &Node, progress: &Progress) -> bool {
 }
 
 /// Sends the entries that the peer is missing, within the limits of its window.
+#[inline]
 pub(super) fn send_appends(node: &mut Node, peer: NodeId, progress: &mut Progress) {
+    let is_probing = matches!(progress.state, ProgressState::Probe { .. });
+    if is_probing || progress.next <= node.log.last_index() {
+        fill_window(node, peer, progress);
+    }
+}
+
+fn fill_window(node: &mut Node, peer: NodeId, progress: &mut Progress) {
     let last = node.log.last_index();
     while has_room(node, progress) && !progress.loading {
         let probing = matches!(progress.state, ProgressState::Probe { .. });
@@ -57,6 +65,7 @@ pub(super) enum CommitNotice {
 
 /// Sends the commit index to the peer if no append has carried it, unless the message may be
 /// delayed.
+#[inline(always)]
 pub(super) fn send_or_delay_commit(
     node: &mut Node,
     peer: NodeId,
@@ -71,6 +80,7 @@ pub(super) fn send_or_delay_commit(
     CommitNotice::UpToDate
 }
 
+#[inline(always)]
 pub(super) fn send_commit(node: &mut Node, peer: NodeId, progress: &mut Progress) {
     let commit = node.commit.min(progress.matched);
     if progress.commit_sent < commit {
@@ -81,6 +91,7 @@ pub(super) fn send_commit(node: &mut Node, peer: NodeId, progress: &mut Progress
 
 /// Sends these entries, which begin at the peer's next index. Requests a snapshot instead if the
 /// log was compacted past that index in the meantime.
+#[inline(always)]
 pub(super) fn send_append(
     node: &mut Node,
     peer: NodeId,

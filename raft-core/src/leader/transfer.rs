@@ -89,7 +89,7 @@ impl Leader {
     pub(super) fn try_send_timeout_now(&mut self, node: &mut Node) {
         let Some(transfer) = &mut self.transfer else { return };
         let (in_force, _) = node.configurations.newest();
-        let matched = self.peers.get(&transfer.to).map(|progress| progress.matched);
+        let matched = self.peers.get(transfer.to).map(|progress| progress.matched);
         let is_ready = matched == Some(node.log.last_index()) && in_force <= node.commit;
         if !transfer.is_sent && is_ready {
             transfer.is_sent = true;
@@ -127,7 +127,7 @@ impl Leader {
     pub(super) fn best_successor(&self, node: &Node) -> Option<NodeId> {
         let rank = |id: &NodeId| {
             let priority = node.membership.member(*id).map(|member| member.priority);
-            (priority, self.peers[id].matched)
+            (priority, self.peers[*id].matched)
         };
         let is_able = |id: &NodeId| {
             // Exclude voters that leave with the joint phase.
@@ -137,7 +137,7 @@ impl Leader {
     }
 
     fn could_lead(&self, node: &Node, peer: NodeId) -> bool {
-        self.keeps_up(node, &self.peers[&peer])
+        self.keeps_up(node, &self.peers[peer])
     }
 
     /// Transfers leadership to an up-to-date member with a higher priority. A pause after each
@@ -153,7 +153,7 @@ impl Leader {
         else {
             return;
         };
-        if self.peers[&best].matched >= node.commit {
+        if self.peers[best].matched >= node.commit {
             self.preferred_transfer_at.0 =
                 node.now.0 + node.config.election_timeout * PREFERRED_TRANSFER_PAUSE;
             self.start_transfer(node, best, None);

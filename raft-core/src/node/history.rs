@@ -11,6 +11,7 @@ use crate::{Effect, Index, Membership, Payload, Snapshot, SnapshotMark};
 impl Node {
     /// Records a change of the log, which is written at the end of this event. New configurations
     /// take effect immediately, and truncated ones lose their effect (Raft §6).
+    #[inline(always)]
     pub(crate) fn change(&mut self, change: LogChange) {
         if change.truncate.is_none() && change.entries.is_empty() {
             return;
@@ -29,6 +30,7 @@ impl Node {
     }
 
     /// Puts the newest configuration into force (Raft §6).
+    #[inline(always)]
     fn reconfigure(&mut self) {
         let (index, newest) = self.configurations.newest();
         if !Arc::ptr_eq(&self.membership, newest) {

@@ -73,6 +73,7 @@ impl Raft {
     }
 
     /// Adopts a newer term and becomes a follower in it (Raft §5.1).
+    #[cold]
     fn enter_term(&mut self, term: Term) {
         // Keep the election timeout. Only a message from the leader or a granted vote resets it
         // (Raft §5.2). Otherwise a candidate that cannot win could keep others from campaigning
@@ -106,6 +107,7 @@ impl Raft {
 
     /// Handles a message of an older term. The reply carries the current term, so that an outdated
     /// leader or candidate steps down (Raft §5.1).
+    #[cold]
     fn on_older_term(&mut self, from: NodeId, term: Term, message: &Message) {
         let answer = match *message {
             Message::Vote { .. } => Message::VoteReply { granted: false },
@@ -213,6 +215,7 @@ impl Raft {
         }
     }
 
+    #[cold]
     fn on_vote(&mut self, candidate: NodeId, last: LogPosition) {
         if self.node.on_vote(candidate, last) == Verdict::Refused {
             return;

@@ -48,6 +48,7 @@ impl Raft {
 
     /// Returns this node's state as a follower of `leader`. A candidate first becomes a follower,
     /// because its term already has a leader (Raft §5.2).
+    #[inline]
     pub(super) fn as_follower_of(&mut self, leader: NodeId) -> Option<(&mut Follower, &mut Node)> {
         if matches!(self.role, Role::PreCandidate(_) | Role::Candidate(_)) {
             self.become_follower(Some(leader));
@@ -77,12 +78,14 @@ impl Raft {
         }
     }
 
+    #[cold]
     pub(super) fn try_become_leader(&mut self) {
         if matches!(&self.role, Role::Candidate(role) if role.wins(&self.node)) {
             self.role = Role::Leader(Box::new(Leader::new(&mut self.node)));
         }
     }
 
+    #[cold]
     pub(super) fn become_follower(&mut self, leader: Option<NodeId>) {
         self.leave_role();
         self.role = Role::Follower(Follower::new(&mut self.node, leader));
@@ -98,6 +101,7 @@ impl Raft {
         }
     }
 
+    #[cold]
     pub(super) fn become_candidate(&mut self, reason: CampaignReason) {
         self.leave_role();
         self.role = Role::Candidate(Candidate::new(&mut self.node, reason));
