@@ -55,6 +55,9 @@ impl Cores {
         let Self { payloads, nodes, now, effects, performing, .. } = self;
         while effects.iter().any(|effects| !effects.is_empty()) {
             for at in 0..3 {
+                if effects[at].is_empty() {
+                    continue;
+                }
                 mem::swap(&mut effects[at], performing);
                 for effect in performing.drain(..) {
                     match effect {
