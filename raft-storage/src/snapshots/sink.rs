@@ -14,9 +14,8 @@ use crate::check::Crc32c;
 use crate::disk::{Access, DiskFile, read_full, write_full};
 use crate::error::{DiskError, SnapshotError};
 
-/// The number of bytes written between syncs. A single sync of several gigabytes at the end would
-/// delay the syncs of the log.
-const SYNC_BYTES: u64 = 8 << 20;
+/// The number of bytes written between syncs. A sync of the log on the same disk waits for them.
+const SYNC_BYTES: u64 = 1 << 20;
 
 /// A snapshot that is being written.
 pub(super) struct Sink {
