@@ -60,6 +60,12 @@ struct Control {
     failed: Option<StoreError>,
 }
 
+impl Control {
+    fn is_flush_waiting(&self, durable: Index) -> bool {
+        self.is_flush_requested || self.flush_up_to > durable
+    }
+}
+
 impl Shared {
     pub fn new(state: State) -> Self {
         let progress = watch::Sender::new(Progress::from(&*state.base));
@@ -213,8 +219,7 @@ impl Shared {
             let left = flush_at.saturating_duration_since(Instant::now());
             if control.is_stopping {
                 return Task::Stop;
-            } else if control.is_flush_requested || control.flush_up_to > durable || left.is_zero()
-            {
+            } else if control.is_flush_waiting(durable) || left.is_zero() {
                 control.is_flush_requested = false;
                 return Task::Flush;
             } else if sweep_is_due {
@@ -271,7 +276,7 @@ fn run(shared: &Shared, interval: Duration) {
             Task::Sweep => {}
             Task::Stop => return,
         }
-        match run_task(shared, task) {
+        match run_task(shared, task, flush_at) {
             Ok(is_due) => sweep_is_due = is_due,
             Err(error) => {
                 shared.fail(error);
@@ -285,7 +290,7 @@ fn run(shared: &Shared, interval: Duration) {
 }
 
 /// Flushes, or does one step of a sweep. Returns true if there is more to sweep.
-fn run_task(shared: &Shared, task: Task) -> Result<bool, StoreError> {
+fn run_task(shared: &Shared, task: Task, flush_at: Instant) -> Result<bool, StoreError> {
     let (frozen, base) = {
         let mut state = shared.write();
         if task == Task::Flush && state.frozen.is_none() && state.mark != state.base.mark {
@@ -301,8 +306,11 @@ fn run_task(shared: &Shared, task: Task) -> Result<bool, StoreError> {
         }
         None if sweep::is_due(&base) => {
             wait_for_merges(&base.tables, || shared.is_obsolete(&base));
-            let _timed = shared.meter.commits.start_timer();
-            sweep::step(&base, sweep::STEP_CHANGES)?
+            sweep::step(&base, sweep::STEP_CHANGES, || {
+                let control = shared.control();
+                let is_requested = control.is_flush_waiting(base.mark.applied);
+                is_requested || control.is_stopping || flush_at <= Instant::now()
+            })?
         }
         None => return Ok(false),
     };

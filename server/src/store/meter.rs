@@ -10,7 +10,7 @@ use crate::proto::etcdserverpb::response_op;
 /// share their counts.
 #[derive(Clone, Debug)]
 pub struct StoreMeter {
-    /// Duration of flushes and sweep steps.
+    /// Duration of flushes.
     pub commits: Histogram,
     /// Range requests outside of transactions.
     pub ranges: IntCounter,

@@ -9,6 +9,8 @@
 //! could restore a state that still needs the deleted versions. The progress of the sweep is part
 //! of the mark.
 
+use std::time::Duration;
+
 use super::base::{Base, LocalMark};
 use super::error::StoreError;
 use super::flush::{remove, write_mark};
@@ -16,8 +18,15 @@ use super::format::{Revision, index_row};
 use super::tables::Tables;
 use crate::proto::kontiki::SweepMark;
 
-/// The number of changes that one step examines.
+/// The maximum number of changes that one step examines.
 pub(super) const STEP_CHANGES: usize = 64 * 1024;
+/// The bytes that a step reads before it ends early for a flush. This is more than a flush writes, so
+/// that the sweep keeps up.
+const STEP_BYTES_MIN: u64 = 32 << 20;
+/// Unless a flush is waiting, the sweep pauses after reading this many bytes. All members sweep at
+/// the same time, so a sweep at full speed would delay every quorum.
+const PAUSE_BYTES: u64 = 256 << 10;
+const PAUSE: Duration = Duration::from_millis(1);
 
 /// Returns true if there are compacted versions to delete.
 pub(super) fn is_due(base: &Base) -> bool {
@@ -25,7 +34,11 @@ pub(super) fn is_due(base: &Base) -> bool {
 }
 
 /// Does one step of the sweep, and returns the new view of the tables.
-pub(super) fn step(base: &Base, changes_max: usize) -> Result<Base, StoreError> {
+pub(super) fn step(
+    base: &Base,
+    changes_max: usize,
+    is_flush_waiting: impl Fn() -> bool,
+) -> Result<Base, StoreError> {
     let sweep = &base.local.sweep;
     let (done, target, from) = if sweep.target > sweep.done {
         (sweep.done, sweep.target, Revision { main: sweep.cursor_main, sub: sweep.cursor_sub })
@@ -35,14 +48,22 @@ pub(super) fn step(base: &Base, changes_max: usize) -> Result<Base, StoreError> 
     let mut garbage = Garbage::default();
     let mut cursor = from;
     let mut is_done = true;
+    let (mut read_bytes, mut pause_at) = (0, PAUSE_BYTES);
     for (seen, change) in base.changes(from).enumerate() {
         let change = change?;
         if change.at.main > target {
             break;
         }
-        if seen == changes_max {
+        if seen == changes_max || (read_bytes >= STEP_BYTES_MIN && is_flush_waiting()) {
             (cursor, is_done) = (change.at, false);
             break;
+        }
+        read_bytes += change.kept_bytes();
+        while read_bytes >= pause_at {
+            pause_at += PAUSE_BYTES;
+            if !is_flush_waiting() {
+                std::thread::sleep(PAUSE);
+            }
         }
         if change.keeps_previous(done) && !change.keeps_previous(target) {
             garbage.add(&change.key, change.previous, change.previous_bytes);

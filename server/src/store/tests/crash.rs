@@ -90,7 +90,7 @@ impl ThreadlessStore {
     }
 
     fn sweep(&mut self, changes_max: usize) {
-        let swept = sweep::step(&self.state.base, changes_max).expect("the store works");
+        let swept = sweep::step(&self.state.base, changes_max, || false).expect("the store works");
         self.state.base = Arc::new(swept);
     }
 
@@ -249,4 +249,20 @@ fn random_logs_recover_from_flushes_sweeps_and_crashes_in_any_order() {
         }
         recording.check_recovery(bare_store.crash().path());
     }
+}
+
+/// Writes stop while a flush waits, so a step must not read thousands of large values first.
+#[test]
+fn a_sweep_of_large_values_ends_its_step_for_a_waiting_flush() {
+    let puts = vec![Action::Put(put("key", &"x".repeat(1 << 20))); 40];
+    let mut bare_store = ThreadlessStore::new();
+    for (action, index) in puts.into_iter().chain([compact(41)]).zip(1..) {
+        bare_store.apply(&[Entry { index: Index(index), term: Term(1), payload: command(action) }]);
+    }
+    bare_store.flush();
+    let step = |base| sweep::step(base, sweep::STEP_CHANGES, || true).expect("the store works");
+    let first = step(&bare_store.state.base);
+    assert_eq!((sweep::is_due(&first), first.changes(Revision::NONE).count()), (true, 9));
+    let second = step(&first);
+    assert_eq!((sweep::is_due(&second), second.changes(Revision::NONE).count()), (false, 1));
 }
