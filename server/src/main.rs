@@ -1,5 +1,8 @@
 //! The `kontiki` binary. Its commands are in the library: see [`kontiki_server::cli`].
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> std::process::ExitCode {
     kontiki_server::cli::main()
 }

@@ -129,6 +129,10 @@ struct MixedArgs {
     reads: u8,
 }
 
+/// The allocator of the `kontiki` binary, because this one also runs the nodes.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     if let Some(code) = cli::run_as_node() {
         return code;
