@@ -16,6 +16,7 @@ use super::format::{
     key_row,
 };
 use super::lease::{Lease, Leases};
+use super::runs::Runs;
 use super::scan::Scan;
 use super::span::Span;
 use super::tables::Tables;
@@ -125,7 +126,11 @@ pub(super) fn decode_mark(row: &[u8]) -> Result<(Mark, LocalMark), StoreError> {
 /// A consistent view of the tables. `mark.revision` is the newest revision in `keys`. After a
 /// crash, the other two tables can contain rows of later revisions, which are ignored.
 pub(super) struct Base {
+    // Dropped before `snapshot`, so that a reader never holds the last handle of a deleted file.
+    keys: Runs,
+    revisions: Runs,
     pub tables: Tables,
+    /// The same view, for scans.
     pub snapshot: Snapshot,
     pub mark: Mark,
     pub local: LocalMark,
@@ -134,21 +139,22 @@ pub(super) struct Base {
 }
 
 impl Base {
-    /// Takes a view of the current tables.
+    /// Takes a view of the current tables. No other thread may write them in the meantime.
     pub fn read(tables: Tables) -> Result<Self, StoreError> {
         let snapshot = tables.db.snapshot();
-        let (mark, local) = match snapshot.get(&tables.keys, MARK)? {
+        let (keys, revisions) = (Runs::of(&tables.keys), Runs::of(&tables.revisions));
+        let (mark, local) = match keys.get(MARK)? {
             None => (Mark::empty(), LocalMark::default()),
             Some(row) => decode_mark(&row)?,
         };
         let disk_bytes = tables.disk_bytes();
-        Ok(Self { tables, snapshot, mark, local, disk_bytes })
+        Ok(Self { keys, revisions, tables, snapshot, mark, local, disk_bytes })
     }
 
     /// Returns the version of `key` at revision `at`.
     pub fn find(&self, key: &[u8], at: i64) -> Result<Option<Version>, StoreError> {
-        if let Some(row) = self.snapshot.get(&self.tables.keys, key_row(key))? {
-            let version = decode_version(row.into())?;
+        if let Some(row) = self.keys.get(&key_row(key))? {
+            let version = decode_version(row)?;
             if version.modified.main <= at {
                 return Ok(Some(version));
             }
@@ -187,8 +193,8 @@ impl Base {
 
     /// Returns the change at exactly this revision, unless it was swept.
     pub fn change(&self, at: Revision) -> Result<Option<Change>, StoreError> {
-        let row = self.snapshot.get(&self.tables.revisions, at.row())?;
-        row.map(|row| Change::decode(at, row.into())).transpose()
+        let row = self.revisions.get(&at.row())?;
+        row.map(|row| Change::decode(at, row)).transpose()
     }
 
     /// Returns the changes from `from` on that were not swept, ordered by revision.

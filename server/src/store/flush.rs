@@ -13,6 +13,7 @@ use super::error::StoreError;
 use super::format::{
     Change, INDEX_PUT, MARK, Revision, encode_version, index_row, index_value, key_row,
 };
+use super::pace::Syncs;
 use super::state::Frozen;
 use super::tables::Tables;
 
@@ -102,7 +103,11 @@ fn write_run(
         return Ok(()); // Fjall would leave an empty file behind.
     }
     let mut run = table.start_ingestion()?;
+    let mut syncs = Syncs::of(table);
     for (key, value) in rows {
+        let (key, value): (UserKey, Option<UserValue>) = (key.into(), value.map(Into::into));
+        let bytes = key.len() + value.as_ref().map_or(0, |value| value.len());
+        syncs.on_row(bytes).map_err(fjall::Error::Io)?;
         match value {
             Some(value) => run.write(key, value)?,
             None => run.write_tombstone(key)?,

@@ -14,12 +14,12 @@ use super::base::{LocalMark, Mark};
 use super::error::StoreError;
 use super::flush::write_mark;
 use super::format::MARK;
+use super::pace::Merges;
 
 /// The maximum number of open table files. `server/limits.rs` reserves these descriptors.
 const OPEN_FILES_MAX: usize = 128;
 
-/// The size of the files that merges write. Each file is synced at once, and a sync of the log on the
-/// same disk waits until that is done. With fjall's default of 64 MB, that can take 80 ms.
+/// The size of the files that merges write. Small files keep merges and deletions short.
 const FILE_BYTES: u64 = 8 << 20;
 
 /// Writes wait for background merges while a table has more sorted runs than this.
@@ -39,6 +39,7 @@ pub(super) struct Tables {
     pub keys: Keyspace,
     pub revisions: Keyspace,
     pub index: Keyspace,
+    merges: Merges,
     /// Locked while the tables are rewritten.
     rewriting: Arc<Mutex<()>>,
 }
@@ -76,26 +77,29 @@ impl Tables {
     }
 
     fn open_in(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
+        let merges = Merges::default();
+        let filters = merges.clone();
         // One worker thread merges tables. Fjall's own journal and memtables stay empty, because
         // flushes write complete tables.
         let db = Database::builder(path)
             .cache_size(cache_bytes)
             .max_cached_files(Some(OPEN_FILES_MAX))
             .worker_threads(1)
+            .with_compaction_filter_factories(Arc::new(move |name| Some(filters.filter(name))))
             .open()?;
         let mut newest: Option<Self> = None;
         for generation in generations(&db) {
-            let tables = Self::generation(&db, generation)?;
+            let tables = Self::generation(&db, &merges, generation)?;
             let is_complete = tables.keys.contains_key(MARK)?;
             let leftover = if is_complete { newest.replace(tables) } else { Some(tables) };
             leftover.map_or(Ok(()), Self::delete)?;
         }
-        newest.map_or_else(|| Self::generation(&db, 0), Ok)
+        newest.map_or_else(|| Self::generation(&db, &merges, 0), Ok)
     }
 
     /// Creates the empty tables of the next generation. They are ignored until they have a mark.
     pub fn next_generation(&self) -> Result<Self, StoreError> {
-        Self::generation(&self.db, self.generation + 1)
+        Self::generation(&self.db, &self.merges, self.generation + 1)
     }
 
     /// Deletes these tables. Existing readers can continue: the files are removed when the last
@@ -104,13 +108,14 @@ impl Tables {
         // Delete `keys` first, because it has the mark. After a crash, the rest is then recognized
         // as a leftover.
         for table in [self.keys, self.index, self.revisions] {
+            self.merges.remove(&table);
             self.db.delete_keyspace(table)?;
         }
         Ok(())
     }
 
     /// Opens the tables of a generation, or creates them empty.
-    fn generation(db: &Database, generation: u64) -> Result<Self, StoreError> {
+    fn generation(db: &Database, merges: &Merges, generation: u64) -> Result<Self, StoreError> {
         // Without partitions, the filter and the index of a large table are blocks of a megabyte. They
         // do not fit into the cache, so each search would read them from the file.
         let searched = || {
@@ -132,8 +137,11 @@ impl Tables {
         let keys = db.keyspace(&name("keys"), searched)?;
         let revisions = db.keyspace(&name("revisions"), scanned)?;
         let index = db.keyspace(&name("index"), scanned)?;
-        let rewriting = Arc::default();
-        Ok(Self { db: db.clone(), generation, keys, revisions, index, rewriting })
+        for table in [&keys, &revisions, &index] {
+            merges.add(table);
+        }
+        let (merges, rewriting) = (merges.clone(), Arc::default());
+        Ok(Self { db: db.clone(), generation, keys, revisions, index, merges, rewriting })
     }
 
     /// Rewrites the tables without data that no view can see. This takes long, but does not block
@@ -239,7 +247,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         // Without worker threads, nothing is ever merged.
         let db = Database::builder(directory.path()).worker_threads_unchecked(0).open();
-        let tables = Tables::generation(&db.expect("it opens"), 0).expect("it opens");
+        let tables =
+            Tables::generation(&db.expect("it opens"), &Merges::default(), 0).expect("it opens");
         for run in 0..=RUNS_MAX {
             assert!(!tables.needs_merges(), "after {run} runs");
             write_mark(&tables, &Mark::empty(), &LocalMark::default()).expect("it can be written");

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use fjall::AbstractTree;
+
 use super::{ANYONE, Fixture, eager, lazy, put, range};
 use crate::proto::kontiki::command::Action;
 use crate::store::Options;
@@ -53,4 +55,23 @@ fn a_search_in_a_large_table_reads_few_blocks() {
     }
     let each = (bytes_read() - before) / SEARCHES;
     assert!(each < 24 << 10, "each search read {each} bytes");
+}
+
+/// Fjall holds these locks while it syncs and deletes files.
+#[test]
+fn puts_and_gets_do_not_wait_for_the_end_of_a_merge() {
+    let (mut fixture, long) = (Fixture::new(lazy()), "long".repeat(400));
+    fixture.put("a", &long);
+    fixture.store().flush().expect("the store works");
+    let tables = fixture.reader().0.read().base.tables.clone();
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::scope(|scope| {
+        let _locks = [&tables.keys, &tables.revisions].map(|it| it.tree.get_version_history_lock());
+        scope.spawn(|| {
+            fixture.put("b", "short");
+            sender.send(fixture.reader().range(ANYONE, &range("a", ""))).is_ok()
+        });
+        let found = receiver.recv_timeout(Duration::from_secs(30)).expect("no lock is needed");
+        assert_eq!(found.expect("it succeeds").kvs[0].value, long);
+    });
 }
