@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::load::{self, Load, Mix};
 use super::positive;
 use super::report::Report;
-use super::system::{Kind, Setup, System, Transport, Workplace};
+use super::system::{Kind, NODES, Setup, System, Transport, Workplace};
 use kontiki_server::cli::{Failure, block_on, seconds, stop_requested};
 
 /// Pause before the memory of an idle system is read.
@@ -138,6 +138,7 @@ async fn measure_all(
 
 async fn measure(kind: Kind, args: &CompareArgs, dir: &Path) -> Result<Measured, Failure> {
     let setup = Setup {
+        nodes: NODES,
         etcd: args.etcd.clone(),
         base_port: args.base_port,
         value_bytes: args.value_size,

@@ -14,7 +14,7 @@ use serde::Serialize;
 use tonic::transport::Channel;
 
 use super::resources;
-use super::system::{Kind, Setup, System, Transport, Workplace, or_temporary};
+use super::system::{Kind, NODES, Setup, System, Transport, Workplace, or_temporary};
 use kontiki_server::cli::{Failure, Table, block_on, stop_requested};
 
 /// Time limit for a connection.
@@ -45,7 +45,14 @@ impl ComparisonArgs {
     /// Returns the settings of a cluster without TLS.
     pub(super) fn setup(&self) -> Setup {
         let (etcd, base_port) = (self.etcd.clone(), self.base_port);
-        Setup { etcd, base_port, value_bytes: 0, transport: Transport::Plain, flags: Vec::new() }
+        Setup {
+            etcd,
+            nodes: NODES,
+            base_port,
+            value_bytes: 0,
+            transport: Transport::Plain,
+            flags: Vec::new(),
+        }
     }
 
     /// Fails if there is not enough disk space for the data.

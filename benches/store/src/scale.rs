@@ -24,7 +24,7 @@ use super::fill::fill;
 use super::load::Mix;
 use super::positive;
 use super::requests::Requests;
-use super::system::{Outage, Setup};
+use super::system::{NODES, Outage, Setup};
 use super::wire::{Access, CallError, Connection, Rpc};
 use kontiki_server::cli::{Align, Failure, Table, seconds};
 use steady::{Phase, SteadyLoad, until_idle};
@@ -43,6 +43,9 @@ pub(crate) struct ScaleArgs {
     /// Size of all values on each node, old versions included, in gigabytes
     #[arg(long = "gigabytes", value_name = "GB", default_value = "8", value_parser = gigabytes)]
     bytes: u64,
+    /// Run one node instead of three, which needs much less disk space; no member is replaced
+    #[arg(long)]
+    single_node: bool,
     /// Size of each value in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 4000, value_parser = positive)]
     value_size: usize,
@@ -72,20 +75,22 @@ struct Measured {
 }
 
 pub(super) fn run(args: &ScaleArgs) -> Result<ExitCode, Failure> {
-    args.comparison.require_space(space_bytes(args.bytes))?;
+    args.comparison.require_space(space_bytes(args))?;
     // Data in pages and in merges can need more space than its values.
     let quota = format!("--quota-backend-bytes={}", args.bytes.saturating_mul(4) + (1 << 30));
-    let setup = Setup { flags: vec![quota], ..args.comparison.setup() };
+    let nodes = if args.single_node { 1 } else { NODES };
+    let setup = Setup { nodes, flags: vec![quota], ..args.comparison.setup() };
     comparison::run_with(&args.comparison, &[setup], async |running: &mut Running| {
         measure(running, args).await
     })
 }
 
-/// Returns the disk space that a cluster with `bytes` of values needs: three copies, and two more
-/// while a new member receives a snapshot.
-fn space_bytes(bytes: u64) -> u64 {
+/// Returns the disk space that is needed. A defragmentation needs a second copy of the values. Three
+/// nodes need the most while a new member receives a snapshot.
+fn space_bytes(args: &ScaleArgs) -> u64 {
     const LOGS_BYTES: u64 = 3 << 30;
-    (bytes.saturating_mul(6)).saturating_add(LOGS_BYTES)
+    let copies = if args.single_node { 2 } else { 6 };
+    args.bytes.saturating_mul(copies).saturating_add(LOGS_BYTES)
 }
 
 async fn measure(running: &mut Running, args: &ScaleArgs) -> Result<Measured, Failure> {
@@ -107,8 +112,9 @@ async fn measure(running: &mut Running, args: &ScaleArgs) -> Result<Measured, Fa
     let fill_s = started.elapsed().as_secs_f64();
     eprintln!("{kind:?}: filled in {fill_s:.0} s");
 
-    // The last node is restarted and replaced, so nobody writes to it.
-    connections.pop();
+    if !args.single_node {
+        connections.pop(); // The last node is replaced during the writes.
+    }
     let requests = Requests::new(0, Mix::puts(), keys, args.value_size);
     let (rate, duration_min) = (args.rate, args.duration);
     let mut load = SteadyLoad { connections, requests, rate, duration_min, usual: None };
@@ -129,8 +135,11 @@ async fn measure(running: &mut Running, args: &ScaleArgs) -> Result<Measured, Fa
     let restart_s = started.elapsed().as_secs_f64();
     eprintln!("{kind:?}: restarted in {restart_s:.2} s");
 
-    system.replace(&last).await?;
-    phases.push(load.during("catch-up of a new member", system, until_read(&last, false)).await?);
+    if !args.single_node {
+        system.replace(&last).await?;
+        phases
+            .push(load.during("catch-up of a new member", system, until_read(&last, false)).await?);
+    }
     Ok(Measured {
         version: system.version(),
         keys,

@@ -16,7 +16,7 @@ use kontiki_server::cli::Failure;
 use kontiki_server::cluster::process::{Process, Program, last_lines};
 use kontiki_server::cluster::{NodePlan, PassThrough, Plan};
 
-const NODES: usize = 3;
+pub(super) const NODES: usize = 3;
 const READY_MAX: Duration = Duration::from_secs(60);
 const STOP_MAX: Duration = Duration::from_secs(10);
 const PERIOD: Duration = Duration::from_millis(100);
@@ -58,6 +58,7 @@ pub(super) enum Transport {
 /// Settings shared by all systems.
 pub(super) struct Setup {
     pub(super) etcd: PathBuf,
+    pub(super) nodes: usize,
     /// The first client port.
     pub(super) base_port: u16,
     /// The size of the values returned by the null server.
@@ -131,7 +132,7 @@ impl System {
             tls: setup.transport == Transport::Tls,
             ..PassThrough::default()
         };
-        let plan = Plan::open(&dir, Some(NODES), Some(setup.base_port), &pass)?;
+        let plan = Plan::open(&dir, Some(setup.nodes), Some(setup.base_port), &pass)?;
         plan.check_ports()?;
         plan.save()?;
         let (version, programs) = match kind {
@@ -338,7 +339,7 @@ async fn etcd_version(etcd: &Path) -> Result<String, Failure> {
 
 /// Returns the commands that start a cluster of Kontiki.
 fn kontiki(plan: &Plan) -> Result<Vec<Program>, Failure> {
-    (0..NODES).map(|at| plan.program(at)).collect()
+    (0..plan.nodes.len()).map(|at| plan.program(at)).collect()
 }
 
 /// Returns the commands that start the same cluster with etcd.

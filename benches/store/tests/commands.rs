@@ -38,16 +38,26 @@ fn no_session_is_lost_when_the_leader_is_killed() {
 #[test]
 #[ignore = "slow"]
 fn a_store_keeps_accepting_writes_during_maintenance() {
+    check_maintenance(&["scale", "--rate=20"], 5);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_single_node_is_measured_without_a_new_member() {
+    check_maintenance(&["scale", "--rate=20", "--single-node"], 4);
+}
+
+fn check_maintenance(command: &[&str], expected_phases: usize) {
     let port = format!("--base-port={}", kontiki_server::ports::free_base());
     let small = ["--gigabytes=0.02", "--duration=1", "--systems=kontiki", "--json", &port];
-    let output = bench(&[&["scale", "--rate=20"], &small[..]].concat());
+    let output = bench(&[command, &small[..]].concat());
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stderr}");
     let results: Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
     let result = &results[0];
     assert_eq!(result["keys"], 4000, "{result:#}");
     let phases = result["phases"].as_array().expect("a list");
-    assert_eq!(phases.len(), 5, "{result:#}");
+    assert_eq!(phases.len(), expected_phases, "{result:#}");
     for phase in phases {
         assert_eq!(phase["puts"]["failed"], 0, "{phase:#}");
         assert!(phase["puts"]["count"].as_u64() >= Some(20), "{phase:#}");
