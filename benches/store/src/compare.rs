@@ -20,6 +20,7 @@ use super::positive;
 use super::report::Report;
 use super::system::{Kind, NODES, Setup, System, Transport, Workplace};
 use kontiki_server::cli::{Failure, block_on, seconds, stop_requested};
+use kontiki_server::ports::free_base;
 
 /// Pause before the memory of an idle system is read.
 const REST: Duration = Duration::from_secs(3);
@@ -35,8 +36,8 @@ pub(crate) struct CompareArgs {
     /// Directory for the data, on the disk to measure [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// First client port of each system
-    #[arg(long, value_name = "PORT", default_value_t = 24_790)]
+    /// First client port of each system [default: a free port]
+    #[arg(long, value_name = "PORT", default_value_t = free_base(), hide_default_value = true)]
     base_port: u16,
     /// Seconds to measure each case
     #[arg(long, value_name = "S", default_value = "10", value_parser = seconds)]

@@ -16,6 +16,7 @@ use tonic::transport::Channel;
 use super::resources;
 use super::system::{Kind, NODES, Setup, System, Transport, Workplace, or_temporary};
 use kontiki_server::cli::{Failure, Table, block_on, stop_requested};
+use kontiki_server::ports::free_base;
 
 /// Time limit for a connection.
 const DIAL_MAX: Duration = Duration::from_secs(5);
@@ -33,8 +34,8 @@ pub(super) struct ComparisonArgs {
     /// Directory for the data, on the disk to measure [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// First client port of each system
-    #[arg(long, value_name = "PORT", default_value_t = 24_790)]
+    /// First client port of each system [default: a free port]
+    #[arg(long, value_name = "PORT", default_value_t = free_base(), hide_default_value = true)]
     base_port: u16,
     /// Print the results as JSON
     #[arg(long)]

@@ -18,10 +18,9 @@ fn bench(args: &[&str]) -> Output {
 #[test]
 #[ignore = "slow"]
 fn no_session_is_lost_when_the_leader_is_killed() {
-    let port = format!("--base-port={}", kontiki_server::ports::free_base());
     // The TTL leaves time for an election on a busy machine.
     let small = ["--sessions=40", "--ttl=12", "--clients=3", "--steady=5", "--after=20"];
-    let output = bench(&[&["sessions", "--systems=kontiki", "--json", &port], &small[..]].concat());
+    let output = bench(&[&["sessions", "--systems=kontiki", "--json"], &small[..]].concat());
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stderr}");
     let results: Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
@@ -48,8 +47,7 @@ fn a_single_node_is_measured_without_a_new_member() {
 }
 
 fn check_maintenance(command: &[&str], expected_phases: usize) {
-    let port = format!("--base-port={}", kontiki_server::ports::free_base());
-    let small = ["--gigabytes=0.02", "--duration=1", "--systems=kontiki", "--json", &port];
+    let small = ["--gigabytes=0.02", "--duration=1", "--systems=kontiki", "--json"];
     let output = bench(&[command, &small[..]].concat());
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stderr}");
@@ -67,9 +65,8 @@ fn check_maintenance(command: &[&str], expected_phases: usize) {
 #[test]
 #[ignore = "slow"]
 fn the_comparison_measures_each_outage_of_the_leader() {
-    let port = format!("--base-port={}", kontiki_server::ports::free_base());
     let small = ["--duration=0.2", "--warmup=0.1", "--key-space=10", "--outages=1"];
-    let output = bench(&[&["compare", "--systems=kontiki", "--json", &port], &small[..]].concat());
+    let output = bench(&[&["compare", "--systems=kontiki", "--json"], &small[..]].concat());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let results: Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
     let gaps = results[0]["gaps"].as_array().expect("a list");
