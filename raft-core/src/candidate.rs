@@ -10,7 +10,7 @@
 
 use alloc::collections::BTreeSet;
 
-use crate::node::Node;
+use crate::node::{Node, Promise};
 use crate::untracked::Untracked;
 use crate::{Instant, Message, NodeId};
 
@@ -90,12 +90,12 @@ impl Candidate {
     /// elected with votes that were granted to the longer log.
     pub(crate) fn new(node: &mut Node, reason: CampaignReason) -> Self {
         node.begin_term();
-        node.vote_for_itself();
+        node.send_when_durable(node.id(), Promise::Vote);
         let last = node.log.last();
         for peer in node.other_voters() {
             node.send_when_durable(
                 peer,
-                Message::Vote { last, transfer: reason == CampaignReason::Transfer },
+                Promise::VoteRequest { last, transfer: reason == CampaignReason::Transfer },
             );
         }
         Self { retry_at: Untracked(node.next_election()), votes: Votes::default() }

@@ -2,6 +2,8 @@
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem::ManuallyDrop;
 
 use crate::{
     AdminRequest, ChangeError, Entries, Envelope, HardState, Incarnation, Index, Instant,
@@ -283,4 +285,18 @@ pub enum RoleKind {
     Candidate,
     /// Leads the group.
     Leader,
+}
+
+/// Pushes a frequent effect, and lets the compiler build it in place.
+///
+/// `Vec::push` alone builds the effect on the stack, so that it can be dropped if growing the
+/// vector panics. Copying it from there stalls the processor.
+#[inline(always)]
+pub(crate) fn emit(effects: &mut Vec<Effect>, effect: Effect) {
+    let effect = ManuallyDrop::new(effect);
+    // The loop's condition proves to the compiler that `push` has room.
+    while effects.len() == effects.capacity() {
+        effects.reserve(1);
+    }
+    effects.push(ManuallyDrop::into_inner(effect));
 }

@@ -1,6 +1,6 @@
 //! The follower: accepts the leader's entries and heartbeats, and forwards requests to it.
 
-use crate::node::Node;
+use crate::node::{Node, Promise};
 use crate::reads::FollowerReads;
 use crate::untracked::Untracked;
 use crate::{
@@ -71,7 +71,7 @@ impl Follower {
         node.commit_up_to(append.commit.min(covered).min(node.log.last_index()));
         // The leader counts this reply towards the commit quorum, so send it only once durable.
         let matched = covered.max(node.commit);
-        node.send_when_durable(leader, Message::AppendReply(AppendReply::Accept { matched }));
+        node.send_when_durable(leader, Promise::Accept { matched });
     }
 
     /// Handles a durable snapshot from the leader (Raft §7, InstallSnapshot).
@@ -88,7 +88,7 @@ impl Follower {
             node.install(snapshot);
         }
         let matched = node.commit;
-        node.send_when_durable(leader, Message::AppendReply(AppendReply::Accept { matched }));
+        node.send_when_durable(leader, Promise::Accept { matched });
     }
 
     /// Handles a heartbeat. `commit` never exceeds what the leader knows this node to have.

@@ -279,6 +279,11 @@ impl Leader {
         if self.pending_joint.is_some() {
             self.try_enter_joint(node);
         }
+        // Usually no peer has acknowledged the entries yet, and the leader alone is not a quorum.
+        let no_peer_is_ahead = self.peers.values().all(|peer| peer.matched <= node.commit);
+        if no_peer_is_ahead && node.membership.quorum() > 1 {
+            return self.release(node);
+        }
         self.advance_commit(node);
     }
 

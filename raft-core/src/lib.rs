@@ -13,7 +13,7 @@
 //! | Elections: when a silent leader is lost | `pauses.rs` |
 //! | Elections: the candidate, PreVote | `candidate.rs` |
 //! | Elections: who gets a vote (§5.4.1) | `vote.rs` |
-//! | Votes and acknowledgements are durable before they are sent | `node.rs` |
+//! | Votes and acknowledgements are durable before they are sent | `node/outbox.rs` |
 //! | AppendEntries on the follower (§5.3) | `follower.rs`, `log.rs` |
 //! | Replication and the commit index (§5.3, §5.4.2) | `leader.rs`, `leader/replication.rs` |
 //! | Linearizable reads, leases (§8, thesis §6.4) | `reads.rs`, `leader.rs` |

@@ -1,13 +1,10 @@
 //! The state that a node has in every role: term, vote, log, commit index, and unsent messages.
 //!
-//! **Durable before sent.** Votes, vote requests and append acknowledgements must not be lost in a
-//! crash after they were sent (Raft, figure 2). They wait in the outbox until the writes that they
-//! depend on are durable, and so does a candidate's vote for itself.
-//!
 //! Everything that an event changes goes to storage in one atomic write at the end of the event
 //! ([`Node::end_event`]), so that term, vote and entries change together.
 
 mod history;
+mod outbox;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -18,8 +15,11 @@ use core::time::Duration;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg32;
 
+use self::outbox::Deferred;
+pub(crate) use self::outbox::Promise;
 use crate::admin::{AdminOutcome, Caller};
 use crate::configurations::Configurations;
+use crate::event::emit;
 use crate::forwarded::Forwarded;
 use crate::log::{Log, LogChange};
 use crate::pauses::Pauses;
@@ -27,9 +27,9 @@ use crate::proposals::Proposals;
 use crate::retention::Retention;
 use crate::untracked::Untracked;
 use crate::{
-    Config, Effect, Entries, Envelope, HardState, Incarnation, Index, Instant, LogPosition,
-    Membership, Message, NodeId, Refusal, RepairTarget, Requests, Saved, SnapshotMark, Term,
-    Ticket, TransferError, Write,
+    Config, Effect, Entries, HardState, Incarnation, Index, Instant, LogPosition, Membership,
+    Message, NodeId, Refusal, RepairTarget, Requests, Saved, SnapshotMark, Term, Ticket,
+    TransferError, Write,
 };
 
 /// Invariants:
@@ -98,8 +98,8 @@ pub(crate) struct Node {
     /// The write of a term that this node started itself. Until it is durable, or the term has a
     /// leader, no message of the term is sent. A node whose disk hangs therefore deposes no leader.
     term_ticket: Ticket,
-    /// Messages and votes, each with the write that it waits for.
-    outbox: VecDeque<(Ticket, Deferred)>,
+    /// Promises, each with the write that it waits for.
+    outbox: VecDeque<Deferred>,
     /// The number of promises at the end of `outbox` that the current event added. Their write is
     /// known only at the end of the event.
     deferred_in_event: usize,
@@ -112,14 +112,6 @@ pub(crate) struct OpenTransfer {
     pub(crate) caller: Caller,
     pub(crate) to: NodeId,
     pub(crate) until: Untracked<Instant>,
-}
-
-/// A message or vote that counts only once it is durable.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Deferred {
-    Send(Envelope),
-    /// The vote of a candidate for itself in this term.
-    OwnVote(Term),
 }
 
 impl Node {
@@ -309,50 +301,6 @@ impl Node {
         self.term_ticket = self.newest_ticket.next(); // The write at the end of this event.
     }
 
-    /// Sends a message that does not depend on durable state. Drops it if its term is not durable
-    /// yet.
-    #[inline(always)] // Builds the message in place.
-    pub(crate) fn send(&mut self, to: NodeId, message: Message) {
-        if self.term_ticket > self.durable_ticket {
-            return;
-        }
-        let envelope = self.envelope(to, message);
-        self.effects.push(Effect::Send(envelope));
-    }
-
-    /// Sends a message once all changes up to the end of the current event are durable.
-    #[inline(always)]
-    pub(crate) fn send_when_durable(&mut self, to: NodeId, message: Message) {
-        let envelope = self.envelope(to, message);
-        self.defer(Deferred::Send(envelope));
-    }
-
-    /// Counts this candidate's vote for itself once it is durable.
-    pub(crate) fn vote_for_itself(&mut self) {
-        self.defer(Deferred::OwnVote(self.term));
-    }
-
-    /// Drops vote requests that were not sent yet. They describe a log that may be truncated before
-    /// they become durable.
-    pub(crate) fn drop_vote_requests(&mut self) {
-        assert_eq!(self.deferred_in_event, 0, "a candidacy ends before the event defers anything");
-        self.outbox.retain(|(_, item)| match item {
-            Deferred::Send(envelope) => !matches!(envelope.message, Message::Vote { .. }),
-            Deferred::OwnVote(_) => false,
-        });
-    }
-
-    #[inline(always)]
-    fn defer(&mut self, item: Deferred) {
-        const NEVER: Ticket = Ticket(u64::MAX);
-        self.outbox.push_back((NEVER, item));
-        self.deferred_in_event += 1;
-    }
-
-    fn envelope(&self, to: NodeId, message: Message) -> Envelope {
-        Envelope { from: self.id(), to, term: self.term, message }
-    }
-
     /// Appends entries as the leader.
     pub(crate) fn append(&mut self, entries: Entries) {
         self.log.append(entries.clone());
@@ -386,21 +334,6 @@ impl Node {
         let log = &self.log;
         self.repair_target.take_if(|target| log.position_at(log.durable()) >= Some(target.last));
         self.send_deferred()
-    }
-
-    /// Sends the messages whose writes are durable. Returns whether this candidate's vote for
-    /// itself is among them.
-    #[inline(always)]
-    fn send_deferred(&mut self) -> bool {
-        let durable = self.durable_ticket;
-        let mut own_vote = false;
-        while let Some((_, item)) = self.outbox.pop_front_if(|(needs, _)| *needs <= durable) {
-            match item {
-                Deferred::Send(envelope) => self.effects.push(Effect::Send(envelope)),
-                Deferred::OwnVote(term) => own_vote |= term == self.term,
-            }
-        }
-        own_vote
     }
 
     /// Reports the outcome of a transfer from this node if `is_over` returns true. `leader` is the
@@ -443,22 +376,15 @@ impl Node {
             self.proposals.on_timer(Instant(u64::MAX), &mut self.effects);
             return;
         }
-        let state = HardState { term: self.term, vote: self.vote, commit: self.commit };
+        let state = self.hard_state();
         // A new commit index alone needs no write, because the node learns it again after a restart.
-        let is_promise =
+        let has_new_term_or_vote =
             (self.written_state.term, self.written_state.vote) != (state.term, state.vote);
-        if is_promise || self.change.is_some() || self.mark.is_some() {
-            self.write(state);
+        if has_new_term_or_vote || self.change.is_some() || self.mark.is_some() {
+            self.write();
         }
         if self.deferred_in_event > 0 {
-            for (needs, _) in self.outbox.iter_mut().rev().take(self.deferred_in_event) {
-                *needs = self.newest_ticket;
-            }
-            self.deferred_in_event = 0;
-            if self.durable_ticket == self.newest_ticket {
-                let own_vote = self.send_deferred(); // No write is in progress.
-                assert!(!own_vote, "a candidate's own vote needs a write");
-            }
+            self.assign_write();
         }
         if self.applying < self.log.base().index {
             // The log no longer has the next entries for the state machine, so restore a snapshot.
@@ -470,15 +396,22 @@ impl Node {
         }
         let target = self.log.durable().min(self.commit);
         if target > self.applying {
-            self.proposals.on_commit(target, &self.log, &mut self.effects);
-            let first = self.applying.next();
-            self.effects.push(Effect::Apply { first, last: target });
-            self.applying = target;
+            self.apply_up_to(target);
         }
     }
 
+    fn apply_up_to(&mut self, last: Index) {
+        self.proposals.on_commit(last, &self.log, &mut self.effects);
+        emit(&mut self.effects, Effect::Apply { first: self.applying.next(), last });
+        self.applying = last;
+    }
+
+    fn hard_state(&self) -> HardState {
+        HardState { term: self.term, vote: self.vote, commit: self.commit }
+    }
+
     /// Writes the changes of this event.
-    fn write(&mut self, state: HardState) {
+    fn write(&mut self) {
         let LogChange { truncate, entries } = self.change.take().unwrap_or_default();
         if let Some(last) = truncate {
             self.retention.truncate(last);
@@ -486,19 +419,17 @@ impl Node {
         if let Some(last) = entries.last() {
             self.retention.add(last.index, entries.size_bytes(), self.now.0, &self.config);
         }
+        let state = self.hard_state();
         let hard_state = (self.written_state != state).then_some(state);
         self.written_state = state;
         self.newest_ticket = self.newest_ticket.next();
         let snapshot = self.mark.take();
         self.log.on_write(self.newest_ticket, self.now.0);
         let ticket = self.newest_ticket;
-        self.effects.push(Effect::Persist(Write {
-            ticket,
-            truncate,
-            entries,
-            hard_state,
-            snapshot,
-        }));
+        emit(
+            &mut self.effects,
+            Effect::Persist(Write { ticket, truncate, entries, hard_state, snapshot }),
+        );
     }
 
     /// Returns whether entries can be applied that no event has returned yet, as after a restart.
@@ -530,7 +461,7 @@ impl Node {
             Arc::ptr_eq(&self.membership, self.configurations.newest().1),
             "the newest is used"
         );
-        let waits = |(needs, _): &(Ticket, Deferred)| *needs > self.durable_ticket;
+        let waits = |deferred: &Deferred| deferred.needs > self.durable_ticket;
         assert!(self.outbox.iter().all(waits), "durable messages were sent");
         self.log.check();
         self.proposals.check();

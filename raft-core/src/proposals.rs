@@ -13,6 +13,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use crate::event::emit;
 use crate::log::Log;
 use crate::untracked::Untracked;
 use crate::{Effect, Index, Instant, Outcome, Refusal, Requests, Term};
@@ -41,12 +42,10 @@ struct Appended {
 impl Proposals {
     pub(crate) fn on_appended(&mut self, requests: Requests, first: Index, term: Term) {
         let appended = Appended { requests, first, term };
-        let at = match self.appended.back() {
-            Some(newest) if newest.first > first => {
-                self.appended.partition_point(|other| other.first <= first)
-            }
-            _ => self.appended.len(),
-        };
+        if self.appended.back().is_none_or(|newest| newest.first <= first) {
+            return self.appended.push_back(appended);
+        }
+        let at = self.appended.partition_point(|other| other.first <= first);
         self.appended.insert(at, appended);
     }
 
@@ -188,7 +187,7 @@ impl Appended {
         let (committed, rest) = self.requests.split_at(count);
         if count > 0 {
             let outcome = Outcome::Committed { first: self.first };
-            effects.push(Effect::Resolve { requests: committed, outcome });
+            emit(effects, Effect::Resolve { requests: committed, outcome });
         }
         if rest.count == 0 {
             return None;

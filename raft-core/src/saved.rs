@@ -86,19 +86,19 @@ impl Saved {
 
 /// The term of every index in a log, stored as runs of equal terms.
 ///
-/// Invariants: `base.index <= last`; the runs ascend in first index and in term; the first run
-/// starts at `base.index + 1`; an empty log has no runs.
+/// Invariants: the runs ascend in first index and in term; the first run starts at
+/// `base.index + 1`, and the last one contains `last`. An empty log has no runs, and ends at `base`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct TermRuns {
     base: LogPosition,
     runs: Vec<(Index, Term)>,
-    last: Index,
+    last: LogPosition,
 }
 
 impl TermRuns {
     /// Returns an empty log that starts after `base`: the end of a snapshot, or zero.
     pub fn starting_after(base: LogPosition) -> Self {
-        Self { base, runs: Vec::new(), last: base.index }
+        Self { base, runs: Vec::new(), last: base }
     }
 
     /// Returns the position before the first entry.
@@ -108,19 +108,22 @@ impl TermRuns {
 
     /// Returns the last index, or that of the base if the log is empty.
     pub fn last_index(&self) -> Index {
-        self.last
+        self.last.index
     }
 
     /// Returns the position of the last entry, or the base if the log is empty. Elections compare
     /// it (Raft §5.4.1).
     pub fn last(&self) -> LogPosition {
-        let term = self.runs.last().map_or(self.base.term, |&(_, term)| term);
-        LogPosition { term, index: self.last }
+        self.last
     }
 
     /// Returns the term at `index`, or `None` before the base or after the end.
+    #[inline]
     pub fn term_at(&self, index: Index) -> Option<Term> {
-        if index > self.last || index < self.base.index {
+        if index == self.last.index {
+            return Some(self.last.term);
+        }
+        if index > self.last.index || index < self.base.index {
             return None;
         }
         // Fast path: most calls ask for the newest term.
@@ -132,18 +135,21 @@ impl TermRuns {
         Some(run.map_or(self.base.term, |&(_, term)| term))
     }
 
-    /// Adds the entries `first..=last`, which all have `term`, at the end.
+    /// Adds the entries `first..=last`, which all have `term`, at the end. The range may be empty.
     ///
     /// # Panics
     /// Panics if there is a gap, or if `term` is older than the last one.
     pub fn push(&mut self, first: Index, last: Index, term: Term) {
-        assert_eq!(first, self.last.next(), "a log has no gaps");
-        let newest = self.last().term;
+        assert_eq!(first, self.last.index.next(), "a log has no gaps");
+        if last < first {
+            return;
+        }
+        let newest = self.last.term;
         assert!(term >= newest, "terms never decrease along a log");
         if self.runs.is_empty() || term > newest {
             self.runs.push((first, term));
         }
-        self.last = last;
+        self.last = LogPosition { term, index: last };
     }
 
     /// Truncates the log after `last`.
@@ -152,7 +158,8 @@ impl TermRuns {
     /// Panics if `last` is before the base.
     pub fn truncate(&mut self, last: Index) {
         assert!(last >= self.base.index, "a log is truncated after its base");
-        self.last = self.last.min(last);
+        let Some(term) = self.term_at(last) else { return }; // The log is shorter.
+        self.last = LogPosition { term, index: last };
         while self.runs.last().is_some_and(|(first, _)| *first > last) {
             self.runs.pop();
         }
@@ -168,7 +175,7 @@ impl TermRuns {
         let covered = self.runs.partition_point(|(start, _)| *start <= first);
         self.runs.drain(..covered.saturating_sub(1));
         match self.runs.first_mut() {
-            _ if first > self.last => self.runs.clear(),
+            _ if first > self.last.index => self.runs.clear(),
             Some((start, _)) => *start = (*start).max(first),
             None => {}
         }
@@ -179,7 +186,7 @@ impl TermRuns {
     /// two logs may agree. A conflict then costs one message per term instead of one per entry
     /// (Raft §5.3).
     pub fn latest_agreement(&self, limit: Index, term: Term) -> LogPosition {
-        let mut index = limit.min(self.last);
+        let mut index = limit.min(self.last.index);
         for &(first, run) in self.runs.iter().rev() {
             if first > index {
                 continue;

@@ -1,6 +1,6 @@
 //! The voter's side of an election. Votes are granted only here.
 
-use crate::node::Node;
+use crate::node::{Node, Promise};
 use crate::{LogPosition, Message, NodeId, Term};
 
 impl Node {
@@ -18,7 +18,7 @@ impl Node {
             return Verdict::Refused;
         }
         self.vote = Some(candidate);
-        self.send_when_durable(candidate, Message::VoteReply { granted: true });
+        self.send_when_durable(candidate, Promise::Vote);
         Verdict::Granted
     }
 

@@ -299,6 +299,18 @@ impl Leader {
     /// (Raft §6), even one that an earlier leader began; promotes learners; records new disks.
     pub(super) fn continue_change(&mut self, node: &mut Node) {
         self.untrack_removed(node);
+        // Every step changes the state or the disk of a member, so most commits need none.
+        let knows_disks = node.config.incarnation.is_some() || !node.identified.is_empty();
+        let is_final = |it: &Member| {
+            it.state == MemberState::VOTER && (it.incarnation.is_some() || !knows_disks)
+        };
+        if !node.membership.members().iter().all(is_final) {
+            self.take_next_step(node);
+        }
+    }
+
+    #[cold]
+    fn take_next_step(&mut self, node: &mut Node) {
         let (in_force, _) = node.configurations.newest();
         let settled = in_force <= node.commit && node.log.term_at(node.commit) == Some(node.term);
         if !settled || self.transfer.is_some() || self.pending_joint.is_some() {

@@ -229,7 +229,7 @@ impl Membership {
             true => waiting.all(|it| is_ready(it.id)),
             false => waiting.any(|it| is_ready(it.id)),
         };
-        // Called after every commit, so avoid the copy if nothing changes.
+        // Called after every commit while there are learners, so avoid a needless copy.
         if self.is_joint() || !may_enter {
             return None;
         }

@@ -99,3 +99,11 @@ proptest! {
         prop_assert_eq!(&runs, &runs_of(base, &terms[covered..]));
     }
 }
+
+#[test]
+fn an_empty_range_changes_nothing() {
+    let base = LogPosition { term: Term(1), index: Index(5) };
+    let mut runs = TermRuns::starting_after(base);
+    runs.push(Index(6), Index(5), Term(2));
+    assert_eq!(runs, TermRuns::starting_after(base));
+}
