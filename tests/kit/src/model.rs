@@ -32,8 +32,7 @@
 //! - **Write and sync.** A crash may keep any number of the pending writes, so the write and the
 //!   sync need no separate actions.
 //! - **Symmetry.** States that differ only in the IDs of the nodes count as one, unless the bounds
-//!   refer to particular nodes. In `elections` this reduces 1,431,484 states to 238,727 at equal
-//!   depth.
+//!   refer to particular nodes. With three nodes, this leaves about a sixth of the states.
 //! - **Dead packets.** Packets that can no longer have any effect are removed from the network,
 //!   such as replies of a term that the receiver has left.
 //! - **Counters.** Only the order of tickets matters, and which of them are durable.

@@ -27,16 +27,15 @@ pub(super) const NAMELESS: Renaming = [0; 8];
 /// The fields that have no effect on later steps.
 const IGNORED: &[&str] = &[
     "config",
-    "membership",
     "session",
     "now",
     "rng",
     "effects",
-    "announced",
+    "reported_role",
     "election_at",
     "retry_at",
     "heartbeat_at",
-    "prefer_at",
+    "preferred_transfer_at", // The members of the model have no priorities.
     "indexes",
     "times",
     "restored",
@@ -72,8 +71,8 @@ impl Text {
             let digits = self.text[at..].bytes().take_while(u8::is_ascii_digit).count();
             self.text[at..at + digits].parse().ok()
         };
-        let newest = number("newest: w").unwrap_or(0);
-        let durable = number(&format!("newest: w{newest}, durable: w")).unwrap_or(0);
+        let newest = number("newest_ticket: w").expect("the core has this field");
+        let durable = number("durable_ticket: w").expect("the core has this field");
         (self.now, self.newest, self.durable) = (now, newest, durable);
     }
 
@@ -244,5 +243,28 @@ impl<'a> Scan<'a> {
             hash = mix(hash, u128::from_le_bytes(bytes));
         }
         hash
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::action::Action;
+    use super::super::bounds::Bounds;
+    use super::super::local::{Local, Timing};
+    use super::*;
+
+    #[test]
+    fn the_ignored_and_unordered_fields_exist() {
+        let mut all_roles = String::new();
+        for founders in [1, 3] {
+            let bounds = Bounds { founders, ..Bounds::default() };
+            let follower = Local::new(&bounds, 1);
+            // A single node becomes the leader, and one of three a candidate.
+            let next = follower.after(&bounds, (Action::Timeout, Timing::AtOnce), None).local;
+            all_roles += &format!("{:?} {:?}", follower.raft, next.raft);
+        }
+        for name in IGNORED.iter().chain(UNORDERED).chain(&["writing"]) {
+            assert!(all_roles.contains(&format!(" {name}: ")), "no field is named {name}");
+        }
     }
 }
