@@ -216,15 +216,16 @@ impl Base {
             return Ok(None);
         }
         let missing = StoreError::Corrupt("the index refers to a missing version");
-        let version = self.change(indexed.at)?.ok_or(missing)?.version();
-        Ok(version.map(|version| match version.value {
-            Value::Loaded(value) => Version { value: Value::InBlock(value), ..version },
-            Value::InBlock(_) | Value::Unloaded(_) => version,
-        }))
+        Ok(self.change(indexed.at)?.ok_or(missing)?.version())
     }
 }
 
-/// Copies small values, so that they do not keep their whole table block in memory.
-pub(super) fn detach(value: &Bytes) -> Bytes {
-    if value.len() < BLOCK_BYTES / 2 { Bytes::copy_from_slice(value) } else { value.clone() }
+/// Copies a small key or value, so that it does not keep its whole block in memory.
+pub(super) fn detach(bytes: &Bytes) -> Bytes {
+    if is_small(bytes) { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
+}
+
+/// Returns true if a key or value may be a small part of its block.
+pub(super) fn is_small(bytes: &[u8]) -> bool {
+    bytes.len() < BLOCK_BYTES / 2
 }

@@ -1,11 +1,15 @@
 //! The changes since the last flush, ordered by revision and indexed by key.
 //!
 //! The changes are only in memory. After a crash, applying the Raft log again restores them.
+//!
+//! Small keys and values share blocks, like the rows of a table. Readers must
+//! [`detach`](super::base::detach) those that they keep.
 
 use std::collections::{BTreeMap, HashMap};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
+use super::base::is_small;
 use super::format::{Change, Revision, Version};
 use super::span::Span;
 
@@ -14,6 +18,9 @@ const NONE: u32 = u32::MAX;
 
 /// Estimated memory overhead of a change, in addition to its key and value.
 const CHANGE_BYTES: usize = 256;
+
+/// The size of the blocks that hold small keys and values.
+const BLOCK_BYTES: usize = 64 << 10;
 
 /// Changes ordered by revision. `older[i]` is the position of the previous change to the key of
 /// `changes[i]`, and `newest[n]` that of the last change to the key with the number `n`.
@@ -26,14 +33,29 @@ pub(super) struct Delta {
     newest: Vec<u32>,
     numbers: HashMap<Bytes, u32>,
     ordered: BTreeMap<Bytes, u32>,
+    /// Keys have their own blocks, so that searches touch little memory.
+    key_blocks: Blocks,
+    value_blocks: Blocks,
     bytes: usize,
     /// The number of created keys minus that of deleted keys.
     keys: i64,
 }
 
 impl Delta {
-    /// Appends a change. Its revision must be higher than all others.
-    pub fn push(&mut self, change: Change) {
+    /// Returns an empty delta with room for as many changes and keys as this one has.
+    pub fn successor(&self) -> Self {
+        Self {
+            changes: Vec::with_capacity(self.changes.len()),
+            older: Vec::with_capacity(self.older.len()),
+            newest: Vec::with_capacity(self.newest.len()),
+            numbers: HashMap::with_capacity(self.numbers.len()),
+            ..Self::default()
+        }
+    }
+
+    /// Appends a change, with a copy of its key, and of its value if that is small. Its revision must
+    /// be higher than all others.
+    pub fn push(&mut self, mut change: Change) {
         let newest = self.changes.last().map_or(Revision::NONE, |change| change.at);
         assert!(newest < change.at, "changes come in order of revision");
         let slot = u32::try_from(self.changes.len()).unwrap_or(NONE);
@@ -45,9 +67,16 @@ impl Delta {
             (false, None) => -1,
             _ => 0,
         };
-        let older = match self.numbers.get(&change.key) {
-            Some(number) => std::mem::replace(&mut self.newest[*number as usize], slot),
+        if let Some(put) = change.put.as_mut().filter(|put| is_small(&put.value)) {
+            put.value = self.value_blocks.copy(&put.value);
+        }
+        let older = match self.numbers.get_key_value(&change.key) {
+            Some((key, number)) => {
+                change.key = key.clone();
+                std::mem::replace(&mut self.newest[*number as usize], slot)
+            }
             None => {
+                change.key = self.key_blocks.copy(&change.key);
                 let number = self.newest.len() as u32; // At most `slot`.
                 self.numbers.insert(change.key.clone(), number);
                 self.ordered.insert(change.key.clone(), number);
@@ -105,6 +134,23 @@ impl Delta {
             slot = self.older[slot as usize];
         }
         None
+    }
+}
+
+/// Allocates small keys or values together. Holds the unused rest of the newest block.
+#[derive(Clone, Debug, Default)]
+struct Blocks(BytesMut);
+
+impl Blocks {
+    fn copy(&mut self, bytes: &[u8]) -> Bytes {
+        if !is_small(bytes) {
+            return Bytes::copy_from_slice(bytes);
+        }
+        if self.0.capacity() < bytes.len() {
+            self.0 = BytesMut::with_capacity(BLOCK_BYTES);
+        }
+        self.0.extend_from_slice(bytes);
+        self.0.split().freeze()
     }
 }
 

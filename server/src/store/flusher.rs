@@ -124,9 +124,8 @@ impl Shared {
     pub fn advance(&self, old: &Arc<Base>, new: Base) -> bool {
         let mut state = self.write();
         if Arc::ptr_eq(&state.base, old) {
-            state.frozen.take_if(|frozen| frozen.mark == new.mark);
             self.progress.send_replace(Progress::from(&new));
-            state.base = Arc::new(new);
+            state.advance(new);
         }
         sweep::is_due(&state.base)
     }

@@ -71,7 +71,8 @@ impl Revision {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Value {
     Loaded(Bytes),
-    /// A slice of a table block. It keeps the whole block in memory.
+    /// A slice of a block, from a table or from the changes in memory. It keeps the whole block
+    /// allocated.
     InBlock(Bytes),
     /// Not loaded: the value is in the row of `revisions` for this version, and has this length.
     Unloaded(u64),
@@ -142,7 +143,7 @@ impl Change {
             modified: self.at,
             version: put.version,
             lease: put.lease,
-            value: Value::Loaded(put.value.clone()),
+            value: Value::InBlock(put.value.clone()),
         })
     }
 
@@ -231,7 +232,8 @@ pub(super) fn key_row(key: &[u8]) -> Vec<u8> {
 
 /// Returns the common prefix of all rows of `index` for one key. No other key has this prefix.
 pub(super) fn index_prefix(key: &[u8]) -> Vec<u8> {
-    let mut row = Vec::with_capacity(key.len() + 16);
+    // The exact size of most rows, because spare capacity costs `Bytes` another allocation.
+    let mut row = Vec::with_capacity(key.len() + 14);
     for part in key.split_inclusive(|byte| *byte == 0) {
         row.extend_from_slice(part);
         if part.last() == Some(&0) {
@@ -342,8 +344,6 @@ mod tests {
                 let row = Bytes::from(encode_version(at, put));
                 let version = decode_version(row.clone()).expect("a version");
                 assert_eq!(version.value, Value::InBlock(put.value.clone()));
-                let value = Value::Loaded(put.value.clone());
-                let version = Version { value, ..version };
                 assert_eq!(Some(version), change.version());
                 for len in 0..row.len() - 1 {
                     decode_version(row.slice(..len)).expect_err("a truncated row");

@@ -64,17 +64,15 @@ impl Attached {
         let everything = Span::Range { start: Bytes::new(), end: None };
         for row in base.scan(&everything, NEWEST) {
             let (key, version) = row?;
-            if version.lease != 0 {
-                // The key is a slice of a table block. Copy it to release the block.
-                attached.attach(&Bytes::copy_from_slice(&key), version.lease);
-            }
+            attached.attach(&key, version.lease);
         }
         Ok(attached)
     }
 
-    pub fn attach(&mut self, key: &Bytes, lease: i64) {
+    /// Attaches a copy of `key`, which may be a slice of a large block.
+    pub fn attach(&mut self, key: &[u8], lease: i64) {
         if lease != 0 {
-            self.0.entry(lease).or_default().insert(key.clone());
+            self.0.entry(lease).or_default().insert(Bytes::copy_from_slice(key));
         }
     }
 

@@ -18,7 +18,7 @@
 //! replaces all three tables at once.
 //!
 //! Memory holds at most two sets of changes of [`Options::flush_bytes`] each, plus the changes of
-//! one call of [`Store::apply`].
+//! one call of [`Store::apply`]. The older set stays after its flush, as a cache.
 
 mod alarm;
 mod apply;

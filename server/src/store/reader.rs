@@ -272,7 +272,7 @@ impl StoreReader {
         // Read the tables without holding the lock. The caller calls again for later changes.
         let complete = complete_revisions(base.changes(first_of(from)), limits)?;
         let until = complete.until.unwrap_or(base.mark.revision);
-        let events = complete.changes.iter().map(|change| detach_event(event(change))).collect();
+        let events = complete.changes.iter().map(event).collect();
         Ok(Events { events, until })
     }
 
@@ -411,25 +411,12 @@ fn complete_revisions(
     Ok(complete)
 }
 
-/// Copies small keys and values, so that the event does not keep a table block in memory.
-fn detach_event(mut event: Event) -> Event {
-    if let Some(kv) = &mut event.kv {
-        (kv.key, kv.value) = (detach(&kv.key), detach(&kv.value));
-    }
-    event
-}
-
+/// Converts a change to an event, which can wait in a queue without keeping a block in memory.
 fn event(change: &Change) -> Event {
-    let kv = match change.version() {
-        Some(version) => {
-            let value = change.put.as_ref().map(|put| put.value.clone()).unwrap_or_default();
-            key_value(change.key.clone(), &version, value)
-        }
-        None => KeyValue {
-            key: change.key.clone(),
-            mod_revision: change.at.main,
-            ..KeyValue::default()
-        },
+    let key = detach(&change.key);
+    let kv = match change.version().zip(change.put.as_ref()) {
+        Some((version, put)) => key_value(key, &version, detach(&put.value)),
+        None => KeyValue { key, mod_revision: change.at.main, ..KeyValue::default() },
     };
     let kind = if change.put.is_some() { EventType::Put } else { EventType::Delete };
     Event { r#type: kind.into(), kv: Some(kv), prev_kv: None }

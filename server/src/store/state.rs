@@ -3,6 +3,7 @@
 //! ```text
 //!   active    changes since the last freeze; the only mutable layer
 //!   frozen    changes that are being flushed
+//!   flushed   the changes of the last flush, as a cache for single keys
 //!   base      the tables as of the last flush
 //! ```
 //! A lookup goes through the layers from top to bottom, and uses the first one that has the key at
@@ -34,6 +35,9 @@ pub(super) struct Frozen {
 pub(super) struct State {
     pub active: Delta,
     pub frozen: Option<Arc<Frozen>>,
+    /// The newest changes in `base`, until the next freeze. Recently written keys are often used
+    /// again, and searching the tables takes several times as long.
+    flushed: Option<Arc<Frozen>>,
     pub base: Arc<Base>,
     pub mark: Mark,
     /// The keys currently attached to each lease.
@@ -44,7 +48,7 @@ impl State {
     pub fn new(base: Base) -> Result<Self, StoreError> {
         let base = Arc::new(base);
         let (mark, attached) = (base.mark.clone(), Attached::read(&base)?);
-        Ok(Self { active: Delta::default(), frozen: None, base, mark, attached })
+        Ok(Self { active: Delta::default(), frozen: None, flushed: None, base, mark, attached })
     }
 
     /// Returns an immutable view of the current state. It shares all data except the list of active
@@ -53,6 +57,7 @@ impl State {
         Self {
             active: self.active.clone(),
             frozen: self.frozen.clone(),
+            flushed: None,
             base: Arc::clone(&self.base),
             mark: self.mark.clone(),
             attached: Attached::default(),
@@ -61,7 +66,7 @@ impl State {
 
     /// Returns the version of `key` at revision `at`.
     pub fn find(&self, key: &[u8], at: i64) -> Result<Option<Version>, StoreError> {
-        match self.unflushed(key, at) {
+        match self.in_memory(key, at) {
             Some(change) => Ok(change.version()),
             None => self.base.find(key, at),
         }
@@ -81,7 +86,7 @@ impl State {
     pub fn select(&self, span: Span, at: i64) -> Selection {
         let unflushed = match &span {
             Span::Empty => Vec::new(),
-            Span::Point(key) => self.unflushed(key, at).map(Unflushed::from).into_iter().collect(),
+            Span::Point(key) => self.in_memory(key, at).map(Unflushed::from).into_iter().collect(),
             Span::Range { .. } => self.unflushed_range(&span, at),
         };
         let revision = self.mark.revision;
@@ -95,8 +100,18 @@ impl State {
     /// Panics if the previous flush is not complete.
     pub fn freeze(&mut self) {
         assert!(self.frozen.is_none(), "one flush at a time");
-        let delta = std::mem::take(&mut self.active);
+        let next = self.active.successor();
+        let delta = std::mem::replace(&mut self.active, next);
         self.frozen = Some(Arc::new(Frozen { delta, mark: self.mark.clone() }));
+        self.flushed = None;
+    }
+
+    /// Replaces the view of the tables by a newer one, after a flush or a step of the sweep.
+    pub fn advance(&mut self, base: Base) {
+        if let Some(flushed) = self.frozen.take_if(|frozen| frozen.mark == base.mark) {
+            self.flushed = Some(flushed);
+        }
+        self.base = Arc::new(base);
     }
 
     /// Returns the unflushed changes from `from` on, ordered by revision.
@@ -105,9 +120,9 @@ impl State {
         frozen.unwrap_or_default().iter().chain(self.active.since(from))
     }
 
-    fn unflushed(&self, key: &[u8], at: i64) -> Option<&Change> {
-        let frozen = || self.frozen.as_ref().and_then(|frozen| frozen.delta.find(key, at));
-        self.active.find(key, at).or_else(frozen)
+    fn in_memory(&self, key: &[u8], at: i64) -> Option<&Change> {
+        let older = self.frozen.as_ref().or(self.flushed.as_ref());
+        self.active.find(key, at).or_else(|| older?.delta.find(key, at))
     }
 
     fn unflushed_range(&self, span: &Span, at: i64) -> Vec<Unflushed> {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::base::is_small;
 use super::error::{Failure, KvError, StoreError};
 use super::format::{Change, KEY_BYTES_MAX, Put, Revision, Version, kept_bytes};
 use super::range::key_value;
@@ -57,14 +58,14 @@ impl<'a> Writer<'a> {
             Some(newest) if request.ignore_lease => newest.lease,
             _ => request.lease,
         };
-        let key = Bytes::copy_from_slice(&request.key);
+        let key = request.key;
         self.state.attached.detach(&key, newest.as_ref().map_or(0, |newest| newest.lease));
         self.state.attached.attach(&key, lease);
         self.state.active.push(Change {
-            key,
             at,
             previous: newest.as_ref().map_or(Revision::NONE, |newest| newest.modified),
-            previous_bytes: newest.map_or(0, |newest| kept_bytes(&request.key, newest.value_len())),
+            previous_bytes: newest.map_or(0, |newest| kept_bytes(&key, newest.value_len())),
+            key,
             put: Some(Put { create, version, lease, value }),
         });
         response.header = header(self.revision());
@@ -103,7 +104,7 @@ impl<'a> Writer<'a> {
         let at = self.next();
         self.state.attached.detach(key, version.lease);
         self.state.active.push(Change {
-            key: Bytes::copy_from_slice(key),
+            key: key.clone(),
             at,
             previous: version.modified,
             previous_bytes: kept_bytes(key, version.value_len()),
@@ -128,11 +129,11 @@ impl<'a> Writer<'a> {
         self.state.base.value(version)
     }
 
-    /// Copies the value, unless it makes up most of its log entry. Otherwise, a small value could
-    /// keep a large entry in memory.
+    /// Copies a value that would keep a much larger log entry in memory. The delta copies small
+    /// values itself.
     fn own_value(&self, value: Bytes) -> Bytes {
         let is_most = value.len() >= 4096 && value.len() >= self.entry_len / 2;
-        if is_most { value } else { Bytes::copy_from_slice(&value) }
+        if is_most || is_small(&value) { value } else { Bytes::copy_from_slice(&value) }
     }
 }
 

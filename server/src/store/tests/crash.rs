@@ -2,7 +2,6 @@
 //! again, the store must equal one that never crashed.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use kontiki::machine::Entry;
 use kontiki::{Index, Term};
@@ -85,13 +84,13 @@ impl ThreadlessStore {
 
     fn flush(&mut self) {
         self.state.freeze();
-        let frozen = self.state.frozen.take().expect("it was frozen");
-        self.state.base = Arc::new(flush(&self.state.base, &frozen).expect("the store works"));
+        let frozen = self.state.frozen.clone().expect("it was frozen");
+        self.state.advance(flush(&self.state.base, &frozen).expect("the store works"));
     }
 
     fn sweep(&mut self, changes_max: usize) {
         let swept = sweep::step(&self.state.base, changes_max, || false).expect("the store works");
-        self.state.base = Arc::new(swept);
+        self.state.advance(swept);
     }
 
     /// Drops the store without a flush.

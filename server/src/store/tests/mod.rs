@@ -5,6 +5,7 @@ mod auth;
 mod crash;
 mod flush;
 mod lease;
+mod memory;
 mod model;
 mod random;
 mod requests;

@@ -1,0 +1,68 @@
+//! The changes that the store keeps in memory.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::{ANYONE, Fixture, event_limit, lazy, lease_keys, put, range};
+use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use crate::proto::kontiki::command::Action;
+use crate::store::Answer;
+use crate::store::format::{INLINE_BYTES_MAX, Value};
+use crate::store::state::NEWEST;
+
+#[test]
+fn the_changes_of_the_last_flush_are_read_from_memory() {
+    let mut fixture = Fixture::new(lazy());
+    // The table of keys has only the length of a long value.
+    let is_in_memory = |fixture: &Fixture| {
+        let found = fixture.reader().0.read().find(b"a", NEWEST).expect("the store works");
+        !matches!(found.expect("the key exists").value, Value::Unloaded(_))
+    };
+    fixture.put("a", &"a".repeat(INLINE_BYTES_MAX + 1));
+    fixture.store().flush().expect("the store works");
+    assert!(is_in_memory(&fixture));
+    fixture.put("b", "short");
+    fixture.store().flush().expect("the store works");
+    assert!(!is_in_memory(&fixture));
+}
+
+#[test]
+fn memory_holds_at_most_two_sets_of_changes() {
+    let mut fixture = Fixture::new(lazy());
+    fixture.put("a", "first");
+    let shared = Arc::clone(&fixture.reader().0);
+    shared.write().freeze();
+    let first = Arc::downgrade(shared.read().frozen.as_ref().expect("it was frozen"));
+    fixture.store().flush().expect("the store works");
+    fixture.put("a", "second");
+    shared.write().freeze();
+    // The flusher may still hold a reference for a moment.
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while first.strong_count() > 0 {
+        assert!(Instant::now() < deadline, "the flushed changes are still in memory");
+        std::thread::yield_now();
+    }
+}
+
+/// A slow watcher or a long lease would otherwise keep a whole block for each small key.
+#[test]
+fn keys_and_values_that_leave_the_store_do_not_share_its_blocks() {
+    let mut fixture = Fixture::new(lazy());
+    let grant = Action::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 60 });
+    fixture.apply(vec![grant, Action::Put(PutRequest { lease: 7, ..put("key", "value") })]);
+    let reader = fixture.reader().clone();
+    let change = reader.0.read().active.find(b"key", NEWEST).expect("it is in memory").clone();
+    let (key, value) = (change.key, change.put.expect("a put").value);
+    assert_ne!(lease_keys(&reader, 7)[0].as_ptr(), key.as_ptr());
+
+    let ranged = reader.range(ANYONE, &range("a", "z")).expect("it succeeds").kvs.pop();
+    let watched = reader.events(2, event_limit(1)).expect("it succeeds").events.remove(0).kv;
+    let replace = Action::Put(PutRequest { prev_kv: true, ..put("key", "next") });
+    let Ok(Answer::Put(replaced)) = fixture.apply(vec![replace]).remove(0) else { panic!() };
+    for (source, kv) in [("range", ranged), ("event", watched), ("put", replaced.prev_kv)] {
+        let kv = kv.expect(source);
+        assert_eq!((&kv.key, &kv.value), (&key, &value), "{source}");
+        assert_ne!(kv.key.as_ptr(), key.as_ptr(), "{source}");
+        assert_ne!(kv.value.as_ptr(), value.as_ptr(), "{source}");
+    }
+}
