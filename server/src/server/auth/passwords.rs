@@ -29,7 +29,7 @@ static HASHING: LazyLock<Semaphore> = LazyLock::new(|| {
     Semaphore::new((cpus / 2).clamp(1, HASHING_MAX))
 });
 static WAITING: Semaphore = Semaphore::const_new(WAITING_MAX);
-/// The memory for the next hashes. If it were freed, the C library would keep it for each thread.
+/// The memory for the next hashes. If it were freed, the allocator could keep it for each thread.
 static IDLE: Mutex<Vec<Vec<Block>>> = Mutex::new(Vec::new());
 
 /// Returns the hash of a new password.
