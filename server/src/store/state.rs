@@ -25,6 +25,10 @@ use super::span::Span;
 /// Reads at the newest revision.
 pub(super) const NEWEST: i64 = i64::MAX;
 
+/// The maximum size of changes that stay in memory after their flush. A single request can exceed
+/// the usual size by far, if it deletes many keys.
+pub(super) const CACHED_BYTES_MAX: usize = 16 << 20;
+
 /// Changes that are being flushed, and the mark to write with them.
 pub(super) struct Frozen {
     pub delta: Delta,
@@ -100,7 +104,8 @@ impl State {
     /// Panics if the previous flush is not complete.
     pub fn freeze(&mut self) {
         assert!(self.frozen.is_none(), "one flush at a time");
-        let next = self.active.successor();
+        let is_usual = self.active.bytes() <= CACHED_BYTES_MAX;
+        let next = if is_usual { self.active.successor() } else { Delta::default() };
         let delta = std::mem::replace(&mut self.active, next);
         self.frozen = Some(Arc::new(Frozen { delta, mark: self.mark.clone() }));
         self.flushed = None;
@@ -109,7 +114,7 @@ impl State {
     /// Replaces the view of the tables by a newer one, after a flush or a step of the sweep.
     pub fn advance(&mut self, base: Base) {
         if let Some(flushed) = self.frozen.take_if(|frozen| frozen.mark == base.mark) {
-            self.flushed = Some(flushed);
+            self.flushed = (flushed.delta.bytes() <= CACHED_BYTES_MAX).then_some(flushed);
         }
         self.base = Arc::new(base);
     }

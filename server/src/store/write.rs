@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::base::is_small;
+use super::base::{detach, is_small};
 use super::error::{Failure, KvError, StoreError};
 use super::format::{Change, KEY_BYTES_MAX, Put, Revision, Version, kept_bytes};
 use super::range::key_value;
@@ -43,7 +43,7 @@ impl<'a> Writer<'a> {
         if let Some(version) = &newest
             && request.prev_kv
         {
-            response.prev_kv = Some(self.key_value(request.key.clone(), version)?);
+            response.prev_kv = Some(self.key_value(&request.key, version)?);
         }
         let at = self.next();
         let (create, version) = match &newest {
@@ -81,7 +81,7 @@ impl<'a> Writer<'a> {
         for row in selection.rows() {
             let (key, version) = row?;
             if request.prev_kv {
-                response.prev_kvs.push(self.key_value(key.clone(), &version)?);
+                response.prev_kvs.push(self.key_value(&key, &version)?);
             }
             self.delete(&key, &version);
             response.deleted += 1;
@@ -121,8 +121,8 @@ impl<'a> Writer<'a> {
         at
     }
 
-    fn key_value(&self, key: Bytes, version: &Version) -> Result<KeyValue, StoreError> {
-        Ok(key_value(key, version, self.value(version)?))
+    fn key_value(&self, key: &Bytes, version: &Version) -> Result<KeyValue, StoreError> {
+        Ok(key_value(detach(key), version, self.value(version)?))
     }
 
     fn value(&self, version: &Version) -> Result<Bytes, StoreError> {

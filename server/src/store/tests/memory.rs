@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{ANYONE, Fixture, event_limit, lazy, lease_keys, put, range};
+use super::{ANYONE, Fixture, delete, event_limit, lazy, lease_keys, put, range};
 use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use crate::proto::kontiki::command::Action;
 use crate::store::Answer;
 use crate::store::format::{INLINE_BYTES_MAX, Value};
-use crate::store::state::NEWEST;
+use crate::store::state::{CACHED_BYTES_MAX, NEWEST};
 
 #[test]
 fn the_changes_of_the_last_flush_are_read_from_memory() {
@@ -24,6 +24,9 @@ fn the_changes_of_the_last_flush_are_read_from_memory() {
     fixture.put("b", "short");
     fixture.store().flush().expect("the store works");
     assert!(!is_in_memory(&fixture));
+    fixture.put("a", &"a".repeat(CACHED_BYTES_MAX));
+    fixture.store().flush().expect("the store works");
+    assert!(!is_in_memory(&fixture), "unusually large changes are not kept");
 }
 
 #[test]
@@ -65,4 +68,7 @@ fn keys_and_values_that_leave_the_store_do_not_share_its_blocks() {
         assert_ne!(kv.key.as_ptr(), key.as_ptr(), "{source}");
         assert_ne!(kv.value.as_ptr(), value.as_ptr(), "{source}");
     }
+    let deleted = fixture.apply(vec![Action::DeleteRange(delete("a", "z"))]).remove(0);
+    let Ok(Answer::DeleteRange(deleted)) = deleted else { panic!("{deleted:?}") };
+    assert_ne!(deleted.prev_kvs[0].key.as_ptr(), key.as_ptr());
 }
