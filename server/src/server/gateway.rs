@@ -9,6 +9,7 @@
 //! in the table of routes.
 
 mod call;
+mod encode;
 mod json;
 mod routes;
 mod scan;

@@ -65,8 +65,8 @@ pub(super) const CONNECTION_WINDOW: u32 = 5 << 20;
 pub(super) const READS_MAX: usize = 64;
 /// The maximum number of concurrent reads of the whole store, for hashes and defragmentation.
 pub(super) const SCANS_MAX: usize = 2;
-/// The maximum number of concurrent JSON translations of large texts. 4 MiB of text can take 100
-/// MiB of memory.
+/// The maximum number of concurrent JSON translations of large texts. Each can occupy a core for
+/// a second.
 pub(super) const TRANSLATIONS_MAX: usize = 2;
 /// The maximum number of concurrent backups. Each keeps old versions on disk.
 pub(super) const BACKUPS_MAX: usize = 8;

@@ -29,6 +29,7 @@ const OPEN_FILES: u64 = 320;
 const CONNECTIONS: usize = 200;
 const FLUSHED_MIB: u64 = 15;
 const TEXTS: usize = 20;
+const OBJECTS: usize = 200_000;
 const BACKUPS: usize = 600;
 const LARGE_HEADER: usize = 15 << 10;
 const LARGE_HEADERS: u32 = 6000;
@@ -116,6 +117,9 @@ async fn clients_cannot_exhaust_a_node() {
         }
         if is_wanted("texts") {
             texts_in_pieces(&mut target).await;
+        }
+        if is_wanted("objects") {
+            many_objects(&mut target).await;
         }
         if is_wanted("backups") {
             unread_backups(&mut target).await;
@@ -209,6 +213,22 @@ async fn texts_in_pieces(target: &mut Target) {
         assert!(line.take(20).any(|line| line.contains(r#""created":true"#)));
     }
     target.holds("whole texts").await;
+}
+
+/// Sends JSON with many small objects. A tree of them would exceed the limit of memory.
+async fn many_objects(target: &mut Target) {
+    let objects = vec![r#"{"key":""}"#; OBJECTS].join(",");
+    for (attack, path, text, expected) in [
+        ("objects in an unknown field", "range", r#"{"key":"YQ==","unknown":[…]}"#, 200),
+        ("objects in place of bytes", "range", r#"{"key":[…]}"#, 400),
+        ("objects in an invalid request", "txn", r#"{"compare":[…],"success":7}"#, 400),
+    ] {
+        let request = request(&format!("/v3/kv/{path}"), &text.replace('…', &objects), "close");
+        let (status, message) = exchange(target.port(), &request).expect("a response");
+        assert_eq!(status, expected, "{attack}: {message}");
+        assert!(!message.contains("too large"), "{attack} were not parsed");
+        target.holds(attack).await;
+    }
 }
 
 /// Requests backups and does not read them.

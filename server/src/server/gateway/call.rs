@@ -19,7 +19,8 @@ use crate::server::identity::Peer;
 use crate::server::kv::run_with_permit;
 use crate::server::limits::TRANSLATIONS_MAX;
 
-/// The size up to which messages are translated on the current thread, which takes about 100 µs.
+/// The size up to which messages are translated on the current thread. This takes about 100 µs
+/// for a large value, and a few milliseconds for thousands of small ones.
 const QUICK_BYTES_MAX: usize = 16 << 10;
 
 /// Calls a method, and returns its response message as JSON.

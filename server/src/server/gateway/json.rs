@@ -5,11 +5,11 @@
 //! mapping allows. Unknown fields are ignored.
 
 use bytes::{Buf, BytesMut};
-use prost::Message;
-use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
+use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde::de::IgnoredAny;
-use serde_json::Value;
 use serde_json::error::Category;
+
+use super::encode;
 
 const OUT: SerializeOptions = SerializeOptions::new()
     .use_proto_field_name(true)
@@ -52,40 +52,9 @@ pub(super) fn take_message(
         Split::Incomplete => return Err("unexpected EOF".to_owned()),
         Split::Invalid(reason) => return Err(reason),
     };
-    let read = parse(&text[..len], descriptor);
+    let read = encode::message(&text[..len], descriptor).map_err(|error| error.to_string());
     text.advance(len);
     read
-}
-
-fn parse(text: &[u8], descriptor: &MessageDescriptor) -> Result<Vec<u8>, String> {
-    let mut value: Value = serde_json::from_slice(text).map_err(|error| error.to_string())?;
-    if value.is_null() {
-        return Ok(Vec::new());
-    }
-    remove_unknown_fields(&mut value, descriptor);
-    let message = DynamicMessage::deserialize(descriptor.clone(), value);
-    message.map(|message| message.encode_to_vec()).map_err(|error| error.to_string())
-}
-
-/// Removes fields that the message does not have. The decoder cannot ignore them itself, because it
-/// would then also replace unknown enum names by the default value.
-fn remove_unknown_fields(value: &mut Value, descriptor: &MessageDescriptor) {
-    let Value::Object(fields) = value else { return };
-    fields.retain(|name, value| {
-        let by_name = || descriptor.get_field_by_name(name);
-        let Some(field) = descriptor.get_field_by_json_name(name).or_else(by_name) else {
-            return false;
-        };
-        if let Kind::Message(inner) = field.kind() {
-            match value {
-                Value::Array(values) => {
-                    values.iter_mut().for_each(|value| remove_unknown_fields(value, &inner));
-                }
-                value => remove_unknown_fields(value, &inner),
-            }
-        }
-        true
-    });
 }
 
 /// Appends an encoded message to `text` as JSON.
@@ -104,8 +73,13 @@ pub(super) fn write(
 mod tests {
     use super::*;
     use kontiki_client::proto::DESCRIPTORS;
-    use kontiki_client::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
+    use kontiki_client::proto::etcdserverpb::compare::TargetUnion;
+    use kontiki_client::proto::etcdserverpb::request_op::Request;
+    use kontiki_client::proto::etcdserverpb::{
+        Compare, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, WatchCreateRequest,
+    };
     use kontiki_client::proto::mvccpb::KeyValue;
+    use prost::Message;
     use prost_reflect::DescriptorPool;
 
     fn descriptor(name: &str) -> MessageDescriptor {
@@ -151,6 +125,8 @@ mod tests {
             "[]",
             "7",
             r#"{"key":"!!"}"#,
+            r#"{"key":[]}"#,
+            r#"{"key":{}}"#,
             r#"{"limit":"x"}"#,
             r#"{"limit":1.5}"#,
             r#"{"limit":"9223372036854775808"}"#,
@@ -160,6 +136,53 @@ mod tests {
         ] {
             let read = read::<RangeRequest>("etcdserverpb.RangeRequest", text);
             assert!(read.is_err(), "{text}: {read:?}");
+        }
+    }
+
+    #[test]
+    fn parses_lists_and_nested_messages() {
+        let text = r#"{"compare":[{"version":0,"value":null}],"failure":null,"success":[
+            {"request_txn":{"success":[{"request_put":{"key":"YQ==","lease":-1,"unknown":[1]}}]}},
+            {},
+            {"request_range":{"limit":5,"limit":0}}]}"#;
+        let op = |request| RequestOp { request: Some(request) };
+        let put = PutRequest { key: "a".into(), lease: -1, ..PutRequest::default() };
+        let inner = TxnRequest { success: vec![op(Request::RequestPut(put))], ..<_>::default() };
+        let expected = TxnRequest {
+            compare: vec![Compare {
+                target_union: Some(TargetUnion::Version(0)),
+                ..<_>::default()
+            }],
+            success: vec![
+                op(Request::RequestTxn(inner)),
+                RequestOp::default(),
+                op(Request::RequestRange(RangeRequest::default())),
+            ],
+            failure: Vec::new(),
+        };
+        assert_eq!(read("etcdserverpb.TxnRequest", text), Ok(expected));
+
+        let text = r#"{"filters":["NODELETE",0,1]}"#;
+        let expected = WatchCreateRequest { filters: vec![1, 0, 1], ..<_>::default() };
+        assert_eq!(read("etcdserverpb.WatchCreateRequest", text), Ok(expected));
+    }
+
+    #[test]
+    fn rejects_invalid_lists_and_nested_messages() {
+        let deep = r#"{"success":[{"request_txn":"#.repeat(10_000) + "{}" + &"}]}".repeat(10_000);
+        for (text, reason) in [
+            (r#"{"success":{}}"#, "expected a list for `success`"),
+            (r#"{"success":7}"#, "expected a list"),
+            (r#"{"success":[[]]}"#, "expected an element of `success`"),
+            (r#"{"success":[null]}"#, "invalid type: null"),
+            (r#"{"success":[{"request_put":[]}]}"#, "expected a value for `request_put`"),
+            (r#"{"success":[{"request_put":{},"request_range":{}}]}"#, "oneof 'request'"),
+            (r#"{"compare":[{"version":0,"lease":0}]}"#, "oneof 'target_union'"),
+            (r#"{"compare":[{"result":"WRONG"}]}"#, "unrecognized enum value"),
+            (&deep, "recursion limit exceeded"),
+        ] {
+            let error = read::<TxnRequest>("etcdserverpb.TxnRequest", text).expect_err(reason);
+            assert!(error.contains(reason), "{error}");
         }
     }
 
