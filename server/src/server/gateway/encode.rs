@@ -16,6 +16,9 @@ use serde::de::{
 };
 use serde_json::Value;
 
+/// The maximum length of a string that an error quotes. Numbers and the names of enums are shorter.
+const QUOTED_BYTES_MAX: usize = 64;
+
 /// Encodes the JSON value in `text` as a message. `null` is a message without fields.
 pub(super) fn message(text: &[u8], descriptor: &MessageDescriptor) -> serde_json::Result<Vec<u8>> {
     serde_json::Deserializer::from_slice(text).deserialize_any(Object(descriptor))
@@ -33,6 +36,11 @@ impl<'de> Visitor<'de> for Object<'_> {
 
     fn visit_unit<E: Error>(self) -> Result<Vec<u8>, E> {
         Ok(Vec::new())
+    }
+
+    // The default method would quote the whole string.
+    fn visit_str<E: Error>(self, _: &str) -> Result<Vec<u8>, E> {
+        Err(Error::invalid_type(Unexpected::Other("string"), &self))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Vec<u8>, A::Error> {
@@ -146,6 +154,11 @@ impl<'de> Visitor<'de> for Field<'_> {
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Vec<u8>, E> {
+        let is_text = matches!(self, Self::Single(field) | Self::Element(field)
+            if matches!(field.kind(), Kind::String | Kind::Bytes));
+        if !is_text && value.len() > QUOTED_BYTES_MAX {
+            return Err(Error::invalid_type(Unexpected::Other("long string"), &self));
+        }
         self.scalar(value)
     }
 }

@@ -76,7 +76,8 @@ mod tests {
     use kontiki_client::proto::etcdserverpb::compare::TargetUnion;
     use kontiki_client::proto::etcdserverpb::request_op::Request;
     use kontiki_client::proto::etcdserverpb::{
-        Compare, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, WatchCreateRequest,
+        Compare, MemberAddRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+        WatchCreateRequest,
     };
     use kontiki_client::proto::mvccpb::KeyValue;
     use prost::Message;
@@ -184,6 +185,34 @@ mod tests {
             let error = read::<TxnRequest>("etcdserverpb.TxnRequest", text).expect_err(reason);
             assert!(error.contains(reason), "{error}");
         }
+    }
+
+    #[test]
+    fn errors_do_not_quote_long_strings() {
+        let long = "A".repeat(1000);
+        for text in [
+            r#""…""#,
+            r#"{"success":"…"}"#,
+            r#"{"success":["…"]}"#,
+            r#"{"compare":[{"result":"…"}]}"#,
+            r#"{"success":[{"request_range":{"keys_only":"…"}}]}"#,
+        ] {
+            let read = read::<TxnRequest>("etcdserverpb.TxnRequest", &text.replace('…', &long));
+            let error = read.expect_err(text);
+            assert!(error.len() < 100, "{text}: {error}");
+        }
+        let text = format!(r#"{{"peerURLs":"{long}"}}"#);
+        let error = read::<MemberAddRequest>("etcdserverpb.MemberAddRequest", &text);
+        assert!(error.expect_err("not a list").len() < 100);
+
+        let text = format!(r#"{{"peerURLs":["{long}"]}}"#);
+        let expected = MemberAddRequest { peer_ur_ls: vec![long.clone()], is_learner: false };
+        assert_eq!(read("etcdserverpb.MemberAddRequest", &text), Ok(expected));
+        let expected = PutRequest { value: vec![0; 750].into(), ..<_>::default() };
+        assert_eq!(
+            read("etcdserverpb.PutRequest", &format!(r#"{{"value":"{long}"}}"#)),
+            Ok(expected)
+        );
     }
 
     #[test]
