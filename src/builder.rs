@@ -1,5 +1,6 @@
 //! Configures and starts a node on the write-ahead log and the gRPC transport of this project.
 
+mod lost_state;
 mod open;
 mod opened;
 

@@ -301,6 +301,6 @@ async fn bind(addresses: &[String], has_tls: bool) -> Result<Vec<PeerListener>, 
     Ok(listeners)
 }
 
-fn storage_error(error: impl std::fmt::Display) -> StartError {
+pub(super) fn storage_error(error: impl std::fmt::Display) -> StartError {
     StartError::Storage(error.to_string())
 }

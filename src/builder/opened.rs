@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_core::{Incarnation, Index, NodeId};
+use kontiki_core::{Incarnation, NodeId};
 use kontiki_driver::StateMachine;
 use kontiki_grpc::{ClusterId, GrpcTransport, Identity, Inbound, PeerEvent, PeerTls, Refused};
-use kontiki_storage::{Options, Recovered, SnapshotError, StateKept, Wal};
+use kontiki_storage::{Options, Recovered, Wal};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -129,34 +129,6 @@ impl Opened {
         });
         Ok((node, meters))
     }
-
-    /// Checks the snapshot if the state machine needs it.
-    ///
-    /// If the snapshot is lost, the log starts again from nothing, and the other members send the
-    /// data again. A state machine that stores its state itself is different: then that state was
-    /// lost, not the log. The log may contain entries that no other member has, so it stays
-    /// unchanged.
-    fn with_snapshot_for(self, applied: Index, kept: Option<Index>) -> Result<Self, StartError> {
-        let (base, last) = (self.recovered.log.base().index, self.recovered.snapshot);
-        if base <= applied {
-            return Ok(self);
-        }
-        let snapshots = self.log.snapshots();
-        let Err(error) = snapshots.verify(last) else { return Ok(self) };
-        if let (SnapshotError::Missing { .. }, Some(_)) = (&error, kept) {
-            return Err(StartError::StateLost { applied, base });
-        }
-        tracing::error!(%error, %applied, %base, "cannot use the snapshot for the state machine");
-        if let SnapshotError::Damaged(_) = error {
-            snapshots.set_aside(last).map_err(storage_error)?;
-        }
-        let Self { dir, mut options, log, recovered, .. } = self;
-        log.close().map_err(storage_error)?;
-        options.state_kept = StateKept::InSnapshot;
-        let opened = Wal::open(&dir, recovered.identity.owner(), &options);
-        let (log, recovered) = opened.map_err(storage_error)?;
-        Ok(Self { dir, options, log, recovered, ..self })
-    }
 }
 
 /// The servers for the peers, one task for each address.
@@ -231,10 +203,6 @@ async fn pass_on(mut events: mpsc::Receiver<PeerEvent>, notices: mpsc::Sender<No
             return;
         }
     }
-}
-
-fn storage_error(error: impl std::fmt::Display) -> StartError {
-    StartError::Storage(error.to_string())
 }
 
 fn transport_error(error: impl std::fmt::Display) -> StartError {

@@ -22,6 +22,7 @@ mod cork;
 mod corruption;
 mod disk_stream;
 mod election;
+mod engine;
 mod framing;
 mod front;
 mod gateway;
@@ -62,7 +63,7 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use kontiki::kontiki_storage::{self, Wal};
-use kontiki::{Builder, NodeId, StartError, StopReason};
+use kontiki::{NodeId, StartError, StopReason};
 use kontiki_tls::TlsError;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch as channel;
@@ -97,11 +98,6 @@ use security::Security;
 use services::{Named, Services};
 use trace::TraceFile;
 use watch::Hub;
-
-/// The size of a log segment. Smaller segments are deleted sooner after a snapshot.
-const SEGMENT_BYTES: u64 = 64 << 20;
-/// The maximum size of recent entries kept in memory for followers.
-const RECENT_BYTES_MAX: usize = 8 << 20;
 
 /// Shutdown timeouts: for clients to reconnect elsewhere before the node transfers its leadership,
 /// and for calls in flight after the node has stopped.
@@ -269,7 +265,7 @@ pub async fn run(config: ServeConfig, stop: impl Future<Output = ()>) -> Result<
     let trace = TraceFile::open(config.trace.as_deref())?;
     let audit_file = config.audit.as_ref().map(AuditFile::open).transpose()?;
     let audit = audit_file.as_ref().map(AuditFile::log);
-    let mut builder = engine(&config, &origin);
+    let mut builder = engine::builder(&config, &origin);
     if let Some(trace) = &trace {
         builder = builder.trace(trace.sink());
     }
@@ -431,38 +427,6 @@ fn check_name(config: &ServeConfig, id: NodeId, reader: &StoreReader) -> Result<
 
 fn log_dir(config: &ServeConfig) -> PathBuf {
     config.data_dir.join("raft")
-}
-
-fn engine(config: &ServeConfig, origin: &Origin) -> Builder {
-    let mut builder = origin
-        .builder(config)
-        .data_dir(log_dir(config))
-        .heartbeat_interval(config.heartbeat_interval)
-        .election_timeout(config.election_timeout)
-        .call_timeout(backend::request_timeout(config))
-        .entry_bytes_max(config.max_request_bytes)
-        .recent_bytes_max(RECENT_BYTES_MAX)
-        .segment_bytes(SEGMENT_BYTES)
-        .snapshot_entries(config.snapshot_count)
-        .snapshot_bytes(config.snapshot_bytes)
-        .log_retention(config.log_retention)
-        .log_retention_bytes(config.log_retention_bytes)
-        .disk_stall_timeout(config.disk_stall_timeout);
-    if let Some(bytes) = config.snapshot_bytes_per_second {
-        builder = builder.snapshot_bytes_per_second(bytes);
-    }
-    if let Some(tls) = &config.peer_tls {
-        builder = builder.tls(tls.clone());
-    }
-    if let Some(lease) = config.lease_reads {
-        builder = builder.lease_reads(lease.clock_error_ppm, lease.margin);
-    }
-    for url in &config.listen_peer_urls {
-        let address = url.bind_address().map_or_else(|| url.authority(), |at| at.to_string());
-        let scheme = if url.is_https() { "https" } else { "http" };
-        builder = builder.listen(format!("{scheme}://{address}"));
-    }
-    builder
 }
 
 /// Returns the limit of open files of this process, or `None` without a limit.
