@@ -36,15 +36,17 @@ impl PeerService {
         &self,
         request: &Request<T>,
     ) -> Result<(Hello, Arc<Peer>), Status> {
-        if self.shared.peers().closed {
-            let node = self.shared.identity.node;
-            return Err(Status::unavailable(format!("node {node} is shutting down")));
-        }
+        self.shared.check_open()?;
         let caller = Caller::of(request);
         let admitted = match self.check(request, caller) {
-            Ok(hello) => self.admit(hello, caller).await,
+            Ok(hello) => {
+                self.shared.check_started()?;
+                self.admit(hello, caller).await
+            }
             Err(error) => Err(error),
         };
+        // A shutdown in the meantime has removed all peers, so every caller looks like a stranger.
+        self.shared.check_open()?;
         if let (Ok(_), Some(caller)) = (&admitted, caller) {
             caller.accept();
         }
@@ -109,6 +111,26 @@ impl PeerService {
 }
 
 impl Shared {
+    fn check_open(&self) -> Result<(), Status> {
+        if self.peers().closed {
+            let node = self.identity.node;
+            return Err(Status::unavailable(format!("node {node} is shutting down")));
+        }
+        Ok(())
+    }
+
+    /// Checks that this node can tell members from strangers. It listens before the engine has
+    /// named its peers, and the other members may connect at once.
+    fn check_started(&self) -> Result<(), Status> {
+        let peers = self.peers();
+        if peers.by_id.is_empty() && peers.membership.is_none() && self.seeds.is_empty() {
+            let node = self.identity.node;
+            let reason = format!("node {node} does not know its members yet; the caller retries");
+            return Err(Status::unavailable(reason));
+        }
+        Ok(())
+    }
+
     /// Returns the peer or guest that sent `hello`, after the node has confirmed it.
     async fn authenticate(self: &Arc<Self>, hello: &Hello) -> Result<Arc<Peer>, HandshakeError> {
         let (from, node) = (hello.from.node, self.identity.node);

@@ -43,6 +43,47 @@ async fn rejects_an_unknown_node() {
     assert!(error.contains("node 9 is not a member known to node 2"), "{error}");
 }
 
+#[tokio::test]
+async fn a_node_that_starts_does_not_take_a_member_for_a_stranger() {
+    let ((listener, address), (own, own_address)) = (listen().await, listen().await);
+    let called = Node::start(identity(2), Config::default(), &[]);
+    let _serving = called.serve(listener);
+    let caller = Node::start(identity(1), Config::default(), &[(2, address)]);
+    caller.serve(own);
+    assert_eq!(
+        first_answer(&caller).await,
+        "node 2 does not know its members yet; the caller retries"
+    );
+    called.transport.set_peer(crate::common::id(1), &own_address.to_string()).expect("valid");
+    caller.until(2, "connection", |peer| peer.connected).await;
+}
+
+#[tokio::test]
+async fn a_node_that_stops_does_not_take_a_member_for_a_stranger() {
+    let ((listener, address), (own, own_address)) = (listen().await, listen().await);
+    let long = crate::common::TIMEOUT;
+    let mut config = Config::default();
+    config.handshake_timeout = long;
+    let called = Node::start(identity(2), config.clone(), &[(1, own_address)]);
+    let _serving = called.serve(listener);
+    // Hold the two streams of node 2, so that the next connections are its confirmations.
+    let mut held = vec![own.accept().await, own.accept().await];
+    // After its first failure, the caller pauses until the end of the test.
+    (config.backoff_min, config.backoff_max) = (long, long);
+    let caller = Node::start(identity(1), config, &[(2, address)]);
+    held.extend([own.accept().await, own.accept().await]);
+    called.transport.shutdown();
+    drop((held, own));
+    assert_eq!(first_answer(&caller).await, "node 2 is shutting down");
+}
+
+/// Waits until node 2 has rejected a handshake of `caller`, and returns its message.
+async fn first_answer(caller: &Node) -> String {
+    let refused = |error: &Option<String>| error.as_ref().is_some_and(|it| it.contains("node"));
+    caller.until(2, "refusal", |peer| refused(&peer.control.last_error)).await;
+    caller.stats(2).control.last_error.expect("refused")
+}
+
 /// A voter that lost its data may have voted or acknowledged entries before.
 #[tokio::test]
 async fn rejects_and_reports_a_peer_with_another_data_directory() {
