@@ -18,7 +18,7 @@ use crate::sessions::Session;
 /// dropped, the node stops.
 ///
 /// [`execute`](Self::execute) changes the state and [`read`](Self::read) looks at it, both on any
-/// node of the group. **Every call ends within the call timeout**, and waits out an election.
+/// node of the group. **Both end within the call timeout**, and wait out an election.
 ///
 /// Everything else is on the [`Handle`] to which a node dereferences: the
 /// [leader](Handle::leader) and the [leadership](Handle::leadership), the
@@ -90,7 +90,7 @@ impl<A: App> Node<A> {
     }
 
     /// Reads the state under another [`Consistency`]. `read` may be called twice, and the last
-    /// result counts.
+    /// result counts. A [`Stale`](Consistency::Stale) read waits for its index without a timeout.
     ///
     /// # Errors
     /// See [`ReadError`].

@@ -96,10 +96,11 @@ pub enum ExecuteError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotExecuted {
-    /// No leader could take the command before the call timed out. Try again.
+    /// No leader could take the command before the call timed out: none was elected or reachable,
+    /// or the leader changed. Retry.
     #[error(
-        "the command was not executed: no leader was elected before the call timed out; check that a \
-         majority of the nodes is running, and retry"
+        "the command was not executed: no leader could take it before the call timed out; check \
+         that a majority of the nodes is running, and retry"
     )]
     Unavailable,
     /// The command is larger than an entry of the log may be. Make it smaller, or raise
@@ -115,6 +116,13 @@ pub enum NotExecuted {
     /// This node has stopped. Use another one.
     #[error("the command was not executed: this node has stopped; use another one")]
     Stopped,
+    /// There is a leader, but the call timed out behind earlier commands. Retry later, with fewer
+    /// calls at a time.
+    #[error(
+        "the command was not executed: the group is overloaded, and the call timed out behind \
+         earlier commands; retry later, with fewer calls at a time"
+    )]
+    Overloaded,
 }
 
 /// The reason why a proposal has no response.
@@ -380,5 +388,36 @@ mod tests {
             format!("{error:?}"),
             "the command was not executed: this node has stopped; use another one"
         );
+    }
+
+    /// Returns the paths of the variants of an enum. Does not compile unless all are given.
+    macro_rules! variants {
+        ($name:ident: $($variant:ident),*) => {{
+            let _ = |error: $name| match error {
+                $($name::$variant { .. } => (),)*
+            };
+            vec![$(concat!(stringify!($name), "::", stringify!($variant))),*]
+        }};
+    }
+
+    #[test]
+    fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
+        let mut expected = [
+            variants!(ExecuteError: NotExecuted, Unknown, Executed),
+            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded),
+            variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped),
+        ]
+        .concat();
+        expected.retain(|path| *path != "ExecuteError::NotExecuted"); // Its reasons are listed.
+        expected.sort_unstable();
+
+        let page = include_str!("../docs/reference/errors.md");
+        let section = page.split("\n## ").find(|it| it.starts_with("Calls of the Rust API"));
+        let rows = section.expect("the section exists").lines().filter(|it| it.starts_with('|'));
+        let first_cells = rows.filter_map(|row| row.split('|').nth(1));
+        let mut listed: Vec<_> = first_cells.map(|cell| cell.trim_matches([' ', '`'])).collect();
+        listed.retain(|cell| !["error", "---"].contains(cell));
+        listed.sort_unstable();
+        assert_eq!(listed, expected, "correct docs/reference/errors.md");
     }
 }

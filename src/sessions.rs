@@ -169,7 +169,7 @@ impl Session {
 
     /// Waits for room, and for a session that is open.
     async fn begin(&self, deadline: Instant) -> Result<Call, ExecuteError> {
-        let late = |_| ExecuteError::NotExecuted(NotExecuted::Unavailable);
+        let late = |_| ExecuteError::NotExecuted(self.delay());
         let _turn = timeout_at(deadline, self.0.entrance.lock()).await.map_err(late)?;
         loop {
             let known = self.0.calls().session;
@@ -193,7 +193,16 @@ impl Session {
                 Ok(session)
             }
             Err(ExecuteError::NotExecuted(reason)) => Err(reason.into()),
-            Ok(_) | Err(_) => Err(NotExecuted::Unavailable.into()),
+            Ok(_) | Err(_) => Err(self.delay().into()),
+        }
+    }
+
+    /// Returns the reason why a call has waited behind others until it timed out. Calls also pile
+    /// up while there is no leader, and that is not overload.
+    fn delay(&self) -> NotExecuted {
+        match self.0.link.leadership().current().leader {
+            Some(_) => NotExecuted::Overloaded,
+            None => NotExecuted::Unavailable,
         }
     }
 
@@ -224,7 +233,10 @@ impl Session {
                 ProposeError::Stopped => (NotExecuted::Stopped, false),
                 // The call has waited for a leader already, for as long as it may.
                 ProposeError::NotLeader { .. } => (NotExecuted::Unavailable, is_retry),
-                ProposeError::Refused(_) => (NotExecuted::Unavailable, true),
+                ProposeError::Refused(Refused::Overloaded) => (self.delay(), true),
+                ProposeError::Refused(Refused::Superseded | Refused::Transferring) => {
+                    (NotExecuted::Unavailable, true)
+                }
             };
             if !may_retry || Instant::now() + RETRY_AFTER >= deadline {
                 return Err(if is_retry { ExecuteError::Unknown } else { reason.into() });

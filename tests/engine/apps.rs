@@ -152,6 +152,43 @@ async fn calls_wait_when_a_session_has_too_many_in_flight() {
     assert_eq!(group.notes().await.len(), 3000);
 }
 
+#[tokio::test]
+async fn a_call_that_waits_behind_others_reports_overload() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let builder = impatient(Node::builder(1)).data_dir(dir.path());
+    let node = builder.start(Journal::default()).await.expect("starts");
+    let open = async { while node.execute(note("open")).await.is_err() {} };
+    timeout(LIMIT, open).await.expect("a session is opened");
+
+    // These calls fill the session, and stay in flight because they are not polled again.
+    let mut calls: Vec<_> = (0..1024).map(|_| Box::pin(node.execute(note("early")))).collect();
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    tokio::task::unconstrained(async {
+        assert!(calls.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
+    })
+    .await;
+    // The first call waits for room, and the second one behind it.
+    let (first, second) = tokio::join!(node.execute(note("late")), node.execute(note("late")));
+    assert_eq!(first, Err(NotExecuted::Overloaded.into()));
+    assert_eq!(second, Err(NotExecuted::Overloaded.into()));
+}
+
+#[tokio::test]
+async fn calls_that_wait_without_a_leader_do_not_report_overload() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let builder = impatient(Node::builder(1)).data_dir(dir.path());
+    let builder = builder.members([(1, free_address()), (2, free_address())]);
+    let node = builder.start(Journal::default()).await.expect("starts");
+    let (first, second) = tokio::join!(node.execute(note("x")), node.execute(note("x")));
+    assert_eq!(first, Err(NotExecuted::Unavailable.into()));
+    assert_eq!(second, Err(NotExecuted::Unavailable.into()));
+}
+
+/// Lets calls time out after a second.
+fn impatient(builder: kontiki::Builder) -> kontiki::Builder {
+    builder.heartbeat_interval(ELECTION / 10).election_timeout(ELECTION).call_timeout(5 * ELECTION)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_stops_with_its_last_handle_and_then_rejects_calls() {
     let mut group = Journals::new(1);
