@@ -52,7 +52,7 @@
 //!   anywhere before the read began.
 //! - **Available with a majority.** Three nodes tolerate the loss of one, five the loss of two.
 //!   Without a majority, calls fail and nothing is lost.
-//! - **Three outcomes.** Every call ends within the [call timeout](Builder::call_timeout), and
+//! - **Three outcomes.** [`Node::execute`] ends within the [call timeout](Builder::call_timeout), and
 //!   [`ExecuteError`] says whether the command was executed, was not executed, or may have been.
 //!
 //! You have to keep these rules:
@@ -127,6 +127,7 @@ mod clock;
 mod completion;
 mod engine;
 mod error;
+mod former_names;
 mod handle;
 mod link;
 pub mod machine;
@@ -147,6 +148,8 @@ pub use app::Node;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub use builder::Builder;
 pub use error::{Error, ExecuteError, NotExecuted, ReadError, StartError, StopReason};
+#[doc(hidden)]
+pub use former_names::*;
 pub use kontiki_core::{Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::{App, Rejected, codec, trace};

@@ -5,6 +5,7 @@
 
 pub(crate) mod cert;
 mod connect;
+mod external;
 mod failure;
 mod import;
 mod kv;
@@ -83,6 +84,10 @@ enum Command {
     /// Inspect and verify the log of a node, without changing it
     #[command(subcommand)]
     Wal(wal::WalCommand),
+    /// Measure this store or etcd; runs kontiki-bench, which is installed separately
+    Bench(external::ExternalArgs),
+    /// Inject faults into a cluster under load; runs kontiki-torture, which is installed separately
+    Torture(external::ExternalArgs),
 }
 
 /// Runs the command given by the process arguments.
@@ -111,6 +116,8 @@ pub fn main() -> ExitCode {
         Command::Cert(command) => cert::run(command),
         Command::Timeouts(args) => timeouts::run(args),
         Command::Wal(command) => wal::run(command),
+        Command::Bench(args) => external::BENCH.run(args),
+        Command::Torture(args) => external::TORTURE.run(args),
     };
     match outcome {
         Ok(code) => code,

@@ -3,9 +3,15 @@
 use std::path::Path;
 
 use clap::{Args as _, Command, FromArgMatches as _};
+use serde::Deserialize as _;
+use toml::de::{DeTable, Deserializer, ValueDeserializer};
 
 use super::flags::translate_pairs;
+use super::ignored::IgnoredFlag;
 use super::{ConfigError, Settings, yaml};
+
+/// A setting of the first release, whose `--print-config` wrote it into every file.
+const FORMER_KEY: &str = "snapshot-catchup-entries";
 
 impl Settings {
     /// Reads a configuration file in TOML or in etcd's YAML. The format depends on the file
@@ -58,7 +64,21 @@ impl Settings {
     /// # Errors
     /// Fails if `text` is not TOML or contains an unknown key or an invalid value.
     pub fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
-        toml::from_str(text)
+        let mut table = DeTable::parse(text)?;
+        let former = table.get_mut().remove(FORMER_KEY);
+        let read = || {
+            let mut settings = Self::deserialize(Deserializer::from(table))?;
+            if let Some(value) = former {
+                u64::deserialize(ValueDeserializer::from(value))?;
+                let reason = IgnoredFlag::named(FORMER_KEY).map_or("", |flag| flag.reason);
+                settings.warnings.push(format!("{FORMER_KEY} is ignored: {reason}"));
+            }
+            Ok(settings)
+        };
+        read().map_err(|mut error: toml::de::Error| {
+            error.set_input(Some(text)); // The message then quotes the line.
+            error
+        })
     }
 }
 
