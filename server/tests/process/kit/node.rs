@@ -83,13 +83,17 @@ impl Node {
     }
 
     pub(crate) fn start(&mut self) {
-        assert!(self.child.is_none(), "{} runs already", self.serve.name);
-        let log = File::options().create(true).append(true).open(self.log_path());
-        let mut command = match (self.serve.inside, self.serve.open_files) {
+        self.start_with(match (self.serve.inside, self.serve.open_files) {
             (Some(process), _) => command_inside(process),
             (None, Some(files)) => command_with_files(files),
             (None, None) => command(),
-        };
+        });
+    }
+
+    /// Starts the node with this command for the binary.
+    pub(crate) fn start_with(&mut self, mut command: Command) {
+        assert!(self.child.is_none(), "{} runs already", self.serve.name);
+        let log = File::options().create(true).append(true).open(self.log_path());
         let mut child = command
             .args(self.serve.args())
             .arg("--stop-with-stdin")

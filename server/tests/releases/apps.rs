@@ -1,0 +1,48 @@
+//! Opens the directories that an `App` wrote with the crates of each release.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kontiki::Node;
+
+use self::ledger::{Command, Ledger, commands};
+use crate::kit::DEADLINE;
+use crate::release::{Release, read};
+
+#[allow(dead_code)] // Its `main` writes the test data.
+#[path = "../../../tests/releases/ledger.rs"]
+mod ledger;
+
+#[tokio::test]
+async fn directories_open_with_their_state_and_their_clock() {
+    for release in Release::keeping("data").iter().filter(|release| !release.is_first()) {
+        for name in ["app-log", "app-snapshot"] {
+            let dir = release.unpack(name);
+            let start = async || {
+                let builder = Node::builder(1).data_dir(dir.path().join("node"));
+                builder.call_timeout(DEADLINE).start(Ledger::default()).await.expect("starts")
+            };
+            let time_ms = read(&dir.path().join("time_ms")).parse().expect("a number");
+            let balances = [("anna".to_owned(), 1 << 41), ("björn".to_owned(), -600)];
+            let expected = Ledger {
+                balances: BTreeMap::from(balances),
+                commands: [commands(), commands()].concat(),
+                time: Duration::from_millis(time_ms),
+            };
+            let node = start().await;
+            assert_eq!(node.read(Ledger::clone).await, Ok(expected.clone()));
+
+            // Today's entries and snapshots continue those of the release.
+            assert_eq!(node.execute(Command::Audit).await, Ok(11));
+            node.snapshot().await.expect("a snapshot");
+            assert_eq!(node.execute(Command::Audit).await, Ok(12));
+            node.shutdown().await;
+            let node = start().await;
+            let state = node.read(Ledger::clone).await.expect("read");
+            assert_eq!(state.balances, expected.balances);
+            assert_eq!(state.commands, [expected.commands, vec![Command::Audit; 2]].concat());
+            assert!(state.time >= expected.time, "the replicated clock went back");
+            node.shutdown().await;
+        }
+    }
+}

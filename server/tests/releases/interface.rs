@@ -1,0 +1,126 @@
+//! Checks that the binary accepts what the releases accepted. `tests/releases/record-interface`
+//! describes the files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead, BufReader, Write};
+
+use kontiki_server::config::Settings;
+
+use crate::kit::{self, web};
+use crate::release::{Release, serve};
+
+/// The setting of the first release that is accepted, but has no effect.
+const IGNORED: &str = "snapshot-catchup-entries";
+
+/// Returns the lines of a file, of all releases.
+fn recorded(file: &str) -> BTreeSet<String> {
+    Release::keeping("data").iter().flat_map(|release| release.lines(file)).collect()
+}
+
+/// Returns the words of each line about a command that the binary runs itself.
+fn commands(file: &str) -> Vec<Vec<String>> {
+    let words = |line: String| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let lines = recorded(file).into_iter().map(words);
+    lines.filter(|words| !["bench", "torture"].contains(&words[0].as_str())).collect()
+}
+
+/// Runs the binary with `--help` after these arguments, so that it only parses them. Returns
+/// standard output and standard error.
+fn help(args: &[String]) -> (String, String) {
+    let output = kit::command().args(args).arg("--help").output().expect("the binary runs");
+    (kit::text(&output.stdout), kit::text(&output.stderr))
+}
+
+#[test]
+fn accepts_all_commands_and_flags() {
+    let mut helps = BTreeMap::new();
+    for mut words in commands("flags.txt") {
+        let (last, command) = words.split_last().expect("a word");
+        // To save time, only flags that the help does not show with a value are tried.
+        let (shown, _) = helps.entry(command.to_vec()).or_insert_with(|| help(command));
+        if last.strip_suffix('=').is_some_and(|flag| shown.contains(&format!("  {flag} <"))) {
+            continue;
+        }
+        let last = words.last_mut().expect("a word");
+        let takes_value = last.ends_with('=');
+        if takes_value {
+            last.push('1');
+        }
+        let (help, error) = help(&words);
+        // Only a flag that exists can find its value invalid.
+        let is_known = help.contains("Usage:") || takes_value && error.contains("invalid value");
+        assert!(is_known, "kontiki {}: {error}", words.join(" "));
+    }
+}
+
+#[test]
+fn reads_all_environment_variables() {
+    let mut helps = BTreeMap::new();
+    for words in commands("variables.txt") {
+        let (variable, command) = words.split_last().expect("a word");
+        let (shown, _) = helps.entry(command.to_vec()).or_insert_with(|| help(command));
+        let is_read =
+            ['=', ']'].iter().any(|end| shown.contains(&format!("[env: {variable}{end}")));
+        let is_ignored = variable.to_lowercase().replace('_', "-").ends_with(IGNORED);
+        assert!(is_read || is_ignored, "kontiki {} ignores {variable}", command.join(" "));
+    }
+}
+
+#[test]
+fn accepts_all_keys_of_the_configuration_file() {
+    for key in recorded("keys.txt") {
+        // No setting is a table, so the message tells a wrong value from an unknown key.
+        let error = Settings::from_toml(&format!("{key} = {{ a = 1 }}")).expect_err("wrong value");
+        assert!(!error.message().contains("unknown field"), "{error}");
+    }
+}
+
+#[test]
+fn configuration_files_keep_their_meaning() {
+    for release in Release::keeping("data") {
+        let mut print = kit::command();
+        print.args(["serve", "--print-config", "--config-file"]).arg(release.file("settings.toml"));
+        let output = print.output().expect("the binary runs");
+        assert!(output.status.success(), "{}", kit::text(&output.stderr));
+        let printed = kit::text(&output.stdout);
+        let mut lost = release.lines("settings.toml");
+        lost.retain(|line| !line.starts_with(IGNORED) && !printed.lines().any(|it| it == line));
+        assert_eq!(lost, [""; 0], "settings of {} are not in\n{printed}", release.commit);
+    }
+}
+
+#[tokio::test]
+async fn serves_all_routes_and_metrics() {
+    for release in Release::keeping("data") {
+        let dir = tempfile::tempdir().expect("a directory");
+        let node = serve(dir.path()).await;
+        let port = node.serve.client_port;
+        let mut changed = Vec::new();
+        for line in release.lines("routes.txt") {
+            let words: Vec<_> = line.split(' ').collect();
+            let (route, before) = (words[..2].join(" "), words[2]);
+            let now = status(port, &route, words.get(3).unwrap_or(&""));
+            // A route that was not implemented may be now.
+            if now != before && before != "501" {
+                changed.push(format!("{line} is now {now}"));
+            }
+        }
+        assert_eq!(changed, [""; 0], "routes of {}", release.commit);
+
+        let (_, page) = web::get(port, "/metrics").expect("the node answers");
+        let mut lost = release.lines("metrics.txt");
+        lost.retain(|metric| !page.contains(&format!("# TYPE {metric}\n")));
+        assert_eq!(lost, [""; 0], "metrics of {}", release.commit);
+    }
+}
+
+/// Sends a request, and returns the status without waiting for the end of a stream.
+fn status(port: u16, route: &str, body: &str) -> String {
+    let mut connection = web::connect(port).expect("the node listens");
+    let len = body.len();
+    let request = format!("{route} HTTP/1.1\r\nhost: test\r\ncontent-length: {len}\r\n\r\n{body}");
+    connection.write_all(request.as_bytes()).expect("sent");
+    let mut line = String::new();
+    BufReader::new(connection).read_line(&mut line).expect("the node answers");
+    line.split(' ').nth(1).unwrap_or_default().to_owned()
+}

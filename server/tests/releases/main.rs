@@ -1,0 +1,21 @@
+//! Checks today's code against the releases in `tests/releases/list`, at the root of the
+//! repository. `tests/releases/record` wrote the test data.
+//!
+//! ```text
+//! stores      data directories and backups of the store open with all their content
+//! apps        so do the directories of an `App`
+//! interface   commands, flags, variables, files, routes and metrics are still there
+//! names       so are the first release's names at the root of the crate `kontiki`
+//! upgrade     a cluster is upgraded node by node, under load
+//! ```
+#![cfg(unix)]
+
+mod apps;
+mod interface;
+#[allow(dead_code, unused_imports)] // The process tests use the rest.
+#[path = "../process/kit/mod.rs"]
+mod kit;
+mod names;
+mod release;
+mod stores;
+mod upgrade;

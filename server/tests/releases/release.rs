@@ -1,0 +1,105 @@
+//! The list of releases, with their test data and their binaries.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+
+use crate::kit::{self, Node, Serve, until, web};
+
+/// A released commit.
+#[derive(Clone, Debug)]
+pub(crate) struct Release {
+    pub(crate) commit: String,
+}
+
+impl Release {
+    /// Returns the releases of which later ones keep `promise`: `data`, `api` or `peers`.
+    pub(crate) fn keeping(promise: &str) -> Vec<Self> {
+        let list = read(&directory().join("list"));
+        let lines = list.lines().filter(|line| !line.starts_with('#'));
+        let releases: Vec<_> = lines
+            .filter_map(|line| line.split_once(' '))
+            .filter(|(_, promises)| promises.split_whitespace().any(|kept| kept == promise))
+            .map(|(commit, _)| Self { commit: commit.to_owned() })
+            .collect();
+        assert!(!releases.is_empty(), "no release in the list has {promise}");
+        releases
+    }
+
+    /// Returns true for the first release, which had neither users nor `App`.
+    pub(crate) fn is_first(&self) -> bool {
+        self.commit == "e115928"
+    }
+
+    /// Returns the path of a file of the test data.
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        let commit = &self.commit;
+        let path = directory().join("data").join(commit).join(name);
+        assert!(path.exists(), "{} is missing; run tests/releases/record {commit}", path.display());
+        path
+    }
+
+    /// Returns the lines of a file of the test data.
+    pub(crate) fn lines(&self, name: &str) -> Vec<String> {
+        let lines: Vec<_> = read(&self.file(name)).lines().map(str::to_owned).collect();
+        assert!(!lines.is_empty(), "{name} of {} is empty", self.commit);
+        lines
+    }
+
+    /// Unpacks an archive of the test data into a new directory.
+    pub(crate) fn unpack(&self, name: &str) -> TempDir {
+        println!("{name} of {}", self.commit);
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut tar = Command::new("tar");
+        tar.arg("-xzf").arg(self.file(&format!("{name}.tar.gz"))).arg("-C").arg(dir.path());
+        assert!(tar.status().expect("tar is installed").success(), "cannot unpack {name}");
+        dir
+    }
+
+    /// Returns the path of the release's binary. The first call builds it, which takes minutes.
+    pub(crate) fn binary(&self) -> PathBuf {
+        let mut build = Command::new(directory().join("build"));
+        // Build scripts run again when they see the variables that cargo sets for a test.
+        for (name, _) in std::env::vars_os() {
+            let is_for_test = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]
+                .iter()
+                .any(|prefix| name.to_string_lossy().starts_with(prefix));
+            if is_for_test {
+                build.env_remove(name);
+            }
+        }
+        let built = build.arg(&self.commit).stderr(Stdio::inherit()).output().expect("it runs");
+        assert!(built.status.success(), "cannot build {}; see the messages above", self.commit);
+        Path::new(String::from_utf8_lossy(&built.stdout).trim_end()).join("kontiki")
+    }
+}
+
+/// Starts today's binary as a single node on `dir/node`, and waits until it is healthy.
+pub(crate) async fn serve(dir: &Path) -> Node {
+    let ports = kit::ports(2);
+    let mut node = Node::new(Serve {
+        name: "recorded".to_owned(),
+        client_port: ports[0],
+        peer_port: ports[1],
+        data_dir: dir.join("node"),
+        ..kit::Cluster::plan("etcd-cluster").nodes[0].serve.clone()
+    });
+    node.serve.members.clear();
+    node.start();
+    until("the node is healthy", async || {
+        let log = node.log();
+        assert!(!log.contains("error: "), "the node does not start:\n{log}");
+        web::get(ports[0], "/health").ok().filter(|(status, _)| *status == 200)
+    })
+    .await;
+    node
+}
+
+pub(crate) fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+fn directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/releases")
+}
