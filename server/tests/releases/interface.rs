@@ -11,6 +11,9 @@ use crate::release::{Release, serve};
 
 /// The setting of the first release that is accepted, but has no effect.
 const IGNORED: &str = "snapshot-catchup-entries";
+/// The variables of the first release that are no longer read. The upgrade page lists them.
+const FORMER_VARIABLES: [&str; 2] =
+    ["KONTIKI_SNAPSHOT_CATCHUP_ENTRIES", "KONTIKI_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL"];
 
 /// Returns the lines of a file, of all releases.
 fn recorded(file: &str) -> BTreeSet<String> {
@@ -61,8 +64,8 @@ fn reads_all_environment_variables() {
         let (shown, _) = helps.entry(command.to_vec()).or_insert_with(|| help(command));
         let is_read =
             ['=', ']'].iter().any(|end| shown.contains(&format!("[env: {variable}{end}")));
-        let is_ignored = variable.to_lowercase().replace('_', "-").ends_with(IGNORED);
-        assert!(is_read || is_ignored, "kontiki {} ignores {variable}", command.join(" "));
+        let is_former = FORMER_VARIABLES.contains(&variable.as_str());
+        assert!(is_read || is_former, "kontiki {} ignores {variable}", command.join(" "));
     }
 }
 
@@ -84,7 +87,11 @@ fn configuration_files_keep_their_meaning() {
         assert!(output.status.success(), "{}", kit::text(&output.stderr));
         let printed = kit::text(&output.stdout);
         let mut lost = release.lines("settings.toml");
-        lost.retain(|line| !line.starts_with(IGNORED) && !printed.lines().any(|it| it == line));
+        // A setting that is no longer experimental is printed under its new name.
+        let is_kept = |line: &str| {
+            printed.lines().any(|it| it == line || Some(it) == line.strip_prefix("experimental-"))
+        };
+        lost.retain(|line| !line.starts_with(IGNORED) && !is_kept(line));
         assert_eq!(lost, [""; 0], "settings of {} are not in\n{printed}", release.commit);
     }
 }
