@@ -13,8 +13,19 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # Earlier releases are built from their commits.
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
       - run: sudo --preserve-env=CI,PATH,HOME .ci/run
+
+  # Mutation tests, fuzzers, and the randomised tests with new seeds.
+  searches:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install stable --profile minimal
+      - run: .ci/fresh
 
   minimum-rust-version:
     runs-on: ubuntu-latest
