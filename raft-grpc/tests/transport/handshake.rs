@@ -62,8 +62,7 @@ async fn a_node_that_starts_does_not_take_a_member_for_a_stranger() {
 async fn a_node_that_stops_does_not_take_a_member_for_a_stranger() {
     let ((listener, address), (own, own_address)) = (listen().await, listen().await);
     let long = crate::common::TIMEOUT;
-    let mut config = Config::default();
-    config.handshake_timeout = long;
+    let mut config = Config { handshake_timeout: long, ..Config::default() };
     let called = Node::start(identity(2), config.clone(), &[(1, own_address)]);
     let _serving = called.serve(listener);
     // Hold the two streams of node 2, so that the next connections are its confirmations.
