@@ -16,6 +16,7 @@ use crate::error::{
 use crate::link::Link;
 use crate::reads::{Consistency, ReadPermit};
 use crate::status::{FencingToken, LeadershipWatch, MembersWatch, Status};
+use crate::transport::{AnswerFn, AskError};
 
 /// A running node whose state machine responds with `R`. Clones are cheap and share it; when the
 /// last one is dropped, the node stops.
@@ -86,6 +87,63 @@ impl<R: Send + 'static> Handle<R> {
         }
         self.read(Consistency::Linearizable).await?;
         Ok(look())
+    }
+
+    /// Sends a question to the leader, and returns the answer of the function that the leader has
+    /// passed to [`answer_questions`](Self::answer_questions). Any node accepts the call.
+    ///
+    /// Questions suit state that only the leader has and that is not worth an entry in the log, such
+    /// as timers. They use the connections and certificates of peers, and write nothing to disk.
+    ///
+    /// The call waits for a leader, and sends the question at most once. A question and its answer
+    /// have at most [`QUESTION_BYTES_MAX`](crate::machine::QUESTION_BYTES_MAX) each. A node has 32
+    /// questions in flight; further calls wait. Dropping the future cancels the question.
+    ///
+    /// # Errors
+    /// See [`AskError`].
+    ///
+    /// # Examples
+    /// ```
+    /// # use kontiki::machine::{AskError, Handle};
+    /// # async fn run(node: Handle<()>) -> Result<(), AskError> {
+    /// // On every node, because each may become the leader:
+    /// tokio::spawn(node.answer_questions(|from, _question| async move {
+    ///     format!("hello, node {from}").into()
+    /// }));
+    /// let answer = node.ask_leader("hello".into()).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {
+        self.link.questions.ask_leader(question).await
+    }
+
+    /// Answers the questions of [`ask_leader`](Self::ask_leader) while this node leads, from this
+    /// call until the returned future is dropped. The future ends when the node stops. A later call
+    /// replaces the function.
+    ///
+    /// `answer` gets the id of the member that asks, and the question. Up to 256 answers are
+    /// computed concurrently. Each is dropped at the call timeout, or if its question is cancelled.
+    ///
+    /// A leader may have been deposed without knowing it. If the answer is a promise, confirm the
+    /// leadership first, with a [linearizable](Consistency::Linearizable) [`read`](Self::read).
+    #[must_use = "questions are answered only until the future is dropped"]
+    pub fn answer_questions<F, A>(
+        &self,
+        answer: F,
+    ) -> impl Future<Output = ()> + Send + use<R, F, A>
+    where
+        F: Fn(NodeId, Bytes) -> A + Send + Sync + 'static,
+        A: Future<Output = Bytes> + Send + 'static,
+    {
+        let function: Arc<AnswerFn> =
+            Arc::new(move |from, question| Box::pin(answer(from, question)));
+        self.link.questions.answer_with(&function);
+        let stopped = self.stopped();
+        async move {
+            stopped.await;
+            drop(function);
+        }
     }
 
     /// Changes the members of the group atomically. Returns the index of the new configuration once

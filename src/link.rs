@@ -18,6 +18,7 @@ use crate::error::{
 };
 use crate::reads::{Consistency, ReadPermit};
 use crate::status::{FencingToken, Leadership, LeadershipWatch, Members, Status};
+use crate::transport::Questions;
 
 /// Sends requests to the driver of a node. Clones share the connection.
 pub(crate) struct Link<R>(Arc<Shared<R>>);
@@ -36,6 +37,7 @@ pub(crate) struct Shared<R> {
     pub(crate) clock: Clock,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
     pub(crate) status: Arc<Mutex<Status>>,
+    pub(crate) questions: Questions,
 }
 
 /// A request to the driver.

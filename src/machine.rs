@@ -14,5 +14,6 @@ pub use crate::handle::Handle;
 pub use crate::meters::Meters;
 pub use crate::reads::ReadPermit;
 pub use crate::runtime::{Config, Inbox, Parts, start};
+pub use crate::transport::{AskError, QUESTION_BYTES_MAX};
 pub use kontiki_core::{Entry, Payload};
 pub use kontiki_driver::{Applied, Runner, StateMachine};

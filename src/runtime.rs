@@ -15,9 +15,9 @@ use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
 use crate::link::{Link, Shared};
 use crate::persist;
-use crate::status::{Leadership, Members, Status};
+use crate::status::{Leadership, LeadershipWatch, Members, Status};
 use crate::transfers::Transfers;
-use crate::transport::{Notice, Peers};
+use crate::transport::{Notice, Peers, Questions};
 
 /// The maximum number of requests in the driver's queue. Further callers wait.
 const REQUESTS_MAX: usize = 4096;
@@ -169,6 +169,8 @@ where
     let views = Views { leadership, members, applied, status: Arc::clone(&status) };
     let settings = Settings { election_timeout: timeout, policy, durable_state };
     let id = raft.id();
+    let leader = LeadershipWatch(leadership_seen.clone());
+    let questions = Questions::start(id, &transport, leader, config.call_timeout);
     // Keep the last election timeout for the leader's answer.
     let retry_timeout = config.call_timeout.saturating_sub(timeout);
     let mut driver = Driver::new(raft, settings).with_retry_timeout(retry_timeout);
@@ -223,6 +225,7 @@ where
         stopped: stopped_seen,
         clock,
         status,
+        questions,
     });
     Ok(Handle::new(link, running))
 }

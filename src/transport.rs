@@ -1,13 +1,20 @@
 //! The interface for your own transport.
 
+mod questions;
+
 use std::fmt;
+use std::future::ready;
 use std::sync::Arc;
 
+use bytes::Bytes;
 pub use kontiki_core::{Incarnation, Transport};
 use kontiki_core::{Index, LogPosition, Membership, NodeId, Snapshot, SnapshotSource, Term};
 
-/// A transport that follows membership changes and sends snapshots. The default methods do neither,
-/// which suffices for a group that needs neither.
+pub(crate) use questions::{AnswerFn, Questions};
+pub use questions::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
+
+/// A transport that follows membership changes, sends snapshots and carries questions. The default
+/// methods do none of this, which suffices for a group that needs none of it.
 pub trait Peers: Transport {
     /// Called when a configuration comes into force. Connects to members that have no connection
     /// yet. Keeps all other connections, because the change may still be undone.
@@ -28,6 +35,22 @@ pub trait Peers: Transport {
 
     /// Cancels all snapshot transfers.
     fn cancel_snapshots(&self) {}
+
+    /// Sends a question to `peer` at most once, and returns the reply of its [`Answerer`]. Must not
+    /// block. The node drops the future at its call timeout.
+    ///
+    /// # Errors
+    /// Fails with [`AskError::Unsupported`] or [`AskError::Unreachable`].
+    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
+        let _ = question;
+        Box::pin(ready(Err(AskError::Unsupported(peer))))
+    }
+
+    /// Called once, when the node starts. The transport passes the questions of members to
+    /// `answerer`.
+    fn answer_with(&self, answerer: Answerer) {
+        let _ = answerer;
+    }
 }
 
 /// A snapshot to be sent. Dropping it reports a failed transfer.
@@ -150,5 +173,22 @@ impl Peers for kontiki_grpc::GrpcTransport {
 
     fn cancel_snapshots(&self) {
         Self::cancel_snapshots(self);
+    }
+
+    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
+        let asking = Self::ask(self, peer, question);
+        Box::pin(async move {
+            asking.await.map_err(|error| match error {
+                kontiki_grpc::QuestionError::Unsupported => AskError::Unsupported(peer),
+                failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
+            })
+        })
+    }
+
+    fn answer_with(&self, answerer: Answerer) {
+        Self::answer_with(self, move |from, question| {
+            let answerer = answerer.clone();
+            async move { answerer.answer(from, question).await }
+        });
     }
 }

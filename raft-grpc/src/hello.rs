@@ -11,9 +11,11 @@ use crate::refusal::HandshakeError;
 
 pub(crate) const VERSION: u32 = 2;
 /// The revision of the protocol within its version. Nodes of different revisions are compatible.
-pub(crate) const REVISION: u32 = 1;
+pub(crate) const REVISION: u32 = 2;
 /// The first revision with `Message::Admin`.
 pub(crate) const ADMIN_REVISION: u32 = 1;
+/// The first revision with the service in `questions.proto`.
+pub(crate) const QUESTIONS_REVISION: u32 = 2;
 const KEY: &str = "kontiki-hello-bin";
 
 /// The first message in each direction of a stream, sent as metadata.

@@ -4,7 +4,8 @@
 //! own connection, so votes, heartbeats and read requests never queue behind entries. Queues are
 //! bounded and sending never blocks: when a queue is full, messages are dropped, which Raft
 //! tolerates. Snapshots use a separate stream. They are sent in checksummed chunks and resume after
-//! a broken connection.
+//! a broken connection. [Questions](GrpcTransport::ask) and their answers have a connection of their
+//! own, too.
 //!
 //! Every stream begins with a handshake, in which both sides check the other's cluster, node id and
 //! incarnation (the identity of its data directory). The transport also accepts a limited number of
@@ -86,6 +87,7 @@ mod incoming;
 mod link;
 mod log_limit;
 mod peer;
+mod questions;
 mod queue;
 mod reason;
 mod refusal;
@@ -99,7 +101,7 @@ mod tls;
 mod transport;
 pub mod wire;
 
-/// The code generated from `raft.proto`.
+/// The code generated from `raft.proto` and `questions.proto`.
 mod proto {
     #![allow(missing_docs, unused_qualifications, clippy::all)]
     tonic::include_proto!("kontiki.raft.v1");
@@ -112,6 +114,7 @@ pub use discovery::{DiscoverError, Discovered, discover};
 pub use event::PeerEvent;
 pub use kontiki_core::Incarnation;
 pub use kontiki_tls;
+pub use questions::QuestionError;
 pub use refusal::Refused;
 pub use service::Inbound;
 pub use snapshot::{SnapshotSendError, SnapshotSending};

@@ -14,6 +14,7 @@ use crate::event::{PeerEvent, report};
 use crate::inbound_streams::InboundStreams;
 use crate::link::Failure;
 use crate::log_limit::LogLimiter;
+use crate::questions::QuestionConnection;
 use crate::queue::{Limits, Queue};
 use crate::refusal::{HandshakeError, Refused};
 use crate::snapshot::OutgoingTransfer;
@@ -72,6 +73,7 @@ pub(crate) struct Peer {
     pub(crate) inbound: InboundStreams,
     /// The snapshot that is being sent to the peer.
     pub(crate) outgoing_transfer: OutgoingTransfer,
+    pub(crate) questions: QuestionConnection,
     state: Mutex<State>,
 }
 
@@ -148,6 +150,7 @@ impl Peer {
             queues,
             inbound: InboundStreams::default(),
             outgoing_transfer: OutgoingTransfer::default(),
+            questions: QuestionConnection::default(),
             state: Mutex::new(state),
         }
     }
@@ -226,6 +229,14 @@ impl Peer {
     /// Returns whether both streams to the peer are open.
     pub(crate) fn is_connected(&self) -> bool {
         self.lock().is_connected()
+    }
+
+    /// Returns the number and the address of the open control stream, or the reason why there is
+    /// none.
+    pub(crate) fn control_stream(&self) -> Result<(u64, Uri), String> {
+        let LaneState { connected, connects, last_error } = &self.lock().lanes.control;
+        let reason = || last_error.clone().unwrap_or_else(|| "not connected yet".to_owned());
+        Ok((*connects, connected.clone().ok_or_else(reason)?))
     }
 
     /// Checks the incarnation of the peer. The first one seen is accepted and recorded. A different

@@ -48,7 +48,7 @@ impl fmt::Debug for Inbound {
 }
 
 /// The gRPC service for peers.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PeerService {
     pub(crate) shared: Arc<Shared>,
     pub(crate) inbound: Inbound,

@@ -18,6 +18,7 @@ use crate::event::PeerEvent;
 use crate::hello::{ConnectReason, Hello, REVISION, StreamKind};
 use crate::log_limit::LogLimiter;
 use crate::peer::{CONFIRMING_MAX, Kind, Peer};
+use crate::questions::Answerer;
 use crate::refusal::HandshakeError;
 use crate::snapshot::{Incoming, RateLimit};
 use crate::tls::Tls;
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     pub(crate) incoming: Incoming,
     /// The rate limit for outgoing snapshots.
     pub(crate) rate_limit: RateLimit,
+    pub(crate) answerer: Answerer,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +87,7 @@ impl Shared {
             refusals: Mutex::default(),
             incoming: Incoming::default(),
             rate_limit: RateLimit::new(config.snapshot_bytes_per_second),
+            answerer: Answerer::default(),
             config,
         })
     }

@@ -21,6 +21,7 @@ use crate::link;
 use crate::peer::{Kind, Peer};
 use crate::proto::discovery_server::DiscoveryServer;
 use crate::proto::peer_server::PeerServer;
+use crate::proto::questions_server::QuestionsServer;
 use crate::service::{Inbound, PeerService};
 use crate::shared::Shared;
 use crate::snapshot::{self, SnapshotSending};
@@ -30,8 +31,11 @@ use crate::tls::Tls;
 /// The largest HTTP/2 frame that is accepted. Larger than the default, so that a full batch takes a
 /// few frames instead of dozens.
 const FRAME_BYTES: u32 = 128 << 10;
-/// The most streams on one connection. Peers open one.
-const STREAMS_MAX: u32 = 8;
+/// The most streams on one connection. Peers open one, or one for each question.
+const STREAMS_MAX: u32 = 32;
+/// The most streams on one connection that are reset before this node has seen them. A peer cancels
+/// its questions if this node is paused. More resets close the connection.
+const RESETS_MAX: usize = 4 * STREAMS_MAX as usize;
 /// The size limit of a request's headers. Those of a peer take a few hundred bytes.
 const HEADER_BYTES_MAX: u32 = 8 << 10;
 /// The size limit of a request to the discovery service.
@@ -192,13 +196,16 @@ impl GrpcTransport {
             .initial_connection_window_size(config.window_bytes)
             .max_frame_size(FRAME_BYTES)
             .max_concurrent_streams(STREAMS_MAX)
+            .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
             .http2_max_header_list_size(HEADER_BYTES_MAX);
         let (shared, inbound) = (Arc::clone(&self.shared), self.inbound.clone());
         let discovery = DiscoveryServer::new(DiscoveryService { shared: Arc::clone(&shared) })
             .max_decoding_message_size(DISCOVERY_REQUEST_BYTES_MAX);
-        let peer = PeerServer::new(PeerService { shared, inbound })
+        let service = PeerService { shared, inbound };
+        let questions = QuestionsServer::new(service.clone())
             .max_decoding_message_size(config.message_bytes_max);
-        server.add_service(peer).add_service(discovery)
+        let peer = PeerServer::new(service).max_decoding_message_size(config.message_bytes_max);
+        server.add_service(peer).add_service(questions).add_service(discovery)
     }
 
     /// Serves other nodes on `listener` until `shutdown` resolves, with TLS if this node has

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki::machine::{ProposeError, Refused};
-use kontiki::{Consistency, Index, ReadError, StopReason};
+use kontiki::machine::{AskError, ProposeError, QUESTION_BYTES_MAX, Refused};
+use kontiki::{Consistency, Index, Node, ReadError, StopReason};
 use tokio::time::timeout;
 
-use crate::kit::{ELECTION, Group, LIMIT, command, id};
+use crate::kit::{ELECTION, Group, HEARTBEAT, LIMIT, List, command, free_address, id};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_accepts_commands_and_linearizable_reads() {
@@ -237,4 +237,47 @@ async fn a_reconnected_follower_does_not_disrupt_the_leader() {
     leader.propose(command("b")).await.expect("committed");
     group.all_apply(2).await;
     assert_eq!(leader.status().leadership.term, term, "no election");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_answers_the_questions_of_every_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let members = [1, 2, 3].map(|number| (number, free_address()));
+    let mut nodes = Vec::new();
+    for number in 1..=3 {
+        let builder = Node::builder(number).members(members.clone());
+        let builder = builder.heartbeat_interval(HEARTBEAT).election_timeout(ELECTION * 4);
+        let builder = builder.data_dir(dir.path().join(number.to_string()));
+        nodes.push(builder.start_machine(List::default()).await.expect("starts"));
+    }
+    for node in &nodes {
+        node.propose(command("x")).await.expect("committed");
+    }
+    let leader = nodes[0].leader().await.expect("running");
+    for node in &nodes {
+        assert_eq!(node.ask_leader(command("?")).await, Err(AskError::NotAnswering(leader)));
+    }
+
+    let mut answering = tokio::task::JoinSet::new();
+    for node in &nodes {
+        let own = node.status().id;
+        answering.spawn(node.answer_questions(move |from, question| async move {
+            [format!("{from} to {own}").as_bytes(), &question].concat().into()
+        }));
+    }
+    for node in &nodes {
+        let expected = format!("{} to {leader}?", node.status().id);
+        assert_eq!(node.ask_leader(command("?")).await, Ok(expected.into()));
+        let largest = QUESTION_BYTES_MAX - "1 to 1".len();
+        let ask = async |len| node.ask_leader(vec![0; len].into()).await.map(|answer| answer.len());
+        assert_eq!(ask(largest).await, Ok(QUESTION_BYTES_MAX));
+        assert_eq!(ask(largest + 1).await, Err(AskError::TooLarge), "the answer");
+        assert_eq!(ask(QUESTION_BYTES_MAX + 1).await, Err(AskError::TooLarge), "the question");
+    }
+
+    for node in &nodes {
+        node.shutdown().await;
+        assert_eq!(node.ask_leader(command("?")).await, Err(AskError::Stopped));
+    }
+    timeout(LIMIT, answering.join_all()).await.expect("answering ends with the node");
 }

@@ -1,0 +1,164 @@
+//! Sends questions to peers, and returns their answers. Both are bytes that the transport does not
+//! interpret.
+//!
+//! Questions to a peer share one connection, which is opened for the first of them. It carries no
+//! Raft messages, so a question never delays a heartbeat or an entry. Each question passes the same
+//! [admission](crate::admission) as a stream.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use kontiki_core::{Lane, NodeId};
+use tokio::sync::Mutex;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use crate::hello::{QUESTIONS_REVISION, StreamKind};
+use crate::link::{Failure, connect};
+use crate::peer::Peer;
+use crate::proto::{self, questions_client::QuestionsClient};
+use crate::service::PeerService;
+use crate::shared::Shared;
+use crate::transport::GrpcTransport;
+
+/// The handshake needs a kind of stream, which the receiver of a question ignores.
+const STREAM: StreamKind = StreamKind::Messages(Lane::Control);
+
+/// The reason why a question has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum QuestionError {
+    /// The peer takes no questions: it runs an older release, or has not called
+    /// [`answer_with`](GrpcTransport::answer_with). The question was not delivered.
+    #[error("the peer takes no questions; upgrade it")]
+    Unsupported,
+    /// The connection or the handshake failed, for this reason. The question may have been
+    /// delivered.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Questions and answers.
+impl GrpcTransport {
+    /// Sends a question to a peer, and returns its answer. Both are limited to
+    /// [`message_bytes_max`](crate::Config::message_bytes_max).
+    ///
+    /// The question is sent at most once. The call fails if the connection is lost, but has no
+    /// timeout for the answer. Dropping the future cancels the question on the peer. Up to 32
+    /// questions to a peer are in flight; further ones wait.
+    ///
+    /// # Errors
+    /// See [`QuestionError`].
+    pub fn ask(
+        &self,
+        peer: NodeId,
+        question: Bytes,
+    ) -> impl Future<Output = Result<Bytes, QuestionError>> + Send + use<> {
+        let shared = Arc::clone(&self.shared);
+        async move {
+            let unknown = || QuestionError::Failed(format!("node {peer} is not a peer"));
+            let peer = shared.peer(peer).ok_or_else(unknown)?;
+            let client = client(&shared, &peer).await?;
+            let answer = call(&shared, &peer, client, Some(question)).await;
+            if answer.is_err() {
+                *peer.questions.0.lock().await = None;
+            }
+            answer
+        }
+    }
+
+    /// Sets the function that answers the questions of peers. It gets the id of the sender, which
+    /// the handshake has confirmed. Only the first call has an effect.
+    pub fn answer_with<A>(&self, answer: impl Fn(NodeId, Bytes) -> A + Send + Sync + 'static)
+    where
+        A: Future<Output = Bytes> + Send + 'static,
+    {
+        let Answerer(answerer) = &self.shared.answerer;
+        answerer.get_or_init(|| Box::new(move |from, question| Box::pin(answer(from, question))));
+    }
+}
+
+/// The function that answers questions, once it is set.
+#[derive(Default)]
+pub(crate) struct Answerer(OnceLock<Box<AnswerFn>>);
+
+type AnswerFn = dyn Fn(NodeId, Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> + Send + Sync;
+
+impl fmt::Debug for Answerer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Answerer").finish_non_exhaustive()
+    }
+}
+
+/// The connection for questions to a peer, and the number of the control stream that was open when
+/// it was made.
+#[derive(Debug, Default)]
+pub(crate) struct QuestionConnection(Mutex<Option<(u64, QuestionsClient<Channel>)>>);
+
+/// Returns the client for questions to `peer`.
+///
+/// The connection follows the control stream, which has found the right address, and which is
+/// reopened when the peer restarts or moves.
+async fn client(shared: &Shared, peer: &Peer) -> Result<QuestionsClient<Channel>, QuestionError> {
+    let mut connection = peer.questions.0.lock().await;
+    let (stream, address) = peer.control_stream().map_err(QuestionError::Failed)?;
+    if peer.is_older_than(QUESTIONS_REVISION) {
+        return Err(QuestionError::Unsupported);
+    }
+    if let Some((_, client)) = connection.as_ref().filter(|(made_in, _)| *made_in == stream) {
+        return Ok(client.clone());
+    }
+    let channel = connect(&shared.config, shared.tls.as_ref(), Some(peer.id), &address).await?;
+    let client = QuestionsClient::new(channel)
+        .max_encoding_message_size(shared.config.message_bytes_max)
+        .max_decoding_message_size(shared.config.message_bytes_max);
+    call(shared, peer, client.clone(), None).await?;
+    *connection = Some((stream, client.clone()));
+    Ok(client)
+}
+
+/// Performs the handshake, and sends the question if there is one.
+async fn call(
+    shared: &Shared,
+    peer: &Peer,
+    mut client: QuestionsClient<Channel>,
+    question: Option<Bytes>,
+) -> Result<Bytes, QuestionError> {
+    let question = question.map(|payload| proto::Question { payload });
+    let mut request = Request::new(tokio_stream::iter(question));
+    shared.hello(peer, STREAM).write(request.metadata_mut());
+    let response = client.ask(request).await.map_err(|status| match status.code() {
+        Code::Unimplemented => QuestionError::Unsupported,
+        _ => Failure::from(status).into(),
+    })?;
+    shared.check_hello_reply(peer, response.metadata()).map_err(Failure::from)?;
+    Ok(response.into_inner().payload)
+}
+
+impl From<Failure> for QuestionError {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure.message)
+    }
+}
+
+#[tonic::async_trait]
+impl proto::questions_server::Questions for PeerService {
+    async fn ask(
+        &self,
+        request: Request<Streaming<proto::Question>>,
+    ) -> Result<Response<proto::Answer>, Status> {
+        let (_, peer) = self.accept_handshake(&request).await?;
+        let Some(answer) = self.shared.answerer.0.get() else {
+            return Err(Status::unimplemented("this node takes no questions"));
+        };
+        let payload = match request.into_inner().message().await? {
+            Some(question) => answer(peer.id, question.payload).await,
+            None => Bytes::new(),
+        };
+        let mut response = Response::new(proto::Answer { payload });
+        self.shared.hello(&peer, STREAM).write(response.metadata_mut());
+        Ok(response)
+    }
+}

@@ -1,0 +1,116 @@
+//! Tests questions and their answers.
+
+use std::future::pending;
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use kontiki_grpc::{Config, QuestionError};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::common::certificates::{Issuer, uri};
+use crate::common::{Node, Serving, TIMEOUT, id, identity, listen, listen_at, pair};
+
+/// Lets a node answer with the id of the sender and the question.
+fn echo(node: &Node) {
+    node.transport.answer_with(|from, question: Bytes| async move {
+        [format!("{from}:").as_bytes(), &question].concat().into()
+    });
+}
+
+async fn ask(node: &Node, question: impl Into<Bytes>) -> Result<Bytes, QuestionError> {
+    timeout(TIMEOUT, node.transport.ask(id(2), question.into())).await.expect("an end in time")
+}
+
+/// Starts node 1, and node 2, which answers. Returns their addresses too.
+async fn start([first, second]: [Config; 2]) -> (Node, Node, Serving, [SocketAddr; 2]) {
+    let ((one, one_address), (two, two_address)) = (listen().await, listen().await);
+    let asking = Node::start(identity(1), first, &[(2, two_address)]);
+    let answering = Node::start(identity(2), second, &[(1, one_address)]);
+    echo(&answering);
+    asking.serve(one);
+    let serving = answering.serve(two);
+    asking.until(2, "connection", |peer| peer.connected).await;
+    (asking, answering, serving, [one_address, two_address])
+}
+
+#[tokio::test]
+async fn concurrent_questions_get_their_own_answers_with_and_without_tls() {
+    let issuer = Issuer::new("ours");
+    let secured =
+        |node| issuer.config(issuer.issue(|params| params.subject_alt_names = vec![uri(node)]));
+    for configs in [[Config::default(), Config::default()], [secured(1), secured(2)]] {
+        let (asking, _answering, ..) = start(configs).await;
+        // The first question is larger than a connection may send before its handshake.
+        let large = "x".repeat(1 << 20);
+        assert!(ask(&asking, large.clone()).await == Ok(format!("1:{large}").into()));
+        let mut calls = JoinSet::new();
+        for number in 0..200 {
+            let answer = asking.transport.ask(id(2), number.to_string().into());
+            calls.spawn(async move { assert_eq!(answer.await, Ok(format!("1:{number}").into())) });
+        }
+        timeout(TIMEOUT, calls.join_all()).await.expect("all answers in time");
+    }
+}
+
+#[tokio::test]
+async fn reports_peers_that_are_unknown_or_take_no_questions() {
+    let (asking, _silent) = pair(Config::default()).await;
+    assert_eq!(ask(&asking, "?").await, Err(QuestionError::Unsupported));
+    let unknown = asking.transport.ask(id(9), Bytes::new()).await;
+    assert_eq!(unknown, Err(QuestionError::Failed("node 9 is not a peer".to_owned())));
+}
+
+#[tokio::test]
+async fn a_removed_node_gets_no_answer_on_its_open_connection() {
+    let (asking, answering, ..) = start(Default::default()).await;
+    assert_eq!(ask(&asking, "?").await, Ok("1:?".into()));
+    answering.transport.mark_removed(id(1));
+    let error = ask(&asking, "?").await.expect_err("refused").to_string();
+    assert!(error.contains("removed"), "{error}");
+}
+
+#[tokio::test]
+async fn rejects_a_question_over_the_size_limit() {
+    let small = Config { message_bytes_max: 600 << 10, ..Config::default() };
+    let (asking, _answering, ..) = start([Config::default(), small]).await;
+    let error = ask(&asking, vec![0; 1 << 20]).await.expect_err("too large").to_string();
+    assert!(error.contains("too large"), "{error}");
+    assert_eq!(ask(&asking, "?").await, Ok("1:?".into()));
+}
+
+#[tokio::test]
+async fn questions_fail_while_the_peer_is_down_and_reach_its_next_process() {
+    let (asking, answering, serving, [one, two]) = start(Default::default()).await;
+    assert_eq!(ask(&asking, "a").await, Ok("1:a".into()));
+    serving.stop().await;
+    drop(answering);
+    assert!(matches!(ask(&asking, "b").await, Err(QuestionError::Failed(_))));
+    asking.until(2, "disconnection", |peer| !peer.control.connected).await;
+
+    let restarted = Node::start(identity(2), Config::default(), &[(1, one)]);
+    echo(&restarted);
+    restarted.serve(listen_at(two).await);
+    asking.until(2, "connection", |peer| peer.connected).await;
+    assert_eq!(ask(&asking, "c").await, Ok("1:c".into()));
+}
+
+#[tokio::test]
+async fn dropping_a_question_cancels_its_answer() {
+    let (asking, answering) = pair(Config::default()).await;
+    let (began, mut answers) = mpsc::unbounded_channel();
+    answering.transport.answer_with(move |_, _| {
+        let (running, ended) = mpsc::channel::<()>(1);
+        began.send(ended).expect("the test is running");
+        async move {
+            let _running = running;
+            pending().await
+        }
+    });
+    let mut ended = tokio::select! {
+        answer = ask(&asking, "?") => panic!("no answer was given: {answer:?}"),
+        ended = answers.recv() => ended.expect("the transport is running"),
+    };
+    assert_eq!(timeout(TIMEOUT, ended.recv()).await, Ok(None));
+}
