@@ -42,7 +42,7 @@ pub(super) struct Backend {
     pub(super) hub: Arc<Hub>,
     pub(super) config: Arc<ServeConfig>,
     pub(super) lessor: Lessor,
-    /// The settings for connections to the client ports of other members.
+    /// The settings for connections to the client port of a leader of an older release.
     pub(super) access: Options,
     pub(super) logins: Arc<Logins>,
     pub(super) metrics: Arc<Metrics>,

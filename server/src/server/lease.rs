@@ -1,6 +1,6 @@
 //! The Lease service. Leases are granted and revoked through the log, and renewed by the lessor.
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -8,6 +8,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::auth::Client;
 use super::backend::Backend;
 use super::kv::mismatch;
+use super::lessor::PendingQuery;
 use crate::proto::etcdserverpb::lease_server::Lease;
 use crate::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -154,7 +155,7 @@ impl Backend {
         &self,
         client: &Client,
         request: LeaseKeepAliveRequest,
-    ) -> Result<oneshot::Receiver<i64>, Status> {
+    ) -> Result<PendingQuery, Status> {
         let caller = self.caller_in_stream(client, &request).await?;
         self.reader.check_renewal(&caller, request.id)?;
         client.end_request(&Status::ok(""));
@@ -164,9 +165,9 @@ impl Backend {
     async fn kept_alive(
         &self,
         id: i64,
-        renewal: Result<oneshot::Receiver<i64>, Status>,
+        renewal: Result<PendingQuery, Status>,
     ) -> Result<LeaseKeepAliveResponse, Status> {
-        let ttl = self.renewed(renewal?).await?;
+        let ttl = self.answered(renewal?).await?;
         let header = self.header(self.reader.revision());
         Ok(LeaseKeepAliveResponse { header, id, ttl })
     }

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //!   leadership ─▶ read (own term applied) ─▶ LeaseTimers ─▶ revocations, checkpoints ─▶ log
-//!   keep-alive ─▶ renewals ─┬ leader   ─▶ read (leadership confirmed) ─▶ LeaseTimers::renew
-//!                           └ follower ─▶ kontiki.Admin of the leader
+//!   keep-alive ─▶ renewals ─▶ forward to the leader ─▶ read (leadership confirmed) ─▶ renew
 //!   Machine ─▶ Lessor::on_applied: leases changed by the log
 //! ```
 //! A deposed leader cannot renew a lease, because its read fails. Its revocations and checkpoints
 //! carry its term, and have no effect if they are appended in a later one.
 
+mod client_port;
+mod forward;
 mod renewals;
 mod timers;
 
@@ -25,8 +26,10 @@ use super::backend::{Backend, RETRY_PAUSE};
 use crate::proto::kontiki::command::Action;
 use crate::proto::kontiki::{LeaseCheckpoint, LeaseRevoke};
 use crate::store::{Caller, StoreReader, encode};
-pub(super) use renewals::LeaseQuery;
-use renewals::{BATCH_MAX, LeaderClient, RenewalRequest};
+use client_port::LeaderClient;
+pub(super) use forward::LeaseQuery;
+pub(super) use renewals::PendingQuery;
+use renewals::{BATCH_MAX, LeaseRequest};
 use timers::LeaseTimers;
 
 /// The maximum number of concurrent revocations.
@@ -46,10 +49,17 @@ struct Shared {
     timers: Mutex<Option<LeaseTimers>>,
     /// The next expiry or checkpoint may be earlier than before.
     changed: Notify,
-    renewal_requests: mpsc::Sender<RenewalRequest>,
+    renewals: mpsc::Sender<LeaseRequest>,
+    times: mpsc::Sender<LeaseRequest>,
     leader: LeaderClient,
     /// The interval between checkpoints of a lease.
     interval: Duration,
+}
+
+/// The queued queries of clients, for [`Lessor::run`].
+pub(super) struct LeaseRequests {
+    renewals: mpsc::Receiver<LeaseRequest>,
+    times: mpsc::Receiver<LeaseRequest>,
 }
 
 /// The result of a write to the log.
@@ -61,11 +71,12 @@ enum WriteOutcome {
 impl Lessor {
     /// Creates a lessor for the store behind `reader`. The remaining time of a lease is written to
     /// the log every `interval`.
-    pub fn new(reader: StoreReader, interval: Duration) -> (Self, mpsc::Receiver<RenewalRequest>) {
-        let (renewal_requests, receiver) = mpsc::channel(BATCH_MAX);
+    pub fn new(reader: StoreReader, interval: Duration) -> (Self, LeaseRequests) {
+        let (renewals, queued_renewals) = mpsc::channel(BATCH_MAX);
+        let (times, queued_times) = mpsc::channel(BATCH_MAX);
         let (timers, changed, leader) = (Mutex::default(), Notify::new(), LeaderClient::default());
-        let shared = Shared { reader, timers, changed, renewal_requests, leader, interval };
-        (Self(Arc::new(shared)), receiver)
+        let shared = Shared { reader, timers, changed, renewals, times, leader, interval };
+        (Self(Arc::new(shared)), LeaseRequests { renewals: queued_renewals, times: queued_times })
     }
 
     /// Updates the leases changed by applied entries. Must be called in log order.
@@ -88,10 +99,12 @@ impl Lessor {
     }
 
     /// Runs the lessor until the node stops.
-    pub async fn run(backend: Backend, renewal_requests: mpsc::Receiver<RenewalRequest>) {
+    pub async fn run(backend: Backend, requests: LeaseRequests) {
         let lessor = &backend.lessor;
         tokio::select! {
-            () = lessor.serve(&backend, renewal_requests) => {}
+            () = backend.serve_queries(LeaseQuery::Renew, requests.renewals) => {}
+            () = backend.serve_queries(LeaseQuery::Times, requests.times) => {}
+            () = backend.answer_queries() => {}
             () = lessor.lead(&backend) => {}
             _ = backend.node.stopped() => {}
         }

@@ -96,8 +96,8 @@ impl Security {
     }
 }
 
-/// Returns the settings for connections to the client ports of other members, which have
-/// certificates like this node's.
+/// Returns the settings for connections to the client port of a leader of an older release, which
+/// has a certificate like this node's.
 pub(super) fn access(config: &ServeConfig) -> Result<Options, ServeError> {
     let timeouts = Timeouts { dial: config.election_timeout, ..Timeouts::default() };
     let Some(tls) = &config.client_tls else { return Ok(timeouts.into()) };

@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::kit::attacker::{
-    Answer, CONFIRM, Connection, Hello, INTRODUCE, Offer, SHIP, TALK, VERSION, batch, refuse,
+    ASK, Answer, CONFIRM, Connection, Hello, INTRODUCE, Offer, SHIP, TALK, VERSION, batch, refuse,
 };
 use crate::kit::{Cluster, DEADLINE, Load, lost_or_duplicated, rounds, text};
 
@@ -151,7 +151,7 @@ fn assert_rejected(answer: Answer, what: &str) {
 async fn impersonate_members(target: &Target) {
     for (to, port) in target.ports.iter().enumerate() {
         for from in target.names(to) {
-            for (method, lane) in [(TALK, 1), (TALK, 2), (SHIP, 3)] {
+            for (method, lane) in [(TALK, 1), (TALK, 2), (SHIP, 3), (ASK, 1)] {
                 let harm = match lane {
                     3 => vec![target.offer(to).encode_part()],
                     lane => target.harm(to, lane),
@@ -178,7 +178,7 @@ async fn exhaust(target: &Target) -> (Vec<TcpStream>, Vec<Connection>) {
         }
         for number in 0..60 {
             let Some(connection) = Connection::open(*port).await else { continue };
-            for method in [INTRODUCE, TALK, CONFIRM, SHIP, TALK, INTRODUCE] {
+            for method in [INTRODUCE, TALK, CONFIRM, SHIP, ASK, INTRODUCE] {
                 let header = ("x-large", large.clone());
                 let more = if number % 10 == 0 { &[header][..] } else { &[] };
                 let begun =

@@ -5,10 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use kontiki_server::proto::etcdserverpb::LeaseKeepAliveRequest;
+use kontiki_server::proto::etcdserverpb::lease_client::LeaseClient;
+use kontiki_server::proto::kontiki::LeasesRequest;
+use kontiki_server::proto::kontiki::admin_client::AdminClient;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use tokio_stream::{StreamExt, once, pending};
+use tonic::Code;
 
-use crate::kit::{Client, Cluster, rounds, text, until};
+use crate::kit::{Client, Cluster, rounds, text, until, with_deadline};
 
 fn seconds(count: i64) -> Duration {
     Duration::from_secs(count.unsigned_abs())
@@ -185,6 +191,38 @@ async fn a_paused_leader_neither_revokes_nor_renews_leases() {
     }
     assert_eq!(sessions.stop().await, keys(&cluster).await);
     cluster.same_hash().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_renewal_that_reaches_no_leader_fails_and_is_logged() {
+    let mut cluster = Cluster::start().await;
+    let follower = (cluster.leader().await + 1) % 3;
+    let mut client = cluster.client(follower);
+    client.grant_with_retry(1, 3).await;
+    cluster.nodes[(follower + 1) % 3].kill();
+    cluster.nodes[(follower + 2) % 3].kill();
+    let mut leases = LeaseClient::connect(format!("http://{}", cluster.endpoint(follower))).await;
+    let renewals = once(LeaseKeepAliveRequest { id: 1 }).chain(pending());
+    let answers = leases.as_mut().expect("connected").lease_keep_alive(renewals).await;
+    let answer = with_deadline("an answer", answers.expect("a stream").get_mut().message()).await;
+    assert_eq!(answer.expect_err("there is no leader").code(), Code::Unavailable);
+    let warning = "the leader does not answer for leases";
+    until("a warning", async || cluster.nodes[follower].log().contains(warning).then_some(()))
+        .await;
+}
+
+/// Followers of an older release forward renewals to this call.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_leader_renews_leases_at_its_client_port_for_older_members() {
+    let cluster = Cluster::start().await;
+    cluster.client(0).grant_with_retry(1, 600).await;
+    let numbers = until("the leader answers", async || {
+        let leader = format!("http://{}", cluster.endpoint(cluster.leader().await));
+        let request = LeasesRequest { ids: vec![1, 2], ..LeasesRequest::default() };
+        let answer = AdminClient::connect(leader).await.ok()?.renew_leases(request).await;
+        Some(answer.ok()?.into_inner().numbers)
+    });
+    assert_eq!(numbers.await, [600, 0]);
 }
 
 /// The lease is never renewed, and each leader is killed before the lease expires.

@@ -1,5 +1,6 @@
 //! Locks and elections of clients, also across a change of the Raft leader.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::kit::{Client, Cluster, until, with_deadline};
+use crate::kit::{Client, Cluster, ports, until, with_deadline};
 
 const PAUSE: Duration = Duration::from_millis(50);
 /// Longer than any test, so that leases only end when they are revoked.
@@ -104,6 +105,51 @@ async fn grants_a_lock_in_the_order_of_arrival() {
     cluster.nodes[leader].start();
     let left = cluster.converged().await;
     assert!(left.is_empty(), "keys remain in the queue: {left:?}");
+}
+
+/// ```text
+/// members   advertise a client URL at which nothing listens
+/// first     holds the lock, and renews its lease through a follower ─────────── unlocks
+/// second    waits for the lock ─── a lease without renewals expires ─── still waits ──── enters
+/// ```
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_lock_has_one_holder_if_members_cannot_reach_each_others_client_urls() {
+    const TTL: i64 = 6;
+    let unreachable = format!("--advertise-client-urls=http://127.0.0.1:{}", ports(1)[0]);
+    let cluster = Cluster::start_with(&[&unreachable]).await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
+    let mut first = cluster.client(follower);
+    first.grant_with_retry(1, TTL).await;
+    let key = lock(&cluster.endpoint(follower), 1).await.expect("the lock is free");
+    let renewing = async {
+        loop {
+            assert!(!matches!(first.keep_alive(1).await, Ok(0)), "the holder lost its lease");
+            sleep(PAUSE).await;
+        }
+    };
+    let mut observer = cluster.client(leader);
+    let outlived = async {
+        observer.grant_with_retry(3, TTL + 2).await;
+        let has_expired = async || (!observer.leases().await.ok()?.contains(&3)).then_some(());
+        until("a later lease expires", has_expired).await;
+        for at in 0..3 {
+            let lease =
+                until("a time to live", async || cluster.client(at).time_to_live(1).await.ok());
+            assert_eq!(lease.await.keys, std::slice::from_ref(&key));
+        }
+    };
+    let mut second = pin!(async {
+        lease(&cluster.endpoint(leader), 2).await;
+        lock(&cluster.endpoint(leader), 2).await
+    });
+    tokio::select! {
+        entered = &mut second => panic!("two clients have the lock: {entered:?}"),
+        () = renewing => {}
+        () = outlived => {}
+    }
+    unlock(channel(&cluster.endpoint(follower)), key).await.expect("unlocked");
+    assert_eq!(with_deadline("the second client enters", second).await.expect("locked"), "lock/2");
 }
 
 /// The next candidate wins, and every node reports it as the leader.

@@ -268,7 +268,7 @@ async fn stalled_handshakes_do_not_keep_others_out() {
     drop(stalled);
 }
 
-/// Followers renew leases through the leader's client port, which requires a certificate.
+/// The client ports require a certificate, and the peer ports do not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_renew_leases_through_a_secured_leader() {
     let certificates = Certificates::new();

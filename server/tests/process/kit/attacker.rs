@@ -15,6 +15,7 @@ use tonic::metadata::{Binary, MetadataValue};
 pub(crate) const VERSION: u32 = 2;
 pub(crate) const TALK: &str = "Peer/Talk";
 pub(crate) const SHIP: &str = "Peer/Ship";
+pub(crate) const ASK: &str = "Questions/Ask";
 pub(crate) const INTRODUCE: &str = "Discovery/Introduce";
 pub(crate) const CONFIRM: &str = "Discovery/Confirm";
 
