@@ -7,6 +7,9 @@
 //! A connection is idle while it has no complete request. An incomplete TLS handshake, preface,
 //! header or body does not count. A watch is an open request, so its connection is never idle.
 
+mod activity;
+mod intake;
+
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
@@ -20,9 +23,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use kontiki_tls::RevocationCheck;
 use slab::Slab;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
+use tokio::time::{Duration, Instant, sleep, timeout};
 use tokio_stream::{StreamExt, StreamMap};
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -33,13 +36,15 @@ use super::authority::WithValidAuthority;
 use super::cork::Corked;
 use super::identity::Peer;
 use super::limits::{
-    ACCEPT_PAUSE, CLOSE_TIME_MAX, CONNECTION_WINDOW, HANDSHAKE_TIME_MAX, HTTP1_BUFFER_MAX,
-    HTTP2_HEADERS_MAX, IDLE_TIME_CROWDED, IDLE_TIME_MAX, STREAM_WINDOW, UNREAD_TIME_CROWDED,
-    UNREAD_TIME_MAX,
+    ACCEPT_PAUSE, CONNECTION_WINDOW, HANDSHAKE_TIME_MAX, HTTP1_BUFFER_MAX, HTTP2_HEADERS_MAX,
+    IDLE_TIME_MAX, STREAM_WINDOW,
 };
 use super::listener::{Incoming, Listener, Opened};
-use super::tracking::{Tracked, is_crowded};
+use super::tracking::Tracked;
 use crate::config::ServeConfig;
+pub(super) use activity::Activity;
+use intake::CANCELLED_CALLS_MAX;
+pub(super) use intake::Intake;
 
 /// The interval for closing idle connections while the limit is reached.
 const CLOSE_INTERVAL: Duration = Duration::from_millis(10);
@@ -69,6 +74,7 @@ impl Connections {
             .timer(TokioTimer::new())
             .auto_date_header(false)
             .max_concurrent_streams(config.max_concurrent_streams)
+            .max_pending_accept_reset_streams(CANCELLED_CALLS_MAX)
             .max_header_list_size(HTTP2_HEADERS_MAX)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
@@ -152,14 +158,10 @@ impl Connections {
     /// Asks an idle connection to close, preferably one that never had a request.
     fn close_one_idle(&self) {
         let all = self.all();
-        let idle = all.iter().filter_map(|(_, activity)| {
-            let usage = activity.usage();
-            let is_idle = usage.requests == 0 && usage.since.elapsed() >= IDLE_TIME_CROWDED;
-            (is_idle && !usage.is_closing).then_some((usage.has_served, usage.since, activity))
-        });
-        if let Some((_, _, activity)) = idle.min_by_key(|(served, since, _)| (*served, *since)) {
-            activity.usage().is_closing = true;
-            activity.close_requested.notify_one();
+        let idle =
+            all.iter().filter_map(|(_, activity)| Some((activity.closing_rank()?, activity)));
+        if let Some((_, activity)) = idle.min_by_key(|(rank, _)| *rank) {
+            activity.request_close();
         }
     }
 
@@ -191,9 +193,16 @@ impl Connections {
         if self.audit.is_some() {
             extensions.get_or_insert_default::<Peer>().address = address;
         }
-        let tracked = Tracked { service, activity: Arc::clone(&activity), extensions };
+        let intake = Intake::default();
+        let tracked = Tracked {
+            service,
+            activity: Arc::clone(&activity),
+            intake: intake.clone(),
+            extensions,
+        };
         let socket = Corked::new(Box::new(WithValidAuthority::new(socket)));
-        let connection = TokioIo::new(socket.clone());
+        let connection =
+            TokioIo::new(tokio::io::join(intake.reader(socket.clone()), socket.clone()));
         let mut served = pin!(self.http.serve_connection(connection, tracked));
         let mut is_intolerable = pin!(async {
             tokio::select! {
@@ -202,7 +211,7 @@ impl Connections {
             }
         });
         let ended = tokio::select! {
-            ended = socket.drive(served.as_mut()) => Some(ended),
+            ended = intake.drive(socket.drive(served.as_mut())) => Some(ended),
             () = is_intolerable.as_mut() => return,
             () = activity.close_due(self.idle_time_max) => None,
             _ = stop.changed() => None,
@@ -212,7 +221,7 @@ impl Connections {
             None => {
                 served.as_mut().graceful_shutdown();
                 tokio::select! {
-                    ended = socket.drive(served) => ended,
+                    ended = intake.drive(socket.drive(served)) => ended,
                     () = is_intolerable => return,
                     () = activity.close_timeout() => Ok(()),
                 }
@@ -263,120 +272,6 @@ struct Entry<'a> {
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
         self.all.lock().unwrap_or_else(PoisonError::into_inner).remove(self.key);
-    }
-}
-
-/// The activity of a client on its connection.
-pub(super) struct Activity {
-    usage: Mutex<Usage>,
-    close_requested: Notify,
-}
-
-struct Usage {
-    /// The number of complete requests without a response and of unread parts of responses.
-    requests: usize,
-    /// The end of the last request, or the start of the connection.
-    since: Instant,
-    has_served: bool,
-    is_closing: bool,
-    /// The number of parts of responses that the client has not read.
-    unread: usize,
-    /// The last time that the client read such a part.
-    read_at: Instant,
-}
-
-impl Activity {
-    pub(super) fn new() -> Self {
-        let now = Instant::now();
-        let usage = Usage {
-            requests: 0,
-            since: now,
-            has_served: false,
-            is_closing: false,
-            unread: 0,
-            read_at: now,
-        };
-        Self { usage: Mutex::new(usage), close_requested: Notify::new() }
-    }
-
-    fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Records the start of a complete request.
-    pub(super) fn begin(&self) {
-        self.usage().requests += 1;
-    }
-
-    /// Records the end of a request.
-    pub(super) fn end(&self) {
-        let mut usage = self.usage();
-        usage.requests -= 1;
-        (usage.since, usage.has_served) = (Instant::now(), true);
-    }
-
-    /// Records a part of a response that the client has to read. Until then, the connection is not
-    /// idle.
-    pub(super) fn begin_reading(&self) {
-        let mut usage = self.usage();
-        usage.requests += 1;
-        usage.unread += 1;
-        if usage.unread == 1 {
-            usage.read_at = Instant::now();
-        }
-    }
-
-    /// Records that the client has read a part of a response.
-    pub(super) fn end_reading(&self) {
-        self.end();
-        let mut usage = self.usage();
-        usage.unread -= 1;
-        usage.read_at = Instant::now();
-    }
-
-    /// Returns the time since which the connection has been idle, or `None` if it is not idle.
-    fn idle_since(&self) -> Option<Instant> {
-        let usage = self.usage();
-        (usage.requests == 0).then_some(usage.since)
-    }
-
-    /// Waits until the connection has been idle for too long or is asked to close.
-    async fn close_due(&self, idle_time_max: Duration) {
-        loop {
-            let now = Instant::now();
-            let until = self.idle_since().unwrap_or(now) + idle_time_max;
-            if until <= now {
-                return;
-            }
-            tokio::select! {
-                () = sleep_until(until) => {}
-                () = self.close_requested.notified() => return,
-            }
-        }
-    }
-
-    /// Waits until the client has left a response unread for too long.
-    async fn unread_too_long(&self) {
-        loop {
-            // Check often, because the budgets can become crowded at any time.
-            sleep(UNREAD_TIME_CROWDED).await;
-            let time_max = if is_crowded() { UNREAD_TIME_CROWDED } else { UNREAD_TIME_MAX };
-            let usage = self.usage();
-            if usage.unread > 0 && usage.read_at.elapsed() >= time_max {
-                return;
-            }
-        }
-    }
-
-    /// Waits until the client has had [`CLOSE_TIME_MAX`] to close the connection, and no request is
-    /// open.
-    async fn close_timeout(&self) {
-        loop {
-            sleep(CLOSE_TIME_MAX).await;
-            if self.idle_since().is_some() {
-                return;
-            }
-        }
     }
 }
 

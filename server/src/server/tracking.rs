@@ -18,7 +18,7 @@ use tonic::body::Body;
 use tower::{Service, ServiceExt};
 
 use super::budget::{Budget, Share};
-use super::connection::Activity;
+use super::connection::{Activity, Intake};
 use super::framing::Framing;
 use super::front::is_grpc;
 use super::gateway;
@@ -43,6 +43,7 @@ pub(super) fn is_crowded() -> bool {
 pub(super) struct Tracked<S> {
     pub(super) service: S,
     pub(super) activity: Arc<Activity>,
+    pub(super) intake: Intake,
     /// The extensions of each request.
     pub(super) extensions: Extensions,
 }
@@ -64,9 +65,15 @@ where
     fn call(&self, mut request: Request<C>) -> Self::Future {
         request.extensions_mut().extend(self.extensions.clone());
         let is_grpc = is_grpc(&request);
+        let unstarted = self.intake.receive_call();
         let open_request = match OpenRequest::open(&self.activity, &request) {
             Ok(open_request) => Arc::new(open_request),
-            Err(status) => return Box::pin(async move { Ok(error_response(status, is_grpc)) }),
+            Err(status) => {
+                return Box::pin(async move {
+                    unstarted.start().await;
+                    Ok(error_response(status, is_grpc))
+                });
+            }
         };
         let content = match (gateway::is_client_streaming(request.uri().path()), is_grpc) {
             (false, _) => Content::Single,
@@ -78,6 +85,7 @@ where
             |body| Body::new(RequestBody::new(body, content, move || arriving_request.activate()));
         let responding = self.service.clone().oneshot(request.map(wrap));
         Box::pin(async move {
+            unstarted.start().await;
             let Ok(response) = responding.await;
             let (head, body) = response.into_parts();
             Ok(match TrackedBody::begin(body, open_request).await {

@@ -7,16 +7,18 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::time::Instant;
+use std::pin::pin;
+use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use http::Request;
 use kontiki_server::proto::etcdserverpb::{AuthUserAddRequest, LeaseKeepAliveRequest};
 use prost::Message;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use tokio::io::{AsyncWriteExt, copy, sink};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
+use tokio::time::timeout;
 
 use crate::files::write_until_flushed;
 use crate::kit::web::{connect, exchange, request};
@@ -33,6 +35,7 @@ const OBJECTS: usize = 200_000;
 const BACKUPS: usize = 600;
 const LARGE_HEADER: usize = 15 << 10;
 const LARGE_HEADERS: u32 = 6000;
+const RESETS: u32 = 50_000;
 const RENEWALS: usize = 3000;
 const PASSWORDS: usize = 100;
 /// The most additional memory that a node may use during an attack.
@@ -112,6 +115,9 @@ async fn clients_cannot_exhaust_a_node() {
         if is_wanted("headers") {
             large_headers(&mut target).await;
         }
+        if is_wanted("resets") {
+            many_resets(&mut target).await;
+        }
         if is_wanted("silence") {
             silence(&mut target).await;
         }
@@ -154,6 +160,76 @@ async fn rejects_web_pages_of_unknown_origins() {
     }
     assert_eq!(from("https://ui.example").expect("a response").0, 200);
     assert_eq!(exchange(node.serve.client_port, &put).expect("a response").0, 200);
+}
+
+/// A client with timeouts cancels its calls while the node is paused, so the node finds all of them
+/// in its socket. They are more than any limit of the HTTP/2 library for one connection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn cancelled_calls_do_not_close_their_connection() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = start_with_key(single_node(&dir, "node")).await;
+    node.pause();
+    let mut calling = pin!(cancel_calls(node.serve.client_port, 12_000));
+    // The calls fill the socket.
+    timeout(Duration::from_millis(250), &mut calling).await.expect_err("the node is paused");
+    node.resume();
+    with_deadline("the last call is answered", calling).await;
+}
+
+/// Starts calls and cancels them at once, as fast as the node reads them.
+async fn many_resets(target: &mut Target) {
+    with_deadline("the last call is answered", cancel_calls(target.port(), RESETS)).await;
+    target.holds("many resets").await;
+}
+
+/// Starts and cancels `count` reads on one connection. Then waits for the value of one more.
+async fn cancel_calls(port: u16, count: u32) {
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const RST_STREAM: u8 = 3;
+    const GOAWAY: u8 = 7;
+    const END_STREAM: u8 = 1;
+    const END_HEADERS: u8 = 4;
+    const CANCEL: u32 = 8;
+    // The first call adds `:path`, `:authority` and `content-type` to the table of the connection,
+    // and later ones name them by their index (RFC 7541 §6.1).
+    let first = b"\x83\x86\x44\x16/etcdserverpb.KV/Range\x41\x04test\x5f\x10application/grpc";
+    let later = b"\x83\x86\xc0\xbf\xbe";
+    let range = b"\0\0\0\0\x03\x0a\x01k";
+    let last = 2 * count + 1;
+    let mut frames = format!("{PREFACE}{SETTINGS}").into_bytes();
+    for stream in (1..=last).step_by(2) {
+        let mut add = |kind, flags, payload: &[u8]| {
+            frames.put_uint(payload.len() as u64, 3);
+            frames.put_slice(&[kind, flags]);
+            frames.put_u32(stream);
+            frames.put_slice(payload);
+        };
+        add(HEADERS, END_HEADERS, if stream == 1 { first } else { later });
+        if stream == last {
+            add(DATA, END_STREAM, range);
+        } else {
+            add(DATA, 0, range);
+            add(RST_STREAM, 0, &CANCEL.to_be_bytes());
+        }
+    }
+    let connection = tokio::net::TcpStream::connect(("127.0.0.1", port)).await;
+    let (mut answers, mut requests) =
+        connection.expect("the port accepts connections").into_split();
+    let reading = async {
+        loop {
+            let mut head = [0; 9];
+            answers.read_exact(&mut head).await.expect("the connection is open");
+            let mut payload = vec![0; (&head[..]).get_uint(3) as usize];
+            answers.read_exact(&mut payload).await.expect("the connection is open");
+            assert_ne!(head[3], GOAWAY, "{}", payload.escape_ascii());
+            if head[3] == DATA && head[5..] == last.to_be_bytes() {
+                return;
+            }
+        }
+    };
+    let (written, ()) = tokio::join!(requests.write_all(&frames), reading);
+    written.expect("the connection is open");
 }
 
 /// Holds connections that send nothing, or half a request.
