@@ -36,7 +36,7 @@ use super::authority::WithValidAuthority;
 use super::cork::Corked;
 use super::identity::Peer;
 use super::limits::{
-    ACCEPT_PAUSE, CONNECTION_WINDOW, HANDSHAKE_TIME_MAX, HTTP1_BUFFER_MAX, HTTP2_HEADERS_MAX,
+    self, ACCEPT_PAUSE, CONNECTION_WINDOW, HANDSHAKE_TIME_MAX, HTTP1_BUFFER_MAX, HTTP2_HEADERS_MAX,
     IDLE_TIME_MAX, STREAM_WINDOW,
 };
 use super::listener::{Incoming, Listener, Opened};
@@ -67,6 +67,7 @@ pub(super) struct Connections {
 
 impl Connections {
     pub(super) fn new(max: usize, config: &ServeConfig, audit: Option<AuditLog>) -> Self {
+        limits::log_budgets(max);
         let mut http = Builder::new(TokioExecutor::new());
         // `idle_time_max` limits the time for headers too.
         http.http1().header_read_timeout(None).max_buf_size(HTTP1_BUFFER_MAX);

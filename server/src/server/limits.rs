@@ -1,6 +1,20 @@
-//! Resource limits for clients that are not configurable.
+//! Resource limits for clients that are not configurable. Those that protect memory are [`Scaled`].
 
+mod memory;
+
+use std::path::Path;
+use std::sync::LazyLock;
 use std::time::Duration;
+
+use memory::Memory;
+
+/// The memory of the process from which [`Scaled`] limits have their full values.
+const MEMORY_FULL: u64 = 4 << 30;
+/// The memory below which they shrink no further, so that the largest request still fits.
+const MEMORY_LEAST: u64 = 256 << 20;
+
+/// The memory of this process at its start.
+static MEMORY: LazyLock<Option<Memory>> = LazyLock::new(|| memory::find(Path::new("/")));
 
 /// The file descriptors reserved for the node: 128 for tables (see `store/tables.rs`), the others
 /// for the log, snapshots and peers.
@@ -8,7 +22,7 @@ const FILES_RESERVED: u64 = 256;
 /// The minimum connection limit, even if fewer files can be opened.
 const CONNECTIONS_MIN: usize = 16;
 /// The maximum connection limit. An idle connection takes about 20 KiB.
-const CONNECTIONS_MAX: usize = 16 << 10;
+const CONNECTIONS_MAX: Scaled = Scaled(16 << 10);
 
 /// The maximum idle time of a connection. gRPC clients receive a GOAWAY, and reconnect for their
 /// next request.
@@ -26,17 +40,17 @@ pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The maximum number of open requests, including streams. Each takes about 10 KiB.
-pub(super) const REQUESTS_MAX: usize = 50_000;
+pub(super) const REQUESTS_MAX: Scaled = Scaled(50_000);
 /// The maximum memory for the headers of all open requests. Typical headers take 300 bytes.
-pub(super) const HEADERS_BYTES_MAX: usize = 16 << 20;
+pub(super) const HEADERS_BYTES_MAX: Scaled = Scaled(16 << 20);
 /// The maximum memory for all incomplete requests: 170 requests of the default maximum size.
-pub(super) const INCOMPLETE_BYTES_MAX: usize = 256 << 20;
+pub(super) const INCOMPLETE_BYTES_MAX: Scaled = Scaled(256 << 20);
 /// The maximum memory for large unread responses. Without it, a client could request the whole
 /// store repeatedly without reading the responses.
-pub(super) const UNREAD_BYTES_MAX: usize = 1 << 30;
+pub(super) const UNREAD_BYTES_MAX: Scaled = Scaled(1 << 30);
 /// The maximum memory for unread responses below [`LARGE_BYTES_MIN`]. The budget is separate, so
 /// that large unread responses do not block small ones.
-pub(super) const UNREAD_SMALL_BYTES_MAX: usize = 128 << 20;
+pub(super) const UNREAD_SMALL_BYTES_MAX: Scaled = Scaled(128 << 20);
 /// The minimum size of a large response.
 pub(super) const LARGE_BYTES_MIN: usize = 64 << 10;
 /// The minimum size of a response that counts as unread. [`REQUESTS_MAX`] limits the smaller ones.
@@ -72,7 +86,7 @@ pub(super) const TRANSLATIONS_MAX: usize = 2;
 pub(super) const BACKUPS_MAX: usize = 8;
 /// The maximum number of concurrent streams of large ranges. Each takes up to 2 MiB, and keeps old
 /// versions on disk.
-pub(super) const RANGE_STREAMS_MAX: usize = 256;
+pub(super) const RANGE_STREAMS_MAX: Scaled = Scaled(256);
 /// The maximum memory for lines of the audit log that are not written yet.
 pub(super) const AUDIT_BYTES_MAX: usize = 16 << 20;
 /// The maximum length of an error in the audit log, and of a request that failed.
@@ -85,8 +99,58 @@ pub(super) const AUDIT_STRANGERS_WINDOW: Duration = Duration::from_secs(60);
 /// The maximum time that a client can pause while it receives a backup or a range.
 pub(super) const STREAM_PAUSE_MAX: Duration = Duration::from_secs(60);
 
+/// A limit with its full value. It shrinks in proportion if the process has less memory than
+/// [`MEMORY_FULL`].
+#[derive(Clone, Copy)]
+pub(super) struct Scaled(usize);
+
+impl Scaled {
+    /// Returns the limit for this process.
+    pub(super) fn get(self) -> usize {
+        self.with_memory(MEMORY.as_ref().map_or(MEMORY_FULL, |memory| memory.bytes))
+    }
+
+    fn with_memory(self, bytes: u64) -> usize {
+        (self.0 as u64 * bytes.clamp(MEMORY_LEAST, MEMORY_FULL) / MEMORY_FULL) as usize
+    }
+}
+
+/// Logs the memory of the process, and the limits that follow from it.
+pub(super) fn log_budgets(connections: usize) {
+    tracing::info!(
+        memory_mib = MEMORY.as_ref().map(|memory| memory.bytes >> 20),
+        source = MEMORY.as_ref().and_then(|memory| memory.source.to_str()),
+        large_responses_mib = UNREAD_BYTES_MAX.get() >> 20,
+        small_responses_mib = UNREAD_SMALL_BYTES_MAX.get() >> 20,
+        incomplete_requests_mib = INCOMPLETE_BYTES_MAX.get() >> 20,
+        headers_mib = HEADERS_BYTES_MAX.get() >> 20,
+        requests = REQUESTS_MAX.get(),
+        range_streams = RANGE_STREAMS_MAX.get(),
+        connections,
+        "limits for clients"
+    );
+}
+
 /// Returns the limit of client connections for a process that can open `files` files.
 pub(super) fn connections_max(files: Option<u64>) -> usize {
     let left = files.map_or(u64::MAX, |files| files.saturating_sub(FILES_RESERVED));
-    usize::try_from(left).unwrap_or(usize::MAX).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX)
+    usize::try_from(left).unwrap_or(usize::MAX).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX.get())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::MAX_REQUEST_BYTES_MAX;
+
+    #[test]
+    fn limits_shrink_with_the_memory_between_256_mib_and_4_gib() {
+        let mib = |memory: u64| UNREAD_BYTES_MAX.with_memory(memory << 20) >> 20;
+        assert_eq!([0, 256, 1000, 4096, 1 << 40].map(mib), [64, 64, 250, 1024, 1024]);
+    }
+
+    #[test]
+    fn the_largest_request_fits_with_the_least_memory() {
+        // Base64 in JSON adds a third.
+        assert!(INCOMPLETE_BYTES_MAX.with_memory(0) as u64 >= 2 * MAX_REQUEST_BYTES_MAX);
+    }
 }

@@ -1,6 +1,8 @@
 //! Streams ranges to clients. All messages of a stream reflect one state of the store, and the memory
 //! for a stream does not depend on the size of the range.
 
+use std::sync::LazyLock;
+
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -16,7 +18,7 @@ const PART_BYTES: usize = 256 << 10;
 /// The number of messages to read ahead.
 const PARTS_AHEAD: usize = 4;
 
-static STREAMS: Semaphore = Semaphore::const_new(RANGE_STREAMS_MAX);
+static STREAMS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(RANGE_STREAMS_MAX.get()));
 
 /// A range of which the first part has been read.
 pub(super) struct OpenRange {

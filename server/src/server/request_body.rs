@@ -2,6 +2,7 @@
 //! Streams may pause between requests.
 
 use std::pin::Pin;
+use std::sync::LazyLock;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use super::budget::{Budget, Share};
 use super::framing::Framing;
 use super::limits::{INCOMPLETE_BYTES_MAX, REQUEST_TIME_MAX};
 
-static INCOMPLETE_BYTES: Budget = Budget::new(INCOMPLETE_BYTES_MAX);
+static INCOMPLETE_BYTES: LazyLock<Budget> =
+    LazyLock::new(|| Budget::new(INCOMPLETE_BYTES_MAX.get()));
 
 /// The time and memory used by an incomplete request.
 pub(super) struct IncompleteRequest {

@@ -6,8 +6,8 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -28,10 +28,12 @@ use super::limits::{
 };
 use super::request_body::{Content, RequestBody};
 
-static REQUESTS: Budget = Budget::new(REQUESTS_MAX);
-static HEADERS_BYTES: Budget = Budget::new(HEADERS_BYTES_MAX);
-static UNREAD_BYTES: Budget = Budget::new(UNREAD_BYTES_MAX);
-static UNREAD_SMALL_BYTES: Budget = Budget::new(UNREAD_SMALL_BYTES_MAX);
+static REQUESTS: LazyLock<Budget> = LazyLock::new(|| Budget::new(REQUESTS_MAX.get()));
+static HEADERS_BYTES: LazyLock<Budget> = LazyLock::new(|| Budget::new(HEADERS_BYTES_MAX.get()));
+pub(super) static UNREAD_BYTES: LazyLock<Budget> =
+    LazyLock::new(|| Budget::new(UNREAD_BYTES_MAX.get()));
+static UNREAD_SMALL_BYTES: LazyLock<Budget> =
+    LazyLock::new(|| Budget::new(UNREAD_SMALL_BYTES_MAX.get()));
 
 /// Returns true if clients that do not read their responses should be disconnected soon to free
 /// memory.
@@ -261,7 +263,7 @@ mod tests {
             }
         };
         assert_eq!(status.code(), tonic::Code::ResourceExhausted);
-        assert!(held.len() * data.len() <= UNREAD_SMALL_BYTES_MAX);
+        assert!(held.len() * data.len() <= UNREAD_SMALL_BYTES_MAX.get());
         assert!(is_crowded(), "clients that do not read are disconnected soon");
     }
 }
