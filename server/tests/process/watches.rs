@@ -4,14 +4,17 @@ use std::time::{Duration, Instant};
 
 use kontiki_server::proto::etcdserverpb::watch_client::WatchClient;
 use kontiki_server::proto::etcdserverpb::watch_request::RequestUnion;
-use kontiki_server::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use kontiki_server::proto::etcdserverpb::{
+    DeleteRangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+};
 use kontiki_server::proto::mvccpb::Event;
 use tokio::task::JoinSet;
 use tokio_stream::{StreamExt, once, pending};
 use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::kit::{Cluster, ELECTION_MS, Load, rounds, until, with_deadline};
+use crate::kit::{Client, Cluster, ELECTION_MS, Load, rounds, until, with_deadline};
+use crate::refusals::{single_node, start_with_key};
 
 /// The flow control window. It is small, so that a client that does not read blocks its stream
 /// early.
@@ -307,4 +310,49 @@ async fn stopping_a_node_ends_its_watches() {
         (cluster.client((leader + 1) % 3).status().await.ok()?.leader != 0).then_some(())
     })
     .await;
+}
+
+/// Half of the keys are deleted one by one, and the other half in one revision. The client accepts
+/// messages of 4 MiB.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn large_previous_values_arrive_in_small_messages() {
+    const KEYS: usize = 24;
+    const VALUE_BYTES: usize = 900_000;
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = start_with_key(single_node(&dir, "node")).await;
+    let mut client = Client::new(node.serve.client_port);
+    let keys: Vec<String> = (0..KEYS).map(|number| format!("large/{number:02}")).collect();
+    let mut start_revision = 0;
+    for key in &keys {
+        start_revision = client.put_with_retry(key, vec![b'v'; VALUE_BYTES]).await + 1;
+    }
+    for end in keys[1..=KEYS / 2].iter().cloned().chain(["large0".to_owned()]) {
+        let range =
+            DeleteRangeRequest { key: "large/".into(), range_end: end.into(), prev_kv: false };
+        client.0.delete(range).await.expect("deleted");
+    }
+    for (fragment, expected) in [(false, &keys[..KEYS / 2]), (true, &keys[..])] {
+        let create = WatchCreateRequest {
+            key: "large/".into(),
+            range_end: "large0".into(),
+            start_revision,
+            prev_kv: true,
+            fragment,
+            ..WatchCreateRequest::default()
+        };
+        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let url = format!("http://127.0.0.1:{}", node.serve.client_port);
+        let mut watches = WatchClient::connect(url).await.expect("connected");
+        let mut stream = watches.watch(once(create).chain(pending())).await.expect("a stream");
+        let mut deleted = Vec::new();
+        while deleted.len() < expected.len() {
+            let message = with_deadline("a message", stream.get_mut().message()).await;
+            for event in message.expect("a small message").expect("the stream is open").events {
+                let before = event.prev_kv.expect("a previous value");
+                assert_eq!(before.value.len(), VALUE_BYTES);
+                deleted.push(before.key);
+            }
+        }
+        assert_eq!(deleted, expected);
+    }
 }

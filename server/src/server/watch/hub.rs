@@ -14,15 +14,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, watch};
 use tonic::Status;
 
-use super::queue::{Change, Previous, Queue};
+use super::previous;
+use super::queue::{Change, Queue};
 use super::registry::{Create, HistoryPart, Registry, StreamSlot, WatchCounts};
-use crate::proto::etcdserverpb::RangeRequest;
-use crate::proto::mvccpb::{Event, KeyValue};
 use crate::server::backend::stopped;
-use crate::store::{AuthError, Caller, Events, Failure, HistoryLimits, KvError, StoreReader};
+use crate::store::{AuthError, Events, Failure, HistoryLimits, KvError, StoreReader};
 
 /// Limits for a single read of the history.
 const HISTORY_LIMITS: HistoryLimits = HistoryLimits { events: 1000, bytes: 256 << 10 };
+/// The size of new events with their previous values after which the hub reads no more of these.
+const PREVIOUS_BYTES_MAX: usize = 1 << 20;
 
 /// Dispatches events to watches; see the [module documentation](self).
 pub(in crate::server) struct Hub {
@@ -221,19 +222,22 @@ impl Hub {
             }
             Err(failure) => return Err(failure),
         };
-        let unread = |event| Change::new(event, Previous::Unread);
-        let mut changes: Vec<Change> = events.into_iter().map(unread).collect();
-        let wanted: Vec<usize> = {
+        let mut changes: Vec<Change> = events.into_iter().map(Change::new).collect();
+        let wanted: Vec<&mut Change> = {
             let registry = self.registry();
-            let wants = |number: &usize| registry.wants_previous(&changes[*number]);
-            (0..changes.len()).filter(wants).collect()
+            let unread = changes.iter_mut().filter(|change| change.is_previous_unread());
+            unread.filter(|change| registry.wants_previous(change)).collect()
         };
         if !wanted.is_empty() && on == RunOn::Task {
             return Ok(Step::MustBlock);
         }
-        for number in wanted {
-            let event = std::mem::take(&mut changes[number].event);
-            changes[number] = self.with_previous(event)?;
+        let mut bytes = 0;
+        for change in wanted {
+            change.previous = previous::read(&self.reader, change)?;
+            bytes += change.bytes();
+            if bytes >= PREVIOUS_BYTES_MAX {
+                break;
+            }
         }
         let changes: Vec<_> = changes.into_iter().map(Arc::new).collect();
         let mut registry = self.permitted();
@@ -246,8 +250,7 @@ impl Hub {
 
     /// Reads a part of the history for unsynced watches.
     pub(super) fn read_history(&self, on: RunOn) -> Result<Step, Failure> {
-        let turn = self.registry().next_history_read();
-        let Some((from, with_previous)) = turn else { return Ok(Step::Idle) };
+        let Some(from) = self.registry().next_history_read() else { return Ok(Step::Idle) };
         if on == RunOn::Task {
             return Ok(Step::MustBlock);
         }
@@ -259,35 +262,10 @@ impl Hub {
             }
             Err(failure) => return Err(failure),
         };
-        let change = |event| match with_previous {
-            true => self.with_previous(event),
-            false => Ok(Change::new(event, Previous::Unread)),
-        };
-        let changes = events.into_iter().map(|event| Ok(Arc::new(change(event)?)));
-        let changes = changes.collect::<Result<Vec<_>, Failure>>()?;
+        let changes: Vec<_> = events.into_iter().map(Change::new).map(Arc::new).collect();
         let revision = self.reader.revision();
         self.permitted().deliver(&HistoryPart { from, until, changes: &changes, revision });
         Ok(Step::Done)
-    }
-
-    /// Adds the previous value of the key to an event, if it is still available.
-    fn with_previous(&self, event: Event) -> Result<Change, Failure> {
-        let kv = event.kv.as_ref();
-        let before = |kv: &KeyValue| RangeRequest {
-            key: kv.key.clone(),
-            revision: kv.mod_revision - 1,
-            ..RangeRequest::default()
-        };
-        let Some(request) = kv.filter(|kv| kv.create_revision != kv.mod_revision).map(before)
-        else {
-            return Ok(Change::new(event, Previous::Missing));
-        };
-        let previous = match self.reader.range(&Caller::Node, &request) {
-            Ok(found) => found.kvs.into_iter().next().map_or(Previous::Missing, Previous::Found),
-            Err(Failure::Refused(KvError::Compacted)) => Previous::Missing,
-            Err(failure) => return Err(failure),
-        };
-        Ok(Change::new(event, previous))
     }
 
     /// Returns the registry without the watches that are no longer permitted.

@@ -1,29 +1,55 @@
-//! Converts replies to protobuf messages. Large replies are split if the client supports fragments.
+//! Converts replies to protobuf messages of a limited size.
+//!
+//! A reply is split between revisions, because clients resume after the last revision that they
+//! have seen. A single revision that exceeds the limit is sent in fragments if the client supports
+//! them. Otherwise it is one message, which must fit in the budget for responses.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use prost::Message;
+use tonic::Status;
 
+use super::previous;
 use super::queue::{Change, Content, Denied, EventFormat, Previous, Reply};
 use crate::proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::proto::mvccpb::Event;
-use crate::store::KvError;
+use crate::server::budget::{Budget, Share};
+use crate::server::limits::LARGE_BYTES_MIN;
+use crate::store::{KvError, StoreReader};
 
-/// An iterator over the messages of a reply.
+/// The limits of a message.
+#[derive(Clone, Copy)]
+pub(super) struct MessageLimits {
+    /// Messages are smaller, unless they contain a single revision, or in fragments a single event.
+    pub bytes: usize,
+    /// Is charged for large messages from their first event until they are encoded.
+    pub budget: &'static Budget,
+}
+
+/// The messages of a reply.
 pub(super) struct Messages {
     head: WatchResponse,
-    events: std::vec::IntoIter<Arc<Change>>,
+    changes: std::vec::IntoIter<Arc<Change>>,
     format: EventFormat,
-    /// The first event of the next message.
-    held: Option<Event>,
-    bytes_max: usize,
-    is_done: bool,
+    /// The first events of the next message. They belong to one revision.
+    held: VecDeque<Event>,
+    /// The charge for `held`.
+    share: Share,
+    limits: MessageLimits,
+    must_read: bool,
+}
+
+/// A message of a reply.
+pub(super) struct Built {
+    pub message: WatchResponse,
+    pub rest: Option<Messages>,
+    _share: Share,
 }
 
 impl Messages {
-    /// Creates the messages of a reply. Fragments are smaller than `bytes_max`, unless they contain
-    /// a single event.
-    pub fn new(reply: Reply, header: Option<ResponseHeader>, bytes_max: usize) -> Self {
+    /// Creates the messages of a reply, of which there is at least one.
+    pub fn new(reply: Reply, header: Option<ResponseHeader>, limits: MessageLimits) -> Self {
         let mut head = WatchResponse { header, watch_id: reply.watch_id, ..Default::default() };
         let mut events = (Vec::new(), EventFormat { previous: false, fragments: false });
         match reply.content {
@@ -45,98 +71,92 @@ impl Messages {
             }
             Content::Progress => {}
         }
-        let (events, format) = (events.0.into_iter(), events.1);
-        Self { head, events, format, held: None, bytes_max, is_done: false }
+        let (changes, format) = events;
+        let must_read = format.previous && changes.iter().any(|it| it.is_previous_unread());
+        let (changes, held) = (changes.into_iter(), VecDeque::new());
+        Self { head, changes, format, held, share: Share::of(limits.budget), limits, must_read }
     }
 
-    fn event(&mut self) -> Option<Event> {
-        self.held.take().or_else(|| {
-            let change = self.events.next()?;
-            let mut event = change.event.clone();
-            if self.format.previous
-                && let Previous::Found(kv) = &change.previous
-            {
-                event.prev_kv = Some(kv.clone());
-            }
-            Some(event)
-        })
+    /// Returns true if [`next`](Self::next) reads from the store, and so may block.
+    pub fn must_read(&self) -> bool {
+        self.must_read
     }
-}
 
-impl Iterator for Messages {
-    type Item = WatchResponse;
-
-    fn next(&mut self) -> Option<WatchResponse> {
-        if self.is_done {
-            return None;
-        }
+    /// Builds the next message.
+    ///
+    /// # Errors
+    /// Fails if the message exceeds the budget, or if a previous value cannot be read. The stream
+    /// must end then, because events are missing.
+    pub fn next(mut self, reader: &StoreReader) -> Result<Built, Status> {
         let mut message = self.head.clone();
+        let mut share = std::mem::replace(&mut self.share, Share::of(self.limits.budget));
         // Include the `fragment` field, which takes two bytes.
         let mut bytes = message.encoded_len() + 2;
-        while let Some(event) = self.event() {
+        // The position of the first event of the last revision.
+        let mut last_revision = 0;
+        while let Some(event) = self.event(reader)? {
+            let position = message.events.len();
+            if message.events.last().is_some_and(|last| revision(last) != revision(&event)) {
+                last_revision = position;
+            }
             let len = event.encoded_len();
             bytes += 1 + prost::length_delimiter_len(len) + len;
-            if self.format.fragments && !message.events.is_empty() && bytes >= self.bytes_max {
-                self.held = Some(event);
-                message.fragment = true;
-                return Some(message);
-            }
+            charge(&mut share, bytes, &event)?;
             message.events.push(event);
+            let end =
+                if last_revision == 0 && self.format.fragments { position } else { last_revision };
+            if bytes >= self.limits.bytes && end > 0 {
+                message.fragment = last_revision == 0;
+                message.events.drain(end..).rev().for_each(|event| self.held.push_front(event));
+                let held = self.held.iter().map(Message::encoded_len).sum();
+                charge(&mut self.share, held, &self.held[0])?;
+                return Ok(Built { message, rest: Some(self), _share: share });
+            }
         }
-        self.is_done = true;
-        Some(message)
+        Ok(Built { message, rest: None, _share: share })
+    }
+
+    fn event(&mut self, reader: &StoreReader) -> Result<Option<Event>, Status> {
+        if let Some(event) = self.held.pop_front() {
+            return Ok(Some(event));
+        }
+        let Some(change) = self.changes.next() else { return Ok(None) };
+        let previous = match &change.previous {
+            _ if !self.format.previous => Previous::Missing,
+            Previous::Unread => previous::read(reader, &change)?,
+            known => known.clone(),
+        };
+        let prev_kv = match previous {
+            Previous::Found(kv) => Some(kv),
+            Previous::Missing => None,
+            Previous::Unread => return Err(compacted(&change.event)),
+        };
+        Ok(Some(Event { prev_kv, ..change.event.clone() }))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::proto::mvccpb::KeyValue;
+fn revision(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
 
-    fn reply(count: i64, fragments: bool) -> Reply {
-        let change = |mod_revision| {
-            let (key, value) = ("key".into(), vec![b'v'; 100].into());
-            let kv = KeyValue { key, value, mod_revision, ..KeyValue::default() };
-            let before = KeyValue { value: "before".into(), ..kv.clone() };
-            let event = Event { kv: Some(kv), ..Event::default() };
-            Arc::new(Change::new(event, Previous::Found(before)))
-        };
-        let format = EventFormat { previous: true, fragments };
-        let content = Content::Events((1..=count).map(change).collect(), format);
-        Reply { watch_id: 7, revision: 9, content }
+/// Charges for a message of `bytes` that includes `event`. Small messages are free, so that large
+/// ones do not block them.
+fn charge(share: &mut Share, bytes: usize, event: &Event) -> Result<(), Status> {
+    if bytes < LARGE_BYTES_MIN || share.set(bytes).is_ok() {
+        return Ok(());
     }
+    Err(Status::resource_exhausted(format!(
+        "etcdserver: the events of revision {} exceed the free memory for responses; retry, or \
+         watch with fragment",
+        revision(event)
+    )))
+}
 
-    #[test]
-    fn splits_large_replies_only_for_clients_with_fragments() {
-        let messages = |fragments, bytes_max| -> Vec<_> {
-            Messages::new(reply(10, fragments), None, bytes_max).collect()
-        };
-        let [whole] = &messages(false, 100)[..] else { panic!("a single message") };
-        assert!(!whole.fragment && whole.events.len() == 10);
-        let [small] = &messages(true, whole.encoded_len() + 3)[..] else {
-            panic!("a single message")
-        };
-        assert_eq!(small, whole);
-        for bytes_max in [1, 100, 300, 700, whole.encoded_len()] {
-            let pieces = messages(true, bytes_max);
-            assert!(pieces.len() > 1, "{bytes_max}");
-            for (number, piece) in pieces.iter().enumerate() {
-                assert_eq!(piece.fragment, number + 1 < pieces.len(), "{bytes_max}");
-                assert!(piece.encoded_len() < bytes_max || piece.events.len() == 1, "{piece:?}");
-                assert_eq!(piece.watch_id, 7);
-            }
-            let events: Vec<_> = pieces.into_iter().flat_map(|piece| piece.events).collect();
-            assert_eq!(events, whole.events);
-        }
-    }
-
-    #[test]
-    fn includes_previous_values_only_on_request() {
-        let mut reply = reply(1, false);
-        let shown = |reply| Messages::new(reply, None, 0).flat_map(|it| it.events).next();
-        assert!(shown(reply.clone()).is_some_and(|event| event.prev_kv.is_some()));
-        let Content::Events(_, format) = &mut reply.content else { panic!("a reply with events") };
-        format.previous = false;
-        assert!(shown(reply).is_some_and(|event| event.prev_kv.is_none()));
-    }
+/// Returns an error on which clients resume their watches, and learn of the compaction.
+fn compacted(event: &Event) -> Status {
+    Status::unavailable(format!(
+        "etcdserver: revision {} was compacted before its previous values were sent; resume the \
+         watch",
+        revision(event)
+    ))
 }

@@ -10,6 +10,7 @@
 //! - `registry`: all watches, which are either synced or catching up from history
 //! - `hub`: reads each event once for all watches
 //! - `message`: converts replies to protobuf messages
+//! - `previous`: reads the values that events have replaced
 //! - `internal`: watches inside the server
 //!
 //! A slow client does not delay others. When its queue is full, its watches become unsynced, and
@@ -19,6 +20,7 @@ mod hub;
 mod index;
 mod internal;
 mod message;
+mod previous;
 mod queue;
 mod ranges;
 mod registry;
@@ -31,20 +33,23 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval_at};
 use tokio_stream::Stream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::auth::Client;
 use super::backend::{Backend, stopped};
+use super::kv::run_read;
+use super::tracking::UNREAD_BYTES;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::watch_server::Watch;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::store::{AuthError, Caller};
 use index::Keys;
-use message::Messages;
-use queue::{BOUNDS, Next, Queue};
+use message::{Built, MessageLimits, Messages};
+use queue::{BOUNDS, Next, Queue, Reply};
 use registry::{Create, StreamSlot, WatchOptions};
 
 pub(super) use hub::Hub;
@@ -69,6 +74,7 @@ impl Watch for Backend {
             queue: Arc::clone(&queue),
             stream,
             messages: None,
+            reading: None,
             _alive: alive,
         };
         let session = Session { backend: self.clone(), queue, stream, client, wants_leader };
@@ -178,6 +184,8 @@ pub(super) struct WatchReplies {
     stream: StreamSlot,
     /// The rest of the current reply.
     messages: Option<Messages>,
+    /// The next message, while its previous values are read.
+    reading: Option<JoinHandle<Result<Built, Status>>>,
     _alive: oneshot::Sender<()>,
 }
 
@@ -185,23 +193,45 @@ impl Stream for WatchReplies {
     type Item = Result<WatchResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        loop {
-            if let Some(message) = self.messages.as_mut().and_then(Iterator::next) {
-                return Poll::Ready(Some(Ok(message)));
+        let built = loop {
+            if let Some(reading) = &mut self.reading {
+                let built = ready!(Pin::new(reading).poll(context));
+                self.reading = None;
+                break built.unwrap_or_else(|_| Err(stopped()));
             }
-            self.messages = None;
-            let reply = match ready!(self.queue.poll_next(context)) {
-                None => return Poll::Ready(None),
-                Some(Next::End(status)) => return Poll::Ready(Some(Err(status))),
-                Some(Next::Reply(reply)) => reply,
-                Some(Next::ReplyAndRoom(reply)) => {
-                    self.backend.hub.on_room(self.stream);
-                    reply
-                }
+            let messages = match self.messages.take() {
+                Some(messages) => messages,
+                None => match ready!(self.queue.poll_next(context)) {
+                    None => return Poll::Ready(None),
+                    Some(Next::End(status)) => return Poll::Ready(Some(Err(status))),
+                    Some(Next::Reply(reply)) => self.messages_of(reply),
+                    Some(Next::ReplyAndRoom(reply)) => {
+                        self.backend.hub.on_room(self.stream);
+                        self.messages_of(reply)
+                    }
+                },
             };
-            let header = self.backend.header(reply.revision);
-            let messages = Messages::new(reply, header, self.backend.message_bytes_max());
-            self.messages = Some(messages);
-        }
+            if !messages.must_read() {
+                break messages.next(&self.backend.reader);
+            }
+            let reader = self.backend.reader.clone();
+            // This stream is not polled while its client does not read. Without a task of its own,
+            // the read would keep its turn from other clients.
+            self.reading = Some(tokio::spawn(run_read(move || messages.next(&reader))));
+        };
+        // An error ends the response.
+        Poll::Ready(Some(built.map(|built| {
+            self.messages = built.rest;
+            built.message
+        })))
+    }
+}
+
+impl WatchReplies {
+    fn messages_of(&self, reply: Reply) -> Messages {
+        let header = self.backend.header(reply.revision);
+        let limits =
+            MessageLimits { bytes: self.backend.message_bytes_max(), budget: &UNREAD_BYTES };
+        Messages::new(reply, header, limits)
     }
 }

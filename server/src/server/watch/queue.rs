@@ -38,13 +38,12 @@ pub(super) struct Change {
     /// The event without the previous value.
     pub event: Event,
     pub previous: Previous,
-    pub bytes: usize,
 }
 
 /// The previous value of a changed key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Previous {
-    /// Not read yet.
+    /// Not read yet; see [`previous`](super::previous).
     Unread,
     /// The key did not exist, or its previous version was compacted.
     Missing,
@@ -52,11 +51,22 @@ pub(super) enum Previous {
 }
 
 impl Change {
-    pub fn new(event: Event, previous: Previous) -> Self {
+    pub fn new(event: Event) -> Self {
+        let is_replacing =
+            event.kv.as_ref().is_some_and(|kv| kv.create_revision != kv.mod_revision);
+        let previous = if is_replacing { Previous::Unread } else { Previous::Missing };
+        Self { event, previous }
+    }
+
+    /// Returns the size of the event and of its previous value in memory.
+    pub fn bytes(&self) -> usize {
         let len = |kv: &KeyValue| kv.key.len() + kv.value.len() + 48;
-        let before = if let Previous::Found(kv) = &previous { len(kv) } else { 0 };
-        let bytes = event.kv.as_ref().map_or(0, len) + before;
-        Self { event, previous, bytes }
+        let before = if let Previous::Found(kv) = &self.previous { len(kv) } else { 0 };
+        self.event.kv.as_ref().map_or(0, len) + before
+    }
+
+    pub fn is_previous_unread(&self) -> bool {
+        matches!(self.previous, Previous::Unread)
     }
 
     pub fn revision(&self) -> i64 {
@@ -115,7 +125,7 @@ impl Reply {
     fn bytes(&self) -> usize {
         match &self.content {
             Content::Events(events, _) => {
-                REPLY_BYTES + events.iter().map(|event| event.bytes).sum::<usize>()
+                REPLY_BYTES + events.iter().map(|event| event.bytes()).sum::<usize>()
             }
             _ => REPLY_BYTES,
         }

@@ -4,7 +4,7 @@
 //! queues of the streams.
 //!
 //! ```text
-//!   create ─▶ synced ── queue full, or the previous value is missing ──▶ unsynced
+//!   create ─▶ synced ── the queue is full ─────────────────────────────▶ unsynced
 //!               ▲   in the index, receives new events                      │ in its stream's list,
 //!               └────────── has caught up to `dispatched` ◀────────────────┘ reads from history
 //! ```
@@ -24,7 +24,7 @@ use slab::Slab;
 use tonic::Status;
 
 use super::index::{Index, Keys, Slot};
-use super::queue::{Change, Content, Previous, Queue, Reply};
+use super::queue::{Change, Content, Queue, Reply};
 use crate::proto::mvccpb::event::EventType;
 use crate::store::{Auth, Caller};
 
@@ -85,10 +85,6 @@ impl Watch {
         kind && change.revision() >= self.next
     }
 
-    fn lacks_previous(&self, change: &Change) -> bool {
-        self.options.previous && matches!(change.previous, Previous::Unread)
-    }
-
     fn reply(&self, revision: i64, content: Content) -> Reply {
         Reply { watch_id: self.id, revision, content }
     }
@@ -105,7 +101,6 @@ pub(super) struct Stream {
     future: BTreeSet<(i64, Slot)>,
     is_ready: bool,
     progress: Option<ProgressRequests>,
-    previous: usize,
 }
 
 /// The unanswered progress requests of a stream: the revision of the store at the oldest and at the
@@ -135,6 +130,7 @@ pub(super) struct Registry {
     ready: VecDeque<StreamSlot>,
     /// The streams with unanswered progress requests.
     asking: BTreeSet<StreamSlot>,
+    /// The number of watches that want previous values.
     previous: usize,
     /// The users and roles that all watches comply with.
     auth: Arc<Auth>,
@@ -166,7 +162,6 @@ impl Registry {
             future: BTreeSet::new(),
             is_ready: false,
             progress: None,
-            previous: 0,
         })
     }
 
@@ -233,12 +228,9 @@ impl Registry {
         }
         let (had_events, state) = (false, WatchState::Unsynced);
         let watch = Watch { stream, id, keys, options, caller, next, had_events, state };
-        let previous = usize::from(options.previous);
         let slot = self.watches.insert(watch);
-        let stream = &mut self.streams[stream];
-        stream.watches.insert(id, slot);
-        stream.previous += previous;
-        self.previous += previous;
+        self.streams[stream].watches.insert(id, slot);
+        self.previous += usize::from(options.previous);
         self.register(slot);
         Status::ok("")
     }
@@ -328,9 +320,7 @@ impl Registry {
     fn remove(&mut self, slot: Slot) -> Watch {
         self.unregister(slot);
         let watch = self.watches.remove(slot);
-        let previous = usize::from(watch.options.previous);
-        self.streams[watch.stream].previous -= previous;
-        self.previous -= previous;
+        self.previous -= usize::from(watch.options.previous);
         if let Caller::User(user) = &watch.caller
             && let Entry::Occupied(mut count) = self.per_user.entry(Arc::clone(&user.name))
         {

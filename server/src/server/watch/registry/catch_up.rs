@@ -37,15 +37,12 @@ impl Registry {
         !self.ready.is_empty()
     }
 
-    /// Returns the revision from which to read history for the next stream, and whether to read
-    /// previous values too.
-    pub fn next_history_read(&mut self) -> Option<(i64, bool)> {
+    /// Returns the revision from which to read history for the next stream.
+    pub fn next_history_read(&mut self) -> Option<i64> {
         loop {
             let stream = &mut self.streams[*self.ready.front()?];
             match stream.unsynced.first() {
-                Some((next, _)) if stream.queue.check_room() => {
-                    return Some((*next, stream.previous > 0));
-                }
+                Some((next, _)) if stream.queue.check_room() => return Some(*next),
                 Some(_) | None => stream.is_ready = false,
             }
             self.ready.pop_front();
@@ -81,9 +78,6 @@ impl Registry {
         let watch = &mut self.watches[slot];
         let wanted = changes_of(&watch.keys, part.changes, by_key);
         let wanted: Vec<_> = wanted.into_iter().filter(|it| watch.wants(it)).collect();
-        if wanted.iter().any(|change| watch.lacks_previous(change)) {
-            return true; // Wait for the turn of this stream, which reads previous values too.
-        }
         if !wanted.is_empty() {
             let content = Content::Events(wanted, EventFormat::from(&*watch));
             let reply = watch.reply(part.revision, content);

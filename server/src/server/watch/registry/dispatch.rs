@@ -44,10 +44,9 @@ impl Registry {
         let wanted = changes.filter(|change| watch.wants(change));
         let wanted: Vec<_> = wanted.cloned().collect();
         let Some(revision) = wanted.first().map(|first| first.revision()) else { return };
-        let lacks_previous = wanted.iter().any(|change| watch.lacks_previous(change));
         watch.had_events = true;
         let reply = watch.reply(revision, Content::Events(wanted, EventFormat::from(&*watch)));
-        if lacks_previous || self.streams[watch.stream].queue.offer(reply).is_err() {
+        if self.streams[watch.stream].queue.offer(reply).is_err() {
             self.mark_unsynced(slot, revision);
         }
     }

@@ -1,5 +1,6 @@
 //! Tests of the hub with a real store and with queues as clients, without network and time.
 
+mod messages;
 mod model;
 mod permissions;
 mod rules;
@@ -9,16 +10,19 @@ use std::task::{Context, Poll, Waker};
 
 use kontiki::machine::{Entry, Payload};
 use kontiki::{Index, Term};
+use tonic::Status;
 
 use super::hub::{Hub, RunOn, Step};
 use super::index::Keys;
+use super::message::{MessageLimits, Messages};
 use super::queue::{Bounds, Next, Queue, Reply};
 use super::registry::{Create, StreamSlot, WatchOptions};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
+    CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, WatchResponse,
 };
 use crate::proto::kontiki::command::Action;
+use crate::server::budget::Budget;
 use crate::store::{Caller, Failure, Options, Store, StoreReader, encode};
 
 /// A store with its hub.
@@ -92,6 +96,17 @@ impl Node {
         }
     }
 
+    /// Converts a reply to its messages.
+    fn messages(&self, reply: Reply, limits: MessageLimits) -> Result<Vec<WatchResponse>, Status> {
+        let (mut all, mut rest) = (Vec::new(), Some(Messages::new(reply, None, limits)));
+        while let Some(messages) = rest {
+            let built = messages.next(&self.reader)?;
+            all.push(built.message);
+            rest = built.rest;
+        }
+        Ok(all)
+    }
+
     /// Reads all replies, in the format of [`short`].
     fn replies(&self, client: &Client) -> Vec<String> {
         let mut replies = Vec::new();
@@ -104,6 +119,8 @@ impl Node {
     }
 }
 
+static UNLIMITED: Budget = Budget::new(usize::MAX);
+const NO_LIMITS: MessageLimits = MessageLimits { bytes: usize::MAX, budget: &UNLIMITED };
 const ROOMY: Bounds = Bounds { replies: 1000, bytes: 1 << 20 };
 
 fn put(key: &str, value: &str) -> PutRequest {

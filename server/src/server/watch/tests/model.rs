@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
 use super::*;
-use crate::proto::mvccpb::KeyValue;
-use crate::server::watch::queue::{Change, Content, Previous};
+use crate::proto::mvccpb::{Event, KeyValue};
+use crate::server::watch::queue::{Change, Content};
 
 const BOUNDS: Bounds = Bounds { replies: 4, bytes: 600 };
 
@@ -273,6 +273,7 @@ impl Simulation {
 
     fn on_reply(&mut self, client: usize, reply: Reply) -> Result<(), TestCaseError> {
         let id = reply.watch_id;
+        let messages = self.node.messages(reply.clone(), NO_LIMITS);
         match reply.content {
             Content::Created => {
                 let watch = self.creating[client].remove(0);
@@ -289,8 +290,18 @@ impl Simulation {
                 let last = watch.received.last().map_or(0, |last| last.revision());
                 prop_assert!(changes[0].revision() > last, "a revision is split");
                 prop_assert!(reply.revision >= changes[changes.len() - 1].revision());
-                for change in &changes {
-                    prop_assert_eq!(check(change, &self.history, compacted, format.previous), "");
+                match messages {
+                    Ok(messages) => {
+                        prop_assert_eq!(messages[0].events.len(), changes.len());
+                        for event in &messages[0].events {
+                            prop_assert_eq!(
+                                check(event, &self.history, compacted, format.previous),
+                                ""
+                            );
+                        }
+                    }
+                    // A real stream ends here.
+                    Err(_) => prop_assert!(format.previous && changes[0].revision() < compacted),
                 }
                 watch.received.extend(changes);
             }
@@ -381,20 +392,19 @@ impl Simulation {
 }
 
 /// Returns the error in a received event, or an empty string.
-fn check(it: &Change, history: &[Expected], compacted: i64, with_previous: bool) -> &'static str {
+fn check(it: &Event, history: &[Expected], compacted: i64, with_previous: bool) -> &'static str {
+    let kv = it.kv.as_ref();
     let named = |event: &&Expected| {
-        event.revision == it.revision() && name(event.key).as_bytes() == it.key()
+        kv.is_some_and(|kv| event.revision == kv.mod_revision && name(event.key) == kv.key)
     };
     let Some(event) = history.iter().find(named) else { return "unknown event" };
-    let kv = it.event.kv.as_ref();
     let is_same = match &event.put {
         Some(put) => kv == Some(put),
         None => kv.is_some_and(|kv| kv.version == 0 && kv.create_revision == 0),
     };
-    let before = match &it.previous {
-        Previous::Found(kv) => event.before.as_ref() == Some(kv),
-        Previous::Missing => event.before.is_none() || event.revision <= compacted,
-        Previous::Unread => !with_previous,
+    let before = match &it.prev_kv {
+        Some(kv) => with_previous && event.before.as_ref() == Some(kv),
+        None => !with_previous || event.before.is_none() || event.revision <= compacted,
     };
     match (is_same, before) {
         (true, true) => "",

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::proto::mvccpb::{Event, KeyValue};
-use crate::server::watch::queue::{Change, Content, Previous};
+use crate::server::watch::queue::Change;
 use crate::server::watch::registry::Registry;
 
 /// Returns the replies to a single watch, without the revisions in their headers.
@@ -184,14 +184,12 @@ fn includes_previous_values_unless_they_are_compacted() {
     node.settle();
     let mut seen = Vec::new();
     while let Some(reply) = node.read(&client) {
-        let Content::Events(changes, _) = reply.content else { continue };
-        for it in changes {
-            let before = match &it.previous {
-                Previous::Found(kv) => String::from_utf8_lossy(&kv.value).into_owned(),
-                Previous::Missing => "nothing".to_owned(),
-                Previous::Unread => "unread".to_owned(),
-            };
-            seen.push(format!("{} {} {before}", reply.watch_id, it.revision()));
+        for message in node.messages(reply, NO_LIMITS).expect("the values are there") {
+            for event in message.events {
+                let before = event.prev_kv.map_or("nothing".into(), |kv| kv.value);
+                let revision = event.kv.expect("a key").mod_revision;
+                seen.push(format!("{} {revision} {}", message.watch_id, before.escape_ascii()));
+            }
         }
     }
     seen.sort();
@@ -370,26 +368,21 @@ fn a_stream_can_close_while_it_waits_for_a_progress_answer() {
     assert_eq!(node.replies(&other), ["0@2 created", "0@3 3a=3"]);
 }
 
-/// Events that were read before a watch was created can be dispatched afterwards. They may lack
-/// previous values, or be dispatched twice.
+/// Events that were read before a watch was created can be dispatched afterwards. They may be
+/// dispatched twice.
 #[test]
-fn events_are_delivered_once_and_with_the_requested_previous_values() {
+fn events_are_delivered_once() {
     let change = |mod_revision| {
         let kv = KeyValue { key: "a".into(), mod_revision, ..KeyValue::default() };
         let event = Event { kv: Some(kv), ..Event::default() };
-        Arc::new(Change::new(event, Previous::Unread))
+        Arc::new(Change::new(event))
     };
     let changes: Vec<_> = (2..4).map(change).collect();
-    let dispatched = |previous| {
-        let (mut registry, queue) = (Registry::new(), Arc::new(Queue::new(ROOMY)));
-        let stream = registry.open(Arc::clone(&queue));
-        let create = create("a", "", 2);
-        let options = WatchOptions { previous, ..create.options };
-        registry.create(stream, Create { options, ..create }, 1);
-        registry.dispatch(&changes, 3);
-        registry.dispatch(&changes, 3);
-        (queue.weight().0, registry.next_history_read())
-    };
-    assert_eq!(dispatched(false), (3, None), "created, and two revisions");
-    assert_eq!(dispatched(true), (1, Some((2, true))), "read again from history");
+    let (mut registry, queue) = (Registry::new(), Arc::new(Queue::new(ROOMY)));
+    let stream = registry.open(Arc::clone(&queue));
+    registry.create(stream, create("a", "", 2), 1);
+    registry.dispatch(&changes, 3);
+    registry.dispatch(&changes, 3);
+    assert_eq!(queue.weight().0, 3, "created, and two revisions");
+    assert_eq!(registry.next_history_read(), None);
 }
