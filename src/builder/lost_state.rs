@@ -8,6 +8,38 @@ use super::open::storage_error;
 use crate::error::StartError;
 
 impl Opened {
+    /// Returns true if a state machine that has applied this index cannot catch up from the files of
+    /// this node: the log begins later, and no snapshot fills the gap. Changes nothing.
+    ///
+    /// # Errors
+    /// Fails if the disk cannot be read.
+    pub fn is_state_lost(&self, applied: Index) -> Result<bool, StartError> {
+        if self.recovered.log.base().index <= applied {
+            return Ok(false);
+        }
+        match self.log.snapshots().verify(self.recovered.snapshot) {
+            Err(SnapshotError::Disk(error)) => Err(storage_error(error)),
+            verified => Ok(verified.is_err()),
+        }
+    }
+
+    /// Lets the other members send the state again if it [is lost](Self::is_state_lost), instead of
+    /// failing the start with [`StartError::StateLost`]. Does nothing otherwise.
+    ///
+    /// The log is renamed to `*.damaged` and starts again. Until it has reached its former end, also
+    /// across restarts, the node does not campaign, and votes only for candidates whose log reaches
+    /// that end. Do not call this on the only voter of a group: nobody could repair its log.
+    ///
+    /// The new log names only the founders of the group. If the node may restart before it is
+    /// repaired, first save the addresses of the members, and pass them to
+    /// [`Builder::join`](super::Builder::join) in the next start.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be read or written.
+    pub fn repair_lost_state(self, applied: Index) -> Result<Self, StartError> {
+        self.with_snapshot_for(applied, None)
+    }
+
     /// Checks the snapshot if the state machine needs it.
     ///
     /// If the snapshot is lost, the log starts again from nothing, and the other members send the
@@ -32,11 +64,16 @@ impl Opened {
         if let SnapshotError::Damaged(_) = error {
             snapshots.set_aside(last).map_err(storage_error)?;
         }
-        let Self { dir, mut options, log, recovered, .. } = self;
+        let Self { dir, mut options, log, recovered, seeds, .. } = self;
+        // The new log may not name the current members, who must be able to vouch for each other.
+        let members = recovered.memberships.last().map_or(&[][..], |(_, newest)| newest.members());
+        let others = members.iter().filter(|member| member.id != recovered.identity.node_id);
+        let seeds = others.map(|member| member.address.as_str()).chain([seeds.as_str()]);
+        let seeds = seeds.filter(|address| !address.is_empty()).collect::<Vec<_>>().join(",");
         log.close().map_err(storage_error)?;
         options.state_kept = StateKept::InSnapshot;
         let opened = Wal::open(&dir, recovered.identity.owner(), &options);
         let (log, recovered) = opened.map_err(storage_error)?;
-        Ok(Self { dir, options, log, recovered, ..self })
+        Ok(Self { dir, options, log, recovered, seeds, ..self })
     }
 }
