@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
-use fjall::{Readable, Snapshot};
 use kontiki::Index;
 use prost::Message;
 
@@ -16,9 +16,9 @@ use super::format::{
     key_row,
 };
 use super::lease::{Lease, Leases};
-use super::runs::Runs;
 use super::scan::Scan;
 use super::span::Span;
+use super::table::View;
 use super::tables::Tables;
 use crate::proto::kontiki::{SetMember, StoreMark, SweepMark};
 
@@ -126,12 +126,11 @@ pub(super) fn decode_mark(row: &[u8]) -> Result<(Mark, LocalMark), StoreError> {
 /// A consistent view of the tables. `mark.revision` is the newest revision in `keys`. After a
 /// crash, the other two tables can contain rows of later revisions, which are ignored.
 pub(super) struct Base {
-    // Dropped before `snapshot`, so that a reader never holds the last handle of a deleted file.
-    keys: Runs,
-    revisions: Runs,
+    pub keys: View,
+    pub revisions: View,
+    pub index: View,
     pub tables: Tables,
-    /// The same view, for scans.
-    pub snapshot: Snapshot,
+    pub taken_at: Instant,
     pub mark: Mark,
     pub local: LocalMark,
     /// Disk usage when the view was taken. Background merges reduce it later.
@@ -141,14 +140,13 @@ pub(super) struct Base {
 impl Base {
     /// Takes a view of the current tables. No other thread may write them in the meantime.
     pub fn read(tables: Tables) -> Result<Self, StoreError> {
-        let snapshot = tables.db.snapshot();
-        let (keys, revisions) = (Runs::of(&tables.keys), Runs::of(&tables.revisions));
-        let (mark, local) = match keys.get(MARK)? {
-            None => (Mark::empty(), LocalMark::default()),
-            Some(row) => decode_mark(&row)?,
-        };
+        let taken_at = Instant::now();
+        let [keys, revisions, index] =
+            [&tables.keys, &tables.revisions, &tables.index].map(|table| table.view());
+        let row = keys.get(MARK)?.ok_or(StoreError::Corrupt("the mark is missing"))?;
+        let (mark, local) = decode_mark(&row)?;
         let disk_bytes = tables.disk_bytes();
-        Ok(Self { keys, revisions, tables, snapshot, mark, local, disk_bytes })
+        Ok(Self { keys, revisions, index, tables, taken_at, mark, local, disk_bytes })
     }
 
     /// Returns the version of `key` at revision `at`.
@@ -164,10 +162,10 @@ impl Base {
         }
         let end = index_row(key, Revision::NONE);
         let start = index_row(key, Revision { main: at, sub: u32::MAX });
-        match self.snapshot.range(&self.tables.index, start..end).next() {
+        match self.index.range(start..end).next() {
             None => Ok(None),
             Some(row) => {
-                let (row, value) = row.into_inner()?;
+                let (row, value) = row?;
                 self.resolve(&decode_index(&row, &value)?)
             }
         }
@@ -203,10 +201,10 @@ impl Base {
         from: Revision,
     ) -> impl Iterator<Item = Result<Change, StoreError>> + Send + use<> {
         let end = Revision { main: self.mark.revision, sub: u32::MAX };
-        let rows = self.snapshot.range(&self.tables.revisions, from.row()..=end.row());
+        let rows = self.revisions.range(from.row().to_vec()..=end.row().to_vec());
         rows.map(|row| {
-            let (key, row) = row.into_inner()?;
-            Change::decode(Revision::from_row(&key)?, row.into())
+            let (key, row) = row?;
+            Change::decode(Revision::from_row(&key)?, row)
         })
     }
 

@@ -10,6 +10,7 @@ use kontiki::Index;
 use tonic::{Code, Status};
 
 use super::auth::AuthError;
+use super::fault::describe;
 
 /// The request was rejected. Codes and messages are those of etcd, because clients match on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -133,8 +134,8 @@ impl From<KvError> for Status {
 /// The local store failed. No more entries can be applied.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    /// Reading or writing the tables failed.
-    #[error("the key-value store failed: {0}")]
+    /// Reading or writing the tables failed, or a file is [damaged](Self::is_damage).
+    #[error("{}", describe(.0))]
     Tables(#[from] Arc<fjall::Error>),
     /// Another process has the store open.
     #[error(
@@ -169,9 +170,17 @@ pub enum StoreError {
     /// The snapshot is invalid.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The flusher thread could not be started.
-    #[error("cannot start the flusher thread: {0}")]
+    /// A background thread could not be started, or has panicked.
+    #[error("a thread of the key-value store failed: {0}")]
     Thread(Arc<std::io::Error>),
+}
+
+impl StoreError {
+    /// Returns the error for a panic during this work.
+    pub(crate) fn panicked(work: &str) -> Self {
+        let error = std::io::Error::other(format!("{work} panicked; restart the node"));
+        Self::Thread(Arc::new(error))
+    }
 }
 
 impl From<fjall::Error> for StoreError {

@@ -5,7 +5,9 @@
 //! contain rows with revisions after the mark. Readers ignore these rows, and applying the log
 //! again overwrites them with identical ones.
 
-use fjall::{Keyspace, UserKey, UserValue};
+use std::sync::Arc;
+
+use lsm_tree::{UserKey, UserValue};
 
 use super::base::{Base, LocalMark, Mark, encode_mark};
 use super::delta::Delta;
@@ -13,8 +15,8 @@ use super::error::StoreError;
 use super::format::{
     Change, INDEX_PUT, MARK, Revision, encode_version, index_row, index_value, key_row,
 };
-use super::pace::Syncs;
 use super::state::Frozen;
+use super::table::Table;
 use super::tables::Tables;
 
 /// Writes `frozen` to the tables of `base`, and returns the new view of the tables.
@@ -43,7 +45,7 @@ pub(super) fn write_changes(
 /// Writes the rows of `revisions`.
 pub(super) fn write_revisions(tables: &Tables, delta: &Delta) -> Result<(), StoreError> {
     let changes = delta.since(Revision::NONE).iter();
-    write_run(&tables.revisions, changes.map(|change| (change.at.row(), Some(change.encode()))))
+    tables.revisions.write(changes.map(|change| (change.at.row(), Some(change.encode()))))
 }
 
 /// Writes the rows of `index`: one for each deletion, and one for each version that is no longer
@@ -61,7 +63,7 @@ pub(super) fn write_index(
         let indexed = history.enumerate().filter(|(age, change)| *age > 0 || change.put.is_none());
         indexed.map(|(_, it)| (index_row(&it.key, it.at), Some(index_value(it)))).chain(before)
     });
-    write_run(&tables.index, rows)
+    tables.index.write(rows)
 }
 
 /// Writes the newest version of each key, removes deleted keys, and writes the mark atomically with
@@ -73,7 +75,7 @@ fn write_keys(tables: &Tables, delta: &Delta, mark: Option<Vec<u8>>) -> Result<(
         let was_there = || history.last().is_some_and(|oldest| !oldest.previous.is_none());
         (version.is_some() || was_there()).then(|| (key_row(&newest.key), version))
     });
-    write_run(&tables.keys, rows.chain(mark.map(|mark| (MARK.to_vec(), Some(mark)))))
+    tables.keys.write(rows.chain(mark.map(|mark| (MARK.to_vec(), Some(mark)))))
 }
 
 /// Writes only the mark.
@@ -82,36 +84,13 @@ pub(super) fn write_mark(
     mark: &Mark,
     local: &LocalMark,
 ) -> Result<(), StoreError> {
-    write_run(&tables.keys, [(MARK, Some(encode_mark(mark, local)))])
+    tables.keys.write([(MARK, Some(encode_mark(mark, local)))])
 }
 
 /// Removes rows from a table. `rows` must be sorted and unique.
 pub(super) fn remove<R: Into<UserKey>>(
-    table: &Keyspace,
+    table: &Arc<Table>,
     rows: impl IntoIterator<Item = R>,
 ) -> Result<(), StoreError> {
-    write_run(table, rows.into_iter().map(|row| (row, None::<UserValue>)))
-}
-
-/// Writes sorted rows atomically. A row without a value is removed.
-fn write_run(
-    table: &Keyspace,
-    rows: impl IntoIterator<Item = (impl Into<UserKey>, Option<impl Into<UserValue>>)>,
-) -> Result<(), StoreError> {
-    let mut rows = rows.into_iter().peekable();
-    if rows.peek().is_none() {
-        return Ok(()); // Fjall would leave an empty file behind.
-    }
-    let mut run = table.start_ingestion()?;
-    let mut syncs = Syncs::of(table);
-    for (key, value) in rows {
-        let (key, value): (UserKey, Option<UserValue>) = (key.into(), value.map(Into::into));
-        let bytes = key.len() + value.as_ref().map_or(0, |value| value.len());
-        syncs.on_row(bytes).map_err(fjall::Error::Io)?;
-        match value {
-            Some(value) => run.write(key, value)?,
-            None => run.write_tombstone(key)?,
-        }
-    }
-    Ok(run.finish()?)
+    table.write(rows.into_iter().map(|row| (row, None::<UserValue>)))
 }

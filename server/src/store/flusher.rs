@@ -1,8 +1,9 @@
 //! The background thread of the store, which flushes changes and sweeps compacted versions.
 //!
-//! No other thread writes the tables. If the thread fails, it stores the error for all callers and
-//! exits.
+//! No other thread writes rows to the tables. If the thread fails, it stores the error for all
+//! callers and exits.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::sync::{RwLockReadGuard, RwLockWriteGuard};
 use std::thread::JoinHandle;
@@ -13,15 +14,16 @@ use tokio::sync::watch;
 
 use super::auth::Auth;
 use super::base::Base;
+use super::directory::Directory;
 use super::error::StoreError;
 use super::flush::flush;
 use super::meter::StoreMeter;
 use super::state::State;
 use super::sweep;
-use super::tables::Tables;
 
-/// Interval for checking whether the merges are done.
-const MERGE_POLL: Duration = Duration::from_millis(5);
+/// Interval at which a waiter checks whether the store has failed. A failure is recorded without
+/// locks, so it cannot wake the waiter.
+const FAILURE_POLL: Duration = Duration::from_millis(50);
 
 /// The progress of the store's background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +51,7 @@ pub(super) struct Shared {
     /// The users and roles. Updated before readers can see the state to which they belong.
     pub auth: watch::Sender<Arc<Auth>>,
     pub meter: StoreMeter,
+    pub directory: Arc<Directory>,
 }
 
 #[derive(Default)]
@@ -57,7 +60,6 @@ struct Control {
     /// Flush until this entry is durable. This may take several flushes.
     flush_up_to: Index,
     is_stopping: bool,
-    failed: Option<StoreError>,
 }
 
 impl Control {
@@ -73,12 +75,20 @@ impl Shared {
         let auth = watch::Sender::new(Arc::clone(&state.mark.auth));
         let (control, changed) = (Mutex::default(), Condvar::new());
         let meter = StoreMeter::new();
-        Self { state: RwLock::new(state), control, changed, progress, newest, auth, meter }
+        let directory = Arc::clone(&state.base.tables.directory);
+        let state = RwLock::new(state);
+        Self { state, control, changed, progress, newest, auth, meter, directory }
     }
 
     pub fn read(&self) -> RwLockReadGuard<'_, State> {
         // A panic during a request leaves it half applied. Do not let readers see that state.
         self.state.read().expect("no request panicked")
+    }
+
+    /// Locks the state for a request. Fails if the store failed, because an entry may be half applied.
+    pub fn checked(&self) -> Result<RwLockReadGuard<'_, State>, StoreError> {
+        let state = self.read();
+        self.check().map(|()| state)
     }
 
     pub fn write(&self) -> RwLockWriteGuard<'_, State> {
@@ -130,12 +140,6 @@ impl Shared {
         sweep::is_due(&state.base)
     }
 
-    /// Returns true if writes based on `base` are obsolete: the store is closing, or its state was
-    /// replaced.
-    fn is_obsolete(&self, base: &Arc<Base>) -> bool {
-        self.control().is_stopping || !Arc::ptr_eq(&self.read().base, base)
-    }
-
     /// Returns true if the state is not locked and has less than `bytes_max` of unflushed changes.
     pub fn has_room(&self, bytes_max: usize) -> bool {
         self.state.try_write().is_ok_and(|state| state.active.bytes() < bytes_max)
@@ -156,10 +160,17 @@ impl Shared {
         self.changed.notify_all();
     }
 
+    /// Flushes everything applied so far, and returns when it is durable.
+    pub fn flush(&self) -> Result<(), StoreError> {
+        let applied = self.read().mark.applied;
+        self.request_flush_up_to(applied);
+        self.wait_until(|state| state.base.mark.applied >= applied)
+    }
+
     /// Replaces the view of the tables by a newer one, with a flush that may be empty.
     pub fn renew_base(&self) -> Result<(), StoreError> {
-        let newest = self.read().base.tables.db.seqno();
-        let is_renewed = |state: &State| state.base.snapshot.seqno() > newest;
+        let began = Instant::now();
+        let is_renewed = |state: &State| state.base.taken_at > began;
         // A flush that is in progress may have taken its view already.
         while !is_renewed(&self.read()) {
             let mut state = self.write();
@@ -177,9 +188,7 @@ impl Shared {
     pub fn wait_until(&self, ready: impl Fn(&State) -> bool) -> Result<(), StoreError> {
         let mut control = self.control();
         loop {
-            if let Some(error) = &control.failed {
-                return Err(error.clone());
-            }
+            self.check()?;
             // Lock order: the flusher never holds the state lock while it locks `control`.
             if ready(&self.read()) {
                 return Ok(());
@@ -187,23 +196,14 @@ impl Shared {
             if control.is_stopping {
                 return Err(StoreError::Closed);
             }
-            control = self.changed.wait(control).unwrap_or_else(PoisonError::into_inner);
+            let waited = self.changed.wait_timeout(control, FAILURE_POLL);
+            control = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
-    }
-
-    /// Fails all further writes with this error.
-    pub fn fail(&self, error: StoreError) {
-        tracing::error!(%error, "key-value store failed");
-        self.control().failed = Some(error);
-        self.changed.notify_all();
     }
 
     /// Returns the error if the store failed.
     pub fn check(&self) -> Result<(), StoreError> {
-        match &self.control().failed {
-            Some(error) => Err(error.clone()),
-            None => Ok(()),
-        }
+        self.directory.check()
     }
 
     fn control(&self) -> MutexGuard<'_, Control> {
@@ -259,7 +259,7 @@ impl Drop for Flusher {
         self.shared.control().is_stopping = true;
         self.shared.changed.notify_all();
         if let Some(thread) = self.thread.take() {
-            // The thread reports its errors in `failed`.
+            // The thread reports its errors to the directory.
             let _ = thread.join();
         }
     }
@@ -275,13 +275,14 @@ fn run(shared: &Shared, interval: Duration) {
             Task::Sweep => {}
             Task::Stop => return,
         }
-        match run_task(shared, task, flush_at) {
+        let done = catch_unwind(AssertUnwindSafe(|| run_task(shared, task, flush_at)));
+        match done.unwrap_or_else(|_| Err(StoreError::panicked("a flush"))) {
             Ok(is_due) => sweep_is_due = is_due,
-            Err(error) => {
-                shared.fail(error);
-                return;
-            }
+            Err(StoreError::Closed) => return,
+            Err(error) => return shared.directory.fail(&error),
         }
+        let tables = shared.read().base.tables.clone();
+        tables.release_views();
         // Taking the lock ensures that a waiter either sees the new state or is already waiting.
         drop(shared.control());
         shared.changed.notify_all();
@@ -292,6 +293,8 @@ fn run(shared: &Shared, interval: Duration) {
 fn run_task(shared: &Shared, task: Task, flush_at: Instant) -> Result<bool, StoreError> {
     let (frozen, base) = {
         let mut state = shared.write();
+        // After a failure, the state may contain half of an entry.
+        shared.check()?;
         if task == Task::Flush && state.frozen.is_none() && state.mark != state.base.mark {
             state.freeze();
         }
@@ -299,12 +302,12 @@ fn run_task(shared: &Shared, task: Task, flush_at: Instant) -> Result<bool, Stor
     };
     let new = match &frozen {
         Some(frozen) => {
-            wait_for_merges(&base.tables, || shared.is_obsolete(&base));
+            base.tables.wait_for_merges()?;
             let _timed = shared.meter.commits.start_timer();
             flush(&base, frozen)?
         }
         None if sweep::is_due(&base) => {
-            wait_for_merges(&base.tables, || shared.is_obsolete(&base));
+            base.tables.wait_for_merges()?;
             sweep::step(&base, sweep::STEP_CHANGES, || {
                 let control = shared.control();
                 let is_requested = control.is_flush_waiting(base.mark.applied);
@@ -313,13 +316,6 @@ fn run_task(shared: &Shared, task: Task, flush_at: Instant) -> Result<bool, Stor
         }
         None => return Ok(false),
     };
+    new.tables.seal();
     Ok(shared.advance(&base, new))
-}
-
-/// Blocks until background merges leave room for another sorted run. Deleted tables are never
-/// merged, so `is_obsolete` ends the wait.
-pub(super) fn wait_for_merges(tables: &Tables, is_obsolete: impl Fn() -> bool) {
-    while tables.needs_merges() && !is_obsolete() {
-        std::thread::sleep(MERGE_POLL);
-    }
 }

@@ -23,7 +23,7 @@ pub struct StateHash {
 pub(super) fn hash(shared: &Shared, at: Option<i64>) -> Result<StateHash, Failure> {
     let at = at.filter(|at| *at > 0);
     let view = {
-        let state = shared.read();
+        let state = shared.checked()?;
         state.readable(at.unwrap_or(0))?;
         state.view()
     };

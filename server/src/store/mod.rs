@@ -1,4 +1,4 @@
-//! The replicated key-value state machine: etcd's data model on fjall tables.
+//! The replicated key-value state machine: etcd's data model on LSM trees.
 //!
 //! ```text
 //!            Store (one thread applies)            StoreReader (any thread reads)
@@ -7,7 +7,7 @@
 //! memory |  active changes      frozen changes                 |  one lock, held for a batch
 //!        +----------------------------|------------------------+
 //!                                     | flush: sorted runs, synced, the mark last
-//! disk      revisions   index   keys  v     (fjall, written only by the flusher thread)
+//! disk      revisions   index   keys  v     (written by the flusher, merged by the merger)
 //! ```
 //! The Raft log is the journal, so applying an entry writes nothing to disk. Changes collect in
 //! memory until a flush writes them to the tables, together with the index of the last applied
@@ -17,6 +17,9 @@
 //! A snapshot holds every version that compaction keeps, at one log index. Restoring a snapshot
 //! replaces all three tables at once.
 //!
+//! Opening a store verifies that its files belong together. A failed read, flush or merge stops the
+//! store: every later call returns that error.
+//!
 //! Memory holds at most two sets of changes of [`Options::flush_bytes`] each, plus the changes of
 //! one call of [`Store::apply`]. The older set stays after its flush, as a cache.
 
@@ -24,24 +27,32 @@ mod alarm;
 mod apply;
 mod auth;
 mod base;
+mod catalog;
 mod delta;
+mod directory;
 mod error;
+mod fault;
 mod flush;
 mod flusher;
 mod format;
 mod hash;
 mod history;
 mod lease;
+mod manifest;
+mod merger;
 mod meter;
 mod pace;
 mod range;
 mod reader;
 mod runs;
 mod scan;
+mod seal;
+mod settings;
 mod snapshot;
 mod span;
 mod state;
 mod sweep;
+mod table;
 mod tables;
 mod txn;
 mod validate;
@@ -79,8 +90,13 @@ pub use validate::{
 };
 pub use view::StateView;
 
+pub(crate) use directory::{is_missing_or_empty, list, remove, sync_parent};
+pub(crate) use fault::At;
+pub(crate) use tables::{is_open, verify};
+
 use base::Base;
 use flusher::{Flusher, Shared};
+use merger::Merger;
 use snapshot::Incoming;
 use state::State;
 use tables::Tables;
@@ -117,6 +133,8 @@ impl Default for Options {
 pub struct Store {
     shared: Arc<Shared>,
     flush_bytes: usize,
+    // Dropped first, which ends a flush that waits for merges.
+    _merger: Merger,
     _flusher: Flusher,
 }
 
@@ -125,13 +143,18 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the directory cannot be read or written, another process has it open, or its
-    /// content is corrupt or in a newer format.
+    /// content is [damaged](StoreError::is_damage) or in a newer format. Damaged files are not
+    /// changed.
     pub fn open(path: &Path, options: &Options) -> Result<(Self, StoreReader), StoreError> {
         let base = Base::read(Tables::open(path, options.cache_bytes)?)?;
         let shared = Arc::new(Shared::new(State::new(base)?));
+        let merger = Merger::start(&shared.directory)?;
         let flusher = Flusher::start(&shared, options.flush_interval)?;
         let reader = StoreReader(Arc::clone(&shared));
-        Ok((Self { shared, flush_bytes: options.flush_bytes, _flusher: flusher }, reader))
+        Ok((
+            Self { shared, flush_bytes: options.flush_bytes, _merger: merger, _flusher: flusher },
+            reader,
+        ))
     }
 
     /// Returns the index of the last applied entry.
@@ -168,9 +191,12 @@ impl Store {
     ) -> Result<(), StoreError> {
         let earlier = responses.len();
         let mut state = self.shared.write();
+        self.shared.check()?;
         let compacted = state.mark.compacted;
         for entry in entries {
-            responses.extend(apply::apply(&mut state, entry)?);
+            // Fail before the lock is released, so that half of an entry is never read or flushed.
+            let response = apply::apply(&mut state, entry);
+            responses.extend(response.inspect_err(|error| self.shared.directory.fail(error))?);
         }
         let is_full = state.active.bytes() >= self.flush_bytes;
         if is_full && state.frozen.is_none() {
@@ -217,16 +243,10 @@ impl Store {
             return Err(SnapshotError::IndexMismatch { expected, found }.into());
         }
         let new = old.next_generation()?;
-        let loaded = snapshot::load(&mut incoming, &new, &mark, self.flush_bytes);
-        let state = match loaded.and_then(State::new) {
-            Ok(state) => state,
-            Err(error) => {
-                new.delete()?;
-                return Err(error);
-            }
-        };
+        let state = State::new(snapshot::load(&mut incoming, &new, &mark, self.flush_bytes)?)?;
+        new.replace(&old)?;
         self.shared.replace(state);
-        old.delete()
+        Ok(())
     }
 
     /// Creates the store of a member of a new cluster in `path` from a snapshot, with the revisions
@@ -240,7 +260,7 @@ impl Store {
         mut snapshot: impl Read,
         bump: RevisionBump,
     ) -> Result<SnapshotStatus, StoreError> {
-        if !tables::is_missing_or_empty(path)? {
+        if !is_missing_or_empty(path)? {
             return Err(SnapshotError::NotEmpty(path.to_owned()).into());
         }
         let mut incoming = Incoming::open(&mut snapshot)?;
@@ -263,8 +283,6 @@ impl Store {
     /// # Errors
     /// Fails if the store failed.
     pub fn flush(&self) -> Result<(), StoreError> {
-        let applied = self.applied();
-        self.shared.request_flush_up_to(applied);
-        self.shared.wait_until(|state| state.base.mark.applied >= applied)
+        self.shared.flush()
     }
 }

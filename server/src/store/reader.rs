@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use kontiki::Index;
 use tokio::sync::watch;
@@ -13,11 +14,13 @@ use tokio::sync::watch;
 use super::auth::{Auth, Caller};
 use super::base::detach;
 use super::error::{Failure, KvError, StoreError};
+use super::fault::At;
 use super::flusher::{Progress, Shared};
 use super::format::{Change, Revision};
 use super::hash;
 use super::lease::{Lease, Leases};
 use super::meter::StoreMeter;
+use super::pace;
 use super::range::{self, RangeParts, key_value};
 use super::snapshot::Outgoing;
 use super::span::Span;
@@ -74,7 +77,7 @@ impl StoreReader {
     /// Fails if the caller may not read the keys, if a revision is compacted or in the future, or if
     /// the store failed.
     pub fn txn(&self, caller: &Caller, request: TxnRequest) -> Result<TxnResponse, Failure> {
-        let state = self.0.read();
+        let state = self.0.checked()?;
         state.check_txn_access(state.mark.auth.access(caller)?, &request)?;
         txn::read_only(&state, request)
     }
@@ -98,7 +101,7 @@ impl StoreReader {
     }
 
     fn select(&self, caller: &Caller, request: &RangeRequest) -> Result<Selection, Failure> {
-        let state = self.0.read();
+        let state = self.0.checked()?;
         state.mark.auth.access(caller)?.check_read(&request.key, &request.range_end)?;
         let at = state.readable(request.revision)?;
         Ok(state.select(Span::new(&request.key, &request.range_end), at))
@@ -214,22 +217,35 @@ impl StoreReader {
     /// writes continue in the meantime.
     ///
     /// # Errors
-    /// Fails if the store failed.
+    /// Fails if the store failed, or if the disk has no room for a second copy of the data. In the
+    /// second case, the new files are deleted, and the store continues.
     pub fn defragment(&self) -> Result<(), StoreError> {
-        let (applied, compacted) = {
+        let (applied, compacted, local) = {
             let state = self.0.read();
-            (state.mark.applied, state.mark.compacted)
+            (state.mark.applied, state.mark.compacted, state.base.local.clone())
         };
+        // Do not begin with a flush if the rest is bound to fail.
+        if local.sweep.done >= compacted {
+            let path = &self.0.directory.path;
+            pace::check_space(path, local.kept_bytes).at(path)?;
+        }
         self.0.request_flush_up_to(applied);
         self.0.wait_until(|state| {
             let (mark, sweep) = (&state.base.mark, &state.base.local.sweep);
             mark.applied >= applied && sweep.done >= compacted
         })?;
-        let base = Arc::clone(&self.0.read().base);
-        let tables = base.tables.clone();
-        // This view would retain the deleted data.
-        drop(base);
+        let tables = self.0.read().base.tables.clone();
         tables.rewrite(|| self.0.renew_base())
+    }
+
+    /// Ends the defragmentation in progress and later ones, because writes may be waiting for it.
+    pub(crate) fn stop_defragmenting(&self) {
+        self.0.directory.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// Blocks until everything applied so far is durable.
+    pub(crate) fn flush(&self) -> Result<(), StoreError> {
+        self.0.flush()
     }
 
     /// Returns the size of the store.
@@ -263,7 +279,7 @@ impl StoreReader {
     /// Fails if `from` is older than the compacted revision, or if the store failed.
     pub fn events(&self, from: i64, limits: HistoryLimits) -> Result<Events, Failure> {
         let base = {
-            let state = self.0.read();
+            let state = self.0.checked()?;
             if let Some(events) = unflushed_events(&state, from, limits)? {
                 return Ok(events);
             }
@@ -285,7 +301,7 @@ impl StoreReader {
         from: i64,
         limits: HistoryLimits,
     ) -> Result<Option<Events>, Failure> {
-        unflushed_events(&self.0.read(), from, limits)
+        unflushed_events(&*self.0.checked()?, from, limits)
     }
 
     /// Returns a snapshot of the current state, for [`Store::restore`](super::Store::restore). The
@@ -297,14 +313,24 @@ impl StoreReader {
     /// # Errors
     /// Fails if the store failed.
     pub fn snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError> {
-        self.0.check()?;
-        let view = self.0.read().view();
+        let view = self.0.checked()?.view();
         Ok(Box::new(Outgoing::of_view(view)))
     }
 
-    /// Stops the store because its data cannot be read. The next entry fails with this error.
+    /// Stops the store because its data cannot be read. Further reads and entries fail with this
+    /// error.
     pub fn fail(&self, error: StoreError) {
-        self.0.fail(error);
+        self.0.directory.fail(&error);
+    }
+
+    /// Returns the error that has stopped the store, if any.
+    pub(crate) fn failure(&self) -> Option<StoreError> {
+        self.0.check().err()
+    }
+
+    /// Waits until the store has failed, and returns the error.
+    pub(crate) async fn failed(&self) -> StoreError {
+        self.0.directory.failed().await
     }
 
     /// Returns a backup: a snapshot without the secret that signs tokens.
@@ -312,8 +338,7 @@ impl StoreReader {
     /// # Errors
     /// Fails if the store failed.
     pub fn backup(&self) -> Result<Box<dyn Read + Send>, StoreError> {
-        self.0.check()?;
-        let mut view = self.0.read().view();
+        let mut view = self.0.checked()?.view();
         view.mark.auth = Arc::new(view.mark.auth.without_token_secret());
         Ok(Box::new(Outgoing::of_view(view)))
     }

@@ -1,27 +1,29 @@
-//! Reads single rows of a table without fjall's locks.
+//! Reads the files of a table, without the locks of lsm-tree.
 //!
-//! Fjall locks a table against readers while it syncs a new list of files and deletes old ones. Puts
-//! and gets read rows on the threads that also send heartbeats, so they should not wait for that.
-//! Ranges and reads of older versions still take the lock.
+//! That crate locks a table against readers while it syncs a new list of files and deletes old ones.
+//! Puts and gets read rows on the threads that also send heartbeats, so they must not wait for that.
+
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use fjall::{AbstractTree, Keyspace};
+use lsm_tree::merge::Merger;
 use lsm_tree::table::filter::standard_bloom;
-use lsm_tree::{SeqNo, Table as File};
+use lsm_tree::{InternalValue, SeqNo, Table as File, UserKey};
 
 use super::error::StoreError;
+use super::fault::{self, At};
+
+/// The key and the value of a row.
+pub(super) type Row = Result<(Bytes, Bytes), StoreError>;
+
+type Bounds = (Bound<UserKey>, Bound<UserKey>);
 
 /// The sorted runs of a table at one moment, newest first. Their files stay on disk until this is
-/// dropped. They contain all rows, because the store never writes to fjall's memtables.
-pub(super) struct Runs(Vec<Vec<File>>);
+/// dropped. They contain all rows, because the store never writes to memtables.
+pub(super) struct Runs(pub Vec<Vec<File>>);
 
 impl Runs {
-    pub fn of(table: &Keyspace) -> Self {
-        let version = table.tree.current_version();
-        let runs = version.iter_levels().flat_map(|level| level.iter());
-        Self(runs.map(|run| run.to_vec()).collect())
-    }
-
     /// Returns the value of a row.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let hash = standard_bloom::Builder::get_hash(key);
@@ -29,11 +31,53 @@ impl Runs {
             let at = run.partition_point(|file| **file.metadata.key_range.max() < *key);
             if let Some(file) = run.get(at)
                 && file.metadata.key_range.contains_key(key)
-                && let Some(row) = file.get(key, SeqNo::MAX, hash).map_err(fjall::Error::from)?
+                && let Some(row) = file.get(key, SeqNo::MAX, hash).at(&file.path)?
             {
                 return Ok((!row.is_tombstone()).then(|| row.value.into()));
             }
         }
         Ok(None)
+    }
+
+    /// Returns the rows in a range, ordered by key. The caller must stop at an error.
+    pub fn range(
+        self: &Arc<Self>,
+        range: impl RangeBounds<Vec<u8>>,
+    ) -> Box<dyn Iterator<Item = Row> + Send> {
+        let owned = |bound: Bound<&Vec<u8>>| bound.map(|key| UserKey::from(&key[..]));
+        let bounds = (owned(range.start_bound()), owned(range.end_bound()));
+        let runs = (0..self.0.len()).map(|run| Arc::clone(self).rows_of(run, bounds.clone()));
+        let mut last = None;
+        Box::new(Merger::new(runs.collect()).filter_map(move |row| {
+            let row = match row.at("".as_ref()) {
+                Ok(row) => row,
+                Err(named) => return Some(Err(named)),
+            };
+            // The newest row of each key comes first.
+            if last.as_ref() == Some(&row.key.user_key) {
+                return None;
+            }
+            last = Some(row.key.user_key.clone());
+            (!row.is_tombstone()).then(|| Ok((row.key.user_key.into(), row.value.into())))
+        }))
+    }
+
+    /// Returns the rows of one run. Errors name their file.
+    fn rows_of(
+        self: Arc<Self>,
+        run: usize,
+        bounds: Bounds,
+    ) -> impl Iterator<Item = lsm_tree::Result<InternalValue>> + Send {
+        let files = &self.0[run];
+        let from: Bounds = (bounds.0.clone(), Bound::Unbounded);
+        let until: Bounds = (Bound::Unbounded, bounds.1.clone());
+        let first = files.partition_point(|file| !from.contains(file.metadata.key_range.max()));
+        let end = files.partition_point(|file| until.contains(file.metadata.key_range.min()));
+        (first..end).flat_map(move |at| {
+            let file = &self.0[run][at];
+            let path = Arc::clone(&file.path);
+            let name = move |error: lsm_tree::Error| fault::name(&path, error.into()).into();
+            file.range(bounds.clone()).map(move |row| row.map_err(&name))
+        })
     }
 }

@@ -5,12 +5,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fjall::{Readable, Slice};
 
 use super::base::Base;
 use super::error::StoreError;
 use super::format::{IndexEntry, Version, decode_index, decode_version, index_prefix, key_row};
+use super::runs;
 use super::span::Span;
+use super::table::Rows;
 
 type Row = Result<(Bytes, Version), StoreError>;
 
@@ -18,7 +19,7 @@ type Row = Result<(Bytes, Version), StoreError>;
 pub(super) enum Scan {
     Nothing,
     /// At the newest revision. All versions are in `keys`.
-    Current(fjall::Iter),
+    Current(Rows),
     /// At an older revision.
     Past(Box<Past>),
 }
@@ -32,13 +33,13 @@ impl Scan {
             Span::Empty | Span::Point(_) => return Self::Nothing,
         };
         let high = end.map_or(Bound::Excluded(vec![b'l']), |end| Bound::Excluded(key_row(end)));
-        let keys = base.snapshot.range(&base.tables.keys, (Bound::Included(key_row(start)), high));
+        let keys = base.keys.range((Bound::Included(key_row(start)), high));
         if at >= base.mark.revision {
             return Self::Current(keys);
         }
         let low = Bound::Included(index_prefix(start));
         let high = end.map_or(Bound::Unbounded, |end| Bound::Excluded(index_prefix(end)));
-        let index = base.snapshot.range(&base.tables.index, (low, high));
+        let index = base.index.range((low, high));
         let index = Older { rows: index, at, last: None }.peekable();
         let base = Arc::clone(base);
         Self::Past(Box::new(Past { base, at, keys: Newest(keys).peekable(), index }))
@@ -98,7 +99,7 @@ impl Iterator for Past {
 }
 
 /// The rows of `keys`.
-pub(super) struct Newest(fjall::Iter);
+pub(super) struct Newest(Rows);
 
 impl Iterator for Newest {
     type Item = Row;
@@ -110,7 +111,7 @@ impl Iterator for Newest {
 
 /// The newest row of `index` at or before revision `at`, for each key.
 pub(super) struct Older {
-    rows: fjall::Iter,
+    rows: Rows,
     at: i64,
     last: Option<Bytes>,
 }
@@ -120,8 +121,8 @@ impl Iterator for Older {
 
     fn next(&mut self) -> Option<Self::Item> {
         for row in self.rows.by_ref() {
-            let read = |(row, value): (Slice, Slice)| decode_index(&row, &value);
-            let indexed = match row.into_inner().map_err(StoreError::from).and_then(read) {
+            let read = |(row, value): (Bytes, Bytes)| decode_index(&row, &value);
+            let indexed = match row.and_then(read) {
                 Ok(indexed) => indexed,
                 Err(error) => return Some(Err(error)),
             };
@@ -134,7 +135,7 @@ impl Iterator for Older {
     }
 }
 
-fn decode_row(row: fjall::Guard) -> Row {
-    let (key, row) = row.into_inner()?;
-    Ok((Bytes::from(key).slice(1..), decode_version(row.into())?))
+fn decode_row(row: runs::Row) -> Row {
+    let (key, row) = row?;
+    Ok((key.slice(1..), decode_version(row)?))
 }

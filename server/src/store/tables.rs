@@ -1,64 +1,61 @@
-//! Creates, opens and deletes the tables on disk. Their content is described in `format.rs`.
+//! Creates, opens and replaces the three tables together. Their content is described in
+//! `format.rs`, and their files in `catalog.rs`.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, TryLockError};
+use std::sync::Arc;
+use std::time::Duration;
 
-use fjall::compaction::Leveled;
-use fjall::config::{FilterPolicy, PartitioningPolicy};
-use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions};
+use lsm_tree::AbstractTree;
 
 use super::base::{LocalMark, Mark};
+use super::catalog::{self, Catalog, Generation, TABLES, table_path};
+use super::directory::{self, Directory, Lock, is_missing_or_empty, sync_parent};
 use super::error::StoreError;
+use super::fault::At;
 use super::flush::write_mark;
-use super::format::MARK;
-use super::pace::Merges;
-
-/// The maximum number of open table files. `server/limits.rs` reserves these descriptors.
-const OPEN_FILES_MAX: usize = 128;
-
-/// The size of the files that merges write. Small files keep merges and deletions short.
-const FILE_BYTES: u64 = 8 << 20;
+use super::manifest::Depth;
+use super::merger::Merger;
+use super::seal::Seal;
+use super::table::{RUNS_LIMIT, Table};
 
 /// Writes wait for background merges while a table has more sorted runs than this.
 const RUNS_MAX: usize = 12;
-/// The same limit while the tables are rewritten. Merges cannot finish in the meantime, which can take
+/// The same limit while the table is rewritten. It cannot be merged in the meantime, which can take
 /// minutes.
-const RUNS_MAX_REWRITING: usize = 512;
+const RUNS_MAX_REWRITING: usize = RUNS_LIMIT - 5;
+/// Interval for checking whether the merges are done.
+const MERGE_POLL: Duration = Duration::from_millis(5);
 
-/// The three tables and their database.
-///
-/// Restoring a snapshot creates a new generation of tables. The newest generation that has a mark
-/// is the current one. All others are leftovers.
+/// The three tables of one generation.
 #[derive(Clone)]
 pub(super) struct Tables {
-    pub db: Database,
-    generation: u64,
-    pub keys: Keyspace,
-    pub revisions: Keyspace,
-    pub index: Keyspace,
-    merges: Merges,
-    /// Locked while the tables are rewritten.
-    rewriting: Arc<Mutex<()>>,
+    pub keys: Arc<Table>,
+    pub revisions: Arc<Table>,
+    pub index: Arc<Table>,
+    generation: Generation,
+    catalog: Arc<Catalog>,
+    pub directory: Arc<Directory>,
 }
 
 impl Tables {
-    /// Opens the tables in `path`, and creates them if the directory is missing or empty.
+    /// Verifies and opens the tables in `path`, and creates them if the directory is missing or
+    /// empty. A damaged store is not changed.
     pub fn open(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
         if is_missing_or_empty(path)? {
-            // Write a first row, so that no view has sequence number 0. While such a view is open,
-            // fjall 3.1 drops data that other views need.
             Self::make(path, cache_bytes, |tables| {
                 write_mark(tables, &Mark::empty(), &LocalMark::default())
             })?;
         }
-        Self::open_in(path, cache_bytes)
+        let lock = Lock::existing(path)?;
+        let current = catalog::verify(path, Depth::Metadata)?;
+        let lock = lock.map_or_else(|| Lock::create(path), Ok)?;
+        let tables = Self::open_verified(Directory::new(path, lock, cache_bytes), current)?;
+        tables.seal();
+        Ok(tables)
     }
 
-    /// Creates tables in `path` and fills them. They are created under a temporary name and then
-    /// renamed, because fjall cannot open a partially created database.
+    /// Creates tables in `path` and fills them. They get this name only when they are complete.
     pub fn make(
         path: &Path,
         cache_bytes: u64,
@@ -67,196 +64,158 @@ impl Tables {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".new");
         let temporary = Path::new(&temporary);
-        remove(temporary)?;
-        let filled = Self::open_in(temporary, cache_bytes).and_then(|tables| fill(&tables));
+        directory::remove(temporary)?;
+        let filled = catalog::create(temporary).and_then(|generation| {
+            let directory = Directory::new(temporary, Lock::create(temporary)?, cache_bytes);
+            let tables = Self::open_verified(directory, generation)?;
+            let merger = Merger::start(&tables.directory)?;
+            fill(&tables)?;
+            drop(merger);
+            tables.directory.check()
+        });
         if filled.is_err() {
-            remove(temporary)?;
+            // Report the first error. The next attempt removes what is left.
+            drop(directory::remove(temporary));
         }
         filled?;
-        Ok(rename(temporary, path).map_err(fjall::Error::Io)?)
+        fs::rename(temporary, path).at(path)?;
+        sync_parent(path)
     }
 
-    fn open_in(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
-        let merges = Merges::default();
-        let filters = merges.clone();
-        // One worker thread merges tables. Fjall's own journal and memtables stay empty, because
-        // flushes write complete tables.
-        let db = Database::builder(path)
-            .cache_size(cache_bytes)
-            .max_cached_files(Some(OPEN_FILES_MAX))
-            .worker_threads(1)
-            .with_compaction_filter_factories(Arc::new(move |name| Some(filters.filter(name))))
-            .open()?;
-        let mut newest: Option<Self> = None;
-        for generation in generations(&db) {
-            let tables = Self::generation(&db, &merges, generation)?;
-            let is_complete = tables.keys.contains_key(MARK)?;
-            let leftover = if is_complete { newest.replace(tables) } else { Some(tables) };
-            leftover.map_or(Ok(()), Self::delete)?;
-        }
-        newest.map_or_else(|| Self::generation(&db, &merges, 0), Ok)
-    }
-
-    /// Creates the empty tables of the next generation. They are ignored until they have a mark.
-    pub fn next_generation(&self) -> Result<Self, StoreError> {
-        Self::generation(&self.db, &self.merges, self.generation + 1)
-    }
-
-    /// Deletes these tables. Existing readers can continue: the files are removed when the last
-    /// reader is dropped.
-    pub fn delete(self) -> Result<(), StoreError> {
-        // Delete `keys` first, because it has the mark. After a crash, the rest is then recognized
-        // as a leftover.
-        for table in [self.keys, self.index, self.revisions] {
-            self.merges.remove(&table);
-            self.db.delete_keyspace(table)?;
-        }
-        Ok(())
+    fn open_verified(directory: Directory, current: Generation) -> Result<Self, StoreError> {
+        let directory = Arc::new(directory);
+        let catalog = Arc::new(Catalog::open(&directory, current)?);
+        Self::of(directory, catalog, current)
     }
 
     /// Opens the tables of a generation, or creates them empty.
-    fn generation(db: &Database, merges: &Merges, generation: u64) -> Result<Self, StoreError> {
-        // Without partitions, the filter and the index of a large table are blocks of a megabyte. They
-        // do not fit into the cache, so each search would read them from the file.
-        let searched = || {
-            KeyspaceCreateOptions::default()
-                .compaction_strategy(Arc::new(
-                    Leveled::default().with_table_target_size(FILE_BYTES),
-                ))
-                .filter_block_partitioning_policy(PartitioningPolicy::all(true))
-                .index_block_partitioning_policy(PartitioningPolicy::all(true))
+    fn of(
+        directory: Arc<Directory>,
+        catalog: Arc<Catalog>,
+        generation: Generation,
+    ) -> Result<Self, StoreError> {
+        let open = |at: usize| {
+            let (id, (_, lookups)) = (generation.ids[at], TABLES[at]);
+            let table = Table::open(&directory, &table_path(&directory.path, id), id, lookups);
+            table.inspect(Table::request_merge)
         };
-        // These two tables are only scanned or read at known keys, so a Bloom filter would not
-        // help.
-        let scanned =
-            || searched().filter_policy(FilterPolicy::disabled()).expect_point_read_hits(true);
-        let name = |name: &str| match generation {
-            0 => name.to_owned(),
-            _ => format!("{name}.{generation}"),
-        };
-        let keys = db.keyspace(&name("keys"), searched)?;
-        let revisions = db.keyspace(&name("revisions"), scanned)?;
-        let index = db.keyspace(&name("index"), scanned)?;
-        for table in [&keys, &revisions, &index] {
-            merges.add(table);
-        }
-        let (merges, rewriting) = (merges.clone(), Arc::default());
-        Ok(Self { db: db.clone(), generation, keys, revisions, index, merges, rewriting })
+        let (keys, revisions, index) = (open(0)?, open(1)?, open(2)?);
+        Ok(Self { keys, revisions, index, generation, catalog, directory })
     }
 
-    /// Rewrites the tables without data that no view can see. This takes long, but does not block
-    /// readers or writers.
+    /// Creates the empty tables of the next generation. They are deleted when they are dropped, or
+    /// after a crash, unless they have [replaced](Self::replace) these.
+    pub fn next_generation(&self) -> Result<Self, StoreError> {
+        let next = self.catalog.next(self.generation);
+        let new = Self::of(Arc::clone(&self.directory), Arc::clone(&self.catalog), next)?;
+        new.set_retired(true);
+        sync_parent(new.keys.path())?;
+        Ok(new)
+    }
+
+    /// Makes these tables the current ones, durably. Readers of the `old` ones can continue: their
+    /// files are removed when the last reader is dropped.
     ///
-    /// `renew_view` must replace the store's own view with a flush. Old files that other views still
-    /// use are deleted by a later merge.
+    /// # Errors
+    /// An error stops the store. Both generations stay, and the next start finds the current one.
+    pub fn replace(&self, old: &Self) -> Result<(), StoreError> {
+        self.set_retired(false);
+        let replaced = self.catalog.replace(old.generation, self.generation);
+        replaced.inspect_err(|error| self.directory.fail(error))?;
+        self.seal();
+        old.set_retired(true);
+        Ok(())
+    }
+
+    /// Records the versions that the tables have reached.
+    pub fn seal(&self) {
+        let tables = self.all().into_iter().chain([&self.catalog.table]);
+        let seal = Seal(tables.map(|table| (table.id, table.version())).collect());
+        if let Err(error) = seal.write(&self.directory.path) {
+            tracing::warn!(%error, "cannot update the seal of the store");
+        }
+    }
+
+    /// Rewrites the tables without the removed rows. This takes long, but does not block readers or
+    /// writers.
+    ///
+    /// `renew_view` must replace the store's own view. Old files that other views still use are
+    /// deleted after those are dropped.
     pub fn rewrite(
         &self,
         renew_view: impl Fn() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let _rewriting = self.rewriting.lock().unwrap_or_else(PoisonError::into_inner);
-        // Fjall updates this number in each flush, while the previous view is still open.
-        let oldest_view = || self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-        renew_view()?;
-        // A file is deleted with its last handle. Without these handles, fjall would delete all
-        // files at once, and lock readers out meanwhile.
+        // A file is deleted with its last handle. Without these handles, the flusher would delete
+        // all files at once, and delay writers meanwhile.
         let mut old_files = Vec::new();
-        for table in self.all() {
-            old_files.extend(table.tree.current_version().iter_tables().cloned());
-            table.tree.major_compact(FILE_BYTES, oldest_view()).map_err(fjall::Error::from)?;
+        let rewritten = self.all().into_iter().try_for_each(|table| {
+            let version = table.tree.current_version();
+            table.rewrite().map(|()| old_files.extend(version.iter_tables().cloned()))
+        });
+        if old_files.is_empty() {
+            return rewritten; // A flush could fail on a full disk, and would free nothing.
         }
-        renew_view()?; // Closes the view of the old files.
-        renew_view()?; // Lets fjall notice that.
-        for table in self.all() {
-            let mut versions = table.tree.get_version_history_lock();
-            versions.maintenance(table.path(), oldest_view()).map_err(fjall::Error::from)?;
-        }
+        renew_view()?;
+        renew_view()?; // The flusher has now released the view of the old files.
         for file in old_files {
             let path = Arc::clone(&file.path);
             drop(file);
             // The file system frees the blocks now, instead of gigabytes within a sync of the log.
-            sync_parent(&path).map_err(fjall::Error::Io)?;
+            sync_parent(&path)?;
         }
-        Ok(())
+        rewritten
     }
 
-    fn all(&self) -> [&Keyspace; 3] {
-        [&self.revisions, &self.index, &self.keys]
+    /// Deletes the files that only dropped views have used.
+    pub fn release_views(&self) {
+        self.all().into_iter().for_each(|table| table.release_views());
     }
 
     /// Returns the disk usage of the tables in bytes.
     pub fn disk_bytes(&self) -> u64 {
-        self.all().into_iter().map(Keyspace::disk_space).sum()
+        self.all().into_iter().map(|table| table.tree.disk_space()).sum()
     }
 
-    /// Returns true if writes must wait for background merges, because reads would have to search too
-    /// many sorted runs.
-    pub fn needs_merges(&self) -> bool {
-        let is_rewriting = matches!(self.rewriting.try_lock(), Err(TryLockError::WouldBlock));
-        self.runs() > if is_rewriting { RUNS_MAX_REWRITING } else { RUNS_MAX }
-    }
-
-    /// Returns the largest number of sorted runs that a read of one table may have to search.
-    pub fn runs(&self) -> usize {
-        self.all().into_iter().map(Keyspace::l0_table_count).max().unwrap_or(0)
-    }
-}
-
-/// Returns all generations in the database, complete or not, in ascending order.
-fn generations(db: &Database) -> BTreeSet<u64> {
-    let generation = |name: &str| match name.split_once('.') {
-        Some((_, number)) => number.parse().ok(),
-        None => Some(0),
-    };
-    db.list_keyspace_names().iter().filter_map(|name| generation(name)).collect()
-}
-
-/// Removes a directory if it exists.
-fn remove(path: &Path) -> Result<(), StoreError> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(fjall::Error::Io(error).into()),
-        Ok(()) | Err(_) => Ok(()),
-    }
-}
-
-/// Renames a directory, and syncs its parent to make the new name durable.
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    sync_parent(to)
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    fs::File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
-}
-
-/// Returns true if `path` does not exist or is an empty directory.
-pub(super) fn is_missing_or_empty(path: &Path) -> Result<bool, StoreError> {
-    match fs::read_dir(path) {
-        Ok(mut entries) => Ok(entries.next().is_none()),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
-        Err(error) => Err(fjall::Error::Io(error).into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn writes_do_not_wait_for_merges_while_the_tables_are_rewritten() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        // Without worker threads, nothing is ever merged.
-        let db = Database::builder(directory.path()).worker_threads_unchecked(0).open();
-        let tables =
-            Tables::generation(&db.expect("it opens"), &Merges::default(), 0).expect("it opens");
-        for run in 0..=RUNS_MAX {
-            assert!(!tables.needs_merges(), "after {run} runs");
-            write_mark(&tables, &Mark::empty(), &LocalMark::default()).expect("it can be written");
+    /// Blocks until background merges leave room for another sorted run in each table. Reads would
+    /// otherwise have to search too many.
+    ///
+    /// # Errors
+    /// Fails if the merges have ended, because the store has failed or is closed.
+    pub fn wait_for_merges(&self) -> Result<(), StoreError> {
+        while self.needs_merges() {
+            self.directory.check()?;
+            if self.directory.merges.is_closed() {
+                return Err(StoreError::Closed);
+            }
+            std::thread::sleep(MERGE_POLL);
         }
-        assert!(tables.needs_merges());
-        let rewriting = tables.rewriting.lock().expect("nothing has panicked");
-        assert!(!tables.needs_merges());
-        drop(rewriting);
-        assert!(tables.needs_merges());
+        Ok(())
     }
+
+    pub fn needs_merges(&self) -> bool {
+        let runs_max = |table: &Table| match table.is_rewriting() {
+            true => RUNS_MAX_REWRITING,
+            false => RUNS_MAX,
+        };
+        self.all().into_iter().any(|table| table.runs() > runs_max(table))
+    }
+
+    /// Sets whether these tables are deleted with their last handle and view.
+    pub fn set_retired(&self, is_retired: bool) {
+        self.all().into_iter().for_each(|table| table.set_retired(is_retired));
+    }
+
+    fn all(&self) -> [&Arc<Table>; 3] {
+        [&self.revisions, &self.index, &self.keys]
+    }
+}
+
+/// Reads all files of a closed store, and compares them with their checksums. Changes nothing.
+pub(crate) fn verify(path: &Path) -> Result<(), StoreError> {
+    catalog::verify(path, Depth::EveryByte).map(drop)
+}
+
+/// Returns true if the store in `path` or one of its readers is open. That answer takes a while.
+pub(crate) fn is_open(path: &Path) -> bool {
+    matches!(Lock::existing(path), Err(StoreError::InUse))
 }

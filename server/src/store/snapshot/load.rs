@@ -1,8 +1,7 @@
 //! Creates tables from a snapshot.
 //!
 //! The changes are collected in memory and flushed in batches, like other changes. The mark is
-//! written with the last batch, after the whole snapshot has been verified. Tables without a mark
-//! are incomplete and are ignored when the store is opened.
+//! written with the last batch, after the whole snapshot has been verified.
 
 use std::sync::Arc;
 
@@ -12,7 +11,6 @@ use super::super::base::{Base, LocalMark, Mark, encode_mark};
 use super::super::delta::Delta;
 use super::super::error::{SnapshotError, StoreError};
 use super::super::flush::write_changes;
-use super::super::flusher::wait_for_merges;
 use super::super::tables::Tables;
 use super::Incoming;
 use crate::proto::kontiki::SweepMark;
@@ -75,7 +73,7 @@ pub(in crate::store) fn load(
         local.kept_bytes += change.kept_bytes();
         delta.push(change);
         if delta.bytes() >= flush_bytes {
-            wait_for_merges(tables, || false);
+            tables.wait_for_merges()?;
             write_changes(tables, &std::mem::take(&mut delta), compacted, None)?;
         }
     }

@@ -213,8 +213,7 @@ fn a_sweep_resumes_after_a_crash_and_keeps_the_retained_history() {
             again.sweep(2);
         }
         assert_eq!(rows(&again.state.base), 2, "c and d");
-        let snapshot = &again.state.base.snapshot;
-        assert_eq!(fjall::Readable::iter(snapshot, &again.tables().index).count(), 0);
+        assert_eq!(again.state.base.index.range(..).count(), 0);
         assert_eq!(again.state.base.local.kept_bytes, kept(&again.state.base));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fjall::AbstractTree;
+use lsm_tree::AbstractTree;
 
 use super::{ANYONE, Fixture, eager, lazy, put, range};
 use crate::proto::kontiki::command::Action;
@@ -40,7 +40,7 @@ fn a_search_in_a_large_table_reads_few_blocks() {
         fixture.store().flush().expect("the store works");
     }
     let reader = fixture.reader().clone();
-    while reader.0.read().base.tables.runs() > RUNS / 2 {
+    while reader.0.read().base.tables.keys.runs() > RUNS / 2 {
         std::thread::sleep(Duration::from_millis(10));
     }
     let bytes_read = || -> usize {
@@ -57,7 +57,7 @@ fn a_search_in_a_large_table_reads_few_blocks() {
     assert!(each < 24 << 10, "each search read {each} bytes");
 }
 
-/// Fjall holds these locks while it syncs and deletes files.
+/// Lsm-tree holds these locks while it syncs and deletes files.
 #[test]
 fn puts_and_gets_do_not_wait_for_the_end_of_a_merge() {
     let (mut fixture, long) = (Fixture::new(lazy()), "long".repeat(400));

@@ -3,6 +3,7 @@
 mod alarms;
 mod auth;
 mod crash;
+mod files;
 mod flush;
 mod lease;
 mod memory;

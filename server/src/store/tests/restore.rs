@@ -1,6 +1,7 @@
 //! Restoring snapshots over existing data: with invalid snapshots, crashes and concurrent readers.
 
 use std::io::{self, Read};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,6 +17,7 @@ use crate::proto::kontiki::SetMember;
 use crate::proto::kontiki::command::Action;
 use crate::store::base::Base;
 use crate::store::error::SnapshotError;
+use crate::store::merger::Merger;
 use crate::store::snapshot::{Incoming, load};
 use crate::store::tables::Tables;
 use crate::store::{
@@ -48,7 +50,7 @@ fn a_failed_restore_leaves_the_store_unchanged() {
         .expect_err("the index does not match");
     assert!(matches!(other, StoreError::Snapshot(SnapshotError::IndexMismatch { .. })), "{other}");
     assert_eq!(fixture.reader().hash(None).expect("the store works"), before);
-    assert_eq!(fixture.reader().0.read().base.tables.db.keyspace_count(), 3, "no leftover tables");
+    wait_for_three_tables(fixture.directory.path());
     fixture.put("b", "more");
     fixture.crash();
     fixture.store().restore(applied, &mut &snapshot[..]).expect("a valid snapshot");
@@ -74,9 +76,10 @@ enum Crash {
     /// Everything except the mark was written.
     BeforeTheMark,
     AfterTheMark,
+    /// The catalog names the new tables, and the old ones were not deleted yet.
+    AfterTheCatalog,
     /// The old tables were partly deleted.
     WithoutOldKeys,
-    WithoutOldKeysAndIndex,
 }
 
 #[test]
@@ -87,12 +90,8 @@ fn a_crash_during_a_restore_leaves_the_old_or_the_new_state() {
     let snapshot = read(source.store().snapshot().expect("the store works"));
     let (new, last) = (recording.hash, Index(recording.log.len() as u64));
     let middle = (0..snapshot.len()).step_by(snapshot.len() / 12).map(Crash::InTheMiddle);
-    let late = [
-        Crash::BeforeTheMark,
-        Crash::AfterTheMark,
-        Crash::WithoutOldKeys,
-        Crash::WithoutOldKeysAndIndex,
-    ];
+    let late =
+        [Crash::BeforeTheMark, Crash::AfterTheMark, Crash::AfterTheCatalog, Crash::WithoutOldKeys];
     for crash in middle.chain(late) {
         let mut fixture = Fixture::new(lazy());
         fixture.put("a", "mine");
@@ -103,21 +102,24 @@ fn a_crash_during_a_restore_leaves_the_old_or_the_new_state() {
 
         let opened = Store::open(fixture.directory.path(), &lazy()).expect("the store opens");
         let (mut store, reader) = opened;
-        let is_new = !matches!(crash, Crash::InTheMiddle(_) | Crash::BeforeTheMark);
+        let is_new = matches!(crash, Crash::AfterTheCatalog | Crash::WithoutOldKeys);
         let (applied, hash) = if is_new { (last, new) } else { (Index(1), old) };
         assert_eq!((store.applied(), store.durable_applied()), (applied, applied), "{crash:?}");
         assert_eq!(reader.hash(None).expect("the store works"), hash, "{crash:?}");
         // The restore can be repeated.
         store.restore(last, &mut &snapshot[..]).expect("a valid snapshot");
         assert_eq!(reader.hash(None).expect("the store works"), new);
-        let tables = reader.0.read().base.tables.clone();
-        assert_eq!(tables.db.keyspace_count(), 3, "no leftover tables");
+        drop((store, reader));
+        wait_for_three_tables(fixture.directory.path());
     }
 }
 
 fn restore_until(crash: Crash, fixture: &Fixture, snapshot: &[u8]) {
     let old = Tables::open(fixture.directory.path(), 1 << 20).expect("the store opens");
+    let _merger = Merger::start(&old.directory).expect("it starts");
     let new = old.next_generation().expect("the store works");
+    // A crash deletes nothing.
+    new.set_retired(false);
     let cut = match crash {
         Crash::InTheMiddle(len) => &snapshot[..len],
         Crash::BeforeTheMark => &snapshot[..snapshot.len() - 1],
@@ -128,14 +130,20 @@ fn restore_until(crash: Crash, fixture: &Fixture, snapshot: &[u8]) {
     let mark = incoming.mark.clone();
     let loaded = load(&mut incoming, &new, &mark, 2000);
     assert_eq!(loaded.is_ok(), cut.len() == snapshot.len());
-    let delete = |table| old.db.delete_keyspace(table).expect("the store works");
-    match crash {
-        Crash::WithoutOldKeys => delete(old.keys.clone()),
-        Crash::WithoutOldKeysAndIndex => {
-            delete(old.keys.clone());
-            delete(old.index.clone());
-        }
-        Crash::InTheMiddle(_) | Crash::BeforeTheMark | Crash::AfterTheMark => {}
+    if let Crash::AfterTheCatalog | Crash::WithoutOldKeys = crash {
+        new.replace(&old).expect("the store works");
+        old.set_retired(false);
+        old.keys.set_retired(crash == Crash::WithoutOldKeys);
+    }
+}
+
+/// Waits until the other tables are deleted. The merger may still be looking at one.
+fn wait_for_three_tables(store: &Path) {
+    let deadline = Instant::now() + TIMEOUT;
+    // The fourth directory is the catalog.
+    while store.join("keyspaces").read_dir().expect("a directory").count() != 4 {
+        assert!(Instant::now() < deadline, "there are leftover tables");
+        std::thread::yield_now();
     }
 }
 

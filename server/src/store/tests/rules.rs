@@ -507,10 +507,8 @@ fn does_not_open_a_store_of_a_later_version() {
     {
         let (store, _) = open().expect("a fresh store");
         let keys = store.shared.read().base.tables.keys.clone();
-        let mut rows = keys.start_ingestion().expect("it works");
         let mark = StoreMark { format: 4, ..StoreMark::default() }.encode_to_vec();
-        rows.write(super::super::format::MARK, mark).expect("it works");
-        rows.finish().expect("it works");
+        keys.write([(super::super::format::MARK, Some(mark))]).expect("it works");
     }
     let error = open().err().expect("a later version");
     assert!(matches!(error, StoreError::NewerFormat { found: 4, known: 3 }));

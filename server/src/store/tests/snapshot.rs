@@ -4,7 +4,6 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fjall::Readable;
 use kontiki::Index;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -224,9 +223,8 @@ fn a_restored_store_has_the_same_rows_as_a_swept_one() {
 /// Returns the keys of all rows in the three tables.
 fn rows(reader: &StoreReader) -> Vec<Vec<u8>> {
     let base = Arc::clone(&reader.0.read().base);
-    let tables = [&base.tables.keys, &base.tables.revisions, &base.tables.index];
-    let rows = tables.into_iter().flat_map(|table| base.snapshot.iter(table));
-    rows.map(|row| row.key().expect("the store works").to_vec()).collect()
+    let rows = [&base.keys, &base.revisions, &base.index].into_iter().flat_map(|it| it.range(..));
+    rows.map(|row| row.expect("the store works").0.to_vec()).collect()
 }
 
 #[test]
@@ -308,13 +306,6 @@ fn detects_wrong_totals_with_valid_checksums() {
         assert!(matches!(error, StoreError::Snapshot(SnapshotError::Corrupt { .. })), "{error}");
         content[at] = 0;
     }
-}
-
-// While a view with sequence number 0 is open, fjall drops data that other views need.
-#[test]
-fn views_never_have_sequence_number_zero() {
-    let fixture = Fixture::new(lazy());
-    assert!(fixture.reader().0.read().base.snapshot.seqno() > 0);
 }
 
 #[test]

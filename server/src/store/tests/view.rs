@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use fjall::Keyspace;
 use kontiki::Index;
 
 use super::crash::Recording;
@@ -13,6 +12,7 @@ use crate::proto::kontiki::command::Action;
 use crate::proto::kontiki::{HashCheck, HashReport};
 use crate::store::base::Base;
 use crate::store::format::{Revision, key_row};
+use crate::store::table::Table;
 use crate::store::{Answer, StateView};
 
 fn view(fixture: &mut Fixture) -> StateView {
@@ -99,14 +99,12 @@ fn the_hash_covers_versions_current_keys_and_leases() {
 }
 
 /// Changes the last byte of a row.
-fn flip(fixture: &Fixture, row: &[u8], table: fn(&Base) -> &Keyspace) {
+fn flip(fixture: &Fixture, row: &[u8], table: fn(&Base) -> &Arc<Table>) {
     let base = Arc::clone(&fixture.reader().0.read().base);
     let table = table(&base);
-    let mut value = table.get(row).expect("the store works").expect("a row").to_vec();
+    let mut value = table.view().get(row).expect("the store works").expect("a row").to_vec();
     *value.last_mut().expect("a value") ^= 1;
-    let mut rows = table.start_ingestion().expect("the store works");
-    rows.write(row, value).expect("the store works");
-    rows.finish().expect("the store works");
+    table.write([(row, Some(value))]).expect("the store works");
 }
 
 #[test]

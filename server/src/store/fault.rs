@@ -1,0 +1,87 @@
+//! Errors that name a file of the store, and tell damage from a failure of the disk.
+//!
+//! Damage is permanent: a file is missing, or its content is wrong. After any other failure, the
+//! files are intact.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::error::StoreError;
+
+/// A problem with a file or directory. [`StoreError::Tables`] carries it as an I/O error.
+#[derive(Debug, thiserror::Error)]
+enum Fault {
+    #[error("{path} is damaged: {reason}")]
+    Damaged { path: PathBuf, reason: String },
+    #[error("cannot access {path}: {error}; {}", advice(error))]
+    Disk { path: PathBuf, error: io::Error },
+}
+
+impl StoreError {
+    /// Returns true if the content of the store is damaged, so that it must be rebuilt. Returns false
+    /// for a failure of the disk, such as a lack of space.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Corrupt(_) => true,
+            Self::Tables(error) => matches!(fault_in(error), Some(Fault::Damaged { .. })),
+            _ => false,
+        }
+    }
+
+    /// Returns the error for a damaged file or directory.
+    pub(crate) fn damaged(path: &Path, reason: impl Into<String>) -> Self {
+        let fault = Fault::Damaged { path: path.to_owned(), reason: reason.into() };
+        Self::Tables(Arc::new(io::Error::new(ErrorKind::InvalidData, fault).into()))
+    }
+}
+
+/// Adds the path to the error of an operation on a file or directory.
+pub(crate) trait At<T> {
+    fn at(self, path: &Path) -> Result<T, StoreError>;
+}
+
+impl<T, E: Into<fjall::Error>> At<T> for Result<T, E> {
+    fn at(self, path: &Path) -> Result<T, StoreError> {
+        self.map_err(|error| StoreError::Tables(Arc::new(name(path, error.into()).into())))
+    }
+}
+
+/// Classifies an error of `path`. Keeps an error that already names a file.
+pub(super) fn name(path: &Path, error: fjall::Error) -> io::Error {
+    let damaged = |reason: &str| {
+        let fault = Fault::Damaged { path: path.to_owned(), reason: reason.to_owned() };
+        io::Error::new(ErrorKind::InvalidData, fault)
+    };
+    let error = match error {
+        fjall::Error::Io(error) | fjall::Error::Storage(lsm_tree::Error::Io(error)) => error,
+        fjall::Error::Storage(lsm_tree::Error::ChecksumMismatch { .. }) => {
+            return damaged("a checksum does not match");
+        }
+        fjall::Error::Storage(_) => return damaged("its content is invalid"),
+        _ => io::Error::other("an earlier write has failed"),
+    };
+    match error.kind() {
+        _ if error.get_ref().is_some_and(|inner| inner.is::<Fault>()) => error,
+        ErrorKind::NotFound => damaged("a file is missing"),
+        ErrorKind::UnexpectedEof => damaged("a file ends too early"),
+        kind => io::Error::new(kind, Fault::Disk { path: path.to_owned(), error }),
+    }
+}
+
+/// Returns the message of [`StoreError::Tables`].
+pub(super) fn describe(error: &fjall::Error) -> String {
+    fault_in(error).map_or_else(|| format!("the key-value store failed: {error}"), Fault::to_string)
+}
+
+fn fault_in(error: &fjall::Error) -> Option<&Fault> {
+    let fjall::Error::Io(error) = error else { return None };
+    error.get_ref()?.downcast_ref()
+}
+
+fn advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free some space on its disk",
+        _ => "check its disk and its permissions",
+    }
+}
