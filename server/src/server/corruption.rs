@@ -9,6 +9,7 @@
 //! proposes one before it serves clients.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kontiki::NodeId;
@@ -35,17 +36,28 @@ const REPORTS_WAIT_MIN: Duration = Duration::from_secs(5);
 /// The reports of one check, by member.
 type Reports = BTreeMap<u64, HashReport>;
 
-/// The checks that this node has applied.
+/// What this node knows about its own data, and the checks that it has applied.
 pub(super) struct Checks {
     /// The newest state that this node has to hash.
     due: watch::Sender<Option<StateView>>,
     /// The reports of the latest checks, by the index of the check.
     reports: watch::Sender<BTreeMap<u64, Reports>>,
+    is_rebuilding: AtomicBool,
 }
 
 impl Checks {
-    pub(super) fn new() -> Self {
-        Self { due: watch::Sender::new(None), reports: watch::Sender::default() }
+    pub(super) fn new(is_rebuilding: bool) -> Self {
+        let (due, reports) = Default::default();
+        Self { due, reports, is_rebuilding: AtomicBool::new(is_rebuilding) }
+    }
+
+    /// Returns true until a store that was damaged or missing has every acknowledged write again.
+    pub(super) fn is_rebuilding(&self) -> bool {
+        self.is_rebuilding.load(Ordering::Acquire)
+    }
+
+    pub(super) fn on_rebuilt(&self) {
+        self.is_rebuilding.store(false, Ordering::Release);
     }
 
     /// Records the checks and reports in the responses to applied entries.
@@ -125,7 +137,7 @@ async fn hash(view: StateView) -> Result<u32, StoreError> {
     };
     let thread = std::thread::Builder::new().name("kv-hash".into()).spawn(hash);
     thread.map_err(|error| StoreError::Thread(error.into()))?;
-    hashed.await.unwrap_or(Err(StoreError::Corrupt("hashing the store panicked")))
+    hashed.await.unwrap_or_else(|_| Err(StoreError::panicked("hashing the store")))
 }
 
 /// Compares the members every `interval` if this node is the leader and `is_due` returns true.

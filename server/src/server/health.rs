@@ -3,7 +3,7 @@
 //!
 //! | check | `/livez` | `/readyz` | fails when |
 //! |---|---|---|---|
-//! | `data_corruption` | | ✓ | any member has raised the CORRUPT alarm |
+//! | `data_corruption` | | ✓ | any member has raised the CORRUPT alarm, or this node is rebuilding its store |
 //! | `serializable_read` | ✓ | ✓ | this node cannot read its own store |
 //! | `linearizable_read` | | ✓ | no leader or quorum confirms that the store is up to date |
 //! | `non_learner` | | ✓ | this node is a learner, which refuses most requests |
@@ -20,6 +20,7 @@ use tonic::body::Body;
 use super::auth;
 use super::backend::{Backend, timed_out};
 use super::page::{self, TEXT, page};
+use super::rebuild_gate::REBUILDING;
 use crate::proto::etcdserverpb::kv_server::Kv;
 use crate::proto::etcdserverpb::{AlarmType, RangeRequest};
 use crate::store::Caller;
@@ -58,6 +59,9 @@ impl Check {
 
     async fn run(self, backend: &Backend) -> Result<(), String> {
         let done = match self {
+            Self::DataCorruption if backend.checks.is_rebuilding() => {
+                return Err(REBUILDING.to_owned());
+            }
             Self::DataCorruption => {
                 let corrupt = AlarmType::Corrupt.as_str_name();
                 return match alarms(backend).contains(&corrupt) {
@@ -94,6 +98,9 @@ pub(super) async fn health(backend: &Backend, query: &str) -> Response<Body> {
 
 async fn find_problem(backend: &Backend, query: &str) -> Option<String> {
     let error = |status: Status| format!("RANGE ERROR:{}", status.message());
+    if backend.checks.is_rebuilding() {
+        return Some(error(Status::unavailable(REBUILDING)));
+    }
     let excluded: Vec<&str> = values(query, "exclude").collect();
     if let Some(alarm) = alarms(backend).into_iter().find(|alarm| !excluded.contains(alarm)) {
         return Some(format!("ALARM {alarm}"));

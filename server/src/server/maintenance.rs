@@ -7,6 +7,7 @@ use tonic::{Request, Response, Status};
 use super::backend::Backend;
 use super::disk_stream::Messages;
 use super::kv::{mismatch, run_scan};
+use super::rebuild_gate::REBUILDING;
 use super::{backup_stream, refusal};
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::downgrade_request::DowngradeAction;
@@ -35,6 +36,7 @@ impl Maintenance for Backend {
         let (status, size) = (self.node.status(), self.reader.size());
         let leader = status.leadership.leader.map_or(0, |leader| leader.get());
         let mut errors = errors(&status);
+        errors.extend(self.checks.is_rebuilding().then(|| REBUILDING.to_owned()));
         errors.extend(self.reader.alarms().into_iter().map(format_alarm));
         Ok(Response::new(StatusResponse {
             header: self.header(self.reader.revision()),

@@ -23,6 +23,7 @@ mod corruption;
 mod disk_stream;
 mod election;
 mod engine;
+mod error;
 mod framing;
 mod front;
 mod gateway;
@@ -42,6 +43,8 @@ mod origin;
 mod page;
 mod publish;
 mod range_stream;
+mod rebuild;
+mod rebuild_gate;
 mod refusal;
 mod request_body;
 mod security;
@@ -53,18 +56,18 @@ mod watch;
 mod wire;
 
 use std::convert::Infallible;
-use std::fs::DirBuilder;
+use std::fs::{DirBuilder, File};
 use std::future::Future;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response};
 use kontiki::kontiki_storage::{self, Wal};
 use kontiki::{NodeId, StartError, StopReason};
-use kontiki_tls::TlsError;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch as channel;
 use tokio::task::JoinHandle;
@@ -72,7 +75,7 @@ use tokio::time::timeout;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
-use crate::config::{ConfigError, ServeConfig, ServerUrl};
+use crate::config::{ConfigError, ServeConfig};
 use crate::proto::etcdserverpb::auth_server::{self, AuthServer};
 use crate::proto::etcdserverpb::cluster_server::{self, ClusterServer};
 use crate::proto::etcdserverpb::kv_server::{self, KvServer};
@@ -82,7 +85,7 @@ use crate::proto::etcdserverpb::watch_server::{self, WatchServer};
 use crate::proto::kontiki::admin_server::{self, AdminServer};
 use crate::proto::v3electionpb::election_server::{self, ElectionServer};
 use crate::proto::v3lockpb::lock_server::{self, LockServer};
-use crate::store::{self, Store, StoreError, StoreReader};
+use crate::store::{StoreError, StoreReader};
 use audit::{AuditFile, AuditLog};
 use auth::Logins;
 use backend::Backend;
@@ -94,10 +97,14 @@ use lessor::Lessor;
 use machine::Machine;
 use metrics::Metrics;
 use origin::{Origin, alone_warning};
+use rebuild::Storage;
+use rebuild_gate::RebuildGate;
 use security::Security;
 use services::{Named, Services};
 use trace::TraceFile;
 use watch::Hub;
+
+pub use error::ServeError;
 
 /// Shutdown timeouts: for clients to reconnect elsewhere before the node transfers its leadership,
 /// and for calls in flight after the node has stopped.
@@ -118,137 +125,35 @@ const SERVICES: &[&str] = &[
     "grpc.health.v1.Health",
 ];
 
-/// The node cannot start, or has stopped.
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// The data directory cannot be created.
-    #[error("cannot create the data directory {path}: {error}; choose another with --data-dir")]
-    DataDir {
-        /// The directory.
-        path: String,
-        /// The cause.
-        error: io::Error,
-    },
-    /// The data directory belongs to an etcd server, whose files cannot be read.
-    #[error(
-        "{dir} contains the data of etcd, which Kontiki cannot open; choose another --data-dir, \
-         and copy the data with kontiki import"
-    )]
-    EtcdData {
-        /// The directory.
-        dir: String,
-    },
-    /// A client or metrics address cannot be bound.
-    #[error(
-        "cannot listen on {url} for {purpose}: {error}; stop the process that uses the port, or \
-         choose another address with --{setting}"
-    )]
-    Listen {
-        /// The purpose of the address: `clients` or `metrics`.
-        purpose: &'static str,
-        /// The setting that contains the address.
-        setting: &'static str,
-        /// The address.
-        url: ServerUrl,
-        /// The cause.
-        error: io::Error,
-    },
-    /// A certificate for clients cannot be used.
-    #[error("{0}; correct the TLS settings for clients, such as --cert-file")]
-    Certificate(TlsError),
-    /// The certificate of `--auto-tls` cannot be generated.
-    #[error("cannot generate a certificate: {0}; set --cert-file and --key-file instead")]
-    GenerateCertificate(io::Error),
-    /// The log is missing. The node must not vote again, because its previous votes are unknown.
-    #[error(
-        "the store {store} exists, but its log {log} is missing; this node must not rejoin the \
-         cluster without its earlier votes: restore the log, or replace the node by a new member \
-         with an empty directory (kontiki member replace)"
-    )]
-    LogLost {
-        /// The directory of the store.
-        store: String,
-        /// The expected directory of the log.
-        log: String,
-    },
-    /// The settings do not identify this node.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// The cluster to join does not answer, or does not know this node.
-    #[error("{0}")]
-    Join(String),
-    /// The data directory belongs to another node.
-    #[error(
-        "{dir} belongs to node {found}, but this node is named {name}: choose another \
-         --data-dir, or start with --name={found}"
-    )]
-    OtherName {
-        /// The directory.
-        dir: String,
-        /// The name of the node that owns the directory.
-        found: String,
-        /// The name of this node.
-        name: String,
-    },
-    /// The store cannot be opened.
-    #[error(
-        "cannot open the store in {path}: {error}; if it is corrupt, replace this node by a \
-         new member (kontiki member replace), or, if the log is complete, move the store away to \
-         rebuild it from the log"
-    )]
-    Store {
-        /// The directory of the store.
-        path: String,
-        /// The cause.
-        error: StoreError,
-    },
-    /// The data of this node differs from that of a majority.
-    #[error(
-        "the data of this node is corrupt: it differs from that of the other members; replace this \
-         node by a new member (kontiki member replace)"
-    )]
-    Corrupt,
-    /// The members have different data, and no majority has the same.
-    #[error(
-        "the data of the members differs, and no majority has the same; find out which member is \
-         correct, and restore the others from it, or start without --initial-corrupt-check"
-    )]
-    Diverged,
-    /// The keys for tokens cannot be read.
-    #[error("{0}; correct --auth-token")]
-    AuthToken(String),
-    /// The trace file cannot be written.
-    #[error("cannot write the trace {path}: {error}; choose another file with --trace")]
-    Trace {
-        /// The file.
-        path: String,
-        /// The cause.
-        error: io::Error,
-    },
-    /// The audit log cannot be written.
-    #[error("cannot write the audit log {output}: {error}; choose another file with --audit-log")]
-    AuditLog {
-        /// The file.
-        output: String,
-        /// The cause.
-        error: io::Error,
-    },
-    /// The engine failed to start.
-    #[error(transparent)]
-    Start(#[from] StartError),
-    /// The engine stopped because of an error.
-    #[error("the node stopped: {0}")]
-    Stopped(StopReason),
-    /// The client listeners failed.
-    #[error("the client server failed: {0}")]
-    Serve(String),
-}
-
 /// Runs a node until `stop`, or until it fails.
+///
+/// A member of a cluster whose store is damaged sets it aside and rebuilds it. If it meets the damage
+/// while it runs, it first stops and starts again within this call.
 ///
 /// # Errors
 /// Fails if the node cannot start or stops by itself; see [`ServeError`].
 pub async fn run(config: ServeConfig, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
+    let (config, mut stop) = (Arc::new(config), pin!(stop));
+    let mut ended = run_once(Arc::clone(&config), stop.as_mut(), None).await?;
+    while let Ended::Damaged(damage) = ended {
+        ended = run_once(Arc::clone(&config), stop.as_mut(), Some(damage)).await?;
+    }
+    Ok(())
+}
+
+/// The reason why a node has stopped without an error.
+enum Ended {
+    Requested,
+    /// The store is damaged. The next start decides whether it can be rebuilt.
+    Damaged(StoreError),
+}
+
+/// Starts the node, and runs it until it stops. `damage` has ended its previous run.
+async fn run_once(
+    config: Arc<ServeConfig>,
+    mut stop: Pin<&mut impl Future<Output = ()>>,
+    damage: Option<StoreError>,
+) -> Result<Ended, ServeError> {
     let data_dir = config.data_dir.display().to_string();
     make_data_dir(&config.data_dir)
         .map_err(|error| ServeError::DataDir { path: data_dir.clone(), error })?;
@@ -269,30 +174,40 @@ pub async fn run(config: ServeConfig, stop: impl Future<Output = ()>) -> Result<
     if let Some(trace) = &trace {
         builder = builder.trace(trace.sink());
     }
+    let sources = rebuild::sources(&path);
+    if !sources.is_empty() {
+        builder = builder.join(sources);
+    }
     let opened = builder.open().await?;
-    let (store, reader) = Store::open(&path, &store::Options::default())
-        .map_err(|error| ServeError::Store { path: path.display().to_string(), error })?;
     let (id, cluster_id) = (origin.id(), opened.cluster_id());
+    let storage = tokio::task::spawn_blocking({
+        let (config, path) = (Arc::clone(&config), path.clone());
+        move || rebuild::open(&config, &path, id, opened, damage)
+    });
+    let Storage { opened, store, reader, is_rebuilding } = tokio::select! {
+        // This can take long, and can be interrupted like by a crash.
+        () = &mut stop => return Ok(Ended::Requested),
+        storage = storage => storage.map_err(|panic| ServeError::Serve(panic.to_string()))??,
+    };
     check_name(&config, id, &reader)?;
     for repair in &opened.recovered().repairs {
         tracing::warn!("{repair}");
     }
     let (lessor, lease_requests) = Lessor::new(reader.clone(), config.lease_checkpoint_interval);
-    let checks = Arc::new(Checks::new());
+    let checks = Arc::new(Checks::new(is_rebuilding));
     let machine = Machine { store, lessor: lessor.clone(), checks: Arc::clone(&checks) };
     let (node, meters) = opened.start_metered(machine)?;
     if let Some(warning) = alone_warning(&config, &node.membership().current().membership) {
         tracing::warn!("{warning}");
     }
     let metrics = Arc::new(Metrics::new(SERVICES, config.metrics, meters, &reader));
-    let config = Arc::new(config);
     let hub = Hub::new(reader.clone());
     let hub_task = tokio::spawn(Arc::clone(&hub).run());
     let backend = Backend {
         id,
         cluster_id,
         node: node.clone(),
-        reader,
+        reader: reader.clone(),
         hub: Arc::clone(&hub),
         config: Arc::clone(&config),
         lessor,
@@ -310,12 +225,13 @@ pub async fn run(config: ServeConfig, stop: impl Future<Output = ()>) -> Result<
         let front = front.clone();
         move |request| front.clone().page(request)
     });
-    tokio::spawn(connections.clone().serve(pages, page, clients_stopped.clone()));
+    let mut pages = tokio::spawn(connections.clone().serve(pages, page, clients_stopped.clone()));
     let services = services(backend.clone(), front, audit).await;
     let publish_task = tokio::spawn(publish::publish(backend.clone()));
     let lessor_task = tokio::spawn(Lessor::run(backend.clone(), lease_requests));
     let compactor_task = tokio::spawn(compactor::run(backend.clone()));
     let corruption_task = tokio::spawn(corruption::run(backend.clone()));
+    let rebuild_task = tokio::spawn(rebuild::complete(backend.clone(), path));
     let mut served = tokio::spawn(async move {
         corruption::check_at_start(&backend).await?;
         tracing::info!(name = config.name, %id, cluster = format!("{cluster_id:x}"),
@@ -325,10 +241,12 @@ pub async fn run(config: ServeConfig, stop: impl Future<Output = ()>) -> Result<
         Ok(())
     });
 
+    let failed = |error: StoreError| ServeError::Stopped(StopReason::Storage(error.to_string()));
     let stopped = node.stopped();
     tokio::pin!(stopped);
     let outcome = tokio::select! {
         () = stop => Ok(()),
+        error = reader.failed() => Err(failed(error)),
         reason = &mut stopped => Err(ServeError::Stopped(reason)),
         served = &mut served => Err(match served {
             Ok(Ok(())) => ServeError::Serve("the server stopped".to_owned()),
@@ -339,6 +257,8 @@ pub async fn run(config: ServeConfig, stop: impl Future<Output = ()>) -> Result<
     publish_task.abort();
     compactor_task.abort();
     corruption_task.abort();
+    rebuild_task.abort();
+    reader.stop_defragmenting();
     // Disconnect clients before the node stops accepting requests, so that they have reconnected to
     // other members by then. Calls in flight are still served.
     stop_clients.send_replace(());
@@ -348,20 +268,32 @@ pub async fn run(config: ServeConfig, stop: impl Future<Output = ()>) -> Result<
     // Stopping the node fails the remaining calls. Give clients time to read their responses.
     drain(&mut served, CLIENTS_END_MAX).await;
     served.abort();
+    pages.abort();
+    // The next run binds the same addresses.
+    drain(&mut served, CLIENTS_END_MAX).await;
+    drain(&mut pages, CLIENTS_END_MAX).await;
     hub_task.abort();
     lessor_task.abort();
     drop((trace, audit_file)); // Completes the files.
-    match (outcome, reason) {
-        (Ok(()), StopReason::Shutdown) => Ok(()),
-        (Ok(()), reason) => Err(ServeError::Stopped(reason)),
-        (failed, _) => failed,
+    match (reader.failure(), outcome, reason) {
+        (Some(error), Err(_), _) if error.is_damage() => Ok(Ended::Damaged(error)),
+        (Some(error), ..) => Err(failed(error)),
+        (None, Ok(()), StopReason::Shutdown) => Ok(Ended::Requested),
+        (None, Ok(()), reason) => Err(ServeError::Stopped(reason)),
+        (None, Err(error), _) => Err(error),
     }
 }
 
 /// Creates the data directory with access for this user only. An existing one keeps its mode, as in
 /// etcd, because the access of others may be intended.
 fn make_data_dir(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    let path = &std::path::absolute(path)?;
+    let missing: Vec<&Path> = path.ancestors().take_while(|dir| !dir.is_dir()).collect();
+    for dir in missing.into_iter().rev() {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        // Otherwise a power cut could remove the directory, with the votes in it.
+        File::open(dir.parent().unwrap_or(dir))?.sync_all()?;
+    }
     let mode = path.metadata()?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
         tracing::warn!(path = %path.display(), mode = format!("{mode:o}"), "other users can access \
@@ -404,7 +336,7 @@ fn has_log(config: &ServeConfig) -> Result<bool, ServeError> {
 
 /// Detects a lost log: the log is always created before the store.
 fn check_log(config: &ServeConfig, store: &Path) -> Result<(), ServeError> {
-    if !has_log(config)? && store.exists() {
+    if !has_log(config)? && rebuild::has_store(store) {
         let (store, log) = (store.display().to_string(), log_dir(config).display().to_string());
         return Err(ServeError::LogLost { store, log });
     }
@@ -447,6 +379,7 @@ async fn services(
     health.set_service_status("", tonic_health::ServingStatus::Serving).await;
     let message_bytes_max = backend.message_bytes_max();
     let calls = CallLayer { metrics: Arc::clone(&backend.metrics.calls), audit };
+    let checks = Arc::clone(&backend.checks);
     let services = [
         Named::new(
             KvServer::new(backend.clone())
@@ -467,7 +400,8 @@ async fn services(
         Named::new(AdminServer::new(backend)),
         Named::new(health_service),
     ];
-    front.layer(calls.layer(Services::new(services, message_bytes_max)))
+    let inner = Services::new(services, message_bytes_max);
+    front.layer(calls.layer(RebuildGate { inner, checks }))
 }
 
 fn list(urls: &[impl ToString]) -> String {

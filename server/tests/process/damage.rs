@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::files::{change, segment};
 use crate::kit::{Cluster, ELECTION_MS, Load, Node, lost_or_duplicated, until};
-use crate::refusals::assert_refused;
 
 const WRITERS: usize = 3;
 const SECTOR: usize = 512;
@@ -23,7 +22,7 @@ pub(crate) fn damage_log(node: &Node) {
 
 /// Flips a bit in the log of a follower, and then of the leader. The node reports the damage, and
 /// the other members repair it. Then removes the store of a follower whose log no longer starts at
-/// the beginning: the node does not start, and keeps its log.
+/// the beginning: the node receives the state from the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "slow"]
 async fn other_members_repair_a_damaged_node() {
@@ -44,9 +43,7 @@ async fn other_members_repair_a_damaged_node() {
         node.kill();
         let before = node.log().len();
         if what == Damage::Store {
-            let store = node.serve.data_dir.join("store");
-            let away = node.serve.data_dir.join("away");
-            std::fs::rename(&store, &away).expect("moved away");
+            std::fs::remove_dir_all(node.serve.data_dir.join("store")).expect("removed");
             // Remove snapshots that were built for peers, because they could replace the store.
             for file in std::fs::read_dir(node.serve.data_dir.join("raft")).expect("a log") {
                 let path = file.expect("listed").path();
@@ -54,12 +51,6 @@ async fn other_members_repair_a_damaged_node() {
                     std::fs::remove_file(path).expect("removed");
                 }
             }
-            for _ in 0..2 {
-                assert_refused(&node.serve, 1, &["so the state has been lost"]);
-                // The start has created an empty store.
-                std::fs::remove_dir_all(&store).expect("removed");
-            }
-            std::fs::rename(&away, &store).expect("moved back");
         } else {
             damage_log(node);
         }
@@ -71,8 +62,9 @@ async fn other_members_repair_a_damaged_node() {
         })
         .await;
         let message = cluster.nodes[victim].log().split_off(before);
-        let is_damaged = message.contains("is damaged at byte");
-        assert_eq!(is_damaged, what != Damage::Store, "{what:?}: {message}");
+        assert!(message.contains("is damaged at byte"), "{what:?}: {message}");
+        let is_rebuilt = message.contains("rebuilding the store");
+        assert_eq!(is_rebuilt, what == Damage::Store, "{what:?}: {message}");
     }
     let acknowledged = load.stop().await;
     assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());

@@ -3,6 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use rand::{Rng, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+use rustix::fs::FallocateFlags;
+
+use crate::files::bytes_below;
 use crate::kit::namespace::{Disk, run_in_namespaces};
 use crate::kit::{Cluster, ELECTION_MS, Load, lost_or_duplicated, until};
 
@@ -78,6 +83,40 @@ fn a_node_with_a_full_disk_exits_and_recovers() {
             let stored = cluster.converged().await;
             assert_eq!(lost_or_duplicated(&acknowledged, &stored), Vec::<String>::new());
         }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_defragmentation_without_space_deletes_its_copy() {
+    run_in_namespaces("disks::a_defragmentation_without_space_deletes_its_copy", async {
+        let (cluster, _disk) = on_disk(|at| Disk::small(at, SIZE), &[]).await?;
+        let (mount, mut client) = (cluster.dir().join("disk"), cluster.client(0));
+        for number in 0..8 {
+            // Random data, because it cannot be compressed.
+            let mut value = vec![0; 1 << 20];
+            Pcg64Mcg::seed_from_u64(number).fill_bytes(&mut value);
+            client.put_with_retry(&number.to_string(), value).await;
+        }
+        client.0.defragment().await.expect("there is space");
+        let free =
+            || rustix::fs::statvfs(&mount).map(|it| it.f_bavail * it.f_frsize).expect("read");
+        let ballast = std::fs::File::create(mount.join("ballast")).expect("created");
+        let before = bytes_below(&mount.join("store"));
+        // The first defragmentation ends halfway, and the second one does not begin.
+        for left in [36 << 20, 4 << 20] {
+            let end = ballast.metadata().expect("a file").len();
+            rustix::fs::fallocate(&ballast, FallocateFlags::empty(), end, free() - left)
+                .expect("allocated");
+            let error = client.0.defragment().await.expect_err("there is no space").to_string();
+            assert!(error.contains("No space left on device (os error 28); free some"), "{error}");
+            assert_eq!(bytes_below(&mount.join("store")) >> 20, before >> 20, "MiB");
+        }
+        client.put("small", "write").await.expect("the node continues");
+        ballast.set_len(0).expect("truncated");
+        client.0.defragment().await.expect("there is space again");
+        assert_eq!(cluster.converged().await.len(), 9);
         Ok(())
     });
 }

@@ -305,7 +305,7 @@ pub(crate) async fn write_until_flushed(node: &Node) {
     }
 }
 
-fn bytes_below(path: &Path) -> u64 {
+pub(crate) fn bytes_below(path: &Path) -> u64 {
     // The store may delete files concurrently.
     let Ok(entries) = fs::read_dir(path) else {
         return fs::metadata(path).map_or(0, |metadata| metadata.len());
