@@ -12,10 +12,10 @@ pub struct Config {
     pub id: NodeId,
     /// The interval at which a leader sends heartbeats. Default 100 ms.
     pub heartbeat_interval: Duration,
-    /// The minimum time without a leader after which a node starts an election. The actual time is
-    /// random, between one and two election timeouts (Raft §5.2). A follower whose leader falls
-    /// silent notices that earlier, if heartbeats have been regular. A leader that hears from no
-    /// quorum for this long steps down. Default 1 s.
+    /// The time scale of elections. A follower gives up on a silent leader after half of it if
+    /// heartbeats have been regular, and after all of it at the latest. A node without a leader
+    /// campaigns after a random time between one and two election timeouts (Raft §5.2). A leader
+    /// that hears from no quorum for this long steps down. Default 1 s.
     pub election_timeout: Duration,
     /// Ask the voters before starting an election (PreVote, thesis §9.6). Default on.
     pub pre_vote: bool,

@@ -177,8 +177,8 @@ pub enum Effect {
         /// The reason.
         reason: Refusal,
     },
-    /// A peer has lost entries that it had acknowledged. Reported repeatedly while this is the
-    /// case. A single report may be caused by a reply that was delayed for a long time.
+    /// A peer has lost entries that it had acknowledged, and receives them again. The report may
+    /// also be caused by a reply that was delayed for a long time.
     PeerRegressed {
         /// The peer.
         peer: NodeId,

@@ -4,8 +4,8 @@ use crate::node::{Node, Promise};
 use crate::reads::FollowerReads;
 use crate::untracked::Untracked;
 use crate::{
-    AdminRequest, Append, AppendReply, Entries, Index, Instant, LogPosition, Message, NodeId,
-    Payload, Refusal, RequestId, Requests, Round, Snapshot,
+    AdminRequest, Append, AppendReply, Entries, Entry, Index, Instant, LogPosition, Message,
+    NodeId, Payload, Refusal, RequestId, Requests, Round, Snapshot,
 };
 
 /// Invariant: a term has one leader, so a known leader never changes within the term (Raft §5.2).
@@ -101,10 +101,14 @@ impl Follower {
     ) {
         self.on_commit(node, leader, commit);
         node.send(leader, Message::HeartbeatReply { round, sent_at });
-        if commit > node.log.last_index() {
-            // This node has lost entries that it had acknowledged.
-            let (hint, repairing) = (node.log.last(), node.repair_target.is_some());
-            let reject = AppendReply::Reject { previous: commit, hint, repairing };
+        if commit > node.log.last_index() && node.repair_target.is_none() {
+            // This node has lost entries that it had acknowledged. They are of this term or older.
+            node.require_repair(LogPosition { term: node.term, index: commit });
+        }
+        if commit > node.commit {
+            // This node may lack these entries, so let the leader compare the logs again.
+            let hint = node.log.last();
+            let reject = AppendReply::Reject { previous: commit, hint, repairing: true };
             node.send(leader, Message::AppendReply(reject));
         }
         if let Some(read_id) = self.reads.retry(node.now.0, node.config.heartbeat_interval) {
@@ -116,7 +120,9 @@ impl Follower {
     #[inline(always)]
     pub(crate) fn on_commit(&mut self, node: &mut Node, leader: NodeId, commit: Index) {
         self.on_leader(node, leader);
-        if commit <= node.log.last_index() {
+        // A log that ends with an entry of this leader is a part of the leader's log (Raft §5.3).
+        // Any other may be an old copy, with entries that were replaced since.
+        if commit <= node.log.last_index() && node.log.last().term == node.term {
             node.commit_up_to(commit);
         }
     }
@@ -201,6 +207,20 @@ fn above(entries: Entries, commit: Index) -> Entries {
     entries.slice(below..entries.len())
 }
 
+/// Returns a committed entry of this node that the sender of the append cannot have. Every leader
+/// has all committed entries (Raft §5.4), unless a voter's disk went back in time.
+#[inline(always)]
+pub(crate) fn contradicted_by(node: &Node, append: &Append) -> Option<LogPosition> {
+    let (previous, commit) = (append.previous, node.commit);
+    if previous.index >= commit && previous == node.log.last() {
+        return None; // The usual case: the append continues this log.
+    }
+    // Terms never decrease, so the first entry after the commit index stands for all later ones.
+    let entries = append.entries.iter().take_while(|entry| entry.index <= commit.next());
+    let mut positions = [previous].into_iter().chain(entries.map(Entry::position));
+    positions.find_map(|position| node.contradicted_by(position))
+}
+
 /// Returns whether a received append is valid: its entries are consecutive, and their terms neither
 /// decrease nor exceed the sender's term.
 #[inline(always)]
@@ -227,7 +247,7 @@ fn has_voters(payload: &Payload) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Entry, Membership, Term};
+    use crate::{Membership, Term};
     use alloc::vec;
 
     /// Returns an append of entries with these indexes and terms, after the given position.

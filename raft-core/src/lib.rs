@@ -20,6 +20,7 @@
 //! | Membership changes (§6, thesis §4) | `leader/membership.rs`, `membership/change.rs` |
 //! | Leadership transfer (thesis §3.10) | `leader/transfer.rs` |
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
+//! | A disk that went back in time | `raft/reports.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
@@ -38,6 +39,7 @@ mod follower;
 mod forwarded;
 mod id;
 mod invariants;
+mod knowledge;
 mod leader;
 mod log;
 mod membership;
@@ -50,6 +52,7 @@ mod progress;
 mod proposals;
 mod raft;
 mod reads;
+mod report;
 mod retention;
 mod saved;
 mod untracked;
@@ -63,6 +66,7 @@ pub use event::{Effect, Event, Outcome, Refusal, RoleChange, RoleKind, TransferE
 pub use id::{
     Incarnation, Index, Instant, LogPosition, NodeId, RequestId, Requests, Round, Term, Ticket,
 };
+pub use knowledge::{Contradiction, Knowledge};
 pub use membership::{
     AfterLeaving, Change, ChangeError, ChangeSet, Member, MemberState, Membership,
     MembershipDecodeError, NewMember,
@@ -73,5 +77,6 @@ pub use ports::{
     SnapshotStoreError, Transport,
 };
 pub use raft::{Raft, RestoreError};
+pub use report::PeerReport;
 pub use saved::{HardState, RepairTarget, Saved, Snapshot, SnapshotMark, TermRuns};
 pub use view::PeerView;

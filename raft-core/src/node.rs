@@ -4,6 +4,7 @@
 //! ([`Node::end_event`]), so that term, vote and entries change together.
 
 mod history;
+mod lost;
 mod outbox;
 
 use alloc::boxed::Box;
@@ -24,12 +25,13 @@ use crate::forwarded::Forwarded;
 use crate::log::{Log, LogChange};
 use crate::pauses::Pauses;
 use crate::proposals::Proposals;
+use crate::raft::Inquiry;
 use crate::retention::Retention;
 use crate::untracked::Untracked;
 use crate::{
-    Config, Effect, Entries, HardState, Incarnation, Index, Instant, LogPosition, Membership,
-    Message, NodeId, Refusal, RepairTarget, Requests, Saved, SnapshotMark, Term, Ticket,
-    TransferError, Write,
+    Config, Effect, Entries, HardState, Incarnation, Index, Instant, Knowledge, LogPosition,
+    Membership, Message, NodeId, Refusal, RepairTarget, Requests, Saved, SnapshotMark, Term,
+    Ticket, TransferError, Write,
 };
 
 /// Invariants:
@@ -60,6 +62,12 @@ pub(crate) struct Node {
     pub(crate) snapshot: LogPosition,
     /// Set if the log is damaged, until it is repaired; see [`RepairTarget`].
     pub(crate) repair_target: Option<RepairTarget>,
+    /// Facts that the log does not show. `repair_target` and `inquiry` override their copies in it.
+    pub(crate) knowledge: Box<Knowledge>,
+    /// Whether the knowledge has changed since it was last taken for storage.
+    pub(crate) is_knowledge_new: bool,
+    /// Set while this restored node waits for the reports of the other voters.
+    pub(crate) inquiry: Option<Box<Inquiry>>,
     pub(crate) proposals: Proposals,
     pub(crate) forwarded: Forwarded,
     /// A transfer of leadership from this node to another, whose outcome is not known yet.
@@ -70,7 +78,8 @@ pub(crate) struct Node {
     /// node votes for no other candidate, unless the leader itself told it to campaign. `None`
     /// without leases.
     lease_granted_until: Option<Untracked<Instant>>,
-    /// Whether storage has failed. No vote or acknowledgement is sent afterwards.
+    /// Whether storage has failed, or contradicts a leader. No vote or acknowledgement is sent
+    /// afterwards.
     pub(crate) failed: bool,
     /// A random number that distinguishes this run from earlier ones.
     pub(crate) session: Untracked<u64>,
@@ -144,6 +153,9 @@ impl Node {
             retention: Untracked(retention),
             snapshot: saved.snapshot.max(base),
             repair_target: saved.repair_target,
+            knowledge: Box::default(),
+            is_knowledge_new: false,
+            inquiry: None,
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
             open_transfer: None,
@@ -181,8 +193,8 @@ impl Node {
         others.filter(|&id| id != self.id() && self.membership.is_voter(id)).collect()
     }
 
-    /// Returns whether this node may start an election. It must be a voter with an undamaged log
-    /// and a working disk.
+    /// Returns whether this node may start an election. It must be a voter with a complete log and
+    /// a working disk.
     ///
     /// A node that its newest configuration removes may still campaign until that configuration is
     /// committed: if no other node has the entry, no other node can win. It does not count its own
@@ -190,20 +202,13 @@ impl Node {
     pub(crate) fn may_campaign(&self) -> bool {
         let (index, membership) = self.configurations.newest();
         let is_entitled = membership.is_voter(self.id()) || index > self.commit;
-        is_entitled && self.repair_target.is_none() && !self.is_stalled()
+        is_entitled && !self.lacks_entries() && !self.is_stalled()
     }
 
     /// Returns whether a write has been in progress for longer than the stall timeout.
     pub(crate) fn is_stalled(&self) -> bool {
         let since = self.log.writing_since();
         since.is_some_and(|since| self.now.since(since) >= self.config.disk_stall_timeout)
-    }
-
-    /// Returns the position with which voters compare a candidate's log (Raft §5.4.1). A damaged
-    /// log counts with its former end.
-    pub(crate) fn required_log_end(&self) -> LogPosition {
-        let own = self.log.last();
-        self.repair_target.map_or(own, |target| target.last.max(own))
     }
 
     /// Handles a message from the leader of the current term.
@@ -408,6 +413,16 @@ impl Node {
 
     fn hard_state(&self) -> HardState {
         HardState { term: self.term, vote: self.vote, commit: self.commit }
+    }
+
+    pub(crate) fn written_commit(&self) -> Index {
+        self.written_state.commit
+    }
+
+    pub(crate) fn write_commit(&mut self) {
+        if !self.failed && self.written_state.commit < self.commit {
+            self.write();
+        }
     }
 
     /// Writes the changes of this event.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::error::Error;
 use core::fmt::{Debug, Display};
 
-use crate::{Entry, Envelope, Index, LogPosition, NodeId, Snapshot, Term, Write};
+use crate::{Entry, Envelope, Index, Knowledge, LogPosition, NodeId, Snapshot, Term, Write};
 
 /// A durable log. One thread owns and writes it; readers work concurrently.
 pub trait LogStore: Send + 'static {
@@ -21,6 +21,18 @@ pub trait LogStore: Send + 'static {
     /// After an error, every later call must fail. Entries before the base of a
     /// [`SnapshotMark`](crate::SnapshotMark) may be removed only once the mark is durable.
     fn persist(&mut self, writes: &[Write]) -> Result<(), Self::Error>;
+
+    /// Makes `knowledge` durable, in place of the previous one. The default implementation forgets
+    /// it, so a node that was restored from an old copy is protected only until its next start.
+    fn remember(&mut self, knowledge: &Knowledge) -> Result<(), Self::Error> {
+        let _ = knowledge;
+        Ok(())
+    }
+
+    /// Returns the knowledge that was last [remembered](Self::remember), also in an earlier run.
+    fn knowledge(&self) -> Knowledge {
+        Knowledge::default()
+    }
 
     /// Returns a reader of the durable entries.
     fn reader(&self) -> Self::Reader;

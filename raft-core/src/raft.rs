@@ -1,6 +1,7 @@
 //! The state machine: dispatches events to the current role.
 
 mod receive;
+mod reports;
 mod roles;
 
 use alloc::boxed::Box;
@@ -8,6 +9,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::mem;
 
+pub(crate) use self::reports::Inquiry;
 use crate::admin::Caller;
 use crate::candidate::{Candidate, PreCandidate};
 use crate::configurations::Configurations;
@@ -141,14 +143,21 @@ impl Raft {
         if let Event::Applied(index) = event {
             return self.node.on_applied(index); // No effect follows from it.
         }
+        self.step(
+            now,
+            effects,
+            #[inline(always)]
+            |raft| raft.on_event(event),
+        );
+    }
+
+    /// Makes a change as one event.
+    #[inline(always)]
+    fn step(&mut self, now: Instant, effects: &mut Vec<Effect>, change: impl FnOnce(&mut Self)) {
         let before = self.node.config.check_invariants.then(|| Box::new(Summary::of(self)));
         mem::swap(&mut self.node.effects, effects);
         self.node.now.0 = self.node.now.0.max(now);
-        if self.node.failed {
-            self.dispatch_failed(event);
-        } else {
-            self.dispatch(event);
-        }
+        change(self);
         self.end_event();
         mem::swap(&mut self.node.effects, effects);
         if let Some(before) = before {
@@ -174,6 +183,15 @@ impl Raft {
             .flatten()
             .chain([role])
             .min()
+    }
+
+    #[inline(always)]
+    fn on_event(&mut self, event: Event) {
+        if self.node.failed {
+            self.dispatch_failed(event);
+        } else {
+            self.dispatch(event);
+        }
     }
 
     /// Handles an event after a storage failure. This node no longer takes part in the protocol.

@@ -90,6 +90,7 @@ impl Wal {
             founders,
             repair_target: None,
             repair: None,
+            knowledge: Default::default(),
         };
         meta.write(&**disk, dir)?;
         tracing::info!(dir = %dir.display(), %identity, "created a log");

@@ -1,5 +1,5 @@
-//! The meta file: the identity of the log, the sync mark and the state of a repair. There are three
-//! copies, each in its own file.
+//! The meta file: the identity of the log, the sync mark, the state of a repair and the node's
+//! knowledge of its group. There are three copies, each in its own file.
 //!
 //! ```text
 //!     0  preamble, magic "KONTMETA"         88  repair target: index    u64, zeros: none
@@ -15,6 +15,7 @@
 //!                                          184  length of the initial members      u32
 //!                                          188  length of the snapshot's members    u32
 //!                                          192  the initial members, then the snapshot's
+//!         the length of the knowledge as u32, then `Knowledge::encode`; absent or zero: none
 //!         zeros up to a multiple of 512; the last four bytes are a CRC-32C of all preceding bytes
 //! ```
 //!
@@ -33,7 +34,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kontiki_core::{Index, LogPosition, Membership, NodeId, RepairTarget, Snapshot, Term};
+use kontiki_core::{
+    Index, Knowledge, LogPosition, Membership, NodeId, RepairTarget, Snapshot, Term,
+};
 
 use crate::Identity;
 use crate::check::crc;
@@ -75,6 +78,8 @@ pub(crate) struct Meta {
     pub(crate) repair_target: Option<RepairTarget>,
     /// An unfinished repair. It must complete before the log is used.
     pub(crate) repair: Option<Repair>,
+    /// The knowledge of the node, without its repair target. Earlier releases ignore and drop it.
+    pub(crate) knowledge: Box<Knowledge>,
 }
 
 /// The plan to repair a damaged log. It is durable before any other file is changed, so an
@@ -196,7 +201,13 @@ impl Meta {
         let founders = self.founders.encode();
         let repaired = self.repair.as_ref().and_then(|repair| repair.snapshot.as_ref());
         let members = repaired.map_or(Vec::new(), |snapshot| snapshot.membership.encode());
-        let used = MEMBERS_OFFSET + founders.len() + members.len() + 4;
+        let mut knowledge = Vec::new();
+        if *self.knowledge != Knowledge::default() {
+            let encoded = self.knowledge.encode();
+            knowledge = [&(encoded.len() as u32).to_le_bytes()[..], &encoded].concat();
+        }
+        let parts = [&founders[..], &members, &knowledge].concat();
+        let used = MEMBERS_OFFSET + parts.len() + 4;
         let length = used.next_multiple_of(SECTOR_BYTES);
         let mut bytes = vec![0; length];
         preamble::put(&mut bytes, MAGIC);
@@ -222,8 +233,7 @@ impl Meta {
         for (offset, number) in (104..).step_by(8).zip(repair) {
             bytes[offset..offset + 8].copy_from_slice(&number.to_le_bytes());
         }
-        bytes[MEMBERS_OFFSET..][..founders.len()].copy_from_slice(&founders);
-        bytes[MEMBERS_OFFSET + founders.len()..][..members.len()].copy_from_slice(&members);
+        bytes[MEMBERS_OFFSET..][..parts.len()].copy_from_slice(&parts);
         let check = crc(&bytes[..length - 4]);
         bytes[length - 4..].copy_from_slice(&check.to_le_bytes());
         bytes
@@ -299,7 +309,11 @@ fn decode_known(bytes: &[u8]) -> Option<Meta> {
     }
     let rest = &bytes[MEMBERS_OFFSET..length - 4];
     let (founders, rest) = rest.split_at_checked(u32_at(bytes, 184) as usize)?;
-    let members = rest.get(..u32_at(bytes, 188) as usize)?;
+    let (members, rest) = rest.split_at_checked(u32_at(bytes, 188) as usize)?;
+    let knowledge = match rest.split_first_chunk() {
+        None | Some(([0, 0, 0, 0], _)) => Knowledge::default(),
+        Some((length, rest)) => Knowledge::decode(rest.get(..u32_at(length, 0) as usize)?)?,
+    };
     let repair_target = LogPosition { index: Index(number(88)), term: Term(number(96)) };
     Some(Meta {
         generation: number(24),
@@ -315,6 +329,7 @@ fn decode_known(bytes: &[u8]) -> Option<Meta> {
         repair_target: (repair_target != LogPosition::ZERO)
             .then_some(RepairTarget { last: repair_target }),
         repair: Repair::of(std::array::from_fn(|at| number(104 + 8 * at)), members)?,
+        knowledge: Box::new(knowledge),
     })
 }
 
@@ -341,6 +356,7 @@ mod tests {
             founders: group(voters),
             repair_target: None,
             repair: None,
+            knowledge: Box::default(),
         }
     }
 
@@ -350,7 +366,10 @@ mod tests {
         let kind = RepairKind::Truncate { segment: 12, end: 13, keep: Index(14) };
         let promise = Promise { term: Term(15), vote: NodeId::new(16) };
         let repair = Repair { number: 17, kind, promise, snapshot: Some(snapshot) };
-        Meta { repair_target: Some(RepairTarget { last }), repair: Some(repair), ..meta(voters) }
+        let mut meta = Meta { repair: Some(repair), ..meta(voters) };
+        meta.repair_target = Some(RepairTarget { last });
+        meta.knowledge.committed = last;
+        meta
     }
 
     #[test]
@@ -375,7 +394,10 @@ mod tests {
             if let Some(repair) = &mut meta.repair {
                 repair.kind = RepairKind::Restart { segment: 12 };
             }
-            assert_eq!(decode(&meta.encode()), Copy::Valid(meta), "{length}");
+            let without_knowledge = Meta { knowledge: Box::default(), ..meta.clone() };
+            for meta in [meta, without_knowledge] {
+                assert_eq!(decode(&meta.encode()), Copy::Valid(meta), "{length}");
+            }
         }
     }
 

@@ -72,6 +72,7 @@ pub fn force_new_cluster(
 
     // Change the cluster id first, so that no member of the old cluster can reach the new one.
     wal.meta.identity.cluster_id = cluster_id;
+    wal.meta.knowledge = Default::default(); // It describes the old cluster.
     wal.write_meta().map_err(OpenError::Disk)?;
     let identity = wal.identity();
     let HardState { term, commit, .. } = recovered.hard_state;

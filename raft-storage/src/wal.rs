@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use kontiki_core::{LogStore, Membership, RepairTarget, Write};
+use kontiki_core::{Knowledge, LogStore, Membership, RepairTarget, Write};
 
 use crate::batch::Batch;
 use crate::disk::{Disk, DiskLock, write_full};
@@ -251,6 +251,26 @@ impl LogStore for Wal {
             tracing::error!(%error, "the log accepts no more writes");
             self.poison = Some(error.clone());
         })
+    }
+
+    /// Writes the knowledge to the meta files. Keeps an earlier repair target that is further.
+    fn remember(&mut self, knowledge: &Knowledge) -> Result<(), WalError> {
+        if let Some(error) = &self.poison {
+            return Err(error.clone());
+        }
+        *self.meta.knowledge = knowledge.clone();
+        let targets = [self.meta.repair_target, self.meta.knowledge.repair_target.take()];
+        let target = targets.into_iter().flatten().max_by_key(|target| target.last);
+        self.meta.repair_target = target.filter(|target| target.last > self.state.log.last());
+        let written = self.write_meta().map_err(WalError::from);
+        self.poison = written.clone().err();
+        written
+    }
+
+    fn knowledge(&self) -> Knowledge {
+        let mut knowledge = Knowledge::clone(&self.meta.knowledge);
+        knowledge.repair_target = self.meta.repair_target;
+        knowledge
     }
 
     fn reader(&self) -> WalReader {

@@ -170,10 +170,10 @@ story! { a_follower_commits_only_entries_known_to_match, r#"
     send N2>N1 t2 append after 9:t1 commit 11
     status N1
     > N1 follower t2 of N2, commit 9, last 10:t1
-    # The commit index in a heartbeat is limited to the last entry of the log.
+    # A heartbeat commits nothing beyond the log. It shows that N1 has lost entries.
     send N2>N1 t2 heartbeat commit 11
     status N1
-    > N1 follower t2 of N2, commit 9, last 10:t1
+    > N1 follower t2 of N2, commit 9, last 10:t1, recovering up to 11:t2
 "# }
 
 story! { a_heartbeat_commits_only_entries_known_to_match, r#"

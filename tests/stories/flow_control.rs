@@ -245,7 +245,7 @@ story! { a_delayed_rejection_does_not_mark_a_follower_as_regressed, r#"
     > N2 t1 t1=a t1=b
 "# }
 
-story! { a_follower_that_lost_acknowledged_entries_is_reported, r#"
+story! { a_follower_that_lost_acknowledged_entries_receives_them_again, r#"
     # N3 acknowledged entry 3. Then its disk is replaced by an old copy.
     nodes 3 pre_vote=off
     restore * term 3 log t1
@@ -257,26 +257,13 @@ story! { a_follower_that_lost_acknowledged_entries_is_reported, r#"
     restore N3 term 4 log t1
     heal
     run 250ms
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
     propose N1 y
     run 450ms
-    > N1 reports lost entries of N3: acknowledged 3, has 1
     > N1: y committed at 4
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
-    > N1 reports lost entries of N3: acknowledged 3, has 1
     status
     > N1 leader t4, commit 4, last 4:t4
     > N2 follower t4 of N1, commit 4, last 4:t4
-    > N3 follower t4 of N1, commit 0, last 1:t1
+    > N3 follower t4 of N1, commit 4, last 4:t4
 "# }
 
 story! { a_reply_to_an_append_of_an_older_term_is_ignored, r#"
@@ -478,4 +465,21 @@ story! { probes_take_no_space_in_the_append_window, r#"
     propose N1 y
     messages append N1>N2
     > N1>N2 t1 append after 2:t1, 1 entries, commit 2
+"# }
+
+story! { a_leader_reports_a_follower_that_has_not_noticed_its_loss, r#"
+    # An append reaches the old copy of N3 before a heartbeat does.
+    nodes 3 pre_vote=off
+    restore * term 3 log t1
+    elect N1
+    propose N1 x
+    deliver
+    > N1: x committed at 3
+    restore N3 term 4 log t1
+    propose N1 y
+    deliver
+    > N1: y committed at 4
+    > N1 reports lost entries of N3: acknowledged 3, has 1
+    status N3
+    > N3 follower t4 of N1, commit 4, last 4:t4
 "# }

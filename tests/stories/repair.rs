@@ -255,8 +255,8 @@ story! { a_corrupt_node_can_recover_from_a_snapshot, r#"
 "# }
 
 story! { a_disk_that_was_replaced_by_an_empty_one_is_detected, r#"
-    # N2 restarts with an empty disk. The leader notices even without proposals, and no longer
-    # counts the entries that N2 had acknowledged.
+    # N2 restarts with an empty disk. It notices even without proposals, and receives the entries
+    # again. In a real group, the transport refuses an empty disk.
     nodes 3
     elect N1
     run 200ms
@@ -266,14 +266,12 @@ story! { a_disk_that_was_replaced_by_an_empty_one_is_detected, r#"
     > N1: b committed at 3
     restore N2 term 0
     run 150ms
-    > N1 reports lost entries of N2: acknowledged 3, has 0
-    > N1 reports lost entries of N2: acknowledged 3, has 0
-    > N1 reports lost entries of N2: acknowledged 3, has 0
     status N2
-    > N2 follower t1 of N1, commit 0, last 0:t0
+    > N2 follower t1 of N1, commit 3, last 3:t1
     partition N3
     propose N1 c
     run 50ms
+    > N1: c committed at 4
     status N1
-    > N1 leader t1, commit 3, last 4:t1
+    > N1 leader t1, commit 4, last 4:t1
 "# }

@@ -119,8 +119,8 @@ pub(super) fn send_append(
 }
 
 /// Handles a rejected append: the peer's log differs at `rejected.previous` (Raft §5.3). Goes back
-/// to the last position at which the logs may agree. A peer with a
-/// damaged log receives the entries again that it had acknowledged.
+/// to the last position at which the logs may agree. A peer that has lost entries receives them
+/// again, although it had acknowledged them.
 pub(super) fn on_reject(
     node: &mut Node,
     peer: NodeId,
@@ -139,12 +139,9 @@ pub(super) fn on_reject(
     let probing = matches!(progress.state, ProgressState::Probe { .. });
     if probing && previous == progress.matched {
         if !repairing {
-            // The peer has lost entries that it acknowledged as durable. Another probe cannot
-            // help, so wait for the next heartbeat before trying again.
+            // The peer has lost entries that it acknowledged as durable, and does not know it.
             let (acknowledged, holds) = (progress.matched, hint.index);
             node.effects.push(Effect::PeerRegressed { peer, acknowledged, holds });
-            progress.state = ProgressState::Probe { waiting: true };
-            return;
         }
         progress.matched = Index::ZERO;
     }

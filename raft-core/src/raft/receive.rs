@@ -7,7 +7,8 @@ use crate::follower::{self, Follower};
 use crate::reads::Reader;
 use crate::vote::Verdict;
 use crate::{
-    Envelope, Instant, LogPosition, Message, NodeId, Refusal, Requests, Round, Snapshot, Term,
+    Contradiction, Envelope, Instant, LogPosition, Message, NodeId, Refusal, Requests, Round,
+    Snapshot, Term,
 };
 
 /// The maximum number of terms that a node can have missed. Each term is an election. At a hundred
@@ -28,6 +29,9 @@ impl Raft {
         let Envelope { from, to, term, .. } = envelope;
         if to != self.node.id() || from == to || !self.accepts_term(term) {
             return;
+        }
+        if self.node.inquiry.is_some() {
+            return; // This node does not know yet what it has promised; see `reports.rs`.
         }
         self.node.pauses.on_message(from, self.node.now.0, &self.node.config);
         // Vote requests do not depose a leader that this node hears from (thesis §4.2.3). Pre-votes
@@ -64,8 +68,14 @@ impl Raft {
         if from == self.node.id() || term < self.node.term || !self.accepts_term(term) {
             return;
         }
+        if self.node.inquiry.is_some() {
+            return;
+        }
         if term > self.node.term {
             self.enter_term(term);
+        }
+        if let Some(entry) = self.node.contradicted_by(snapshot.last) {
+            return self.stop_for(Contradiction { leader: from, entry });
         }
         if let Some((role, node)) = self.as_follower_of(from) {
             role.on_snapshot(node, from, snapshot);
@@ -74,7 +84,7 @@ impl Raft {
 
     /// Adopts a newer term and becomes a follower in it (Raft §5.1).
     #[cold]
-    fn enter_term(&mut self, term: Term) {
+    pub(super) fn enter_term(&mut self, term: Term) {
         // Keep the election timeout. Only a message from the leader or a granted vote resets it
         // (Raft §5.2). Otherwise a candidate that cannot win could keep others from campaigning
         // forever.
@@ -156,6 +166,9 @@ impl Raft {
             Message::Append(append) => {
                 if !follower::is_well_formed(&append, self.node.term) {
                     return;
+                }
+                if let Some(entry) = follower::contradicted_by(&self.node, &append) {
+                    return self.stop_for(Contradiction { leader: from, entry });
                 }
                 if let Some((role, node)) = self.as_follower_of(from) {
                     role.on_append(node, from, append);

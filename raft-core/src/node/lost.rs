@@ -1,0 +1,38 @@
+//! Entries that this node lacks although it may have acknowledged them, and committed entries that
+//! another log lacks.
+
+use super::Node;
+use crate::{LogPosition, RepairTarget};
+
+impl Node {
+    /// Returns the position with which voters compare a candidate's log (Raft §5.4.1). A damaged
+    /// log counts with its former end, and every log with the entries known to be committed.
+    pub(crate) fn required_log_end(&self) -> LogPosition {
+        let own = self.log.last().max(self.knowledge.committed);
+        self.repair_target.map_or(own, |target| target.last.max(own))
+    }
+
+    /// Returns whether this log may lack committed entries, so that this node must not lead.
+    pub(crate) fn lacks_entries(&self) -> bool {
+        let is_behind = self.log.last() < self.knowledge.committed;
+        self.repair_target.is_some() || is_behind || self.inquiry.is_some()
+    }
+
+    /// Records that this log may once have reached `last`.
+    pub(crate) fn require_repair(&mut self, last: LogPosition) {
+        if last > self.log.last() && self.repair_target.is_none_or(|target| last > target.last) {
+            self.repair_target = Some(RepairTarget { last });
+            self.is_knowledge_new = true;
+        }
+    }
+
+    /// Returns a committed entry of this node that no log with an entry at `theirs` can contain.
+    pub(crate) fn contradicted_by(&self, theirs: LogPosition) -> Option<LogPosition> {
+        // The committed entry that is nearest to theirs. Terms never decrease along a log.
+        let index = theirs.index.clamp(self.log.base().index.min(self.commit), self.commit);
+        let own = self.log.position_at(index)?;
+        let is_too_old = theirs.index >= own.index && theirs.term < own.term;
+        let is_too_new = theirs.index <= own.index && theirs.term > own.term;
+        (index.0 > 0 && (is_too_old || is_too_new)).then_some(own)
+    }
+}

@@ -1,0 +1,237 @@
+//! Protects the group from a disk that went back in time.
+//!
+//! A node that was restored from an old copy of its disk has the right identity, an old vote and a
+//! short log. It cannot tell this from a restart. With a stale node, it can elect a leader that
+//! lacks committed entries. Members therefore exchange [`PeerReport`]s, and keep these rules:
+//!
+//! 1. **A committed entry binds every node that hears of it.** The node does not campaign, and
+//!    votes for no candidate, without that entry. This costs no availability, because such a
+//!    candidate cannot win while all disks are honest (Raft §5.4.1). So the rule applies always,
+//!    and no node needs to know whether it was restored or is merely behind.
+//! 2. **A term with entries has had its election.** The node enters the term, and does not vote in
+//!    it: it may have done so before.
+//! 3. **A node that is known to be restored waits for all other voters.** It ignores every message
+//!    until they have reported. It then abstains in the newest of their terms, and takes the
+//!    longest of their logs as its repair target. Each of its lost promises was made to one of
+//!    them. A leader's report alone does not suffice: a silent voter may be a candidate of a later
+//!    term that holds this node's lost vote.
+//! 4. **A node whose history contradicts a leader's stops**, permanently. This happens if a
+//!    restored node and a stale one formed a majority before either heard of the lost entries.
+//!
+//! `follower.rs` adds the two cases that a leader's ordinary messages reveal.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::{Raft, Role};
+use crate::knowledge::Leadership;
+use crate::{
+    Contradiction, Effect, Index, Instant, Knowledge, LogPosition, Membership, NodeId, PeerReport,
+    RoleKind, Term,
+};
+
+/// The reports that a restored node has collected.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Inquiry {
+    reported: BTreeSet<NodeId>,
+    /// The end of the most up-to-date log so far.
+    last: LogPosition,
+    /// The configuration of that log. The node's own may be outdated.
+    membership: Arc<Membership>,
+}
+
+impl Inquiry {
+    fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        let members = self.membership.members().iter().map(|member| member.id);
+        members.filter(|id| self.membership.is_voter(*id) && !self.reported.contains(id))
+    }
+
+    fn is_complete(&self) -> bool {
+        self.membership.voters().len() > 0 && self.awaited().next().is_none()
+    }
+}
+
+/// Protection against a disk that went back in time. `kontiki-driver` calls these methods.
+impl Raft {
+    /// Gives a node that was just restored the knowledge that its earlier runs have stored.
+    #[must_use]
+    pub fn with_knowledge(mut self, knowledge: Knowledge) -> Self {
+        let node = &mut self.node;
+        if let Some(target) = knowledge.repair_target {
+            node.require_repair(target.last);
+        }
+        node.failed = knowledge.contradiction.is_some();
+        node.inquiry = knowledge.is_restored.then(|| {
+            let reported = BTreeSet::from([node.id()]);
+            let membership = Arc::clone(&node.membership);
+            Box::new(Inquiry { reported, last: node.log.last(), membership })
+        });
+        node.is_knowledge_new = false;
+        *node.knowledge = knowledge;
+        // The only voter of a group has no one to wait for.
+        if node.inquiry.take_if(|inquiry| inquiry.is_complete()).is_some() {
+            node.is_knowledge_new = true;
+        }
+        self
+    }
+
+    /// Returns the knowledge if it has changed since the last call. Store it after all writes that
+    /// were requested so far.
+    pub fn take_knowledge(&mut self) -> Option<Knowledge> {
+        let node = &mut self.node;
+        core::mem::take(&mut node.is_knowledge_new).then(|| Knowledge {
+            is_restored: node.inquiry.is_some(),
+            repair_target: node.repair_target,
+            ..Knowledge::clone(&node.knowledge)
+        })
+    }
+
+    /// Returns this node's report. Send it to every other member after a start and after each
+    /// change of the role, until the member has answered.
+    pub fn report(&mut self) -> PeerReport {
+        let leads = self.role() == RoleKind::Leader;
+        let node = &mut self.node;
+        if leads {
+            let own = Leadership { term: node.term, session: node.session.0 };
+            node.is_knowledge_new |= node.knowledge.add_leaderships(&[own]);
+        }
+        // A follower may still lose the entries that are not durable. A leader may count a lost
+        // acknowledgement for them.
+        let end = if leads { node.log.last_index() } else { node.log.durable() };
+        let position = |index| node.log.position_at(index).unwrap_or(node.log.base());
+        let committed = position(node.commit).max(node.knowledge.committed);
+        let lost = node.repair_target.map_or(LogPosition::ZERO, |target| target.last);
+        PeerReport {
+            from: node.id(),
+            term: node.term,
+            leads,
+            last: position(end).max(committed).max(lost),
+            committed,
+            leaderships: node.knowledge.leaderships.clone(),
+            membership: Arc::clone(&node.membership),
+        }
+    }
+
+    /// Handles the report with which a peer asks for this node's [`report`](Self::report).
+    pub fn handle_question(
+        &mut self,
+        now: Instant,
+        report: &PeerReport,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.step(now, effects, |raft| {
+            raft.on_report(report);
+        });
+    }
+
+    /// Handles the report with which a peer answers a question of this run of the node.
+    pub fn handle_answer(&mut self, now: Instant, report: &PeerReport, effects: &mut Vec<Effect>) {
+        self.step(now, effects, |raft| {
+            if raft.on_report(report) {
+                raft.continue_inquiry(report);
+            }
+        });
+    }
+
+    /// Writes the commit index, which otherwise waits for the next entry. The node can then report
+    /// and defend its committed entries after a restart.
+    pub fn write_commit(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.step(now, effects, |raft| raft.node.write_commit());
+    }
+
+    /// Returns the commit index that was last written.
+    pub fn written_commit(&self) -> Index {
+        self.node.written_commit()
+    }
+
+    /// Returns the voters whose reports this restored node waits for, or `None` if it does not
+    /// wait.
+    pub fn awaited_voters(&self) -> Option<impl Iterator<Item = NodeId>> {
+        self.node.inquiry.as_ref().map(|inquiry| inquiry.awaited())
+    }
+
+    /// Returns the reason if this node has stopped taking part because its history contradicts a
+    /// leader's.
+    pub fn contradiction(&self) -> Option<Contradiction> {
+        self.node.knowledge.contradiction
+    }
+}
+
+impl Raft {
+    /// Applies rules 1, 2 and 4. Returns false if the report was ignored.
+    fn on_report(&mut self, report: &PeerReport) -> bool {
+        if self.node.failed || report.from == self.node.id() || !self.accepts_term(report.term) {
+            return false;
+        }
+        if let Some(entry) = self.contradicted_by(report) {
+            // Otherwise the other node stops, once it hears from a leader.
+            if report.leads {
+                self.stop_for(Contradiction { leader: report.from, entry });
+            }
+            return false;
+        }
+        if report.last.term > self.node.log.last().term {
+            self.abstain_in(report.last.term);
+        }
+        let node = &mut self.node;
+        if report.leads && report.term >= node.term {
+            node.is_knowledge_new |= node.knowledge.add_leaderships(&report.leaderships);
+        }
+        if report.committed > node.log.last().max(node.knowledge.committed) {
+            node.knowledge.committed = report.committed;
+            node.is_knowledge_new = true;
+            if !matches!(self.role, Role::Follower(_)) {
+                self.become_follower(None);
+            }
+        }
+        true
+    }
+
+    /// Returns an entry of this node that cannot be in the log of the report's sender.
+    fn contradicted_by(&self, report: &PeerReport) -> Option<LogPosition> {
+        let log = &self.node.log;
+        let disputed = self.node.knowledge.disputed_term(&report.leaderships);
+        let first_since = |term: Term| {
+            let before = log.latest_agreement(log.last_index(), Term(term.0.checked_sub(1)?));
+            log.position_at(before.index.next()).or((before.term >= term).then_some(before))
+        };
+        disputed.and_then(first_since).or_else(|| self.node.contradicted_by(report.committed))
+    }
+
+    /// Applies rule 3.
+    fn continue_inquiry(&mut self, report: &PeerReport) {
+        let Some(inquiry) = &mut self.node.inquiry else { return };
+        inquiry.reported.insert(report.from);
+        if report.last >= inquiry.last && report.membership.voters().len() > 0 {
+            inquiry.membership = Arc::clone(&report.membership);
+        }
+        inquiry.last = inquiry.last.max(report.last);
+        self.abstain_in(report.term);
+        if let Some(inquiry) = self.node.inquiry.take_if(|inquiry| inquiry.is_complete()) {
+            self.node.require_repair(inquiry.last);
+            self.node.is_knowledge_new = true;
+        }
+    }
+
+    /// Enters `term` unless it is over, and gives no further vote in it.
+    fn abstain_in(&mut self, term: Term) {
+        if term > self.node.term {
+            self.enter_term(term);
+        }
+        if term == self.node.term {
+            // A vote for a node that does not campaign in this term counts for no one.
+            self.node.vote.get_or_insert(self.node.config.id);
+        }
+    }
+
+    /// Applies rule 4.
+    #[cold]
+    pub(super) fn stop_for(&mut self, contradiction: Contradiction) {
+        self.become_follower(None);
+        self.node.on_storage_failed();
+        self.node.knowledge.contradiction = Some(contradiction);
+        self.node.is_knowledge_new = true;
+    }
+}
