@@ -12,6 +12,7 @@
 
 mod observer;
 mod pending;
+mod reports;
 mod retry;
 mod snapshots;
 mod work;
@@ -31,6 +32,8 @@ use observer::Observed;
 pub use observer::Observer;
 pub use pending::ReadKind;
 use pending::{AllowedLeader, Commands, PendingRequest, PendingRequests, Request};
+use reports::Exchanges;
+pub use reports::Questions;
 use snapshots::{Due, SnapshotRequest, Snapshots};
 pub use snapshots::{DurableState, SnapshotPolicy};
 pub use work::{
@@ -79,6 +82,8 @@ pub struct Driver<W> {
     snapshot_callers: Vec<W>,
     /// Whether the engine knows that the configuration in force is committed.
     is_membership_committed: bool,
+    /// `None` unless the engine carries reports.
+    exchanges: Option<Exchanges>,
     observed: Observed,
 }
 
@@ -138,6 +143,7 @@ impl<W> Driver<W> {
             is_leader_reachable: true,
             snapshot_callers: Vec::new(),
             is_membership_committed: false,
+            exchanges: None,
             observed: Observed::default(),
         }
     }
@@ -315,7 +321,10 @@ impl<W> Driver<W> {
                 self.snapshots.on_timer(now, &mut work.snapshots);
                 Event::Timer
             }
-            Input::Receive(envelope) => Event::Receive(envelope),
+            Input::Receive(envelope) => {
+                self.note_sender(envelope.from);
+                Event::Receive(envelope)
+            }
             Input::Persisted(ticket) => {
                 self.snapshots.on_persisted(ticket, &mut work.snapshots);
                 Event::Persisted(ticket)
@@ -402,7 +411,8 @@ impl<W> Driver<W> {
     /// Returns when [`Input::Timer`] is due.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let (pending, snapshots) = (self.pending.deadline(now), self.snapshots.deadline(now));
-        [self.raft.deadline(), pending, snapshots].into_iter().flatten().min()
+        let exchanges = self.exchanges.as_ref().and_then(Exchanges::deadline);
+        [self.raft.deadline(), pending, snapshots, exchanges].into_iter().flatten().min()
     }
 
     fn step(&mut self, now: Instant, event: Event, work: &mut Work<W>) {
@@ -410,7 +420,7 @@ impl<W> Driver<W> {
         self.follow_up(now, work);
     }
 
-    /// Handles everything that may be due after an event: snapshots, members and retries.
+    /// Handles everything that may be due after an event: snapshots, members, retries and reports.
     fn follow_up(&mut self, now: Instant, work: &mut Work<W>) {
         while let Some(peer) = self.snapshots.pop_undeliverable(now) {
             self.handle_event(now, Event::SnapshotSent { peer, last: None }, work);
@@ -439,6 +449,7 @@ impl<W> Driver<W> {
         if !self.pending.is_empty() {
             self.retry(now, work);
         }
+        self.exchange(now, work);
     }
 
     /// Returns whether the configuration in force is committed, and this node has joined the group.
@@ -448,11 +459,20 @@ impl<W> Driver<W> {
     }
 
     fn handle_event(&mut self, now: Instant, event: Event, work: &mut Work<W>) {
+        self.observed.on_event(now, &self.raft, &event);
+        self.run_core(now, work, |raft, effects| raft.handle(now, event, effects));
+    }
+
+    /// Calls the core, and performs its effects.
+    #[inline(always)]
+    fn run_core(
+        &mut self,
+        now: Instant,
+        work: &mut Work<W>,
+        call: impl FnOnce(&mut Raft, &mut Vec<Effect>),
+    ) {
         let mut effects = mem::take(&mut self.effects);
-        if let Some(observer) = &mut self.observed.0 {
-            observer.on_event(now, &self.raft, &event);
-        }
-        self.raft.handle(now, event, &mut effects);
+        call(&mut self.raft, &mut effects);
         if let Some(observer) = &mut self.observed.0 {
             observer.on_effects(now, &self.raft, &effects);
         }
@@ -490,6 +510,7 @@ impl<W> Driver<W> {
             }
             Effect::MembershipChanged { index, membership } => {
                 self.is_membership_committed = false;
+                self.begin_exchanges(now);
                 work.members.push(MembershipUpdate::InForce(index, membership));
             }
             Effect::Resolve { requests, outcome } => self.resolve(now, requests, outcome, work),
@@ -501,6 +522,7 @@ impl<W> Driver<W> {
                 if change.leader.is_some() {
                     self.pending.resume();
                 }
+                self.begin_exchanges(now);
                 work.role_changes.push(change);
             }
         }

@@ -32,8 +32,8 @@ pub use app::{App, Rejected, Runner, View};
 pub use applier::{Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, describe};
 pub use driver::{
     Batch, BuildFailed, Driver, DurableState, Input, Load, MembershipUpdate, NoSnapshot, Observer,
-    Progress, ReadKind, Regression, RequestResult, Settings, SnapshotJob, SnapshotPolicy, Task,
-    Work,
+    Progress, Questions, ReadKind, Regression, RequestResult, Settings, SnapshotJob,
+    SnapshotPolicy, Task, Work,
 };
 pub use machine::{Applied, StateMachine};
 pub use snapshot::build_snapshot;

@@ -17,6 +17,14 @@ pub trait Observer: Send {
 #[derive(Default)]
 pub(super) struct Observed(pub(super) Option<Box<dyn Observer>>);
 
+impl Observed {
+    pub(super) fn on_event(&mut self, now: Instant, raft: &Raft, event: &Event) {
+        if let Some(observer) = &mut self.0 {
+            observer.on_event(now, raft, event);
+        }
+    }
+}
+
 impl fmt::Debug for Observed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() { "observed" } else { "unobserved" })

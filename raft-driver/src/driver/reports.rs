@@ -1,0 +1,150 @@
+//! Decides when a node exchanges reports with its peers, and when it writes its commit index. The
+//! rules that use them are in `raft-core/src/raft/reports.rs`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kontiki_core::{Effect, Event, Index, Instant, Knowledge, NodeId, PeerReport, Raft};
+
+use super::{Driver, Work};
+
+/// A report to be sent. Pass each answer to [`Driver::on_answer`]. Failures need no handling,
+/// because the driver asks again.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Questions {
+    /// The receivers. Each passes the report to [`Driver::answer`].
+    pub to: Vec<NodeId>,
+    /// This node's report.
+    pub report: PeerReport,
+    /// The number to be passed to [`Driver::on_answer`].
+    pub round: u64,
+}
+
+/// The state of the exchanges. A new round begins with each change of the role or the members.
+#[derive(Debug)]
+pub(super) struct Exchanges {
+    interval: Duration,
+    round: u64,
+    answered: BTreeSet<NodeId>,
+    /// The last node that sent a message to this restored node, whose own members may be outdated.
+    last_sender: Option<NodeId>,
+    ask_at: Option<Instant>,
+    questions: Option<Questions>,
+    /// A commit index, and the time by which it must be written.
+    unwritten: Option<(Index, Instant)>,
+}
+
+impl Exchanges {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.ask_at.into_iter().chain(self.unwritten.map(|(_, at)| at)).min()
+    }
+}
+
+/// Protection against a disk that went back in time.
+impl<W> Driver<W> {
+    /// Lets the node exchange reports with its peers. It repeats a question after `interval`, and
+    /// writes a commit index after at most twice that time. After each call of the driver, use
+    /// [`take_questions`](Self::take_questions) and [`take_knowledge`](Self::take_knowledge).
+    #[must_use]
+    pub fn with_reports(mut self, interval: Duration) -> Self {
+        self.exchanges = Some(Exchanges {
+            interval,
+            round: 0,
+            answered: BTreeSet::new(),
+            last_sender: None,
+            ask_at: Some(Instant(0)),
+            questions: None,
+            unwritten: None,
+        });
+        self
+    }
+
+    /// Returns the report that must be sent now, if any.
+    pub fn take_questions(&mut self) -> Option<Questions> {
+        self.exchanges.as_mut()?.questions.take()
+    }
+
+    /// Returns the knowledge if it must be stored, after all writes that were returned so far.
+    pub fn take_knowledge(&mut self) -> Option<Knowledge> {
+        self.raft.take_knowledge()
+    }
+
+    /// Handles the report of a peer that asks, and returns the answer.
+    pub fn answer(&mut self, now: Instant, report: &PeerReport, work: &mut Work<W>) -> PeerReport {
+        self.change_core(now, work, |raft, effects| {
+            raft.handle_question(now, report, effects);
+        });
+        self.follow_up(now, work);
+        self.raft.report()
+    }
+
+    /// Handles the answer to [`Questions`] of this driver.
+    pub fn on_answer(&mut self, now: Instant, round: u64, report: &PeerReport, work: &mut Work<W>) {
+        if let Some(exchanges) = self.exchanges.as_mut().filter(|it| it.round == round) {
+            exchanges.answered.insert(report.from());
+        }
+        self.change_core(now, work, |raft, effects| {
+            raft.handle_answer(now, report, effects);
+        });
+        self.follow_up(now, work);
+    }
+
+    /// Writes the commit index now. Call this before the node stops.
+    pub fn write_commit(&mut self, now: Instant, work: &mut Work<W>) {
+        self.change_core(now, work, |raft, effects| raft.write_commit(now, effects));
+    }
+
+    /// Calls the core without an event. An observer sees a timer in its place.
+    fn change_core(
+        &mut self,
+        now: Instant,
+        work: &mut Work<W>,
+        call: impl FnOnce(&mut Raft, &mut Vec<Effect>),
+    ) {
+        self.observed.on_event(now, &self.raft, &Event::Timer);
+        self.run_core(now, work, call);
+    }
+
+    pub(super) fn begin_exchanges(&mut self, now: Instant) {
+        if let Some(exchanges) = &mut self.exchanges {
+            exchanges.round += 1;
+            exchanges.answered.clear();
+            exchanges.ask_at = Some(now);
+        }
+    }
+
+    pub(super) fn note_sender(&mut self, sender: NodeId) {
+        if self.raft.awaited_voters().is_some()
+            && let Some(exchanges) = &mut self.exchanges
+        {
+            exchanges.last_sender = Some(sender);
+        }
+    }
+
+    /// Asks the peers and writes the commit index, if that is due.
+    pub(super) fn exchange(&mut self, now: Instant, work: &mut Work<W>) {
+        let (Some(exchanges), raft) = (&mut self.exchanges, &mut self.raft) else { return };
+        if exchanges.ask_at.is_some_and(|at| at <= now) {
+            let members = raft.membership().members().iter().map(|member| member.id);
+            let others = members.chain(exchanges.last_sender).filter(|id| *id != raft.id());
+            let mut to: BTreeSet<_> =
+                others.filter(|id| !exchanges.answered.contains(id)).collect();
+            to.extend(raft.awaited_voters().into_iter().flatten());
+            let continues = !to.is_empty() || raft.awaited_voters().is_some();
+            exchanges.ask_at = continues.then_some(now + exchanges.interval);
+            if !to.is_empty() {
+                let (to, round) = (to.into_iter().collect(), exchanges.round);
+                exchanges.questions = Some(Questions { to, report: raft.report(), round });
+            }
+        }
+        // Under load, the next entries carry the commit index to the disk, so no write is added.
+        let written = raft.written_commit();
+        let overdue = exchanges.unwritten.take_if(|(_, at)| *at <= now);
+        if overdue.is_some_and(|(commit, _)| written < commit) {
+            self.write_commit(now, work);
+        } else if exchanges.unwritten.is_none() && written < raft.commit_index() {
+            exchanges.unwritten = Some((raft.commit_index(), now + exchanges.interval));
+        }
+    }
+}
