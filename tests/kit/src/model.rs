@@ -11,6 +11,7 @@
 //!   delay a write               later events arrive before the write is durable
 //!   crash and restart           any number of the oldest pending writes survives
 //!   damage a log                its end is lost, and the node knows how much is missing
+//!   restore a log               from any earlier copy, and the node is told so
 //!   make a request              a proposal, read, membership change or leadership transfer
 //!   take a snapshot             and send and install it, or lose it
 //! ```

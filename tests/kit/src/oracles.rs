@@ -155,6 +155,11 @@ impl Oracles {
         self.one_vote.on_new_disk(id);
     }
 
+    /// Handles the restore of a node's disk from an old copy.
+    pub(crate) fn on_restore(&mut self, id: NodeId) {
+        self.one_vote.on_restore(id);
+    }
+
     pub(crate) fn on_crash(&mut self, id: NodeId) {
         self.bounded_requests.on_crash(id);
         self.linearizable_reads.on_crash(id);

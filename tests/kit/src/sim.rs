@@ -85,6 +85,8 @@ mod perform;
 mod phases;
 mod plan;
 mod recording;
+mod reports;
+mod rewind;
 mod run;
 mod shadow;
 mod shrink;
@@ -171,6 +173,7 @@ struct AllDice {
     disk: Dice,
     clients: Dice,
     nodes: Dice,
+    reports: Dice,
 }
 
 /// An event that is scheduled.
@@ -189,6 +192,7 @@ type Origin = Option<u64>;
 enum NodeEvent<S: StateMachine> {
     Message(Envelope, u64),
     Packet(Packet),
+    Exchange(reports::Exchange),
     Written,
     Applied(Applying<S>),
     File(u64),
@@ -257,7 +261,13 @@ impl<S: StateMachine> Cluster<S> {
         let founders = Membership::new(founders).expect("a cluster has nodes");
         let workload = workload(&plan.settings);
         let dice = |salt: u64| Dice::new(plan.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt);
-        let dice = AllDice { network: dice(1), disk: dice(2), clients: dice(3), nodes: dice(4) };
+        let dice = AllDice {
+            network: dice(1),
+            disk: dice(2),
+            clients: dice(3),
+            nodes: dice(4),
+            reports: dice(5),
+        };
         let latency_ms = plan.settings.latency_us.div_ceil(1000);
         let mut cluster = Self {
             make: Box::new(make),

@@ -297,6 +297,16 @@ impl Store {
         self.live = self.durable.clone();
     }
 
+    /// Replaces the disk of a stopped node by the copy that ended at `last`, without a vote.
+    pub(crate) fn rewind(&mut self, last: Index) {
+        let image = &mut self.durable;
+        image.log.retain(|entry| entry.index <= last);
+        let commit = image.hard_state.commit.min(last);
+        image.hard_state = HardState { term: image.last().term, vote: None, commit };
+        image.repair_target = None;
+        self.crash(0);
+    }
+
     /// Reads durable entries from `first` to `last`, up to `bytes_max` but at least one. Returns
     /// none if a snapshot has replaced the first one.
     pub fn read(&self, first: Index, last: Index, bytes_max: usize) -> Entries {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use kontiki_core::{Envelope, Index, LogPosition, NodeId, Snapshot, Term};
+use kontiki_core::{Envelope, Index, LogPosition, NodeId, PeerReport, Snapshot, Term};
 
 /// An action at one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -21,6 +21,8 @@ pub(super) enum Action {
     Crash { kept: u8, machine: Machine },
     /// The node restarts without losing writes, but its log after this index is damaged.
     Damage(Index),
+    /// The node restarts on a copy of its disk that ends at this index, and is told so.
+    Restore(Index),
     /// A client proposes an entry.
     Propose,
     /// A client requests a read, which must see all entries up to this index.
@@ -60,7 +62,7 @@ impl Action {
             Self::Receive(_) | Self::Heartbeat | Self::ClockJump | Self::Persisted(_) => None,
             Self::Timeout => Some(Cost::Timeout),
             Self::Crash { .. } => Some(Cost::Crash),
-            Self::Damage(_) => Some(Cost::Damage),
+            Self::Damage(_) | Self::Restore(_) => Some(Cost::Damage),
             Self::Propose => Some(Cost::Proposal),
             Self::Read(_) => Some(Cost::Read),
             Self::Snapshot => Some(Cost::Snapshot),
@@ -80,6 +82,18 @@ pub(super) enum Packet {
         term: Term,
         snapshot: Snapshot,
     },
+    /// The question of a node after it was restored for the `restores`-th time.
+    Question {
+        to: NodeId,
+        restores: u8,
+        report: PeerReport,
+    },
+    /// The answer to that question.
+    Answer {
+        to: NodeId,
+        restores: u8,
+        report: PeerReport,
+    },
     /// Tells the sender of a snapshot whether the transfer has succeeded.
     Sent {
         to: NodeId,
@@ -92,7 +106,10 @@ impl Packet {
     pub(super) fn to(&self) -> NodeId {
         match self {
             Self::Message(envelope) => envelope.to,
-            Self::Snapshot { to, .. } | Self::Sent { to, .. } => *to,
+            Self::Snapshot { to, .. }
+            | Self::Question { to, .. }
+            | Self::Answer { to, .. }
+            | Self::Sent { to, .. } => *to,
         }
     }
 }
@@ -106,6 +123,8 @@ impl fmt::Display for Packet {
             Self::Snapshot { from, term, snapshot, .. } => {
                 write!(f, "the snapshot up to {:?} of {term:?} from {from:?}", snapshot.last)
             }
+            Self::Question { report, .. } => write!(f, "the question of {:?}", report.from()),
+            Self::Answer { report, .. } => write!(f, "the report of {:?}", report.from()),
             Self::Sent { peer, last: Some(last), .. } => {
                 write!(f, "confirmation that {peer:?} has the snapshot up to {last:?}")
             }

@@ -48,7 +48,7 @@ pub struct Bounds {
     pub reads: u8,
     /// The number of crashes on all nodes.
     pub crashes: u8,
-    /// The number of damaged logs.
+    /// The number of logs that are damaged, or restored from an old copy.
     pub damages: u8,
     /// The number of snapshots taken.
     pub snapshots: u8,
@@ -130,7 +130,7 @@ impl fmt::Display for Bounds {
             ("reads", self.reads),
             ("slow writes", self.stalls),
             ("crashes", self.crashes),
-            ("damaged logs", self.damages),
+            ("damaged or restored logs", self.damages),
             ("snapshots", self.snapshots),
             ("transfers", self.transfers),
             ("changes", self.changes.len() as u8),

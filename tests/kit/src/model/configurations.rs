@@ -103,7 +103,16 @@ fn replication() -> Vec<Configuration> {
             "a snapshot and a crash",
             Bounds { snapshots: 1, crashes: 1, timeouts: Some(1), ..written() },
         ),
-        large("damage", "one log with a damaged end", Bounds { damages: 1, ..written() }),
+        small(
+            "restore",
+            "one log is damaged or restored from a copy, and another node campaigns",
+            Bounds { damages: 1, timeouts: Some(1), repeats: false, ..written() },
+        ),
+        large(
+            "damage",
+            "one log is damaged or restored from a copy",
+            Bounds { damages: 1, ..written() },
+        ),
         large(
             "slow-crashing-replication",
             "an entry, a crash and a delayed write",

@@ -38,6 +38,9 @@ pub(super) fn last(space: &Space<'_>, state: &State, by: Transition) -> String {
         Action::Damage(last) => {
             format!("{id:?} restarts with a log that is damaged after {last:?}")
         }
+        Action::Restore(last) => {
+            format!("{id:?} restarts on a copy of its disk that ends at {last:?}")
+        }
         Action::Propose => format!("a client proposes an entry at {id:?}"),
         Action::Read(floor) => format!("a client reads at {id:?}, {floor:?} is committed"),
         Action::Snapshot => format!("{id:?} takes a snapshot"),

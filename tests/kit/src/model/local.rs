@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use kontiki_core::{
-    AdminRequest, ChangeSet, Effect, Entries, Event, Index, Instant, Membership, Message, NodeId,
-    Raft, RequestId, Requests, RoleKind, Saved, Snapshot, Term, Ticket,
+    AdminRequest, ChangeSet, Effect, Entries, Event, Index, Instant, Knowledge, Membership,
+    Message, NodeId, Raft, RequestId, Requests, RoleKind, Saved, Snapshot, Term, Ticket,
 };
 
 use super::action::{Action, Machine, Packet};
@@ -21,6 +21,10 @@ pub(super) struct Local {
     pub(super) store: Store,
     /// The last index applied by the state machine.
     pub(super) machine: Index,
+    /// The knowledge on the disk.
+    knowledge: Knowledge,
+    /// The number of times that the disk was restored from a copy.
+    pub(super) restores: u8,
     pub(super) open: BTreeMap<RequestId, Open>,
     requests: u64,
     /// The number of starts. It changes only if the bounds include reads, because their IDs depend
@@ -76,6 +80,8 @@ impl Local {
             raft,
             store: Store::new(image),
             machine: Index::ZERO,
+            knowledge: Knowledge::default(),
+            restores: 0,
             open: BTreeMap::new(),
             requests: 0,
             run: 0,
@@ -91,7 +97,7 @@ impl Local {
     pub(super) fn describe(&self, text: &mut Text) {
         let pending: Vec<_> = self.store.writes().collect();
         let files: Vec<_> = self.store.files().map(|file| &file.snapshot).collect();
-        let disk = (self.store.durable(), pending, files);
+        let disk = (self.store.durable(), pending, files, &self.knowledge, self.restores);
         text.show(&(&self.raft, disk, self.machine, &self.open, self.run));
         text.counting_from(self.clock.0);
     }
@@ -127,6 +133,7 @@ impl Local {
             let image = self.store.durable();
             let kept = image.snapshot().last.index.max(image.base().index).0;
             actions.extend((kept..image.last_index().0).map(|last| Action::Damage(Index(last))));
+            actions.extend((kept..=image.last_index().0).map(|last| Action::Restore(Index(last))));
         }
         if bounds.snapshots > 0 && self.machine > raft.snapshot().index {
             actions.push(Action::Snapshot);
@@ -167,18 +174,7 @@ impl Local {
         let (sent, facts) = (Vec::new(), Facts::default());
         let mut step = Outcome { local: self.clone(), sent, facts, synced: false, timing };
         match action {
-            Action::Receive(_) => {
-                let event = match packet.expect("a received packet is given") {
-                    Packet::Message(envelope) => Event::Receive(envelope.clone()),
-                    Packet::Snapshot { from, term, snapshot, .. } => {
-                        step.receive_snapshot(*from, *term, snapshot)
-                    }
-                    Packet::Sent { peer, last, .. } => {
-                        Event::SnapshotSent { peer: *peer, last: *last }
-                    }
-                };
-                step.handle_event(bounds, event);
-            }
+            Action::Receive(_) => step.receive(bounds, packet.expect("a received packet is given")),
             Action::Timeout => {
                 step.local.clock = step.local.clock + LONG;
                 step.handle_event(bounds, Event::Timer);
@@ -198,6 +194,7 @@ impl Local {
                 step.local.store.damage(last);
                 step.crash(bounds, 0, Machine::Stays);
             }
+            Action::Restore(last) => step.restore(bounds, last),
             Action::Propose => {
                 let at = self.raft.last().index.next();
                 let requests = step.open_request(Open::Proposal(at, self.raft.term()));
@@ -226,6 +223,11 @@ impl Local {
                 );
             }
         }
+        if step.local.store.pending().len() == 0
+            && let Some(knowledge) = step.local.raft.take_knowledge()
+        {
+            step.local.knowledge = knowledge;
+        }
         rules::check_settled(self, &mut step);
         step
     }
@@ -239,17 +241,43 @@ impl Outcome {
         Requests::one(request)
     }
 
-    /// Passes an event to the core and executes all effects that follow from it.
+    fn receive(&mut self, bounds: &Bounds, packet: &Packet) {
+        let event = match packet {
+            Packet::Message(envelope) => Event::Receive(envelope.clone()),
+            Packet::Snapshot { from, term, snapshot, .. } => {
+                self.receive_snapshot(*from, *term, snapshot)
+            }
+            Packet::Sent { peer, last, .. } => Event::SnapshotSent { peer: *peer, last: *last },
+            Packet::Question { restores, report, .. } => {
+                // A copy answers: recording its leadership would only multiply the states.
+                let (to, report) = (report.from(), self.local.raft.clone().report());
+                return self.sent.push(Packet::Answer { to, restores: *restores, report });
+            }
+            Packet::Answer { restores, .. } if *restores != self.local.restores => return,
+            Packet::Answer { report, .. } => {
+                return self.call(bounds, |raft, now, out| raft.handle_answer(now, report, out));
+            }
+        };
+        self.handle_event(bounds, event);
+    }
+
     fn handle_event(&mut self, bounds: &Bounds, event: Event) {
-        let mut events = VecDeque::from([event]);
-        let mut effects = Vec::new();
-        while let Some(event) = events.pop_front() {
-            let before = rules::Before::of(&self.local);
-            self.local.raft.handle(self.local.clock, event, &mut effects);
+        self.call(bounds, |raft, now, effects| raft.handle(now, event, effects));
+    }
+
+    /// Calls the core and executes all effects that follow from it.
+    fn call(&mut self, bounds: &Bounds, call: impl FnOnce(&mut Raft, Instant, &mut Vec<Effect>)) {
+        let (mut events, mut effects) = (VecDeque::new(), Vec::new());
+        let mut before = rules::Before::of(&self.local);
+        call(&mut self.local.raft, self.local.clock, &mut effects);
+        loop {
             rules::observe(&before, &mut self.local, &effects, &mut self.facts);
             for effect in effects.drain(..) {
                 self.perform(bounds, effect, &mut events);
             }
+            let Some(event) = events.pop_front() else { return };
+            before = rules::Before::of(&self.local);
+            self.local.raft.handle(self.local.clock, event, &mut effects);
         }
     }
 
@@ -326,11 +354,29 @@ impl Outcome {
         local.run += u64::from(bounds.reads > 0);
         let (saved, seed) = (local.store.durable().saved(local.machine), local.run);
         let config = bounds.config(local.raft.id());
+        let raft = Raft::restore(config, saved, seed, local.clock);
         local.raft =
-            Raft::restore(config, saved, seed, local.clock).expect("the saved state is valid");
+            raft.expect("the saved state is valid").with_knowledge(local.knowledge.clone());
         if local.raft.deadline() == Some(local.clock) {
             self.handle_event(bounds, Event::Timer); // Entries can be applied immediately.
         }
+    }
+
+    fn restore(&mut self, bounds: &Bounds, last: Index) {
+        let local = &mut self.local;
+        local.store.rewind(last);
+        local.machine = local.machine.min(last);
+        local.knowledge = Knowledge::default();
+        local.knowledge.is_restored = true;
+        local.restores += 1;
+        self.crash(bounds, 0, Machine::Stays);
+        let (restores, report) = (self.local.restores, self.local.raft.report());
+        let others = (1..=bounds.nodes() as u64).map(node).filter(|to| *to != report.from());
+        self.sent.extend(others.map(|to| Packet::Question {
+            to,
+            restores,
+            report: report.clone(),
+        }));
     }
 
     fn take_snapshot(&mut self, bounds: &Bounds) {

@@ -167,7 +167,8 @@ fn check_counted(nodes: &[&Local], moved: usize, commit: &Commit) {
     let at = LogPosition { term: commit.term.unwrap_or_default(), index: commit.index };
     let holds = |local: &&&Local| {
         let image = local.store.durable();
-        let claims = image.repair_target().is_some_and(|repair_target| repair_target.last >= at);
+        let claims = local.raft.repair_target().is_some_and(|target| target.last >= at)
+            || local.raft.awaited_voters().is_some();
         image.term_at(at.index) == Some(at.term) || image.base().index > at.index || claims
     };
     let voters = |id| nodes.iter().find(|local| local.id() == id).is_some_and(|it| holds(&it));

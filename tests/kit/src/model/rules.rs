@@ -281,7 +281,9 @@ pub(super) fn check_settled(before: &Local, step: &mut Outcome) {
         "the core uses another configuration than its log contains"
     );
     let (old, new) = (before.store.durable().hard_state, step.local.store.durable().hard_state);
-    assert!(new.term >= old.term, "the durable term decreases");
+    let is_restored = step.local.restores > before.restores;
+    assert!(new.term >= old.term || is_restored, "the durable term decreases");
+    assert_eq!(raft.contradiction(), None, "a node contradicts its leader");
     // Faulty disks may lose a vote. The checker must detect the consequences, not the loss.
     let kept = new.vote == old.vote || new.vote.is_none() || old.vote.is_none();
     assert!(new.term > old.term || kept, "the durable vote changes within {:?}", old.term);

@@ -34,6 +34,12 @@ impl Oracle {
         self.votes.retain(|(voter, _), _| *voter != id);
     }
 
+    /// Forgets the candidacies of a node that was restored from a copy. They ended with its
+    /// process, and it may be the only node that knew of them. Its votes for others still bind it.
+    pub(super) fn on_restore(&mut self, id: NodeId) {
+        self.votes.retain(|(voter, _), candidate| (*voter, *candidate) != (id, id));
+    }
+
     fn record(&mut self, voter: NodeId, term: Term, candidate: NodeId) {
         let known = *self.votes.entry((voter, term)).or_insert(candidate);
         assert_eq!(known, candidate, "{voter:?} votes twice in {term:?}");

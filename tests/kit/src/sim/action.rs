@@ -12,6 +12,8 @@
 //!   fail N1 sync 2    fails the second sync           fill N1 4096      limits free disk space
 //!   rot N1 7          flips a bit in the log          misdirect N1 7    overwrites a log sector
 //!   wipe N1           restarts N1 with an empty disk, as if it were new
+//!   copy N1           copies the disk of N1           restore N1        restarts N1 on the copy
+//!   restore-secretly N1   restarts N1 on the copy without telling it; it meets a node that knows
 //!   network lost=100 repeated=30 latency=20ms         sets loss and duplication per mille
 //!   repeat 5          delivers five old messages      calm              repairs everything for now
 //!   new N4            starts a node without a group   transfer N2       transfers leadership
@@ -23,6 +25,7 @@ use std::str::FromStr;
 
 use kontiki_core::{Change, NewMember, NodeId};
 
+use super::rewind::Rewind;
 use crate::cluster::Link;
 use crate::disk::Operation;
 
@@ -63,7 +66,9 @@ pub enum Action {
     Fill(NodeId, u64),
     /// Flips a bit of the log. The number selects which.
     Rot(NodeId, u64),
-    /// Overwrites a sector of the log with the contents of another. The number selects which.
+    /// Overwrites a sector of the log with the contents of another. The number selects which. The
+    /// three largest numbers stand for `copy`, `restore` and `restore-secretly`; parse these from
+    /// their text, such as `"copy N1"`.
     Misdirect(NodeId, u64),
     /// Replaces the disk by an empty one and restarts the node as if it were new.
     Wipe(NodeId),
@@ -116,7 +121,10 @@ impl fmt::Display for Action {
             Self::Fail(id, what, nth) => write!(f, "fail {id:?} {} {nth}", operation(*what)),
             Self::Fill(id, bytes) => write!(f, "fill {id:?} {bytes}"),
             Self::Rot(id, seed) => write!(f, "rot {id:?} {seed}"),
-            Self::Misdirect(id, seed) => write!(f, "misdirect {id:?} {seed}"),
+            Self::Misdirect(id, seed) => match Rewind::numbered(*seed) {
+                Some(step) => write!(f, "{} {id:?}", step.word()),
+                None => write!(f, "misdirect {id:?} {seed}"),
+            },
             Self::Wipe(id) => write!(f, "wipe {id:?}"),
             Self::Skip(id, ms) => write!(f, "skip {id:?} {ms}ms"),
             Self::Campaign(id) => write!(f, "campaign {id:?}"),
@@ -189,7 +197,7 @@ impl FromStr for Action {
             }
             "transfer" if words.is_empty() => Self::Transfer(None),
             "transfer" => Self::Transfer(Some(who()?)),
-            _ => return Err(format!("unknown action `{verb}`")),
+            _ => Rewind::named(verb).ok_or(format!("unknown action `{verb}`"))?.action(who()?),
         })
     }
 }
@@ -317,6 +325,9 @@ mod tests {
             "rot N1 7",
             "misdirect N1 7",
             "wipe N1",
+            "copy N1",
+            "restore N1",
+            "restore-secretly N1",
             "skip N1 300ms",
             "campaign N1",
             "network lost=100 repeated=30 latency=20ms",

@@ -4,8 +4,8 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use kontiki_core::{
-    Envelope, Incarnation, LogReader as _, LogStore as _, NodeId, Snapshot, SnapshotSource,
-    SnapshotStore as _, Term,
+    Envelope, Incarnation, LogReader as _, NodeId, Snapshot, SnapshotSource, SnapshotStore as _,
+    Term,
 };
 use kontiki_driver::{BuildFailed, Input, StateMachine, TaskError, TaskOutput, build_snapshot};
 
@@ -14,7 +14,7 @@ use super::transfer::{Next, Outgoing, Packet, PacketBody};
 use super::{Cluster, Mark, NodeEvent, Rejection};
 
 impl<S: StateMachine> Cluster<S> {
-    /// Handles an event. A node that is down missing_entry it, and a paused node handles it later.
+    /// Handles an event. A node that is down misses it, and a paused node handles it later.
     pub(super) fn handle_event(&mut self, id: NodeId, what: NodeEvent<S>) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         if let Some(backlog) = &mut node.paused {
@@ -29,6 +29,7 @@ impl<S: StateMachine> Cluster<S> {
         match what {
             NodeEvent::Message(envelope, disk) => self.on_message(id, envelope, disk),
             NodeEvent::Packet(packet) => self.on_packet(id, packet),
+            NodeEvent::Exchange(exchange) => self.on_exchange(id, exchange),
             NodeEvent::Written => self.on_written(id),
             NodeEvent::Applied(applying) => self.on_applied(id, applying),
             NodeEvent::File(number) => self.on_file(id, number),
@@ -55,13 +56,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Passes an input to the driver.
     pub(super) fn input(&mut self, id: NodeId, input: Input) {
-        let now = self.now;
-        let Some(node) = self.nodes.get_mut(&id) else { return };
-        let local = node.clock.local(now);
-        let Some(running) = &mut node.running else { return };
-        let mut work = Default::default();
-        running.driver.handle(local, input, &mut work);
-        self.dispatch(id, work);
+        self.drive(id, |driver, now, work| driver.handle(now, input, work));
     }
 
     /// Fires the node's timer. A timer must change its own deadline; otherwise it would fire for
@@ -86,7 +81,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Returns whether the transport accepts a message. It rejects nodes that were removed, and
     /// nodes whose disk is not the one that the group knows, in both directions.
-    fn admit(&mut self, id: NodeId, from: NodeId, disk: u64) -> bool {
+    pub(super) fn admit(&mut self, id: NodeId, from: NodeId, disk: u64) -> bool {
         let knows = |at: NodeId, other: NodeId, disk: u64| {
             let raft = self.nodes.get(&at)?.raft()?;
             let is_membership_committed = raft.membership_index() <= raft.commit_index();
@@ -114,13 +109,13 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// Completes the write that is in flight.
-    fn on_written(&mut self, id: NodeId) {
+    pub(super) fn on_written(&mut self, id: NodeId) {
         let Some(running) = &mut self.node_mut(id).running else { return };
-        let writes = std::mem::take(&mut running.writing);
-        let segments = running.wal.persist(&writes);
-        match segments {
-            Ok(()) => {
-                let Some(ticket) = writes.last().map(|write| write.ticket) else { return };
+        match running.write() {
+            Ok(writes) => {
+                let Some(ticket) = writes.last().map(|write| write.ticket) else {
+                    return self.write_next(id);
+                };
                 let had_damage = running.driver.raft().repair_target().is_some();
                 if writes.iter().any(|write| write.snapshot.is_some()) {
                     self.mark(Mark::SnapshotTaken);
@@ -333,13 +328,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     fn on_admin_request(&mut self, id: NodeId, request: kontiki_core::AdminRequest) {
-        let now = self.now;
-        let node = self.node_mut(id);
-        let local = node.clock.local(now);
-        let Some(running) = &mut node.running else { return };
-        let mut work = Default::default();
-        running.driver.admin(local, request, super::dispatch::OPERATOR, &mut work);
-        self.dispatch(id, work);
+        self.drive(id, |it, now, work| it.admin(now, request, super::dispatch::OPERATOR, work));
     }
 
     /// Marks the situation if a leader is paused during a leadership transfer.

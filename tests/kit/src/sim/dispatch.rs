@@ -34,6 +34,7 @@ impl<S: StateMachine> Cluster<S> {
             running.writes.append(&mut work.writes);
             running.tasks.extend(work.tasks.drain(..));
         }
+        self.ask(id);
         self.write_next(id);
         self.apply_next(id);
         for load in work.loads.drain(..) {
@@ -62,6 +63,9 @@ impl<S: StateMachine> Cluster<S> {
             if let MembershipUpdate::Committed(_, membership) = members {
                 self.on_settled(&membership);
             }
+        }
+        if let Some(contradiction) = self.nodes[&id].raft().and_then(|raft| raft.contradiction()) {
+            self.report_violation(format!("{id:?} stops: {contradiction}"));
         }
         self.stop_if_removed(id);
         self.set_timer(id);
@@ -154,6 +158,7 @@ impl<S: StateMachine> Cluster<S> {
         let from = match &what {
             NodeEvent::Message(envelope, _) => envelope.from,
             NodeEvent::Packet(packet) => packet.from,
+            NodeEvent::Exchange(exchange) => exchange.report.from(),
             NodeEvent::PeerGone(peer) => *peer,
             _ => return self.handle_event(to, what),
         };
@@ -173,10 +178,14 @@ impl<S: StateMachine> Cluster<S> {
     /// Starts the next write, which contains all pending writes, unless one is in flight.
     pub(super) fn write_next(&mut self, id: NodeId) {
         let Some(running) = &mut self.node_mut(id).running else { return };
-        if running.writes.is_empty() || !running.writing.is_empty() {
+        if running.is_writing() {
             return;
         }
         running.writing = std::mem::take(&mut running.writes);
+        running.remembering = running.driver.take_knowledge();
+        if !running.is_writing() {
+            return;
+        }
         if self.nodes[&id].disk_state.stalled {
             return; // The write completes when the disk is repaired.
         }

@@ -7,19 +7,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use kontiki_core::{
-    Config, Incarnation, Index, Instant, LogPosition, LogReader as _, LogStore as _, Membership,
-    NodeId, Raft, Snapshot, Term, Write,
+    Config, Incarnation, Index, Instant, Knowledge, LogPosition, LogReader as _, LogStore as _,
+    Membership, NodeId, Raft, Snapshot, Term, Write,
 };
 use kontiki_driver::{
     Applier, Driver, DurableState, Load, Settings, SnapshotPolicy, StateMachine, Task, TaskResult,
 };
 use kontiki_storage::{
     Identity, OpenError, Options, Preparation, Recovered, SnapshotError, Snapshots, StateKept, Wal,
-    WalReader,
+    WalError, WalReader,
 };
 
 use super::Rejection;
 use super::machine::CheckedMachine;
+use super::rewind::DiskCopy;
 use super::state_disk::StateDisk;
 use super::transfer::{Incoming, Outgoing, Packet};
 use crate::clock::Clock;
@@ -44,6 +45,12 @@ pub(super) struct Node<S: StateMachine> {
     pub(super) disk_state: DiskState,
     /// The disk of the state machine, if the state machine is durable.
     pub(super) state_disk: Option<StateDisk>,
+    /// An old copy of both disks.
+    pub(super) copy: Option<DiskCopy>,
+    /// The number of times that the copy was put back.
+    pub(super) restores: u64,
+    /// The next start tells the node that it was restored.
+    pub(super) is_restored: bool,
     pub(super) clock: Clock,
     pub(super) run: u64,
     /// The founding members, or an empty membership if the node joins later.
@@ -77,6 +84,8 @@ pub(super) struct Running<S: StateMachine> {
     /// The writes of the next batch.
     pub(super) writes: Vec<Write>,
     pub(super) writing: Vec<Write>,
+    /// The knowledge that is stored after `writing`.
+    pub(super) remembering: Option<Knowledge>,
     pub(super) tasks: VecDeque<Task<Waiter>>,
     pub(super) is_applying: bool,
     /// Pending file operations by number.
@@ -85,6 +94,20 @@ pub(super) struct Running<S: StateMachine> {
     pub(super) outgoing: BTreeMap<NodeId, Outgoing>,
     /// The peers that were announced to the driver, with their disks.
     pub(super) identified: BTreeMap<NodeId, Incarnation>,
+}
+
+impl<S: StateMachine> Running<S> {
+    pub(super) fn is_writing(&self) -> bool {
+        !self.writing.is_empty() || self.remembering.is_some()
+    }
+
+    /// Performs the write in flight.
+    pub(super) fn write(&mut self) -> Result<Vec<Write>, WalError> {
+        let (writes, knowledge) = (std::mem::take(&mut self.writing), self.remembering.take());
+        self.wal.persist(&writes)?;
+        knowledge.map_or(Ok(()), |knowledge| self.wal.remember(&knowledge))?;
+        Ok(writes)
+    }
 }
 
 /// A file operation that the engine runs on a background thread.
@@ -133,6 +156,9 @@ impl<S: StateMachine> Node<S> {
             disk: SimDisk::new(),
             disk_state: DiskState::default(),
             state_disk: None,
+            copy: None,
+            restores: 0,
+            is_restored: false,
             clock,
             run: 0,
             founders,
@@ -173,7 +199,7 @@ impl<S: StateMachine> Node<S> {
     ) -> Result<Opened, OpenFailure> {
         let (dir, options) = (dir(), self.options(StateKept::Elsewhere));
         let exists = Wal::exists(&dir, &options).map_err(disk_failed)?;
-        let (wal, recovered) = if exists {
+        let (mut wal, recovered) = if exists {
             let owner = kontiki_storage::Owner { cluster_id: CLUSTER_ID, node_id: self.id() };
             Wal::open(&dir, owner, &options).map_err(open_failure)?
         } else {
@@ -181,6 +207,12 @@ impl<S: StateMachine> Node<S> {
                 Identity { cluster_id: CLUSTER_ID, node_id: self.id(), incarnation: fresh };
             Wal::create(&dir, identity, &self.founders, &options).map_err(disk_failed)?
         };
+        if self.is_restored {
+            let mut knowledge = wal.knowledge();
+            knowledge.is_restored = true;
+            wal.remember(&knowledge).map_err(disk_failed)?;
+            self.is_restored = false;
+        }
         let (applied, base) = (machine.applied(), recovered.log.base().index);
         let last = recovered.snapshot;
         if base <= applied {
@@ -237,16 +269,18 @@ impl<S: StateMachine> Node<S> {
             policy: self.policy,
             durable_state,
         };
+        let heartbeat = config.heartbeat_interval;
         let raft = Raft::restore(config, saved, seed, self.clock.local(now));
-        let raft = raft.map_err(|error| error.to_string())?;
+        let raft = raft.map_err(|error| error.to_string())?.with_knowledge(wal.knowledge());
         Ok(Running {
-            driver: Driver::new(raft, settings),
+            driver: Driver::new(raft, settings).with_reports(heartbeat),
             applier: Applier::new(machine, reader.clone(), Arc::new(snapshots.clone())),
             wal,
             reader,
             snapshots,
             writes: Vec::new(),
             writing: Vec::new(),
+            remembering: None,
             tasks: VecDeque::new(),
             is_applying: false,
             files: BTreeMap::new(),

@@ -6,8 +6,9 @@ use kontiki_core::{AdminRequest, ChangeSet, Membership, NodeId};
 use kontiki_driver::StateMachine;
 
 use super::node::dir;
+use super::rewind::Rewind;
 use super::{Action, Cluster, Mark, NodeEvent};
-use crate::cluster::{Image, Link};
+use crate::cluster::{Image, Link, Store};
 use crate::disk::{Fault, SimDisk};
 use crate::oracles::NodeView as _;
 
@@ -78,7 +79,10 @@ impl<S: StateMachine> Cluster<S> {
             }
             Action::Fill(_, bytes) => self.nodes[&id].disk.limit_growth(Some(bytes)),
             Action::Rot(_, seed) => self.rot(id, seed),
-            Action::Misdirect(_, seed) => self.misdirect(id, seed),
+            Action::Misdirect(_, seed) => match Rewind::numbered(seed) {
+                Some(step) => self.rewind(id, step),
+                None => self.misdirect(id, seed),
+            },
             Action::Wipe(_) => self.wipe(id),
             Action::Skip(_, ms) => self.skip(id, Duration::from_millis(ms)),
             Action::Campaign(_) => self.campaign(id),
@@ -142,7 +146,7 @@ impl<S: StateMachine> Cluster<S> {
     pub(super) fn work(&mut self, id: NodeId) {
         let node = self.node_mut(id);
         let was = std::mem::take(&mut node.disk_state);
-        let is_waiting = node.running.as_ref().is_some_and(|it| !it.writing.is_empty());
+        let is_waiting = node.running.as_ref().is_some_and(|it| it.is_writing());
         if was.stalled && is_waiting {
             let after = self.disk_time(id);
             self.schedule_for_node(id, after, NodeEvent::Written);
@@ -218,13 +222,18 @@ impl<S: StateMachine> Cluster<S> {
         self.crash(id, false);
         self.log_event(|| format!("{id:?} gets an empty disk at {:?}", dir()));
         self.node_mut(id).disk = SimDisk::new();
+        self.node_mut(id).copy = None;
         if let Some(disk) = &self.nodes[&id].state_disk {
-            disk.wipe();
+            disk.replace(Default::default());
         }
         let founders = self.nodes[&id].founders.clone();
         let mut monitor = self.monitor.lock();
         monitor.oracles.on_new_disk(id);
-        monitor.shadow(id).lose(Image::new(founders, Default::default(), Vec::new()));
+        monitor.shadow(id).replace(Store::new(Image::new(
+            founders,
+            Default::default(),
+            Vec::new(),
+        )));
         drop(monitor);
         self.start(id);
     }
@@ -245,11 +254,13 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Returns whether too many logs are damaged to elect a leader.
+    /// Returns whether too many logs are damaged or restored to elect a leader.
     pub(super) fn may_have_no_leader(&self) -> bool {
         let is_whole = |id: NodeId| {
             let raft = self.nodes.get(&id).and_then(|node| node.raft());
-            raft.is_some_and(|raft| raft.repair_target().is_none())
+            raft.is_some_and(|raft| {
+                raft.repair_target().is_none() && raft.awaited_voters().is_none()
+            })
         };
         let mut monitor = self.monitor.lock();
         let stuck = monitor.shadows.values().any(|shadow| {
@@ -281,6 +292,9 @@ const NAMES: &[&str] = &[
     "rot",
     "misdirect",
     "wipe",
+    "copy",
+    "restore",
+    "restore-secretly",
     "skip",
     "campaign",
     "network",

@@ -184,6 +184,10 @@ impl<S: StateMachine> Cluster<S> {
                 continue; // A wiped node may know only members that were removed.
             }
             let other = running.driver.raft();
+            let is_down = |id| self.nodes.get(&id).is_none_or(|node| !node.is_up());
+            if other.awaited_voters().is_some_and(|mut awaited| awaited.any(is_down)) {
+                continue; // A restored node waits until this voter is back or removed.
+            }
             if other.last() != last || other.applied_index() != last.index {
                 return Err(format!("{:?} has not caught up with {leader:?}", member.id));
             }

@@ -18,7 +18,7 @@ pub(super) struct Shadow {
     pub(super) clock: Clock,
     /// The disk was damaged, so the node may lose entries. It must then know how many it lost.
     pub(super) is_damaged: bool,
-    /// The contents of the disk that was replaced.
+    /// The most up-to-date of the disks that were replaced.
     lost: Option<Image>,
     /// The disk of the state machine, if the state machine is durable.
     state_disk: Option<StateDisk>,
@@ -53,10 +53,11 @@ impl Shadow {
         self.store.publish(SnapshotFile { snapshot, machine: Default::default() });
     }
 
-    /// Replaces the disk by an empty one.
-    pub(super) fn lose(&mut self, empty: Image) {
-        self.lost.get_or_insert(self.store.durable().clone());
-        (self.store, self.is_damaged) = (Store::new(empty), true);
+    /// Replaces the disk by an empty one, or by an old copy.
+    pub(super) fn replace(&mut self, other: Store) {
+        let had = self.store.after_crash(usize::MAX);
+        self.lost = self.lost.take().into_iter().chain([had]).max_by_key(Image::last);
+        (self.store, self.is_damaged) = (other, true);
     }
 
     pub(super) fn sync(&mut self, ticket: Ticket) {

@@ -1,6 +1,6 @@
 //! Starts, stops and crashes nodes.
 
-use kontiki_core::{Incarnation, Index, Instant, LogStore as _, NodeId};
+use kontiki_core::{Incarnation, Index, Instant, NodeId};
 use kontiki_driver::trace::RecordKind;
 use kontiki_driver::{StateMachine, build_snapshot};
 
@@ -101,7 +101,9 @@ impl<S: StateMachine> Cluster<S> {
         let monitor = &mut *guard;
         let shadow = monitor.shadow(id);
         (shadow.run, shadow.applied) = (node.run, running.driver.raft().applied_index());
-        monitor.recording.on_launch(id, node.run, node.incarnation);
+        // A trace must not hold a restored disk to the promises of the one that it replaced.
+        let disk = node.incarnation.wrapping_add(node.restores);
+        monitor.recording.on_launch(id, node.run, disk);
         monitor.oracles.on_start(id, running.driver.raft(), &monitor.shadows[&id]);
         drop(guard);
         running.driver.observe(self.monitor.observer(id));
@@ -191,11 +193,8 @@ impl<S: StateMachine> Cluster<S> {
     /// Executes the operations in flight until the disk stops working.
     fn finish_pending_io(&mut self, running: &mut Running<S>) {
         let writes_first = self.dice.disk.chance(700);
-        let write = |running: &mut Running<S>| {
-            if !running.writing.is_empty() {
-                let _ = running.wal.persist(&running.writing); // The process dies first.
-            }
-        };
+        // Ignore the result: the process dies first.
+        let write = |running: &mut Running<S>| drop(running.write());
         if writes_first {
             write(running);
         }

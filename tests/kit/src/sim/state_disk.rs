@@ -126,11 +126,11 @@ impl StateDisk {
         contents.written.clear();
     }
 
-    /// Replaces the disk by an empty one.
-    pub(super) fn wipe(&self) {
+    /// Replaces the disk by one with this state.
+    pub(super) fn replace(&self, state: State) {
         let mut contents = self.lock();
         contents.written.clear();
-        contents.synced = State::default();
+        contents.synced = state;
     }
 
     fn lock(&self) -> MutexGuard<'_, Contents> {

@@ -7,6 +7,7 @@ use kontiki_core::{Change, NewMember, NodeId};
 
 use super::action::{Action, NetworkFaults};
 use super::plan::{Plan, Settings};
+use super::rewind::add_restores;
 use super::state_disk::StateMedium;
 use crate::cluster::{Dice, node};
 use crate::disk::Operation;
@@ -132,7 +133,11 @@ pub fn plan(seed: u64, faults: &Faults, nodes: Option<u64>) -> Plan {
     }
     let mut actions = swarm.actions;
     actions.sort_by_key(|(at, _)| *at);
-    Plan { seed, nodes, settings, actions }
+    let mut plan = Plan { seed, nodes, settings, actions };
+    if chosen.iter().any(|(fault, _)| *fault == Fault::Damage) && seed.is_multiple_of(2) {
+        add_restores(&mut plan);
+    }
+    plan
 }
 
 fn settings(dice: &mut Dice, faults: &Faults) -> Settings {

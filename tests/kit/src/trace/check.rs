@@ -131,6 +131,12 @@ impl Checker {
         self.figures
     }
 
+    /// Notes that the next start of `node` is on an old copy of its disk, which has lost its last
+    /// entries and votes. The node must still not vote for two others in a term.
+    pub fn expect_restore(&mut self, node: u64) {
+        self.nodes.remove(&node);
+    }
+
     /// Checks the next record.
     ///
     /// # Errors

@@ -133,3 +133,26 @@ fn commits_nothing_without_a_quorum() {
         "only one of the seeds may damage N1"
     );
 }
+
+/// N1 and N2 have entries that N3 lacks. N2 is restored from a copy, and left alone with N3.
+#[test]
+fn a_restored_node_and_a_stale_one_elect_no_leader() {
+    for restore in ["restore N2", "restore-secretly N2"] {
+        let actions = [
+            (3000, "copy N2"),
+            (3000, "cut N3"),
+            (6500, restore),
+            (6500, "heal"),
+            (6500, "cut N1"),
+        ];
+        let actions = actions.map(|(at, action)| (at, action.parse().expect("valid"))).into();
+        let settings = Settings { fault_phase_ms: 12_000, ..Settings::default() };
+        let plan = Plan { seed: 1, nodes: 3, settings, actions };
+        let (report, timeline) = sim::run_with_timeline(&plan);
+        report.unwrap_or_else(|violation| panic!("{violation}\n{plan}"));
+        let since = timeline.iter().skip_while(|line| !line.contains("N2 is restored"));
+        let alone: Vec<_> = since.take_while(|line| !line.contains("are repaired")).collect();
+        assert!(alone.iter().any(|line| line.contains("N3 is pre-candidate")), "{alone:#?}");
+        assert!(!alone.iter().any(|line| line.contains("is leader")), "{alone:#?}");
+    }
+}

@@ -10,17 +10,33 @@
 use super::ledger::Ledger;
 use super::node::Node;
 use super::{RuleViolation, Verdict, ensure};
-use crate::trace::{Line, MessageSummary, Persist, Role, Start};
+use crate::trace::{HardStateMark, Line, MessageSummary, Persist, Role, Start};
 
 pub(super) fn on_start(ledger: &mut Ledger, node: &Node, start: &Start, line: Line) -> Verdict {
-    let state = start.hard_state;
-    state.vote.map_or(Ok(()), |vote| record_vote(ledger, (node.id, state.term), vote, line))
+    if node.disk != start.disk {
+        // The candidacies of another disk have ended, and no node may know of them.
+        ledger
+            .votes
+            .retain(|(voter, _), (candidate, _)| (*voter, *candidate) != (node.id, node.id));
+    }
+    record_stored_vote(ledger, node, start.hard_state, line)
 }
 
 /// A vote counts once it is durable or sent. Before that, a crash may undo it.
 pub(super) fn on_persisted(ledger: &mut Ledger, node: &Node, line: Line) -> Verdict {
-    let state = node.promised;
-    state.vote.map_or(Ok(()), |vote| record_vote(ledger, (node.id, state.term), vote, line))
+    record_stored_vote(ledger, node, node.promised, line)
+}
+
+/// A stored vote for the node itself counts only when it campaigns, because a node also abstains in
+/// this way.
+fn record_stored_vote(
+    ledger: &mut Ledger,
+    node: &Node,
+    state: HardStateMark,
+    line: Line,
+) -> Verdict {
+    let vote = state.vote.filter(|vote| *vote != node.id);
+    vote.map_or(Ok(()), |vote| record_vote(ledger, (node.id, state.term), vote, line))
 }
 
 pub(super) fn on_persist(node: &Node, write: &Persist) -> Verdict {

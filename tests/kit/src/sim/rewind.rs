@@ -1,0 +1,149 @@
+//! Disks that go back in time: a node is restored from an old copy of its disks.
+
+use kontiki_core::{LogPosition, NodeId};
+use kontiki_driver::StateMachine;
+
+use super::state_disk::State;
+use super::{Action, Cluster, Plan, minority};
+use crate::cluster::{Dice, Store, node};
+use crate::disk::{Image, SimDisk};
+use crate::oracles::NodeView as _;
+
+/// A step of a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rewind {
+    /// Copies the disks of the node at one instant, whether it runs or not.
+    Copy,
+    /// Puts the copy back, and starts the node as restored.
+    Restore,
+    /// Puts the copy back, and starts the node without telling it. It first meets a node that knows
+    /// all its lost entries to be committed. If there is none, nothing is guaranteed, so the node
+    /// is told.
+    RestoreSecretly,
+}
+
+/// The steps with their words in a plan. [`Action`] cannot get more variants without breaking
+/// programs that match it, so the steps are the largest numbers of [`Action::Misdirect`].
+const STEPS: [(Rewind, &str, u64); 3] = [
+    (Rewind::Copy, "copy", u64::MAX),
+    (Rewind::Restore, "restore", u64::MAX - 1),
+    (Rewind::RestoreSecretly, "restore-secretly", u64::MAX - 2),
+];
+
+impl Rewind {
+    pub(super) fn action(self, id: NodeId) -> Action {
+        Action::Misdirect(id, STEPS[self as usize].2)
+    }
+
+    pub(super) fn word(self) -> &'static str {
+        STEPS[self as usize].1
+    }
+
+    pub(super) fn named(word: &str) -> Option<Self> {
+        STEPS.iter().find(|step| step.1 == word).map(|step| step.0)
+    }
+
+    pub(super) fn numbered(number: u64) -> Option<Self> {
+        STEPS.iter().find(|step| step.2 == number).map(|step| step.0)
+    }
+}
+
+/// A copy of the disks of a node.
+#[derive(Clone)]
+pub(super) struct DiskCopy {
+    log: Image,
+    state: Option<State>,
+    shadow: Store,
+}
+
+/// Adds restores to a plan. Each cuts off some nodes first, and then leaves the restored node in a
+/// majority with them.
+pub(super) fn add_restores(plan: &mut Plan) {
+    let mut dice = Dice::new(plan.seed.rotate_left(32));
+    let nodes: Vec<NodeId> = minority(plan).into_iter().collect();
+    let mut at = 1500 + dice.below(3000);
+    while at < plan.settings.fault_phase_ms && !nodes.is_empty() {
+        let id = dice.pick(&nodes);
+        let mut stale: Vec<NodeId> = (1..=plan.nodes).map(node).filter(|it| *it != id).collect();
+        stale.rotate_left(dice.below(plan.nodes - 1) as usize);
+        let informed = stale.split_off(plan.nodes as usize / 2);
+        let with_restored = |others: &[NodeId]| [others, &[id]].concat();
+        let restored_at = at + dice.pick(&[100, 700, 3000]);
+        let alone_at = restored_at + dice.pick(&[0, 0, 30, 300]);
+        let healed_at = alone_at + dice.pick(&[500, 3000, 3000]);
+        plan.actions.extend([
+            (at, Rewind::Copy.action(id)),
+            (at, Action::Split(with_restored(&informed), stale.clone())),
+            (restored_at, dice.pick(&[Rewind::Restore, Rewind::RestoreSecretly]).action(id)),
+            (alone_at, Action::Heal),
+            (alone_at, Action::Split(with_restored(&stale), informed)),
+            (healed_at, Action::Heal),
+        ]);
+        at = healed_at + dice.below(3000);
+    }
+    plan.actions.sort_by_key(|(at, _)| *at);
+}
+
+impl<S: StateMachine> Cluster<S> {
+    pub(super) fn rewind(&mut self, id: NodeId, step: Rewind) {
+        let node = &self.nodes[&id];
+        // The group cannot be protected from a disk that it does not know yet; see `wipe`.
+        if !self.minority.contains(&id) || node.rejected.is_some() || !self.is_known(id) {
+            return;
+        }
+        if step == Rewind::Copy {
+            let state = node.state_disk.as_ref().map(|disk| disk.newest());
+            let shadow = self.monitor.lock().shadow(id).store.clone();
+            self.node_mut(id).copy = Some(DiskCopy { log: node.disk.image(), state, shadow });
+            return;
+        }
+        let Some(copy) = node.copy.clone() else { return };
+        let witness = self.witness_of(id).filter(|_| step == Rewind::RestoreSecretly);
+        self.crash(id, false);
+        let told = if witness.is_some() { "unknowingly" } else { "and knows it" };
+        self.log_event(|| format!("{id:?} is restored from a copy {told}"));
+        let node = self.node_mut(id);
+        node.disk = SimDisk::from_image(copy.log);
+        node.disk_state = Default::default();
+        node.is_restored = witness.is_none();
+        node.restores += 1;
+        if let (Some(disk), Some(state)) = (&node.state_disk, copy.state) {
+            disk.replace(state);
+        }
+        self.monitor.lock().shadow(id).replace(copy.shadow);
+        self.monitor.lock().oracles.on_restore(id);
+        self.start(id);
+        if let Some(witness) = witness {
+            self.meet(id, witness);
+        }
+    }
+
+    /// Returns another node that knows a committed entry after all promises of the running `id`.
+    fn witness_of(&self, id: NodeId) -> Option<NodeId> {
+        let own = self.nodes[&id].raft().filter(|raft| raft.awaited_voters().is_none())?;
+        let had = own.repair_target().map_or(own.last(), |target| target.last.max(own.last()));
+        let lost = self.monitor.lock().shadows[&id].lost().map(|image| image.last());
+        let promised = had.max(lost.unwrap_or_default());
+        let others = self.nodes.values().filter(|node| node.id() != id && node.is_up());
+        let mut others = others.filter_map(|node| node.raft());
+        let witness = others.find(|raft| {
+            let index = raft.commit_index();
+            let committed = LogPosition { term: raft.term_at(index).unwrap_or_default(), index };
+            committed >= promised && committed.term >= own.term()
+        });
+        witness.map(|raft| raft.id())
+    }
+
+    /// Lets `id` receive the report of `witness`, and store it, before anything else happens.
+    fn meet(&mut self, id: NodeId, witness: NodeId) {
+        let Some(question) = self.drive(id, |driver, _, _| driver.raft().clone().report()) else {
+            // The node cannot start now, so tell it when it can.
+            self.node_mut(id).is_restored = true;
+            return;
+        };
+        if let Some(answer) = self.drive(witness, |it, now, work| it.answer(now, &question, work)) {
+            self.drive(id, |driver, now, work| driver.on_answer(now, 0, &answer, work));
+            self.on_written(id);
+        }
+    }
+}
