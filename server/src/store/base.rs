@@ -149,6 +149,16 @@ impl Base {
         Ok(Self { keys, revisions, index, tables, taken_at, mark, local, disk_bytes })
     }
 
+    /// Counts the keys if the mark has none, as in stores of the first release.
+    pub fn with_key_count(mut self) -> Result<Self, StoreError> {
+        if self.local.keys == 0 {
+            for row in self.keys.range(..) {
+                self.local.keys += u64::from(row?.0 != MARK);
+            }
+        }
+        Ok(self)
+    }
+
     /// Returns the version of `key` at revision `at`.
     pub fn find(&self, key: &[u8], at: i64) -> Result<Option<Version>, StoreError> {
         if let Some(row) = self.keys.get(&key_row(key))? {

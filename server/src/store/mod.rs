@@ -146,7 +146,7 @@ impl Store {
     /// content is [damaged](StoreError::is_damage) or in a newer format. Damaged files are not
     /// changed.
     pub fn open(path: &Path, options: &Options) -> Result<(Self, StoreReader), StoreError> {
-        let base = Base::read(Tables::open(path, options.cache_bytes)?)?;
+        let base = Base::read(Tables::open(path, options.cache_bytes)?)?.with_key_count()?;
         let shared = Arc::new(Shared::new(State::new(base)?));
         let merger = Merger::start(&shared.directory)?;
         let flusher = Flusher::start(&shared, options.flush_interval)?;

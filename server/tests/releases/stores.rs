@@ -54,10 +54,7 @@ fn stores_open_without_their_log() {
         let opened = Store::open(&dir.path().join("node/store"), &Options::default());
         let (_store, reader) = opened.expect("the store opens");
         assert_eq!((reader.compacted(), reader.revision()), (5, content.revision()));
-        // The first release did not store the number of keys.
-        if !release.is_first() {
-            assert_eq!(reader.keys(), if content == Content::Keys { 7 } else { 8 });
-        }
+        assert_eq!(reader.keys(), if content == Content::Keys { 7 } else { 8 });
         assert_eq!(reader.lease(7).is_some(), content >= Content::Leases);
     }
 }
