@@ -70,10 +70,11 @@ fn writer(outputs: &[LogOutput]) -> Result<BoxMakeWriter, Failure> {
 fn libraries_at_most(level: &str) -> String {
     match level.to_ascii_lowercase().as_str() {
         "debug" | "trace" => LIBRARIES.to_owned(),
-        // At `info`, these two log every file that they open.
+        // At `info`, these two log every file that they open, and dumps of errors that the store
+        // reports itself.
         "info" => {
-            let quiet = LIBRARIES.replace("fjall=info", "fjall=warn");
-            quiet.replace("lsm_tree=info", "lsm_tree=warn")
+            let quiet = LIBRARIES.replace("fjall=info", "fjall=off");
+            quiet.replace("lsm_tree=info", "lsm_tree=off")
         }
         quieter => LIBRARIES.replace("=info", &format!("={quieter}")),
     }

@@ -76,7 +76,7 @@ impl Hub {
             () = self.run_permission_checks() => Ok(()),
         };
         if let Err(failure) = outcome {
-            tracing::error!(?failure, "cannot read the store, closing all watches");
+            tracing::error!(%failure, "cannot read the store, closing all watches");
             self.end();
         }
     }
