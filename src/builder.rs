@@ -45,6 +45,7 @@ pub struct Builder {
     metadata: Vec<(u64, String)>,
     join: Vec<String>,
     data_dir: PathBuf,
+    is_restored: bool,
     listen: Vec<String>,
     tls: Option<PeerTls>,
     config: Settings,
@@ -79,6 +80,7 @@ impl Builder {
             metadata: Vec::new(),
             join: Vec::new(),
             data_dir: PathBuf::from("raft"),
+            is_restored: false,
             listen: Vec::new(),
             tls: None,
             config: Settings::default(),
@@ -137,6 +139,18 @@ impl Builder {
         self
     }
 
+    /// Tells the node that its directory was put back from a copy, such as a disk image, so that it
+    /// has forgotten its latest votes and entries. Use this for the first start afterwards only.
+    ///
+    /// The node neither votes nor acknowledges entries until all other voters have reported their
+    /// state, also if it restarts meanwhile. [`Status::awaited_voters`](crate::status::Status) names
+    /// them. Remove a voter that is gone for good.
+    #[must_use]
+    pub fn restored(mut self) -> Self {
+        self.is_restored = true;
+        self
+    }
+
     /// Adds an address to listen on. By default the node listens on its address among the members.
     #[must_use]
     pub fn listen(mut self, address: impl Into<String>) -> Self {
@@ -182,9 +196,10 @@ impl Builder {
         self
     }
 
-    /// Sets the least time without a heartbeat after which a node starts an election. Each node
-    /// waits up to twice as long, at random. A leader that does not hear from a majority for this
-    /// long steps down. 1 s by default; at least five heartbeats.
+    /// Sets the time scale of elections. Followers replace a silent leader after half of it, or
+    /// after all of it if long pauses are usual. A node without a leader campaigns after one to two
+    /// times as long, at random. A leader that does not hear from a majority for this long steps
+    /// down. 1 s by default; at least five heartbeats.
     #[must_use]
     pub fn election_timeout(mut self, timeout: Duration) -> Self {
         self.config.election_timeout = Some(timeout);

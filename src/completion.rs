@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{Entries, LogPosition, NodeId, Snapshot, SnapshotSource, Term, Ticket};
+use kontiki_core::{
+    Entries, LogPosition, NodeId, PeerReport, Snapshot, SnapshotSource, Term, Ticket,
+};
 use kontiki_driver::{TaskError, TaskOutput};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::transfers::TransferId;
+use crate::transport::IncomingReport;
 
-/// The result of an operation that the driver requested. There is one for each request, so the
-/// queue of reports needs no limit.
+/// The result of an operation that the driver requested. There is one for each request, and the
+/// questions of peers have their own limit, so the queue needs none.
 pub(crate) enum Completion<A> {
     Persisted(Ticket),
     StorageFailed(String),
@@ -18,6 +21,8 @@ pub(crate) enum Completion<A> {
     Built { snapshot: Snapshot, result: Result<(), String> },
     Opened { transfer: TransferId, peer: NodeId, term: Term, source: Opened },
     SnapshotSent { transfer: TransferId, peer: NodeId, last: Option<LogPosition> },
+    Answer { round: u64, report: PeerReport },
+    Question(IncomingReport),
 }
 
 /// The newest snapshot, or the reason why it cannot be sent.

@@ -3,6 +3,7 @@
 
 mod complete;
 mod dispatch;
+mod reports;
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -46,6 +47,8 @@ pub(crate) struct Engine<S: StateMachine, L, T> {
     pub(crate) shutdown_grace: Duration,
     /// The time that a failed node has to send its last messages.
     pub(crate) send_grace: Duration,
+    /// The time that a peer has to answer a report.
+    pub(crate) report_timeout: Duration,
     pub(crate) requested: mpsc::Receiver<Request<S::Response>>,
     /// Closes when the last handle is dropped.
     pub(crate) handles: oneshot::Receiver<Infallible>,
@@ -118,6 +121,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         while let Ok(request) = self.requested.try_recv() {
             self.reject(request, RequestResult::Stopped);
         }
+        self.driver.write_commit(self.now(), &mut self.work);
         self.driver.stop(&mut self.work);
         self.work.tasks.clear(); // The entries are in the log, and are applied after a restart.
         self.dispatch();
@@ -310,6 +314,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
     /// Returns the reason to stop once the shutdown is complete or has taken too long.
     fn finished_shutdown(&mut self, now: Instant) -> Option<StopReason> {
         let raft = self.driver.raft();
+        if let Some(contradiction) = raft.contradiction() {
+            return Some(StopReason::WrongDisk(contradiction.to_string()));
+        }
         if raft.is_removed() && raft.role() != RoleKind::Leader {
             return Some(StopReason::Removed);
         }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use kontiki_core::{ChangeError, ConfigError, Index, NodeId, RestoreError};
+use kontiki_core::{ChangeError, ConfigError, Contradiction, Index, NodeId, RestoreError};
 use kontiki_driver::Rejected;
 use kontiki_driver::codec::CodecError;
 
@@ -324,6 +324,9 @@ pub enum StartError {
         /// The index after which the log begins.
         base: Index,
     },
+    /// The node has committed entries that its group has lost. Nothing was changed.
+    #[error("{0}")]
+    Contradiction(Contradiction),
     /// The operating system cannot create a thread.
     #[error("cannot start a thread")]
     Thread(#[source] std::io::Error),
@@ -365,7 +368,8 @@ pub enum StopReason {
          it again"
     )]
     Removed,
-    /// The group knows this member with another disk, or the member runs twice. Replace the member.
+    /// The group knows this member with another disk, the member runs twice, or its committed
+    /// entries contradict the leader's. Replace the member.
     #[error("{0}")]
     WrongDisk(String),
 }

@@ -60,8 +60,9 @@
 //! - **[`App::apply`] is deterministic.** The effect and the response depend only on the state, the
 //!   command and the [`Context`]. Do not use the clock of the machine, randomness, I/O, or the
 //!   order of a `HashMap` in it: nodes would get different states. Pass such values in the command.
-//! - **A data directory belongs to one node permanently.** Do not copy or restore it, and never
-//!   give the id of a lost node to another one: add a new node with a new id instead.
+//! - **A data directory belongs to one node permanently.** Never give the id of a lost node to
+//!   another one: add a new node with a new id instead. After you have put the directory back from
+//!   a copy, start the node as [`restored`](Builder::restored).
 //! - **The network between the nodes is trusted**, unless they have certificates; see
 //!   [`Builder::tls`].
 //!
@@ -173,7 +174,8 @@ pub mod membership {
 /// The interfaces for your own log store and snapshot store.
 pub mod storage {
     pub use kontiki_core::{
-        Entries, HardState, LogPosition, LogReader, LogStore, RepairTarget, Saved, Snapshot,
-        SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore, TermRuns, Write,
+        Contradiction, Entries, HardState, Knowledge, LogPosition, LogReader, LogStore,
+        RepairTarget, Saved, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
+        TermRuns, Write,
     };
 }

@@ -10,6 +10,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::apply;
 use crate::clock::Clock;
+use crate::completion::Completion;
 use crate::engine::{Engine, Views};
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
@@ -17,7 +18,7 @@ use crate::link::{Link, Shared};
 use crate::persist;
 use crate::status::{Leadership, LeadershipWatch, Members, Status};
 use crate::transfers::Transfers;
-use crate::transport::{Notice, Peers, Questions};
+use crate::transport::{Notice, Peers, Questions, ReportReceiver};
 
 /// The maximum number of requests in the driver's queue. Further callers wait.
 const REQUESTS_MAX: usize = 4096;
@@ -150,6 +151,14 @@ where
     let disk = config.raft.incarnation.map(Incarnation::get);
     let recorder = config.trace.map(|sink| Recorder::new(run(clock, disk), sink));
     let raft = Raft::restore(config.raft, saved, rand::random(), Instant(0))?;
+    let raft = raft.with_knowledge(store.knowledge());
+    if let Some(contradiction) = raft.contradiction() {
+        return Err(StartError::Contradiction(contradiction));
+    }
+    if let Some(voters) = raft.awaited_voters() {
+        tracing::warn!(voters = ?voters.collect::<Vec<_>>(), "this node was restored from a copy; it \
+            takes no part until these voters have reported");
+    }
 
     let (reports, completions) = mpsc::unbounded_channel();
     let (requests, requested) = mpsc::channel(REQUESTS_MAX);
@@ -170,10 +179,15 @@ where
     let settings = Settings { election_timeout: timeout, policy, durable_state };
     let id = raft.id();
     let leader = LeadershipWatch(leadership_seen.clone());
-    let questions = Questions::start(id, &transport, leader, config.call_timeout);
+    let queue = reports.clone();
+    // Ignore the error: the driver has stopped.
+    let receiver =
+        ReportReceiver::new(move |report| drop(queue.send(Completion::Question(report))));
+    let questions = Questions::start(id, &transport, leader, config.call_timeout, receiver);
     // Keep the last election timeout for the leader's answer.
     let retry_timeout = config.call_timeout.saturating_sub(timeout);
-    let mut driver = Driver::new(raft, settings).with_retry_timeout(retry_timeout);
+    let driver = Driver::new(raft, settings).with_retry_timeout(retry_timeout);
+    let mut driver = driver.with_reports(heartbeat);
     if let Some(mut recorder) = recorder.clone() {
         recorder.start(clock.now(), driver.raft());
         driver.observe(Box::new(recorder));
@@ -184,6 +198,7 @@ where
         clock,
         shutdown_grace: timeout,
         send_grace: heartbeat,
+        report_timeout: timeout,
         requested,
         handles,
         inbox,

@@ -119,9 +119,12 @@ pub struct Status {
     pub applied: Index,
     /// The last index of the newest snapshot.
     pub snapshot: Index,
-    /// The end that the log had before it was damaged. Set until the log reaches it again;
-    /// meanwhile the node does not campaign.
+    /// The end that the log had before it was damaged, or restored from an old copy. Set until the
+    /// log reaches it again; meanwhile the node does not campaign.
     pub repair_target: Option<RepairTarget>,
+    /// The voters whose reports this [restored](crate::Builder::restored) node waits for. Meanwhile
+    /// it neither votes nor acknowledges entries. `None` if it does not wait.
+    pub awaited_voters: Option<Vec<NodeId>>,
     /// The member to which this leader is transferring its leadership.
     pub transferring_to: Option<NodeId>,
     /// Whether a write to the log takes longer than the disk stall timeout.
@@ -163,6 +166,7 @@ impl Status {
             applied: Index::ZERO,
             snapshot: Index::ZERO,
             repair_target: None,
+            awaited_voters: None,
             transferring_to: None,
             is_storage_stalled: false,
             peers: Vec::new(),
@@ -171,7 +175,7 @@ impl Status {
         status
     }
 
-    /// Updates the status. Called after every turn, so it must not allocate.
+    /// Updates the status. Called after every turn, so it must not allocate in normal operation.
     pub(crate) fn refresh(&mut self, raft: &Raft, transfers: &Transfers) {
         let before = std::mem::replace(&mut self.leadership, Leadership::of(raft)).leader;
         let is_new = self.leadership.leader.is_some() && self.leadership.leader != before;
@@ -186,6 +190,7 @@ impl Status {
         self.applied = raft.applied_index();
         self.snapshot = raft.snapshot().index;
         self.repair_target = raft.repair_target();
+        self.awaited_voters = raft.awaited_voters().map(Iterator::collect);
         self.transferring_to = raft.transferring_to();
         self.is_storage_stalled = raft.is_stalled();
         self.peers.clear();

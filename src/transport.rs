@@ -1,6 +1,7 @@
 //! The interface for your own transport.
 
 mod questions;
+mod reports;
 
 use std::fmt;
 use std::future::ready;
@@ -12,6 +13,7 @@ use kontiki_core::{Index, LogPosition, Membership, NodeId, Snapshot, SnapshotSou
 
 pub(crate) use questions::{AnswerFn, Questions};
 pub use questions::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
+pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};
 
 /// A transport that follows membership changes, sends snapshots and carries questions. The default
 /// methods do none of this, which suffices for a group that needs none of it.
@@ -38,6 +40,9 @@ pub trait Peers: Transport {
 
     /// Sends a question to `peer` at most once, and returns the reply of its [`Answerer`]. Must not
     /// block. The node drops the future at its call timeout.
+    ///
+    /// The nodes also ask each other about their logs. Without questions, a node that was restored
+    /// from an old copy is protected only by a leader's heartbeats.
     ///
     /// # Errors
     /// Fails with [`AskError::Unsupported`] or [`AskError::Unreachable`].

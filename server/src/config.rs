@@ -188,6 +188,8 @@ pub struct ServeConfig {
     pub lease_checkpoint_interval: Duration,
     /// The duration after which a log write counts as stalled.
     pub disk_stall_timeout: Duration,
+    /// The data directory was put back from a copy. Applies to one start, so no file can set it.
+    pub is_restored: bool,
     /// Whether membership changes that leave no quorum of live voters are rejected.
     pub strict_reconfig_check: bool,
     /// The data size above which writes are rejected. `None`: unlimited.
@@ -297,6 +299,7 @@ impl ServeConfig {
             tls_protocol,
             self_signed_cert_validity,
             lease_reads,
+            is_restored: false,
             lease_checkpoint_interval: Duration::from_millis(size(
                 "lease-checkpoint-interval",
                 settings.lease_checkpoint_interval,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kontiki_core::{Change, Incarnation, Member, Membership, NodeId};
+use kontiki_core::{Change, Incarnation, LogStore, Member, Membership, NodeId};
 use kontiki_grpc::{ClusterId, Discovered, PeerTls, discover};
 use kontiki_storage::{Identity, OpenError, Options, Owner, Recovered, StateKept, Wal};
 use tokio::net::TcpListener;
@@ -32,6 +32,13 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
     options.state_kept = StateKept::Elsewhere;
 
     let exists = Wal::exists(&builder.data_dir, &options).map_err(storage_error)?;
+    if builder.is_restored && !exists {
+        return Err(StartError::Settings(format!(
+            "this node is started as restored, but {} contains no log; restore the copy there, or \
+             correct the data directory",
+            builder.data_dir.display()
+        )));
+    }
     let founders = if exists { None } else { builder.founders(id)? };
     // Bind the known addresses first, so that a failure leaves the disk unchanged.
     let has_tls = builder.tls.is_some();
@@ -40,7 +47,7 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
     let knows_members = |recovered: &Recovered| {
         recovered.memberships.iter().any(|(_, known)| !known.members().is_empty())
     };
-    let (log, recovered, others) = match begun {
+    let (mut log, recovered, others) = match begun {
         Some((log, recovered)) if builder.join.is_empty() || knows_members(&recovered) => {
             builder.note_founders(&recovered);
             if listeners.is_empty() {
@@ -75,6 +82,11 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
             (log, recovered, addresses(&found.membership))
         }
     };
+    if builder.is_restored {
+        let mut knowledge = log.knowledge();
+        knowledge.is_restored = true;
+        log.remember(&knowledge).map_err(storage_error)?;
+    }
     let incarnation = Incarnation::new(recovered.identity.incarnation);
     config.raft.incarnation = incarnation;
     let incarnation = incarnation.ok_or_else(|| {

@@ -187,7 +187,7 @@ async fn pass_on(mut events: mpsc::Receiver<PeerEvent>, notices: mpsc::Sender<No
                 continue;
             }
             PeerEvent::Unknown { node, address } => {
-                tracing::info!(%node, address, "refused a node that is not a member");
+                tracing::info!(%node, address, "admitted a member that this node does not know yet");
                 continue;
             }
             PeerEvent::Twins { peer } => {

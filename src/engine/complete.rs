@@ -9,7 +9,7 @@ use super::{AnswerOf, Engine};
 use crate::completion::{Completion, Opened};
 use crate::error::StopReason;
 use crate::transfers::TransferId;
-use crate::transport::{Notice, OutgoingSnapshot, Peers};
+use crate::transport::{IncomingReport, Notice, OutgoingSnapshot, Peers};
 
 impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
     /// Handles a completed or failed operation. Returns the reason if the node must stop.
@@ -21,6 +21,15 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         let input = match done {
             Completion::Persisted(ticket) => Input::Persisted(ticket),
             Completion::Loaded { peer, entries } => Input::Loaded { peer, entries },
+            Completion::Question(IncomingReport { report, answer, .. }) => {
+                // Ignore the error: the peer has cancelled its question.
+                let _ = answer.send(self.driver.answer(now, &report, &mut self.work));
+                return None;
+            }
+            Completion::Answer { round, report } => {
+                self.on_answer(now, round, &report);
+                return None;
+            }
             Completion::Task(Ok(done)) => return self.on_done(now, done),
             Completion::Task(Err(TaskError::Storage(reason))) => {
                 return Some(self.fail(now, StopReason::Storage(reason)));

@@ -7,6 +7,7 @@ use kontiki_driver::{Load, MembershipUpdate, SnapshotJob, StateMachine};
 
 use super::Engine;
 use crate::completion::{Completion, Opened, Reports};
+use crate::persist::Job;
 use crate::transport::Peers;
 
 impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
@@ -18,8 +19,13 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         }
         if !work.writes.is_empty() {
             // Ignore the error: the storage thread has reported why it ended.
-            let _ = self.writes.send(std::mem::take(&mut work.writes));
+            let _ = self.writes.send(Job::Write(std::mem::take(&mut work.writes)));
         }
+        self.remember();
+        if let Some(questions) = self.driver.take_questions() {
+            self.ask(questions);
+        }
+        let work = &mut self.work;
         for load in work.loads.drain(..) {
             spawn_load(self.reader.clone(), load, self.reports.clone());
         }

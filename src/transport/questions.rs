@@ -5,7 +5,8 @@
 //!        └────────── if this node leads ──────────▲
 //! ```
 //! The limits and the errors are the same for every transport, which only carries bytes. The first
-//! byte of a reply is [`ANSWERED`], or a [`Refusal`].
+//! byte of a question is [`FOR_LEADER`], or [`REPORT`] for the engine's own questions. The first byte
+//! of a leader's reply is [`ANSWERED`], or a [`Refusal`].
 
 use std::fmt;
 use std::pin::Pin;
@@ -18,6 +19,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use super::Peers;
+use super::reports::{REPORT, ReportReceiver};
 use crate::status::LeadershipWatch;
 
 /// The maximum size of a question, and of an answer: 1 MiB.
@@ -27,6 +29,8 @@ const ASKING_MAX: usize = 32;
 /// The maximum number of questions that a node answers concurrently. Further ones are refused.
 const ANSWERING_MAX: usize = 256;
 
+/// The first byte of a question of `ask_leader`.
+const FOR_LEADER: u8 = 0;
 /// The first byte of a reply that contains an answer.
 const ANSWERED: u8 = 0;
 
@@ -83,6 +87,7 @@ struct Answering {
     /// The function of the user. It is weak, because it may own a handle of the node.
     function: watch::Sender<Option<Weak<AnswerFn>>>,
     permits: Semaphore,
+    reports: ReportReceiver,
 }
 
 pub(crate) type AnswerFn =
@@ -103,14 +108,21 @@ impl Answerer {
     /// passes the reply unchanged to the caller of [`Peers::ask`]. It has at most one byte more than
     /// [`QUESTION_BYTES_MAX`].
     pub async fn answer(&self, from: NodeId, question: Bytes) -> Bytes {
-        match self.try_answer(from, question).await {
+        let answer = match question.split_first() {
+            Some((&REPORT, report)) => {
+                return self.0.reports.answer(from, report).await.unwrap_or_default();
+            }
+            Some((&FOR_LEADER, _)) => self.try_answer(from, question.slice(1..)).await,
+            Some(_) | None => Err(Refusal::NotAnswering),
+        };
+        match answer {
             Ok(answer) => [&[ANSWERED], &answer[..]].concat().into(),
             Err(refusal) => vec![refusal as u8].into(),
         }
     }
 
     async fn try_answer(&self, from: NodeId, question: Bytes) -> Result<Bytes, Refusal> {
-        let Answering { leadership, call_timeout, function, permits } = &*self.0;
+        let Answering { leadership, call_timeout, function, permits, .. } = &*self.0;
         let limited = |bytes: Bytes| match bytes.len() {
             ..=QUESTION_BYTES_MAX => Ok(bytes),
             _ => Err(Refusal::TooLarge),
@@ -150,12 +162,14 @@ impl Questions {
         transport: &Arc<T>,
         leadership: LeadershipWatch,
         call_timeout: Duration,
+        reports: ReportReceiver,
     ) -> Self {
         let answerer = Answerer(Arc::new(Answering {
             leadership,
             call_timeout,
             function: watch::Sender::new(None),
             permits: Semaphore::new(ANSWERING_MAX),
+            reports,
         }));
         transport.answer_with(answerer.clone());
         let transport = Arc::downgrade(transport);
@@ -191,6 +205,7 @@ impl Questions {
 
     async fn send(&self, leader: NodeId, question: Bytes) -> Result<Bytes, AskError> {
         let _permit = self.permits.acquire().await;
+        let question = [&[FOR_LEADER], &question[..]].concat().into();
         if leader == self.id {
             return Ok(self.answerer.answer(self.id, question).await);
         }
@@ -230,6 +245,8 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(600);
 
+    const EMPTY_QUESTION: Bytes = Bytes::from_static(&[FOR_LEADER]);
+
     /// A transport with the default methods.
     struct Plain;
 
@@ -259,7 +276,8 @@ mod tests {
     fn node(leader: u64, call_timeout: Duration) -> Node {
         let (leadership, seen) = watch::channel(led_by(leader));
         let transport = Arc::new(Plain);
-        let questions = Questions::start(id(1), &transport, LeadershipWatch(seen), call_timeout);
+        let (seen, reports) = (LeadershipWatch(seen), ReportReceiver::new(drop));
+        let questions = Questions::start(id(1), &transport, seen, call_timeout, reports);
         let delivered = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&delivered);
         let function: Arc<AnswerFn> = Arc::new(move |_, _| {
@@ -286,7 +304,7 @@ mod tests {
         let leader = node(1, brief);
         let answer = leader.questions.ask_leader(Bytes::new()).await;
         assert_eq!(answer, Err(AskError::TimedOut(id(1))));
-        let reply = leader.questions.answerer.answer(id(2), Bytes::new()).await;
+        let reply = leader.questions.answerer.answer(id(2), EMPTY_QUESTION).await;
         assert_eq!(decode(id(1), &reply), Err(AskError::TimedOut(id(1))));
     }
 
@@ -296,7 +314,7 @@ mod tests {
         let asking = begin(questions.ask_leader(Bytes::new())).await;
         leadership.send_replace(led_by(0));
         assert_eq!(asking.await, Err(AskError::LeaderChanged));
-        let reply = questions.answerer.answer(id(2), Bytes::new()).await;
+        let reply = questions.answerer.answer(id(2), EMPTY_QUESTION).await;
         assert_eq!(decode(id(1), &reply), Err(AskError::LeaderChanged));
         let asking = begin(questions.ask_leader(Bytes::new())).await;
         drop(leadership);
@@ -325,7 +343,7 @@ mod tests {
             own.push(begin(leader.questions.ask_leader(Bytes::new())).await);
         }
         assert_eq!(leader.delivered.load(Ordering::Relaxed), ASKING_MAX);
-        let receive = || leader.questions.answerer.answer(id(2), Bytes::new());
+        let receive = || leader.questions.answerer.answer(id(2), EMPTY_QUESTION);
         let mut received = Vec::new();
         for _ in ASKING_MAX..ANSWERING_MAX {
             received.push(begin(receive()).await);
@@ -342,6 +360,8 @@ mod tests {
         for reply in [reply, large] {
             assert_eq!(decode(id(1), &reply), Err(AskError::TooLarge));
         }
+        let answerer = node(1, LONG).questions.answerer;
+        assert_eq!(answerer.answer(id(2), Bytes::from_static(&[REPORT, 1])).await, Bytes::new());
         for reply in [Bytes::new(), Bytes::from_static(&[99])] {
             assert!(matches!(decode(id(1), &reply), Err(AskError::Unreachable { .. })));
         }

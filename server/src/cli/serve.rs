@@ -6,7 +6,7 @@
 //! | 1 | failed to start, or failed while running | see the error message |
 //! | 2 | invalid configuration | correct it |
 //! | 3 | removed from the cluster | delete the data directory; do not restart |
-//! | 4 | the cluster knows this member with another data directory | replace the member |
+//! | 4 | the cluster knows this member with another data directory, or contradicts its data | replace the member |
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -49,6 +49,10 @@ pub(super) struct ServeArgs {
     /// Configuration file, TOML or etcd's YAML; flags and environment variables take precedence
     #[arg(long, env = "KONTIKI_CONFIG_FILE", value_name = "FILE")]
     config_file: Option<PathBuf>,
+    /// The data directory was put back from a copy: take no part until all other voters have
+    /// reported; for one start only
+    #[arg(long, env = "KONTIKI_RESTORED")]
+    restored: bool,
     /// Print the effective configuration as TOML and exit
     #[arg(long)]
     print_config: bool,
@@ -78,7 +82,8 @@ pub(super) fn run(mut args: ServeArgs, warnings: Vec<String>) -> Result<ExitCode
         Some(path) => args.settings.or(Settings::from_file(path)?),
         None => args.settings,
     };
-    let config = ServeConfig::resolve(settings)?;
+    let mut config = ServeConfig::resolve(settings)?;
+    config.is_restored = args.restored;
     server::check_initial(&config).map_err(failure)?;
     if args.print_config {
         for warning in &config.warnings {
@@ -150,9 +155,9 @@ fn failure(error: ServeError) -> Failure {
         | ServeError::EtcdData { .. }
         | ServeError::Start(StartError::Settings(_)) => Failure::usage(error),
         ServeError::Stopped(StopReason::Removed) => Failure::new(error).with_code(REMOVED),
-        ServeError::Stopped(StopReason::WrongDisk(_)) | ServeError::Corrupt => {
-            Failure::new(error).with_code(REPLACE)
-        }
+        ServeError::Stopped(StopReason::WrongDisk(_))
+        | ServeError::Start(StartError::Contradiction(_))
+        | ServeError::Corrupt => Failure::new(error).with_code(REPLACE),
         _ => Failure::new(error),
     }
 }

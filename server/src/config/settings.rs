@@ -40,7 +40,7 @@ pub struct Settings {
     #[arg(long, env = "KONTIKI_KEY_FILE", value_name = "FILE")]
     pub key_file: Option<String>,
 
-    /// Certificate for connections to the leader's client port [default: --cert-file]
+    /// Certificate for the client port of a leader of an older release [default: --cert-file]
     #[arg(long, env = "KONTIKI_CLIENT_CERT_FILE", value_name = "FILE")]
     pub client_cert_file: Option<String>,
 
@@ -178,7 +178,7 @@ pub struct Settings {
     #[arg(long, env = "KONTIKI_HEARTBEAT_INTERVAL", value_name = "MS")]
     pub heartbeat_interval: Option<u64>,
 
-    /// Time without a leader before a node starts an election, in milliseconds [default: 1000]
+    /// Silence after which a leader is replaced at the latest, in milliseconds; usually half of it suffices [default: 1000]
     #[arg(long, env = "KONTIKI_ELECTION_TIMEOUT", value_name = "MS")]
     pub election_timeout: Option<u64>,
 

@@ -187,7 +187,15 @@ fn errors(status: &kontiki::status::Status) -> Vec<String> {
     }
     if let Some(repair_target) = status.repair_target {
         let missing = repair_target.last.index;
-        errors.push(format!("the log is corrupt, repairing entries up to {missing}"));
+        errors
+            .push(format!("the log is corrupt or an old copy, repairing entries up to {missing}"));
+    }
+    if let Some(voters) = &status.awaited_voters {
+        let voters = super::list(voters);
+        errors.push(format!(
+            "this member was restored from a copy and waits for the voters {voters}; start them, or \
+             remove those that are gone"
+        ));
     }
     errors
 }

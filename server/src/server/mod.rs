@@ -174,6 +174,9 @@ async fn run_once(
     if let Some(trace) = &trace {
         builder = builder.trace(trace.sink());
     }
+    if config.is_restored && damage.is_none() {
+        builder = builder.restored();
+    }
     let sources = rebuild::sources(&path);
     if !sources.is_empty() {
         builder = builder.join(sources);

@@ -36,6 +36,7 @@ mod pauses;
 mod quota;
 mod refusals;
 mod replicas;
+mod restored;
 mod rolling;
 mod snapshots;
 mod supervisor;

@@ -113,6 +113,13 @@ impl Cluster {
         .await
     }
 
+    /// Returns the term of a node.
+    pub(crate) async fn term(&self, at: usize) -> u64 {
+        until("a node reports its term", async || self.client(at).status().await.ok())
+            .await
+            .raft_term
+    }
+
     /// Returns the ids of the first three nodes.
     pub(crate) async fn ids(&self) -> [u64; 3] {
         [self.id(0).await, self.id(1).await, self.id(2).await]

@@ -1,0 +1,56 @@
+//! Carries the reports of members as questions. Both the question and its answer are an encoded
+//! [`PeerReport`]; an empty answer means that there is none.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kontiki_core::{NodeId, PeerReport};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use super::Peers;
+
+/// The first byte of a question that is a report.
+pub(super) const REPORT: u8 = 1;
+/// The maximum number of reports that wait for the engine. Further ones get no answer.
+const WAITING_MAX: usize = 64;
+
+/// The report of a peer that waits for this node's.
+pub(crate) struct IncomingReport {
+    pub(crate) report: PeerReport,
+    pub(crate) answer: oneshot::Sender<PeerReport>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Passes the reports of peers to the engine.
+pub(crate) struct ReportReceiver {
+    deliver: Box<dyn Fn(IncomingReport) + Send + Sync>,
+    permits: Arc<Semaphore>,
+}
+
+impl ReportReceiver {
+    pub(crate) fn new(deliver: impl Fn(IncomingReport) + Send + Sync + 'static) -> Self {
+        Self { deliver: Box::new(deliver), permits: Arc::new(Semaphore::new(WAITING_MAX)) }
+    }
+
+    pub(super) async fn answer(&self, from: NodeId, question: &[u8]) -> Option<Bytes> {
+        let report = decode(from, question)?;
+        let _permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
+        let (answer, answered) = oneshot::channel();
+        (self.deliver)(IncomingReport { report, answer, _permit });
+        Some(answered.await.ok()?.encode().into())
+    }
+}
+
+/// Sends this node's report to `peer`, and returns that of the peer.
+pub(crate) fn ask_for_report<T: Peers>(
+    transport: &T,
+    peer: NodeId,
+    own: &PeerReport,
+) -> impl Future<Output = Option<PeerReport>> + use<T> {
+    let asking = transport.ask(peer, [&[REPORT], &own.encode()[..]].concat().into());
+    async move { decode(peer, &asking.await.ok()?) }
+}
+
+fn decode(sender: NodeId, bytes: &[u8]) -> Option<PeerReport> {
+    PeerReport::decode(bytes).filter(|report| report.from() == sender)
+}
