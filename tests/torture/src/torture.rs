@@ -24,6 +24,7 @@ mod node;
 mod operations;
 mod record;
 mod report;
+mod restore;
 mod run;
 mod schedule;
 mod traces;

@@ -61,6 +61,13 @@ fn a_short_run_finds_no_violation() {
 }
 
 #[test]
+fn restored_directories_and_damaged_stores_lose_nothing() {
+    let report = json(&["--seed=3", "--duration=15s", "--faults=restore,store"]);
+    assert_eq!(report["found"], Value::Array(Vec::new()), "{report:#}");
+    assert!(report["faults"]["restore"]["times"].as_u64() >= Some(1), "{report:#}");
+}
+
+#[test]
 fn cycles_of_kills_are_counted() {
     let report = json(&["--seed=1", "--cycles=3"]);
     assert_eq!(report["faults"]["kill"]["times"], 3, "{report:#}");

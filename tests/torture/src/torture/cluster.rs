@@ -200,6 +200,10 @@ impl Cluster {
         leader.map(|(_, at)| at)
     }
 
+    pub(crate) async fn leader_status(&self) -> Option<InspectResponse> {
+        self.inspect(self.leader().await?).await
+    }
+
     pub(crate) async fn wait_for_leader(&self) -> Result<usize, Failure> {
         until("the cluster has a leader", async || self.leader().await).await
     }

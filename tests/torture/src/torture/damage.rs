@@ -1,6 +1,6 @@
-//! Flips a bit in the log of a stopped node.
+//! Damages the log or the store of a stopped node.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -48,14 +48,42 @@ pub(crate) fn flip_a_bit(raft: &Path, draw: u64) -> std::io::Result<Option<Strin
     Ok(Some(format!("{} at byte {at}", name(&path))))
 }
 
+/// Flips a bit in a file below `dir`, truncates the file or deletes it. Returns which of these.
+pub(crate) fn damage_a_file(dir: &Path, draw: u64) -> std::io::Result<&'static str> {
+    let mut random = Pcg64Mcg::seed_from_u64(draw);
+    let mut files = files_below(dir)?;
+    if files.is_empty() {
+        return Ok("no files");
+    }
+    files.sort();
+    let path = files.swap_remove(random.random_range(0..files.len()));
+    let mut bytes = std::fs::read(&path)?;
+    let at = random.random_range(0..bytes.len().max(1));
+    match (random.random_range(0..3), bytes.get_mut(at)) {
+        (0, Some(byte)) => {
+            *byte ^= 1 << random.random_range(0..8);
+            std::fs::write(path, bytes).map(|()| "bit flipped")
+        }
+        (1, Some(_)) => std::fs::write(path, &bytes[..at]).map(|()| "truncated"),
+        _ => std::fs::remove_file(path).map(|()| "deleted"),
+    }
+}
+
+fn files_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() { files.extend(files_below(&path)?) } else { files.push(path) }
+    }
+    Ok(files)
+}
+
 fn name(path: &Path) -> String {
     path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use super::*;
 
     #[test]

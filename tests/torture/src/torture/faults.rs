@@ -76,7 +76,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn start_all(&mut self, victims: &[usize]) -> Result<(), Failure> {
+    pub(super) fn start_all(&mut self, victims: &[usize]) -> Result<(), Failure> {
         victims.iter().try_for_each(|at| self.start_node(*at))
     }
 }

@@ -43,6 +43,8 @@ pub(crate) struct Node {
     pub(crate) members: String,
     /// It joins an existing cluster.
     pub(crate) joins: bool,
+    /// It starts with `--restored`.
+    pub(crate) is_restored: bool,
     /// The disk with its data, if it has its own.
     pub(crate) disk: Option<SmallDisk>,
     pub(crate) process: Option<Process>,
@@ -65,6 +67,7 @@ impl Node {
             name,
             members: String::new(),
             joins: false,
+            is_restored: false,
             disk: None,
             process: None,
             client: Client::new(vec![url], TIMEOUTS).without_retries(),
@@ -96,10 +99,10 @@ impl Node {
         self.process.is_some() && !self.is_paused
     }
 
-    /// Returns the directory of the Raft log, as visible to this process.
-    pub(crate) fn raft_dir(&self) -> PathBuf {
-        let dir = self.data_dir.join("raft");
-        self.disk.as_ref().map_or_else(|| dir.clone(), |disk| disk.outside(&dir))
+    /// Returns the data directory, as visible to this process.
+    pub(crate) fn visible_data_dir(&self) -> PathBuf {
+        let dir = &self.data_dir;
+        self.disk.as_ref().map_or_else(|| dir.clone(), |disk| disk.outside(dir))
     }
 
     pub(crate) fn log(&self) -> PathBuf {
@@ -135,6 +138,7 @@ impl Node {
             "--stop-with-stdin".to_owned(),
         ];
         node.extend(common.flags.iter().cloned());
+        node.extend(self.is_restored.then(|| "--restored".to_owned()));
         let trace = common.traces.file_of(&self.name);
         node.extend(trace.map(|file| format!("--trace={}", file.display())));
         let shell = ["-c".to_owned(), IGNORE_LIMITS.to_owned()];

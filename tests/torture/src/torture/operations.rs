@@ -52,6 +52,8 @@ impl Cluster {
             Operation::Snapshot(target) => self.catch_up_by_snapshot(*target).await,
             Operation::Compact => self.compact(revision - REVISIONS_KEPT).await,
             Operation::Backup(target) => self.back_up(*target).await,
+            Operation::Restore { draw, is_told } => self.restore(*draw, *is_told).await,
+            Operation::DamageStore { target, draw } => self.damage_store(*target, *draw).await,
         }
     }
 
@@ -149,7 +151,7 @@ impl Cluster {
     async fn corrupt(&mut self, target: Target, draw: u64) -> Result<Outcome, Failure> {
         let at = self.find(target).await[0];
         self.kill(at).await;
-        let raft = self.nodes[at].raft_dir();
+        let raft = self.nodes[at].visible_data_dir().join("raft");
         let flipped = damage::flip_a_bit(&raft, draw);
         let flipped =
             flipped.map_err(|error| Failure::new(format!("cannot flip a bit: {error}")))?;
@@ -179,6 +181,30 @@ impl Cluster {
         }
         self.replace(at, draw | 1).await?;
         Ok(vec!["beyond repair, replaced"])
+    }
+
+    /// Damages a file of a node's store. The node must serve the right data afterwards.
+    async fn damage_store(&mut self, target: Target, draw: u64) -> Result<Outcome, Failure> {
+        let at = self.find(target).await[0];
+        self.kill(at).await;
+        let damaged = damage::damage_a_file(&self.nodes[at].visible_data_dir().join("store"), draw);
+        let how =
+            damaged.map_err(|error| Failure::new(format!("cannot damage a store: {error}")))?;
+        self.start_node(at)?;
+        self.wait_until_repaired(at).await?;
+        Ok(vec![how])
+    }
+
+    /// Waits until a node has applied everything that is committed now, and may lead again.
+    pub(super) async fn wait_until_repaired(&self, at: usize) -> Result<(), Failure> {
+        let leader = until("a leader reports its log", async || self.leader_status().await).await?;
+        let repaired = until("a node is repaired", async || {
+            let status = self.inspect(at).await?;
+            let has_caught_up = status.leader != 0 && status.applied >= leader.committed;
+            (has_caught_up && status.repair_target.is_none()).then_some(())
+        });
+        let log = |failure| Failure::new(format!("{failure}; {}", self.nodes[at].log_tail()));
+        repaired.await.map_err(log)
     }
 
     /// Replaces a member by a new one.
@@ -245,15 +271,15 @@ impl Cluster {
 
     /// Returns the state of each member as the leader reports it.
     async fn states(&self) -> Option<std::collections::BTreeMap<u64, String>> {
-        let status = self.inspect(self.leader().await?).await?;
+        let status = self.leader_status().await?;
         Some(status.members.into_iter().map(|member| (member.id, member.state)).collect())
     }
 
     /// Returns the id of a member, even if its process does not run.
-    async fn id_of(&self, at: usize) -> Result<u64, Failure> {
+    pub(super) async fn id_of(&self, at: usize) -> Result<u64, Failure> {
         let url = self.nodes[at].peer_url();
         until("the leader reports the members", async || {
-            let status = self.inspect(self.leader().await?).await?;
+            let status = self.leader_status().await?;
             let mut members = status.members.into_iter();
             Some(members.find(|member| member.peer_urls.contains(&url))?.id)
         })
@@ -284,7 +310,7 @@ impl Cluster {
         let last = last.await?;
         self.kill(at).await;
         let base = until("the leader truncates its log", async || {
-            let base = self.inspect(self.leader().await?).await?.base;
+            let base = self.leader_status().await?.base;
             (base > last).then_some(base)
         });
         let base = base.await?;

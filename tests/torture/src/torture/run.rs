@@ -46,7 +46,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
     let executable = std::env::current_exe()
         .map_err(|error| Failure::new(format!("cannot find the path of this program: {error}")))?;
     let has_proxies = Links::check().is_ok();
-    let (dir, traces) = (options.dir.clone(), Traces { dir: options.dir.clone() });
+    let (dir, traces) = (options.dir.clone(), Traces::new(options.dir.clone()));
     let common = Common { executable, dir, flags: flags(options), has_proxies, traces };
     let fills_disks = kinds.contains(&Kind::Disk);
     progress!("seed {}; the nodes are in {}", options.seed, options.dir.display());

@@ -41,6 +41,10 @@ pub(crate) enum Kind {
     Compact,
     /// Take a backup and check it
     Backup,
+    /// Put an old copy in place of a node's directory, while another node is stale
+    Restore,
+    /// Flip a bit in a file of a stopped node's store, truncate the file or delete it
+    Store,
 }
 
 /// The nodes affected. Numbers are positions modulo the number of nodes.
@@ -94,6 +98,8 @@ pub(crate) enum Operation {
     Snapshot(Target),
     Compact,
     Backup(Target),
+    Restore { draw: usize, is_told: bool },
+    DamageStore { target: Target, draw: u64 },
 }
 
 /// One step of the run.
@@ -129,6 +135,8 @@ impl Operation {
             Self::Snapshot(_) => Kind::Snapshot,
             Self::Compact => Kind::Compact,
             Self::Backup(_) => Kind::Backup,
+            Self::Restore { .. } => Kind::Restore,
+            Self::DamageStore { .. } => Kind::Store,
         }
     }
 }
@@ -202,6 +210,12 @@ impl Schedule {
             Kind::Snapshot => Operation::Snapshot(self.one_node()),
             Kind::Compact => Operation::Compact,
             Kind::Backup => Operation::Backup(self.one_node()),
+            Kind::Restore => {
+                Operation::Restore { draw: self.number(), is_told: self.random.random() }
+            }
+            Kind::Store => {
+                Operation::DamageStore { target: self.one_node(), draw: self.random.random() }
+            }
             Kind::Kill | Kind::Stop | Kind::Partition | Kind::Slow => return None,
         };
         Some(operation)

@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use kontiki_testkit::trace::{Checker, Figures, merge};
 
@@ -15,10 +16,21 @@ const EXTENSION: &str = "trace";
 /// The directory of the traces.
 #[derive(Clone, Debug)]
 pub(crate) struct Traces {
-    pub(crate) dir: PathBuf,
+    dir: PathBuf,
+    /// The id of each node that was restored from a copy, and the time in nanoseconds since 1970.
+    restores: Vec<(u64, u128)>,
 }
 
 impl Traces {
+    pub(crate) fn new(dir: PathBuf) -> Self {
+        Self { dir, restores: Vec::new() }
+    }
+
+    /// Notes that the next start of this node is on an old copy of its directory.
+    pub(crate) fn note_restore(&mut self, node: u64) {
+        self.restores.push((node, UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()));
+    }
+
     /// Returns the trace file for a node, or `None` if the limit is reached. The node appends to
     /// it.
     pub(crate) fn file_of(&self, name: &str) -> Option<PathBuf> {
@@ -37,9 +49,13 @@ impl Traces {
         let files = paths.iter().map(|path| File::open(path).map(BufReader::new));
         let files: Vec<_> = files.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
         let (mut checker, at) = (Checker::new(), |file: usize| paths[file].display());
+        let mut restores = self.restores.iter().peekable();
         for record in merge(files) {
             let (line, record) = record
                 .map_err(|it| format!("{}:{}: {}", at(it.line.file), it.line.number, it.reason))?;
+            while let Some((node, _)) = restores.next_if(|(_, at)| *at <= record.at.into()) {
+                checker.expect_restore(*node);
+            }
             if let Err(violation) = checker.observe(line, &record) {
                 return Err(format!("{}:{}: {violation}", at(line.file), line.number));
             }
