@@ -123,7 +123,7 @@ impl Shared {
     /// named its peers, and the other members may connect at once.
     fn check_started(&self) -> Result<(), Status> {
         let peers = self.peers();
-        if peers.by_id.is_empty() && peers.membership.is_none() && self.seeds.is_empty() {
+        if !peers.were_named && peers.membership.is_none() && self.seeds.is_empty() {
             let node = self.identity.node;
             let reason = format!("node {node} does not know its members yet; the caller retries");
             return Err(Status::unavailable(reason));

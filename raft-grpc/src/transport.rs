@@ -91,6 +91,7 @@ impl GrpcTransport {
         if node == self.shared.identity.node || peers.closed {
             return Ok(());
         }
+        peers.were_named = true;
         peers.removed.remove(&node);
         let new = || Arc::new(Peer::new(node, Kind::Peer, &self.shared.config));
         let peer = Arc::clone(peers.by_id.entry(node).or_insert_with(new));

@@ -82,17 +82,18 @@ fn copy_dir(from: &Path, to: &Path) {
 async fn a_member_that_has_met_newer_data_elects_no_stale_member() {
     let mut scene = Scene::new(WrittenIn::LaterTerm).await;
     let Scene { informed, restored, .. } = scene;
-    // Neither of the two campaigns, so no leader can tell the restored member of its loss.
+    // Neither campaigns soon, so no leader tells the restored member of its loss.
     for at in [informed, restored] {
-        scene.cluster.nodes[at].serve.extra_args.push("--election-timeout=50000".into());
+        scene.cluster.nodes[at].serve.extra_args.push("--election-timeout=4000".into());
         scene.cluster.nodes[at].start();
     }
     until("the restored member enters the later term", async || {
         (scene.cluster.term(restored).await == scene.last_term).then_some(())
     })
     .await;
+    scene.cluster.nodes[informed].kill();
+    scene.cluster.nodes[restored].stop();
     for at in [informed, restored] {
-        scene.cluster.nodes[at].stop();
         scene.cluster.nodes[at].serve.extra_args.pop();
     }
     scene.cluster.nodes[restored].start();
