@@ -116,7 +116,7 @@
 //!
 //! Commands wait while the state of an `App` is encoded for a snapshot, so it suits states for
 //! which that takes milliseconds. For a larger one, or one in a database such as SQLite, implement
-//! [`StateMachine`](machine::StateMachine); [`sessions`] gives it commands that are executed
+//! [`machine::StateMachine`]; [`sessions`] gives it commands that are executed
 //! exactly once. [`machine::start`] also takes a log store and a transport of your own.
 
 mod app;

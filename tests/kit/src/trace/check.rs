@@ -135,6 +135,8 @@ impl Checker {
     /// entries and votes. The node must still not vote for two others in a term.
     pub fn expect_restore(&mut self, node: u64) {
         self.nodes.remove(&node);
+        // Its own candidacies have ended, and no other node may know of them.
+        self.ledger.votes.retain(|(voter, _), (candidate, _)| (*voter, *candidate) != (node, node));
     }
 
     /// Checks the next record.

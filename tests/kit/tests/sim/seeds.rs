@@ -137,7 +137,7 @@ fn commits_nothing_without_a_quorum() {
 /// N1 and N2 have entries that N3 lacks. N2 is restored from a copy, and left alone with N3.
 #[test]
 fn a_restored_node_and_a_stale_one_elect_no_leader() {
-    for restore in ["restore N2", "restore-secretly N2"] {
+    for (restore, how) in [("restore N2", "and knows it"), ("restore-secretly N2", "unknowingly")] {
         let actions = [
             (3000, "copy N2"),
             (3000, "cut N3"),
@@ -152,7 +152,7 @@ fn a_restored_node_and_a_stale_one_elect_no_leader() {
         report.unwrap_or_else(|violation| panic!("{violation}\n{plan}"));
         let since = timeline.iter().skip_while(|line| !line.contains("N2 is restored"));
         let alone: Vec<_> = since.take_while(|line| !line.contains("are repaired")).collect();
-        assert!(alone.iter().any(|line| line.contains("N3 is pre-candidate")), "{alone:#?}");
+        assert!(alone[0].ends_with(how), "{alone:#?}");
         assert!(!alone.iter().any(|line| line.contains("is leader")), "{alone:#?}");
     }
 }

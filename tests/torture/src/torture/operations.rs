@@ -192,6 +192,10 @@ impl Cluster {
             damaged.map_err(|error| Failure::new(format!("cannot damage a store: {error}")))?;
         self.start_node(at)?;
         self.wait_until_repaired(at).await?;
+        // Let the node read every block now, so that no second store is damaged at the same time.
+        let client = Client::new(vec![self.nodes[at].client_url()], TIMEOUTS);
+        until("a node reads its whole store", async || client.defragment().await.ok()).await?;
+        self.wait_until_repaired(at).await?;
         Ok(vec![how])
     }
 

@@ -13,12 +13,6 @@ use super::{RuleViolation, Verdict, ensure};
 use crate::trace::{HardStateMark, Line, MessageSummary, Persist, Role, Start};
 
 pub(super) fn on_start(ledger: &mut Ledger, node: &Node, start: &Start, line: Line) -> Verdict {
-    if node.disk != start.disk {
-        // The candidacies of another disk have ended, and no node may know of them.
-        ledger
-            .votes
-            .retain(|(voter, _), (candidate, _)| (*voter, *candidate) != (node.id, node.id));
-    }
     record_stored_vote(ledger, node, start.hard_state, line)
 }
 
@@ -27,15 +21,15 @@ pub(super) fn on_persisted(ledger: &mut Ledger, node: &Node, line: Line) -> Verd
     record_stored_vote(ledger, node, node.promised, line)
 }
 
-/// A stored vote for the node itself counts only when it campaigns, because a node also abstains in
-/// this way.
+/// A restored node abstains by storing a vote for itself, also if it has voted in that term before.
 fn record_stored_vote(
     ledger: &mut Ledger,
     node: &Node,
     state: HardStateMark,
     line: Line,
 ) -> Verdict {
-    let vote = state.vote.filter(|vote| *vote != node.id);
+    let has_voted = ledger.votes.contains_key(&(node.id, state.term));
+    let vote = state.vote.filter(|vote| !(has_voted && *vote == node.id));
     vote.map_or(Ok(()), |vote| record_vote(ledger, (node.id, state.term), vote, line))
 }
 
