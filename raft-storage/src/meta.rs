@@ -47,6 +47,9 @@ use crate::preamble::{self, Preamble};
 use crate::sector::SECTOR_BYTES;
 
 pub(crate) const MAGIC: [u8; 8] = *b"KONTMETA";
+/// The newest format of the meta file. It has the layout of format 1, and is written only while the
+/// node must not take part in its group. Releases that would ignore that refuse the directory.
+pub(crate) const FORMAT_HELD_BACK: u32 = 2;
 const MEMBERS_OFFSET: usize = 192;
 /// The maximum length of a meta file, enough for any realistic number of members.
 const BYTES_MAX: u64 = 16 << 20;
@@ -78,7 +81,7 @@ pub(crate) struct Meta {
     pub(crate) repair_target: Option<RepairTarget>,
     /// An unfinished repair. It must complete before the log is used.
     pub(crate) repair: Option<Repair>,
-    /// The knowledge of the node, without its repair target. Earlier releases ignore and drop it.
+    /// The knowledge of the node, without its repair target. Releases without it drop it.
     pub(crate) knowledge: Box<Knowledge>,
 }
 
@@ -210,7 +213,11 @@ impl Meta {
         let used = MEMBERS_OFFSET + parts.len() + 4;
         let length = used.next_multiple_of(SECTOR_BYTES);
         let mut bytes = vec![0; length];
-        preamble::put(&mut bytes, MAGIC);
+        if self.knowledge.is_restored || self.knowledge.contradiction.is_some() {
+            preamble::put_format(&mut bytes, MAGIC, FORMAT_HELD_BACK);
+        } else {
+            preamble::put(&mut bytes, MAGIC);
+        }
         let repair_target =
             self.repair_target.map_or(LogPosition::ZERO, |repair_target| repair_target.last);
         for (offset, number) in [
@@ -287,9 +294,11 @@ fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
 
 pub(crate) fn decode(bytes: &[u8]) -> Copy {
     match preamble::read(bytes, MAGIC) {
+        Preamble::Known | Preamble::Newer(FORMAT_HELD_BACK) => {
+            decode_known(bytes).map_or(Copy::Damaged, Copy::Valid)
+        }
         Preamble::Newer(format) => Copy::Newer(format),
         Preamble::Bad => Copy::Damaged,
-        Preamble::Known => decode_known(bytes).map_or(Copy::Damaged, Copy::Valid),
     }
 }
 

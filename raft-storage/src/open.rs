@@ -20,7 +20,7 @@ use crate::batch::Batch;
 use crate::disk::{Access, Disk, DiskLock, read_full, write_full};
 use crate::error::{DiskError, OpenError, SnapshotError, WalError};
 use crate::map::Map;
-use crate::meta::{Copies, Meta, SyncMark};
+use crate::meta::{Copies, FORMAT_HELD_BACK, Meta, SyncMark};
 use crate::options::{Identity, Options, Owner, StateKept};
 use crate::preallocate::Preallocator;
 use crate::preamble::FORMAT;
@@ -306,7 +306,7 @@ impl From<WalError> for OpenError {
 /// Returns the newest valid copy of the meta file.
 pub(crate) fn newest_meta<'a>(copies: &'a Copies, dir: &Path) -> Result<&'a Meta, OpenError> {
     if let Some((file, found)) = copies.newer(dir) {
-        return Err(OpenError::NewerFormat { file, found, known: FORMAT });
+        return Err(OpenError::NewerFormat { file, found, known: FORMAT_HELD_BACK });
     }
     copies.newest().ok_or_else(|| OpenError::IdentityLost {
         dir: dir.to_owned(),

@@ -32,7 +32,8 @@ pub(crate) fn put(file: &mut [u8], magic: [u8; 8]) {
     put_format(file, magic, FORMAT);
 }
 
-fn put_format(file: &mut [u8], magic: [u8; 8], format: u32) {
+/// Writes the preamble of a format that exists for one kind of file only.
+pub(crate) fn put_format(file: &mut [u8], magic: [u8; 8], format: u32) {
     file[..8].copy_from_slice(&magic);
     file[8..12].copy_from_slice(&format.to_le_bytes());
     let check = crc(&file[..12]);

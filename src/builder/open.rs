@@ -82,6 +82,10 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
             (log, recovered, addresses(&found.membership))
         }
     };
+    // Refuse before the state machine is opened, so that nothing on this disk changes.
+    if let Some(contradiction) = log.knowledge().contradiction {
+        return Err(StartError::Contradiction(contradiction));
+    }
     if builder.is_restored {
         let mut knowledge = log.knowledge();
         knowledge.is_restored = true;

@@ -193,8 +193,9 @@ fn errors(status: &kontiki::status::Status) -> Vec<String> {
     if let Some(voters) = &status.awaited_voters {
         let voters = super::list(voters);
         errors.push(format!(
-            "this member was restored from a copy and waits for the voters {voters}; start them, or \
-             remove those that are gone"
+            "this member was restored from a copy and waits for the voters {voters}; start them with \
+             this release or a later one; remove those that are gone, or without a majority run \
+             kontiki recover"
         ));
     }
     errors

@@ -183,9 +183,10 @@ async fn run_once(
     }
     let opened = builder.open().await?;
     let (id, cluster_id) = (origin.id(), opened.cluster_id());
+    let (_running, stopped) = tokio::sync::oneshot::channel();
     let storage = tokio::task::spawn_blocking({
         let (config, path) = (Arc::clone(&config), path.clone());
-        move || rebuild::open(&config, &path, id, opened, damage)
+        move || rebuild::open(&config, &path, id, opened, damage, stopped)
     });
     let Storage { opened, store, reader, is_rebuilding } = tokio::select! {
         // This can take long, and can be interrupted like by a crash.

@@ -116,7 +116,7 @@ pub(super) async fn check_cluster(backend: &Backend) {
 }
 
 /// Returns the settings with which this node asks other members.
-fn transport(config: &ServeConfig) -> kontiki_grpc::Config {
+pub(super) fn transport(config: &ServeConfig) -> kontiki_grpc::Config {
     kontiki_grpc::Config { tls: config.peer_tls.clone(), ..kontiki_grpc::Config::default() }
 }
 

@@ -12,16 +12,19 @@
 //! The file lists the peer URLs of the other members, one on each line, because a log that is being
 //! repaired has forgotten them.
 
+use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use kontiki::machine::Opened;
-use kontiki::{Index, NodeId};
+use kontiki::{Index, NodeId, kontiki_grpc};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 use super::backend::Backend;
-use super::{ServeError, log_dir};
+use super::{ServeError, log_dir, origin};
 use crate::config::{ServeConfig, UrlList};
 use crate::store::{self, At, Options, Store, StoreError, StoreReader};
 
@@ -29,6 +32,9 @@ use crate::store::{self, At, Options, Store, StoreError, StoreReader};
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(30);
 /// The pause after an attempt to catch up has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The time between two warnings that no other member runs.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An open log with its store.
 pub(super) struct Storage {
@@ -39,13 +45,14 @@ pub(super) struct Storage {
 }
 
 /// Opens the store in `path`. `damage` is the error with which it has failed in this process.
-/// Blocks while files are verified.
+/// Blocks while files are verified, and while it waits for other members until `stopped` closes.
 pub(super) fn open(
     config: &ServeConfig,
     path: &Path,
     id: NodeId,
     mut opened: Opened,
     damage: Option<StoreError>,
+    stopped: oneshot::Receiver<Infallible>,
 ) -> Result<Storage, ServeError> {
     let refuse = |error| ServeError::Store { path: path.display().to_string(), error };
     let is_alone = is_only_voter(&opened, id);
@@ -85,6 +92,15 @@ pub(super) fn open(
         let source = if is_lost { "the other members" } else { "the log" };
         tracing::warn!(source, "rebuilding the store");
         begin(path, &opened).map_err(refuse)?;
+        if is_lost {
+            Handle::current().block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = stopped => Err(refuse(StoreError::Closed)),
+                    () = wait_for_a_source(config, path) => Ok(()),
+                }
+            })?;
+        }
         if is_lost && recovered.repair_target.is_none() {
             remove_old_logs(&log_dir(config)).map_err(refuse)?;
         }
@@ -123,6 +139,21 @@ pub(super) fn sources(path: &Path) -> Vec<String> {
     let text = fs::read_to_string(marker(path)).unwrap_or_default();
     let lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
     lines.filter(|line| line.parse::<UrlList>().is_ok()).map(str::to_owned).collect()
+}
+
+/// Waits until another member runs. If all members have lost their stores, each thus keeps its log,
+/// and an operator can still put copies of the stores back.
+async fn wait_for_a_source(config: &ServeConfig, path: &Path) {
+    let (sources, transport) = (sources(path).join(","), origin::transport(config));
+    let mut warn_at = Instant::now();
+    while let Err(error) = kontiki_grpc::discover(&sources, &transport).await {
+        if warn_at <= Instant::now() {
+            warn_at = Instant::now() + WARNING_INTERVAL;
+            tracing::warn!(%error, "waiting for another member to rebuild the store from; if all \
+                have lost their stores, put copies of them back, or restore a backup");
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
 }
 
 /// Returns true if there is a store in `path`, or one is being rebuilt.

@@ -14,6 +14,8 @@ use crate::{Verdict, check_message, directory, search, until};
 
 /// With these flags, the log soon begins after the first entry.
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--log-retention-bytes=100"];
+/// With this flag, a member runs but does not campaign.
+const PASSIVE: &str = "--election-timeout=50000";
 
 #[test]
 fn failed_calls() {
@@ -84,6 +86,9 @@ fn a_member_serves_nothing_until_it_has_rebuilt_its_store() {
         let ([mut victim, mut second, mut third], data) = cluster(dir.path(), flags);
         [&mut victim, &mut second, &mut third].into_iter().for_each(Node::kill);
         damage_tables(&victim.dir.join("store"));
+        if !flags.is_empty() {
+            start_passive(&mut second);
+        }
         // The second start finds the empty store of the first one.
         for _ in 0..2 {
             victim.start();
@@ -106,6 +111,32 @@ fn a_member_serves_nothing_until_it_has_rebuilt_its_store() {
         assert_eq!(victim.retry(Node::read_local), Ok(Some(data)));
         assert!(victim.dir.join("store.damaged").is_dir());
         until(|| (!victim.dir.join("store.rebuilding").exists()).then_some(())).expect("durable");
+    }
+}
+
+#[test]
+fn members_keep_their_logs_if_all_stores_are_damaged() {
+    let dir = directory();
+    let (mut nodes, data) = cluster(dir.path(), &SHORT_LOG);
+    nodes.iter_mut().for_each(Node::kill);
+    let copies = nodes.each_ref().map(|node| Image::of(&node.dir.join("store")));
+    for node in &mut nodes {
+        damage_tables(&node.dir.join("store"));
+        node.start();
+    }
+    for node in &mut nodes {
+        until(|| node.log().contains("waiting for another member").then_some(()))
+            .unwrap_or_else(|| panic!("{}", node.log()));
+    }
+    for node in &mut nodes {
+        assert_eq!(node.stop().map(|status| status.code()), Ok(Some(0)), "{}", node.log());
+    }
+    for (node, copy) in nodes.iter_mut().zip(copies) {
+        copy.write(&node.dir.join("store"));
+        node.start();
+    }
+    for node in &mut nodes {
+        assert_eq!(node.retry(Node::read).expect("it serves").as_ref(), Some(&data));
     }
 }
 
@@ -137,6 +168,7 @@ fn a_running_founder_rebuilds_its_store_from_members_that_joined() {
         }
         damage_tables(&founder.dir.join("store"));
         if is_interrupted {
+            start_passive(&mut others[0]);
             founder.start();
         } else {
             assert_eq!(founder.defragment(), None, "a merge reads the damaged files");
@@ -195,6 +227,12 @@ fn a_new_data_directory_is_synced_in_its_parents() {
     node.start_with(|child| Trace::record(child, dir.path(), &file));
     node.retry(Node::read).expect("it serves");
     assert_eq!(Trace::read(&file).unsynced_directories(), Vec::<&Path>::new());
+}
+
+fn start_passive(node: &mut Node) {
+    node.flags.push(PASSIVE.to_owned());
+    node.start();
+    node.flags.pop();
 }
 
 fn single(dir: &Path) -> Node {

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kontiki_core::{Entry, Index, Membership, Payload, Term, Write};
+use kontiki_core::{Entry, Index, LogStore, Membership, Payload, Term, Write};
 use kontiki_testkit::disk::SimDisk;
 
 use crate::model::{
@@ -55,6 +55,32 @@ fn reads_a_log_of_format_1() {
         disk.put_file(&dir().join(name), bytes);
     }
     assert_eq!(open(&disk).1, written().1);
+}
+
+/// Only the meta files have a format 2, and only while the node is held back.
+#[test]
+fn reads_and_writes_meta_files_of_format_2() {
+    const GOLDEN: &[u8] = include_bytes!("golden/format-2/meta");
+    let meta = |disk: &SimDisk| disk.files().into_iter().find(|it| it.0 == dir().join("meta.0"));
+    let disk = SimDisk::new();
+    let mut wal = create(&disk);
+    let mut knowledge = wal.knowledge();
+    knowledge.is_restored = true;
+    knowledge.committed = at(7, 3);
+    wal.remember(&knowledge).expect("a healthy disk");
+    drop(wal);
+    let (_, written) = meta(&disk).expect("the file exists");
+    if let Some(target) = std::env::var_os("WAL_GOLDEN") {
+        std::fs::write(Path::new(&target).join("meta"), &written).expect("a directory");
+    }
+    assert!(written == GOLDEN, "the format has changed; give it a new number");
+    assert_eq!(written[8], 2);
+
+    let mut wal = open(&disk).0;
+    assert_eq!(wal.knowledge(), knowledge);
+    knowledge.is_restored = false;
+    wal.remember(&knowledge).expect("a healthy disk");
+    assert_eq!(meta(&disk).expect("the file exists").1[8], 1, "earlier releases can open it again");
 }
 
 #[test]

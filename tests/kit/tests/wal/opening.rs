@@ -77,11 +77,13 @@ fn rejects_a_newer_format_without_changing_it() {
     drop(create(&disk));
     for (path, mut bytes) in disk.files().into_iter().filter(|(_, bytes)| !bytes.is_empty()) {
         let disk = SimDisk::from_image(disk.image());
-        as_format(&mut bytes, 2);
+        as_format(&mut bytes, 3);
         disk.put_file(&path, &bytes);
         let before = disk.files();
         let error = try_open(&disk).map(drop).expect_err("too new");
-        let OpenError::NewerFormat { file, found: 2, known: 1 } = &error else { panic!("{error}") };
+        let OpenError::NewerFormat { file, found: 3, known: 1 | 2 } = &error else {
+            panic!("{error}")
+        };
         assert_eq!(*file, path);
         assert!(error.to_string().contains("use the newer version that wrote it"), "{error}");
         let made = Wal::create(dir(), identity(), &voters(), &options(&disk)).map(drop);
