@@ -26,4 +26,4 @@ pub use crate::storage::{
     Entries, HardState, LogPosition, LogReader, LogStore, RepairTarget as Claim, Saved, Snapshot,
     SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore, TermRuns, Write,
 };
-pub use crate::transport::{Incarnation, Notice, OutgoingSnapshot, Peers, Transport};
+pub use crate::transport::{Incarnation, Notice, OutgoingSnapshot, Transport};

@@ -155,6 +155,9 @@ pub use kontiki_core::{Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::{App, Rejected, codec, trace};
 pub use reads::Consistency;
+// A former name too. `cargo semver-checks` takes a trait with a hidden path for a sealed one.
+#[doc(no_inline)]
+pub use transport::Peers;
 
 pub use kontiki_core;
 #[cfg(feature = "grpc")]

@@ -43,6 +43,10 @@ pub use super::hash::StateHash;
 #[derive(Clone)]
 pub struct StoreReader(pub(super) Arc<Shared>);
 
+// The tables hide their locks behind trait objects. A reader that panics changes none of them.
+impl std::panic::UnwindSafe for StoreReader {}
+impl std::panic::RefUnwindSafe for StoreReader {}
+
 impl StoreReader {
     /// Answers a range request. The request must be [valid](super::validate_range).
     ///

@@ -117,7 +117,11 @@ fn a_member_serves_nothing_until_it_has_rebuilt_its_store() {
 #[test]
 fn members_keep_their_logs_if_all_stores_are_damaged() {
     let dir = directory();
-    let (mut nodes, data) = cluster(dir.path(), &SHORT_LOG);
+    let (mut nodes, mut data) = cluster(dir.path(), &SHORT_LOG);
+    for node in &mut nodes {
+        // Each node truncates its log when it applies entries after a flush.
+        write(node, "more", &mut data).expect("no fault");
+    }
     nodes.iter_mut().for_each(Node::kill);
     let copies = nodes.each_ref().map(|node| Image::of(&node.dir.join("store")));
     for node in &mut nodes {
