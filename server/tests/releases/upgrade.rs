@@ -48,7 +48,7 @@ async fn upgrade(old: &Path) {
         for at in restarted {
             lead(&cluster, if at == 0 { 1 } else { 0 }, &ids).await;
             assert_eq!(cluster.nodes[at].stop(), Some(0));
-            load.wait_for_writes(200).await;
+            wait_for_truncation(&cluster, at).await;
             let received = snapshots_received(&cluster, at);
             if at == upgraded {
                 cluster.nodes[at].start();
@@ -105,6 +105,18 @@ async fn lead(cluster: &Cluster, at: usize, ids: &[u64; 3]) {
 /// Waits until the node `at` has applied everything that is committed now.
 async fn catch_up(cluster: &Cluster, at: usize) {
     assert_eq!(cluster.client(at).get_with_retry("leased").await.as_deref(), Some(""));
+}
+
+/// Waits until the other nodes no longer have the entries that the stopped node needs. They truncate
+/// their logs only after their stores have flushed.
+async fn wait_for_truncation(cluster: &Cluster, stopped: usize) {
+    let others = [(stopped + 1) % 3, (stopped + 2) % 3];
+    let status = async |at| cluster.client(at).inspect().await.ok();
+    let leader = cluster.leader_among(&others).await;
+    let last = until("the leader reports its log", async || status(leader).await).await.last;
+    for at in others {
+        until("the log is truncated", async || status(at).await.filter(|it| it.base > last)).await;
+    }
 }
 
 fn snapshots_received(cluster: &Cluster, at: usize) -> usize {
