@@ -214,11 +214,15 @@ fn a_member_keeps_its_store_after_errors_of_the_disk() {
 fn a_failed_merge_stops_the_node() {
     let dir = directory();
     let mut node = single(dir.path());
+    // Create the store first. That ends with a merge which is cancelled, and could take the fault.
+    node.start();
+    node.retry(|node| node.put("key", "value")).expect("no fault");
+    node.stop().expect("no fault");
     let disk = node.dir.clone();
     let fault = Fault { at: 1, count: 1, error: Some(Errno::NOSPC), thread: Some("merger") };
     node.start_with(|child| fault.inject(child, &disk));
     // Each compaction causes a flush.
-    let mut revision = 1;
+    let mut revision = 2;
     until(|| {
         revision += node.put("key", "value").map_or(0, |()| 1);
         node.call("kv/compaction", &json!({ "revision": revision, "physical": true }));
