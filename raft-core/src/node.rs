@@ -64,7 +64,7 @@ pub(crate) struct Node {
     pub(crate) repair_target: Option<RepairTarget>,
     /// Facts that the log does not show. `repair_target` and `inquiry` override their copies in it.
     pub(crate) knowledge: Box<Knowledge>,
-    /// Whether the knowledge has changed since it was last taken for storage.
+    /// True if the knowledge has changed since it was last taken for storage.
     pub(crate) is_knowledge_new: bool,
     /// Set while this restored node waits for the reports of the other voters.
     pub(crate) inquiry: Option<Box<Inquiry>>,

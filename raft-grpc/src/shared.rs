@@ -55,7 +55,7 @@ pub(crate) struct Peers {
     pub(crate) removed: BTreeSet<NodeId>,
     /// The latest committed membership and its index, for nodes that want to join.
     pub(crate) membership: Option<(Index, Arc<Membership>)>,
-    /// Whether a peer was ever set.
+    /// True once a peer has been set.
     pub(crate) were_named: bool,
     pub(crate) closed: bool,
     /// The number of messages dropped because the receiver is not a peer or the sender is not this

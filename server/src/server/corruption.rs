@@ -36,7 +36,7 @@ const REPORTS_WAIT_MIN: Duration = Duration::from_secs(5);
 /// The reports of one check, by member.
 type Reports = BTreeMap<u64, HashReport>;
 
-/// What this node knows about its own data, and the checks that it has applied.
+/// The known state of this node's data, and the checks that it has applied.
 pub(super) struct Checks {
     /// The newest state that this node has to hash.
     due: watch::Sender<Option<StateView>>,

@@ -33,7 +33,7 @@ const TRAILER_BYTES: usize = 38;
 /// A table of contents lists a few sections.
 const CONTENTS_BYTES_MAX: u64 = 4096;
 
-/// How much of each file is verified.
+/// The extent to which each file is verified.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
     Metadata,

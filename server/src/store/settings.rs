@@ -13,7 +13,7 @@ use lsm_tree::{CompressionType, Config};
 /// The size of the files that merges write. Small files keep merges and deletions short.
 pub(super) const FILE_BYTES: u64 = 8 << 20;
 
-/// How single rows of a table are read.
+/// The way in which single rows of a table are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lookups {
     /// The row may not exist.

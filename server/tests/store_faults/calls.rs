@@ -20,7 +20,7 @@ static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| {
     library
 });
 
-/// What happens to the calls on the files in one directory.
+/// A fault of the calls on the files in one directory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fault {
     /// The number of the first call that fails. For ENOSPC, only calls that need space count.
