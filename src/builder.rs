@@ -48,6 +48,7 @@ pub struct Builder {
     is_restored: bool,
     listen: Vec<String>,
     tls: Option<PeerTls>,
+    has_open_admin: bool,
     config: Settings,
     segment_bytes: Option<u64>,
     snapshot_bytes_per_second: Option<u64>,
@@ -83,6 +84,7 @@ impl Builder {
             is_restored: false,
             listen: Vec::new(),
             tls: None,
+            has_open_admin: false,
             config: Settings::default(),
             segment_bytes: None,
             snapshot_bytes_per_second: None,
@@ -183,6 +185,15 @@ impl Builder {
     #[must_use]
     pub fn tls(mut self, tls: PeerTls) -> Self {
         self.tls = Some(tls);
+        self
+    }
+
+    /// Lets `kontiki status`, `member` and `snapshot` reach this node at a peer address without
+    /// [TLS](Self::tls). Anyone who can connect to it may then change the members and read the
+    /// state. With TLS, these commands always work, and need a certificate of the authority.
+    #[must_use]
+    pub fn admin_without_tls(mut self) -> Self {
+        self.has_open_admin = true;
         self
     }
 }

@@ -267,6 +267,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
                 Request::Snapshot(it) => {
                     self.driver.take_snapshot(now, Caller::Snapshot(it), &mut self.work);
                 }
+                Request::ReleaseLog(index) => self.driver.release_log(index),
                 Request::Transfer(to, it) => {
                     let (request, caller) =
                         (AdminRequest::Transfer(to), Caller::TransferLeadership(it));
@@ -286,7 +287,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
             Request::Change(_, it) => Caller::ChangeMembership(it),
             Request::Transfer(_, it) => Caller::TransferLeadership(it),
             Request::Snapshot(it) => Caller::Snapshot(it),
-            Request::Shutdown => Caller::Node,
+            Request::ReleaseLog(_) | Request::Shutdown => Caller::Node,
         };
         caller.end(result, self.clock);
     }

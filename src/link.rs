@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki_core::{ChangeSet, Index, NodeId};
+use kontiki_core::{ChangeSet, Index, NodeId, SnapshotStore};
 use kontiki_driver::{Applied, ReadKind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
@@ -38,6 +38,7 @@ pub(crate) struct Shared<R> {
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
     pub(crate) status: Arc<Mutex<Status>>,
     pub(crate) questions: Questions,
+    pub(crate) snapshots: Arc<dyn SnapshotStore>,
 }
 
 /// A request to the driver.
@@ -47,6 +48,7 @@ pub(crate) enum Request<R> {
     Change(ChangeSet, ChangeCaller),
     Transfer(Option<NodeId>, TransferCaller),
     Snapshot(SnapshotCaller),
+    ReleaseLog(Index),
     Shutdown,
 }
 
@@ -175,6 +177,12 @@ impl<R: Send + 'static> Link<R> {
     pub(crate) async fn snapshot(&self) -> Result<Index, SnapshotError> {
         let result = self.ask(Request::Snapshot, deadline(Duration::MAX)).await;
         result.unwrap_or(Err(SnapshotError::Stopped))
+    }
+
+    /// Lets the next snapshot remove the entries up to `index`, although they are recent.
+    pub(crate) async fn release_log(&self, index: Index) {
+        // Ignore the error: a node that has stopped takes no more snapshots.
+        let _ = self.requests.send(Request::ReleaseLog(index)).await;
     }
 
     /// Returns when a call that begins now ends at the latest.

@@ -140,7 +140,8 @@ where
 {
     let clock = Clock::start();
     config.validate()?;
-    let Parts { store, snapshots, transport, inbox, machine } = parts;
+    let Parts { store, snapshots, transport, inbox, mut machine } = parts;
+    kontiki_driver::preview(&mut machine, &store.reader(), &saved);
     let (applied, base) = (saved.applied, saved.log.base().index);
     let durable_state = DurableState::at_start(&saved, machine.durable(), &*snapshots);
     let durable_state =
@@ -210,7 +211,7 @@ where
         applier,
         tasks,
         queued: 0,
-        snapshots,
+        snapshots: Arc::clone(&snapshots),
         transfers: Transfers::default(),
         builder: Default::default(),
         shutting_down: None,
@@ -241,6 +242,7 @@ where
         clock,
         status,
         questions,
+        snapshots,
     });
     Ok(Handle::new(link, running))
 }

@@ -131,6 +131,26 @@ pub struct Status {
     pub is_storage_stalled: bool,
     /// The replication to the other members. Empty unless this node is the leader.
     pub peers: Vec<PeerStatus>,
+    /// The state of the [`App`](crate::App). `None` for a state machine of your own.
+    pub app: Option<AppStatus>,
+}
+
+/// The state of a node's [`App`](crate::App).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AppStatus {
+    /// The [version](crate::App::VERSION) that this node runs.
+    pub version: u32,
+    /// The version that the group has activated.
+    pub active_version: u32,
+    /// The reason why this node does not serve, if its state differs from the group's.
+    pub divergence: Option<String>,
+    /// The number of times that this node has replaced a diverged state since it started.
+    pub repairs: u64,
+    /// The number of commands that this node has rejected since it started.
+    pub rejected_commands: u64,
+    /// The approximate size of the encoded state at the last comparison of the replicas.
+    pub state_bytes: u64,
 }
 
 /// The replication to another member, as the leader knows it.
@@ -170,6 +190,7 @@ impl Status {
             transferring_to: None,
             is_storage_stalled: false,
             peers: Vec::new(),
+            app: None,
         };
         status.refresh(raft, transfers);
         status

@@ -50,6 +50,8 @@ pub(crate) struct Node {
     pub(crate) vote: Option<NodeId>,
     pub(crate) log: Log,
     retention: Untracked<Retention>,
+    /// The entries up to this index are not retained.
+    pub(crate) released: Untracked<Index>,
     pub(crate) commit: Index,
     /// The applied index of the state machine at the start. These entries are committed, even if a
     /// damaged log no longer has them.
@@ -151,6 +153,7 @@ impl Node {
             applied: saved.applied,
             log,
             retention: Untracked(retention),
+            released: Untracked(Index::ZERO),
             snapshot: saved.snapshot.max(base),
             repair_target: saved.repair_target,
             knowledge: Box::default(),

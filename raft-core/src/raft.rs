@@ -165,6 +165,12 @@ impl Raft {
         }
     }
 
+    /// Ends the [retention](Config::log_retention) of the entries up to `index`, so that the next
+    /// snapshot removes them from the log.
+    pub fn release_log(&mut self, index: Index) {
+        self.node.released.0 = index;
+    }
+
     /// Returns when [`Event::Timer`] is due. `None` after a storage failure.
     pub fn deadline(&self) -> Option<Instant> {
         if self.node.failed {

@@ -9,7 +9,7 @@ use std::io::Read;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use kontiki_core::{Entry, Index, LogPosition, LogReader, Payload, SnapshotStore};
+use kontiki_core::{Entry, Index, LogPosition, LogReader, Payload, Saved, SnapshotStore};
 
 use crate::driver::{Batch, Progress, Task};
 use crate::machine::{Applied, StateMachine};
@@ -179,6 +179,20 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
         }
         Ok(TaskOutput::Installed(last.index))
     }
+}
+
+/// Calls [`StateMachine::preview`] with the entries of a log that was just opened.
+pub fn preview(machine: &mut impl StateMachine, reader: &impl LogReader, saved: &Saved) {
+    let mut next = saved.applied.max(saved.snapshot.index).next();
+    let last = saved.log.last_index();
+    let batches = std::iter::from_fn(|| {
+        let mut entries = Vec::new();
+        // Ignore the error: it is reported when the entry is applied.
+        (next <= last).then(|| reader.read(next, last, READ_BYTES_MAX, &mut entries))?.ok()?;
+        next = entries.last()?.index.next();
+        Some(entries)
+    });
+    machine.preview(&mut batches.flatten());
 }
 
 fn capture<S: StateMachine>(replica: &Replica<S>) -> Result<Captured, String> {

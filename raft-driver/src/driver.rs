@@ -71,6 +71,8 @@ pub struct Driver<W> {
     applicable: Index,
     batches: usize,
     installs: usize,
+    /// The snapshot with which the state machine starts, until it is restored.
+    first_install: Option<LogPosition>,
     pending: PendingRequests<W>,
     commands: Commands,
     /// The time during which a request may wait for a leader or be retried.
@@ -128,6 +130,7 @@ impl<W> Driver<W> {
         let Settings { election_timeout, policy, durable_state } = settings;
         Self {
             snapshots: Snapshots::new(policy, durable_state, raft.snapshot().index),
+            first_install: durable_state.first_install(&raft),
             raft,
             effects: Vec::new(),
             waiters: Waiters::new(),
@@ -302,6 +305,11 @@ impl<W> Driver<W> {
         }
         self.snapshot_callers.push(waiter);
         self.follow_up(now, work);
+    }
+
+    /// Lets the next snapshot remove the entries up to `index`; see [`Raft::release_log`].
+    pub fn release_log(&mut self, index: Index) {
+        self.raft.release_log(index);
     }
 
     fn end_snapshot_callers(&mut self, result: Result<Index, NoSnapshot>, work: &mut Work<W>) {
@@ -537,6 +545,7 @@ impl<W> Driver<W> {
         self.applying = self.applying.max(last.index);
         self.applicable = self.applicable.max(last.index);
         self.installs += 1;
+        self.first_install = None;
         work.tasks.push(Task::Install(last));
     }
 
@@ -592,6 +601,12 @@ impl<W> Driver<W> {
 
     /// Passes committed entries to the apply thread, unless its queue is full.
     fn dispatch(&mut self, work: &mut Work<W>) {
+        if let Some(last) = self.first_install {
+            if self.applicable < last.index {
+                return;
+            }
+            self.install(last, work);
+        }
         while self.applying < self.applicable && self.batches < APPLY_BATCHES_MAX {
             let first = self.applying.next();
             let entries = self.raft.recent_entries(first, self.applicable, APPLY_BYTES_MAX);

@@ -29,7 +29,9 @@ pub mod trace;
 mod waiters;
 
 pub use app::{App, Rejected, Runner, View};
-pub use applier::{Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, describe};
+pub use applier::{
+    Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, describe, preview,
+};
 pub use driver::{
     Batch, BuildFailed, Driver, DurableState, Input, Load, MembershipUpdate, NoSnapshot, Observer,
     Progress, Questions, ReadKind, Regression, RequestResult, Settings, SnapshotJob,

@@ -41,6 +41,13 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
+    /// Shows the entries that the log has after the snapshot, once, before the first one is applied.
+    /// The last ones may not be committed, and may be replaced. Entries are read only as the
+    /// iterator is advanced. Does nothing by default.
+    fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
+        let _ = entries;
+    }
+
     /// Applies consecutive committed entries, and adds to `responses` one for each
     /// [`Command`](kontiki_core::Payload::Command) among them, in order. Entries without a command
     /// change nothing but the applied index.

@@ -105,6 +105,7 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
         others,
         seeds,
         tls,
+        has_open_admin: builder.has_open_admin,
         limit,
         dir,
         options,

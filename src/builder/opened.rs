@@ -41,6 +41,7 @@ pub struct Opened {
     /// The addresses given to [`Builder::join`](super::Builder::join), separated by commas.
     pub(super) seeds: String,
     pub(super) tls: Option<PeerTls>,
+    pub(super) has_open_admin: bool,
     pub(super) limit: Option<u64>,
     pub(super) dir: PathBuf,
     pub(super) options: Options,

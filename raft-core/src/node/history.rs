@@ -58,7 +58,8 @@ impl Node {
         }
         assert!(last.index <= self.applying, "a snapshot covers only applied entries");
         let begin = self.log.base().index;
-        let expired = self.retention.expired(begin, self.now.0, &self.config).min(last.index);
+        let expired = self.retention.expired(begin, self.now.0, &self.config);
+        let expired = expired.max(self.released.0).min(last.index);
         let base = keep_after.map_or(expired, |after| after.min(expired));
         let base = base.max(begin).min(self.log.durable());
         let base = self.log.position_at(base).expect("the log contains its new base");

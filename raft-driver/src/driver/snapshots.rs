@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use kontiki_core::{
-    Index, Instant, LogPosition, NodeId, Saved, Snapshot, SnapshotStore, Term, Ticket, Write,
+    Index, Instant, LogPosition, NodeId, Raft, Saved, Snapshot, SnapshotStore, Term, Ticket, Write,
 };
 
 use super::work::{Progress, SnapshotJob};
@@ -66,6 +66,15 @@ impl DurableState {
             return Err("that is missing".into());
         }
         Ok(Self { file, durable })
+    }
+
+    /// Returns the snapshot from which a state in memory starts although the log still has the
+    /// entries before it. Those may be in a format that the state machine no longer reads.
+    pub(crate) fn first_install(&self, raft: &Raft) -> Option<LogPosition> {
+        let (applied, last) = (raft.applied_index(), raft.snapshot());
+        let is_retained = raft.base().index <= applied && applied < last.index;
+        let has_file = self.file.is_some_and(|file| file.index >= last.index);
+        (self.durable.is_none() && is_retained && has_file).then_some(last)
     }
 }
 
