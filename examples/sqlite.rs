@@ -3,12 +3,15 @@
 //! A bank whose accounts are in SQLite, for a state that does not fit into memory. A transfer, the
 //! table of the sessions and the index of the last entry are written in one transaction: so a transfer
 //! that arrives twice is executed once, also after a restart.
+//!
+//! Commands and the database name their format. A node stops at a format that is newer than its own.
 
 use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use kontiki::machine::{Entry, StateMachine};
 use kontiki::sessions::{Answer, Session, Sessions};
 use kontiki::{Consistency, Index, Node, codec};
@@ -17,11 +20,15 @@ use rusqlite::backup::Backup;
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 use serde::{Deserialize, Serialize};
 
+/// The newest format of commands and of the database that this release can read.
+const FORMAT: u8 = 1;
+
 /// Every node begins with the same accounts.
 const SCHEMA: &str = "
     PRAGMA journal_mode = WAL;
     PRAGMA synchronous = FULL;
     BEGIN;
+    PRAGMA user_version = 1;
     CREATE TABLE IF NOT EXISTS accounts (name TEXT PRIMARY KEY, balance INTEGER NOT NULL);
     CREATE TABLE IF NOT EXISTS sessions (key BLOB PRIMARY KEY, value BLOB NOT NULL);
     CREATE TABLE IF NOT EXISTS applied (id INTEGER PRIMARY KEY, last INTEGER NOT NULL);
@@ -37,6 +44,13 @@ struct Transfer {
     amount: u32,
 }
 
+impl Transfer {
+    /// Encodes the command after one byte that names its format.
+    fn encode(&self) -> Result<Bytes, codec::CodecError> {
+        Ok([&[FORMAT], &codec::encode(self)?[..]].concat().into())
+    }
+}
+
 /// The response: the balance that is left, or the reason why nothing was transferred.
 type Response = Result<i64, String>;
 
@@ -50,6 +64,7 @@ struct Bank {
 impl Bank {
     fn open(path: &Path) -> Result<Self, Box<dyn Error>> {
         let database = Connection::open(path)?;
+        check_database(&database)?;
         database.execute_batch(SCHEMA)?;
         let mut bank = Self {
             path: path.to_owned(),
@@ -90,10 +105,7 @@ impl StateMachine for Bank {
         let transaction = self.database.transaction()?;
         for entry in entries {
             let answer = self.sessions.apply(entry, |_, command| {
-                let response = match codec::decode(command) {
-                    Ok(command) => transfer(&transaction, command)?,
-                    Err(error) => Err(error.to_string()), // The same on every node.
-                };
+                let response = execute(&transaction, command)?;
                 Ok::<_, Self::Error>(codec::encode(&response)?)
             })?;
             answers.extend(answer);
@@ -124,9 +136,33 @@ impl StateMachine for Bank {
         let mut copy = tempfile::NamedTempFile::new()?;
         io::copy(state, &mut copy)?;
         let copy = Connection::open(copy.path())?;
+        check_database(&copy)?;
         Backup::new(&copy, &mut self.database)?.step(-1)?; // One transaction, so all or nothing.
         self.load()
     }
+}
+
+/// Executes a command. An error stops this node, and a response is the same on every node.
+fn execute(database: &Transaction<'_>, command: &[u8]) -> Result<Response, Box<dyn Error>> {
+    let Some((&format, body)) = command.split_first() else {
+        return Ok(Err("the command is empty".into()));
+    };
+    check_format(format)?; // Upgraded nodes execute this command, so this one must not skip it.
+    match codec::decode(body) {
+        Ok(command) => Ok(transfer(database, command)?),
+        Err(_) => Ok(Err("the command is malformed".into())),
+    }
+}
+
+fn check_format(format: u8) -> Result<(), Box<dyn Error>> {
+    if format > FORMAT {
+        return Err(format!("format {format} is newer than {FORMAT}; upgrade this node").into());
+    }
+    Ok(())
+}
+
+fn check_database(database: &Connection) -> Result<(), Box<dyn Error>> {
+    check_format(database.query_row("PRAGMA user_version", [], |row| row.get(0))?)
 }
 
 /// Moves money. An error means that SQLite failed, and stops this node.
@@ -172,7 +208,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // A session executes each command once, even if it has to propose it several times.
     let session = Session::new(&node);
     let command = Transfer { from: "alice".into(), to: "bob".into(), amount: 10 };
-    let response = session.execute(codec::encode(&command)?).await?;
+    let response = session.execute(command.encode()?).await?;
     match codec::decode::<Response>(&response)? {
         Ok(left) => println!("alice gives 10 to bob and has {left} left"),
         Err(reason) => println!("not transferred: {reason}"),
@@ -184,7 +220,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         applied.map(|applied| applied.response.outcome)
     };
     if let Outcome::Opened(session) = propose(Request::Open { lifetime_ms: 60_000 }).await? {
-        let command = codec::encode(&command)?;
+        let command = command.encode()?;
         let request = Request::Execute { session, number: 1, answered: 1, command };
         let (first, second) = (propose(request.clone()).await?, propose(request).await?);
         println!("a transfer that is proposed twice: {first:?}, {second:?}");
@@ -216,6 +252,33 @@ mod tests {
 
         let sum = "SELECT sum(balance) FROM accounts";
         assert_eq!(other.database.query_row(sum, [], |row| row.get::<_, i64>(0))?, 100);
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_command_of_a_newer_format_stops_the_node() -> Result<(), Box<dyn Error>> {
+        let dir = tempfile::tempdir()?;
+        let opened = Node::builder(1).data_dir(dir.path()).open().await?;
+        let node = opened.start(Bank::open(&dir.path().join("bank"))?)?;
+        let session = Session::new(&node);
+
+        let malformed = session.execute(vec![FORMAT]).await?;
+        assert!(codec::decode::<Response>(&malformed)?.is_err());
+        assert!(session.execute(vec![FORMAT + 1]).await.is_err());
+
+        assert!(node.stopped().await.to_string().contains("upgrade this node"));
+        Ok(())
+    }
+
+    #[test]
+    fn a_database_of_a_newer_format_is_refused() -> Result<(), Box<dyn Error>> {
+        let dir = tempfile::tempdir()?;
+        let newer = Bank::open(&dir.path().join("newer"))?;
+        newer.database.pragma_update(None, "user_version", FORMAT + 1)?;
+        let mut older = Bank::open(&dir.path().join("older"))?;
+
+        assert!(older.restore(Index::ZERO, &mut newer.snapshot()?).is_err());
+        assert!(Bank::open(&newer.path).is_err());
         Ok(())
     }
 }
