@@ -1,18 +1,32 @@
 //! A node that runs an [`App`].
 
+mod host;
+mod keeper;
+mod probe;
+mod reading;
+mod service;
+mod versions;
+
 use std::fmt;
 use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
 
-use kontiki_driver::codec::{decode, encode};
+use kontiki_driver::protocol::{Control, Prepared, Response, Standing};
 use kontiki_driver::sessions::Answer;
-use kontiki_driver::{App, Rejected, Runner, View};
+use kontiki_driver::{App, Rejected, Runner};
+use tokio::time::timeout;
 
 #[cfg(all(feature = "wal", feature = "grpc"))]
 use crate::builder::Builder;
-use crate::error::{ExecuteError, NotExecuted, ReadError, StartError};
+use crate::error::{ExecuteError, NotExecuted, StartError, StopReason};
 use crate::handle::Handle;
-use crate::reads::Consistency;
-use crate::sessions::Session;
+pub(crate) use keeper::OldEntries;
+pub use reading::Changes;
+use service::Service;
+
+/// The longest time that a shutdown waits for the last comparison.
+const LAST_CHECK_MAX: Duration = Duration::from_secs(1);
 
 /// A running node of a replicated service. Clones are cheap and share it; when the last one is
 /// dropped, the node stops.
@@ -27,8 +41,7 @@ use crate::sessions::Session;
 /// [shutdown](Handle::shutdown), and the [reason](Handle::stopped) of a node that stops by itself.
 pub struct Node<A> {
     handle: Handle<Answer>,
-    session: Session,
-    state: View<A>,
+    service: Arc<Service<A>>,
 }
 
 #[cfg(all(feature = "wal", feature = "grpc"))]
@@ -53,10 +66,20 @@ impl<A: App> Node<A> {
         app: A,
         start: impl FnOnce(Runner<A>) -> Result<Handle<Answer>, StartError>,
     ) -> Result<Self, StartError> {
+        Self::launch(app, OldEntries::Retained, start)
+    }
+
+    pub(crate) fn launch(
+        app: A,
+        old_entries: OldEntries,
+        start: impl FnOnce(Runner<A>) -> Result<Handle<Answer>, StartError>,
+    ) -> Result<Self, StartError> {
         let machine = Runner::new(app).map_err(StartError::State)?;
-        let state = machine.view();
+        let connect = Service::prepare(&machine);
         let handle = start(machine)?;
-        Ok(Self { session: Session::new(&handle), handle, state })
+        let service = Arc::new(connect(handle.link()));
+        tokio::spawn(keeper::run(Arc::clone(&service), old_entries));
+        Ok(Self { handle, service })
     }
 
     /// Executes a command exactly once, and returns the response of [`App::apply`].
@@ -71,35 +94,60 @@ impl<A: App> Node<A> {
     /// # Errors
     /// [`ExecuteError`] says whether the command was executed.
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
-        let bytes = encode(&command).map_err(NotExecuted::Encode)?;
+        let service = &self.service;
+        let deadline = service.link.deadline();
+        let group = service.serving(deadline).await?;
+        let (needed, active) = (A::version_of(&command), group.active_version);
+        if needed > active {
+            return Err(NotExecuted::Inactive { needed, active }.into());
+        }
+        let prepared = Prepared::new::<A>(&command, group.phase).map_err(NotExecuted::Encode)?;
         drop(command); // Do not keep both while the call waits.
-        let response = self.session.execute(bytes).await?;
-        let response: Result<A::Response, Rejected> =
-            decode(&response).map_err(ExecuteError::Executed)?;
-        response.map_err(|reason| NotExecuted::Rejected(reason).into())
+        let prepared = prepared.map_err(|error| {
+            tracing::warn!(%error, "rejected a command that cannot be decoded");
+            NotExecuted::Rejected(Rejected::Undecodable)
+        })?;
+        service.probe(&prepared, group.starts).await?;
+        let response =
+            service.session.execute_labelled(prepared.label(), &prepared.command, deadline).await?;
+        if matches!(service.facts.borrow().overview.standing, Standing::Diverged(_)) {
+            return Err(ExecuteError::Unknown); // The group may have responded differently.
+        }
+        let index = match prepared.response::<A>(&response).map_err(ExecuteError::Executed)? {
+            Response::Executed(response) => return Ok(response),
+            Response::Rejected(reason) => return Err(NotExecuted::Rejected(reason).into()),
+            Response::Panicked(index) => index.0,
+        };
+        match service.propose(&Control::Reject { index }, deadline).await {
+            Ok(true) => Err(NotExecuted::Rejected(Rejected::Panicked).into()),
+            Ok(false) | Err(_) => Err(ExecuteError::Unknown),
+        }
     }
 
-    /// Reads the state with `read`. It sees the effect of every command that was executed anywhere
-    /// before this call. Commands of this node wait while `read` runs, so keep it short.
+    /// Declares the state of this node to be the state of the group. All other nodes replace theirs
+    /// by it, so everything in which they differ is lost.
+    ///
+    /// Use this only if no node serves, because all states [differ](NotExecuted::Diverged), and
+    /// after you have corrected the cause.
     ///
     /// # Errors
-    /// See [`ReadError`]. Reads change nothing, so they can always be tried again.
-    pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
-        self.handle.read(Consistency::Linearizable).await?;
-        Ok(self.state.read(read))
+    /// The group did not answer. The call can be retried.
+    pub async fn force_state(&self) -> Result<(), ExecuteError> {
+        let force = Control::Force { node: self.service.id.get() };
+        match self.service.propose(&force, self.service.link.deadline()).await? {
+            true => self.service.publish().await,
+            false => return Err(NotExecuted::Unavailable.into()), // The group is not founded yet.
+        }
+        Ok(())
     }
 
-    /// Reads the state under another [`Consistency`]. `read` may be called twice, and the last
-    /// result counts. A [`Stale`](Consistency::Stale) read waits for its index without a timeout.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn read_with<T>(
-        &self,
-        consistency: Consistency,
-        mut read: impl FnMut(&A) -> T,
-    ) -> Result<T, ReadError> {
-        self.handle.read_with(consistency, || self.state.read(&mut read)).await
+    /// Stops the node like [`Handle::shutdown`]. First it records a digest of its state in the log,
+    /// for at most a second, so that the next release is compared with this one up to the last
+    /// command.
+    pub async fn shutdown(&self) -> StopReason {
+        // Ignore the error: the group may have lost its majority already.
+        let _ = timeout(LAST_CHECK_MAX, self.service.last_check()).await;
+        self.handle.shutdown().await
     }
 }
 
@@ -112,8 +160,7 @@ impl<A> Deref for Node<A> {
 
 impl<A> Clone for Node<A> {
     fn clone(&self) -> Self {
-        let (handle, session) = (self.handle.clone(), self.session.clone());
-        Self { handle, session, state: self.state.clone() }
+        Self { handle: self.handle.clone(), service: Arc::clone(&self.service) }
     }
 }
 

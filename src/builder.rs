@@ -12,7 +12,7 @@ use kontiki_driver::trace::Sink;
 use kontiki_driver::{App, StateMachine};
 use kontiki_grpc::PeerTls;
 
-use crate::app::Node;
+use crate::app::{Node, OldEntries};
 use crate::error::StartError;
 use crate::handle::Handle;
 use crate::runtime::Config;
@@ -312,7 +312,8 @@ impl Builder {
     }
 
     /// Starts the node: opens or creates its log, listens, and joins the group. `app` is the state
-    /// of a new group, and must be the same on all nodes.
+    /// of a new group, and should be the same on all founders: the first leader replicates its own.
+    /// It has no effect on an existing group.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
@@ -321,7 +322,7 @@ impl Builder {
     /// Outside of a tokio runtime.
     pub async fn start<A: App>(self, app: A) -> Result<Node<A>, StartError> {
         let opened = self.open().await?;
-        Node::start_with(app, |machine| opened.start(machine))
+        Node::launch(app, OldEntries::Removed, |machine| opened.start(machine))
     }
 
     /// Starts the node with a state machine that you have implemented yourself.

@@ -66,6 +66,7 @@ macro_rules! error_from {
 
 error_from!(
     StartError,
+    ActivateError,
     ExecuteError,
     ProposeError,
     ReadError,
@@ -127,6 +128,62 @@ pub enum NotExecuted {
          earlier commands; retry later, with fewer calls at a time"
     )]
     Overloaded,
+    /// The command belongs to a [version](crate::App::version_of) that the group has not activated.
+    /// Upgrade all members, and [activate](crate::Node::activate_version) it.
+    #[error(
+        "the command was not executed: it needs version {needed}, but version {active} is active; \
+         upgrade all members, and activate it"
+    )]
+    Inactive {
+        /// The version of the command.
+        needed: u32,
+        /// The version that the group has activated.
+        active: u32,
+    },
+    /// A member runs a release that cannot decode all of the command. Upgrade that member.
+    #[error(
+        "the command was not executed: node {node} cannot read it ({reason}); upgrade that node"
+    )]
+    Unreadable {
+        /// The member.
+        node: NodeId,
+        /// The error of its decoder.
+        reason: String,
+    },
+    /// The state of this node differs from the group's. The text says where, and what to do.
+    #[error("the command was not executed: {0}")]
+    Diverged(String),
+}
+
+/// The reason why a version was not activated.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ActivateError {
+    /// These members run an earlier version, or have not reported theirs. Upgrade or remove them.
+    #[error("cannot activate version {version}: {}; upgrade or remove them", behind(.members))]
+    Behind {
+        /// The requested version.
+        version: u32,
+        /// Each member, with the version that it has last reported.
+        members: Vec<(NodeId, Option<u32>)>,
+    },
+    /// A later version is active. A version cannot be deactivated.
+    #[error("version {active} is active, and cannot be taken back; release a later version")]
+    Superseded {
+        /// The version that the group has activated.
+        active: u32,
+    },
+    /// The group did not answer. The call can always be retried.
+    #[error("cannot activate the version; retry")]
+    Call(#[from] ExecuteError),
+}
+
+fn behind(members: &[(NodeId, Option<u32>)]) -> String {
+    let describe = |(node, version): &(NodeId, Option<u32>)| match version {
+        Some(version) => format!("node {node} runs version {version}"),
+        None => format!("node {node} has not reported its version"),
+    };
+    members.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
 /// The reason why a proposal has no response.
@@ -189,6 +246,9 @@ pub enum ReadError {
     /// This node has stopped. Use another one.
     #[error("this node has stopped; use another one")]
     Stopped,
+    /// The state of this node differs from the group's. The text says where, and what to do.
+    #[error("this node does not serve: {0}")]
+    Diverged(String),
 }
 
 /// The reason why a membership change failed.
@@ -344,8 +404,8 @@ mod tests {
     fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
         let mut expected = [
             variants!(ExecuteError: NotExecuted, Unknown, Executed),
-            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded),
-            variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped),
+            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged),
+            variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged),
         ]
         .concat();
         expected.retain(|path| *path != "ExecuteError::NotExecuted"); // Its reasons are listed.

@@ -145,15 +145,17 @@ pub mod status;
 mod transfers;
 pub mod transport;
 
-pub use app::Node;
+pub use app::{Changes, Node};
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub use builder::Builder;
-pub use error::{Error, ExecuteError, NotExecuted, ReadError, StartError, StopReason};
+pub use error::{
+    ActivateError, Error, ExecuteError, NotExecuted, ReadError, StartError, StopReason,
+};
 #[doc(hidden)]
 pub use former_names::*;
 pub use kontiki_core::{Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
-pub use kontiki_driver::{App, Rejected, codec, trace};
+pub use kontiki_driver::{App, Rejected, TimerId, Timers, codec, trace};
 pub use reads::Consistency;
 // A former name too. `cargo semver-checks` takes a trait with a hidden path for a sealed one.
 #[doc(no_inline)]

@@ -118,16 +118,7 @@ impl Session {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn new(node: &Handle<Answer>) -> Self {
-        let link = node.link();
-        let clock = ReplicatedClock::new(link.clock);
-        let calls = Calls { session: None, next: 1, in_flight: BTreeSet::new() };
-        let session = Self(Arc::new(Shared {
-            link,
-            clock,
-            entrance: tokio::sync::Mutex::new(()),
-            has_room: Notify::new(),
-            calls: Mutex::new(calls),
-        }));
+        let session = Self::idle(node.link());
         let (keeper, stopped) = (session.clone(), node.stopped());
         tokio::spawn(async move {
             tokio::select! {
@@ -136,6 +127,20 @@ impl Session {
             }
         });
         session
+    }
+
+    /// Creates a session that proposes nothing by itself. Its owner must [keep the
+    /// time](Self::keep_time).
+    pub(crate) fn idle(link: Link<Answer>) -> Self {
+        let clock = ReplicatedClock::new(link.clock);
+        let calls = Calls { session: None, next: 1, in_flight: BTreeSet::new() };
+        Self(Arc::new(Shared {
+            link,
+            clock,
+            entrance: tokio::sync::Mutex::new(()),
+            has_room: Notify::new(),
+            calls: Mutex::new(calls),
+        }))
     }
 
     /// Executes a command exactly once, and returns the response of the state machine. The command
@@ -148,12 +153,22 @@ impl Session {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
-        let (command, deadline) = (command.into(), self.0.link.deadline());
+        self.execute_labelled(&[], &command.into(), self.0.link.deadline()).await
+    }
+
+    /// Executes a command in an entry that begins with `label`.
+    pub(crate) async fn execute_labelled(
+        &self,
+        label: &[u8],
+        command: &Bytes,
+        deadline: Instant,
+    ) -> Result<Bytes, ExecuteError> {
         loop {
             let call = self.begin(deadline).await?;
             let Call { session, number, answered, .. } = call;
             let request = Request::Execute { session, number, answered, command: command.clone() };
-            let reply = self.ask(request, deadline).await?;
+            let frame = Frame { clock_ms: self.clock_ms(), request };
+            let reply = self.propose(frame.encode_after(label), deadline).await?;
             match reply.outcome {
                 Outcome::Executed(response) => return Ok(response),
                 Outcome::Expired => self.close(session),
@@ -199,7 +214,7 @@ impl Session {
 
     /// Returns the reason why a call has waited behind others until it timed out. Calls also pile
     /// up while there is no leader, and that is not overload.
-    fn delay(&self) -> NotExecuted {
+    pub(crate) fn delay(&self) -> NotExecuted {
         match self.0.link.leadership().current().leader {
             Some(_) => NotExecuted::Overloaded,
             None => NotExecuted::Unavailable,
@@ -211,10 +226,22 @@ impl Session {
         calls.session = calls.session.filter(|open| *open != session);
     }
 
-    /// Proposes a request until there is an answer. The table makes this safe.
+    /// Returns an estimate of the replicated clock, which is never ahead of it.
+    pub(crate) fn clock_ms(&self) -> u64 {
+        self.0.clock.now_ms()
+    }
+
     async fn ask(&self, request: Request, deadline: Instant) -> Result<Reply, ExecuteError> {
+        self.propose(Frame { clock_ms: self.clock_ms(), request }.encode(), deadline).await
+    }
+
+    /// Proposes an entry until there is an answer. The state machine must tolerate duplicates.
+    pub(crate) async fn propose(
+        &self,
+        frame: Bytes,
+        deadline: Instant,
+    ) -> Result<Reply, ExecuteError> {
         let Shared { link, clock, .. } = &*self.0;
-        let frame = Frame { clock_ms: clock.now_ms(), request }.encode();
         let mut is_retry = false;
         loop {
             let error = match link.propose_until(frame.clone(), deadline).await {
@@ -247,7 +274,7 @@ impl Session {
 
     /// Learns the replicated clock when the node starts, and advances it while this node leads and
     /// nothing is executed. So every node knows the time when it becomes the leader.
-    async fn keep_time(&self) {
+    pub(crate) async fn keep_time(&self) {
         loop {
             let is_due = match self.0.clock.silence() {
                 None => true,
@@ -275,8 +302,8 @@ impl fmt::Debug for Session {
 }
 
 /// The answer to a request.
-struct Reply {
-    outcome: Outcome,
+pub(crate) struct Reply {
+    pub(crate) outcome: Outcome,
     /// An earlier attempt had an unknown outcome, so the log may hold the request twice.
     is_retry: bool,
 }

@@ -1,49 +1,131 @@
-//! The format of commands, responses and states: the standard format of bincode.
+//! The encodings of commands, responses and states.
 //!
-//! This format is compact and fast. Fields have no names in it, so a type may grow only by new enum
-//! variants at its end.
+//! [`encode`] and [`decode`] use the standard format of bincode. An [`App`](crate::App) chooses its
+//! [`Encoding`].
+
+use std::fmt::Display;
+use std::io::{Read, Write};
 
 use bytes::Bytes;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// The reason why a value cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the value cannot be {verb}: {reason}")]
-pub struct CodecError {
-    /// The failed operation.
-    pub(crate) verb: &'static str,
-    /// The cause.
-    pub(crate) reason: String,
+#[error("{0}")]
+pub struct CodecError(pub(crate) String);
+
+impl CodecError {
+    pub(crate) fn encoding(reason: impl Display) -> Self {
+        Self(format!("the value cannot be encoded: {reason}"))
+    }
+
+    pub(crate) fn decoding(reason: impl Display) -> Self {
+        Self(format!("the value cannot be decoded: {reason}"))
+    }
 }
 
-/// Encodes a value.
+/// The encoding in which an [`App`](crate::App) writes. Every command, response and snapshot names
+/// its encoding, so a node reads both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Encoding {
+    /// MessagePack with the names of fields and variants. Serde's attributes mean what they mean in
+    /// JSON, so a type may get new variants, and new fields with `#[serde(default)]`.
+    ///
+    /// It cannot tell `Some(None)` or `Some(())` from `None`. A value that contains one of them is
+    /// written in bincode.
+    MessagePack,
+    /// The standard format of bincode, which is smaller and faster. Fields have no names in it, so a
+    /// type may grow only by new enum variants at its end. It cannot decode `flatten`, `tag`,
+    /// `untagged`, `skip_serializing_if` or `serde_json::Value`.
+    Bincode,
+}
+
+impl Encoding {
+    pub(crate) fn write<T: Serialize>(
+        self,
+        value: &T,
+        mut into: impl Write,
+    ) -> Result<(), CodecError> {
+        match self {
+            Self::MessagePack => {
+                // Serde decodes the inside of `flatten` and `untagged` as a readable format.
+                let serializer = rmp_serde::Serializer::new(into).with_struct_map();
+                value.serialize(&mut serializer.with_human_readable()).map_err(CodecError::encoding)
+            }
+            Self::Bincode => {
+                let config = bincode::config::standard();
+                let written = bincode::serde::encode_into_std_write(value, &mut into, config);
+                written.map(drop).map_err(CodecError::encoding)
+            }
+        }
+    }
+
+    pub(crate) fn encode<T: Serialize>(self, value: &T) -> Result<Vec<u8>, CodecError> {
+        let mut bytes = Vec::with_capacity(64);
+        self.write(value, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, CodecError> {
+        match self {
+            Self::MessagePack => {
+                let deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
+                T::deserialize(&mut deserializer.with_human_readable())
+                    .map_err(CodecError::decoding)
+            }
+            Self::Bincode => decode(bytes),
+        }
+    }
+
+    /// Decodes a value that fills the rest of a stream. Bincode is limited to 4 GiB.
+    pub(crate) fn read<T: DeserializeOwned>(self, mut from: impl Read) -> Result<T, CodecError> {
+        let value = match self {
+            Self::MessagePack => {
+                let deserializer = rmp_serde::Deserializer::new(&mut from);
+                T::deserialize(&mut deserializer.with_human_readable())
+                    .map_err(CodecError::decoding)
+            }
+            Self::Bincode => {
+                let config = bincode::config::standard().with_limit::<{ u32::MAX as usize }>();
+                bincode::serde::decode_from_std_read(&mut from, config)
+                    .map_err(CodecError::decoding)
+            }
+        }?;
+        match from.read(&mut [0]).map_err(CodecError::decoding)? {
+            0 => Ok(value),
+            _ => Err(CodecError::decoding("more bytes follow it")),
+        }
+    }
+}
+
+/// Encodes a value in bincode.
 ///
 /// # Errors
 /// Serde cannot serialize the value.
 pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, CodecError> {
     bincode::serde::encode_to_vec(value, bincode::config::standard())
         .map(Bytes::from)
-        .map_err(|error| CodecError { verb: "encoded", reason: error.to_string() })
+        .map_err(CodecError::encoding)
 }
 
-/// Decodes a value. The memory that this takes is bounded by the number of bytes.
+/// Decodes a value from bincode. The memory that this takes is bounded by the number of bytes.
 ///
 /// # Errors
 /// The bytes are not a value of this type, or more bytes follow it.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let fail = |reason| CodecError { verb: "decoded", reason };
     // A 16-byte number may be encoded in one byte, so a value is at most 16 times as large.
     let decoded = match bytes.len() {
         0..0x1_0000 => within::<{ 0x1_0000 * 16 }, T>(bytes),
         0x1_0000..0x100_0000 => within::<{ 0x100_0000 * 16 }, T>(bytes),
         _ => within::<{ u32::MAX as usize }, T>(bytes),
     };
-    let (value, read) = decoded.map_err(|error| fail(error.to_string()))?;
+    let (value, read) = decoded.map_err(CodecError::decoding)?;
     if read == bytes.len() {
         Ok(value)
     } else {
-        Err(fail(format!("{} bytes follow it", bytes.len() - read)))
+        Err(CodecError::decoding(format!("{} bytes follow it", bytes.len() - read)))
     }
 }
 
@@ -67,7 +149,7 @@ mod tests {
         bytes.extend((u64::MAX >> 1).to_le_bytes());
         for fill in [0, 1 << 16, 1 << 24] {
             bytes.resize(9 + fill, b'a');
-            assert_eq!(decode::<String>(&bytes).expect_err("too long").verb, "decoded");
+            assert!(decode::<String>(&bytes).expect_err("too long").0.contains("decoded"));
         }
     }
 
@@ -87,7 +169,7 @@ mod tests {
         assert_eq!(back, (7, "seven".into()));
 
         let short = decode::<(u64, String)>(&bytes[..bytes.len() - 1]);
-        assert_eq!(short.expect_err("too short").verb, "decoded");
+        assert!(short.expect_err("too short").0.contains("decoded"));
         let longer = [&bytes[..], b"!"].concat();
         let error = decode::<(u64, String)>(&longer).expect_err("too long");
         assert_eq!(error.to_string(), "the value cannot be decoded: 1 bytes follow it");

@@ -28,7 +28,9 @@ mod source_reader;
 pub mod trace;
 mod waiters;
 
-pub use app::{App, Rejected, Runner, View};
+#[doc(hidden)]
+pub use app::protocol;
+pub use app::{App, Rejected, Runner, TimerId, Timers, View};
 pub use applier::{
     Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, describe, preview,
 };

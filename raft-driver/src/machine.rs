@@ -8,15 +8,16 @@ use kontiki_core::{Entry, Index};
 /// A deterministic state machine. Every replica applies the same commands in the same order and
 /// must reach the same state: use no clock, no randomness, and nothing that only one node knows.
 ///
-/// Every proposed command reaches every replica, even one that cannot be decoded.
-/// An [`App`](crate::App) has them rejected; an implementation of this trait must do that itself.
+/// Every proposed command reaches every replica, even one that cannot be decoded; see
+/// [`apply`](Self::apply).
 ///
 /// The engine calls it from one thread at a time. How readers share the state with it is up to you;
 /// `Handle::read` waits until they may read.
 pub trait StateMachine: Send + 'static {
     /// The response to the caller of a command.
     type Response: Send + 'static;
-    /// A local failure to store the state, such as a full disk. It stops the node.
+    /// A failure of this node only, such as a full disk or a release that is too old. It stops the
+    /// node.
     type Error: Display;
 
     /// Returns the index of the last entry whose effects are in the state; zero for a new state.
@@ -56,10 +57,11 @@ pub trait StateMachine: Send + 'static {
     /// transaction as the effects. It need not be synced: the log brings back what was lost.
     ///
     /// # Errors
-    /// The state cannot be stored on this node. The node stops, and no caller is told that the
-    /// entries were applied. A command that cannot be decoded or executed is *not* an error, nor a
-    /// reason to panic: every replica would stop at it, and again after each restart. Leave the
-    /// state unchanged and return a response that is the same on every replica.
+    /// The state cannot be stored on this node, or a command has the format of a later release. The
+    /// node stops, and no caller is told that the entries were applied. A command that *no* release
+    /// can decode or execute is not an error, nor a reason to panic: every replica would stop at it,
+    /// and again after each restart. Leave the state unchanged and return a response that is the
+    /// same on every replica.
     fn apply(
         &mut self,
         entries: &[Entry],

@@ -31,7 +31,7 @@ const SESSIONS_MAX: usize = 65_536;
 const SWEEP_MS: u64 = 1000;
 
 /// The circumstances in which a command is executed. They are the same on every node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Context {
     /// The index of the command's entry in the log. Each command has a larger one than all before.
@@ -50,6 +50,27 @@ pub struct Context {
     /// slow one cannot hold it back. No node can turn it back. While all nodes are down, it stands
     /// still; when nodes restart, it may lose about ten seconds.
     pub time: Duration,
+    version: u32,
+}
+
+impl Context {
+    /// Returns the [version](crate::App::VERSION) that the group had activated at this command.
+    /// Always 1 for a state machine of your own.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Returns this context with another active version, for tests of `apply`.
+    #[must_use]
+    pub fn with_version(self, version: u32) -> Self {
+        Self { version, ..self }
+    }
+}
+
+impl Default for Context {
+    fn default() -> Self {
+        Self { index: Index::ZERO, term: Term::default(), time: Duration::ZERO, version: 1 }
+    }
 }
 
 /// The session table: decides for each entry whether to execute it or to repeat a response.
@@ -185,9 +206,19 @@ impl Sessions {
         execute: impl FnOnce(&Context, &Bytes) -> Result<Bytes, E>,
     ) -> Result<Option<Answer>, E> {
         let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
-        let Some(Frame { clock_ms, request }) = Frame::decode(bytes) else {
-            return Ok(Some(self.answer(Outcome::Foreign)));
-        };
+        match Frame::decode(bytes) {
+            Some(frame) => self.apply_frame(entry, frame, execute).map(Some),
+            None => Ok(Some(self.answer(Outcome::Foreign))),
+        }
+    }
+
+    /// Applies the frame that `entry` contains.
+    pub(crate) fn apply_frame<E>(
+        &mut self,
+        entry: &Entry,
+        Frame { clock_ms, request }: Frame,
+        execute: impl FnOnce(&Context, &Bytes) -> Result<Bytes, E>,
+    ) -> Result<Answer, E> {
         self.advance(clock_ms);
         let outcome = match request {
             Request::Tick => Outcome::Ticked,
@@ -199,23 +230,30 @@ impl Sessions {
                 match self.find(session, number, answered) {
                     Some(known) => known,
                     None => {
-                        let (index, term, time) = (entry.index, entry.term, self.time());
-                        let response = execute(&Context { index, term, time }, &command)?;
+                        let response = execute(&self.context(entry), &command)?;
                         self.keep(session, number, response.clone());
                         Outcome::Executed(response)
                     }
                 }
             }
         };
-        Ok(Some(self.answer(outcome)))
+        Ok(self.answer(outcome))
     }
 
-    fn answer(&self, outcome: Outcome) -> Answer {
+    pub(crate) fn context(&self, entry: &Entry) -> Context {
+        Context { index: entry.index, term: entry.term, time: self.time(), version: 1 }
+    }
+
+    pub(crate) fn clock_ms(&self) -> u64 {
+        self.clock_ms
+    }
+
+    pub(crate) fn answer(&self, outcome: Outcome) -> Answer {
         Answer { clock_ms: self.clock_ms, outcome }
     }
 
     /// Advances the clock to the estimate of a caller. An older estimate changes nothing.
-    fn advance(&mut self, clock_ms: u64) {
+    pub(crate) fn advance(&mut self, clock_ms: u64) {
         if clock_ms <= self.clock_ms {
             return;
         }

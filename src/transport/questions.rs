@@ -5,8 +5,8 @@
 //!        └────────── if this node leads ──────────▲
 //! ```
 //! The limits and the errors are the same for every transport, which only carries bytes. The first
-//! byte of a question is [`FOR_LEADER`], or [`REPORT`] for the engine's own questions. The first byte
-//! of a leader's reply is [`ANSWERED`], or a [`Refusal`].
+//! byte of a question is [`FOR_LEADER`], or [`REPORT`] or [`FOR_REPLICA`] for the engine's own
+//! questions. The first byte of a reply to any but a report is [`ANSWERED`], or a [`Refusal`].
 
 use std::fmt;
 use std::pin::Pin;
@@ -31,6 +31,8 @@ const ANSWERING_MAX: usize = 256;
 
 /// The first byte of a question of `ask_leader`.
 const FOR_LEADER: u8 = 0;
+/// The first byte of a question to the replica of an `App`, on any member.
+const FOR_REPLICA: u8 = 2;
 /// The first byte of a reply that contains an answer.
 const ANSWERED: u8 = 0;
 
@@ -86,6 +88,8 @@ struct Answering {
     call_timeout: Duration,
     /// The function of the user. It is weak, because it may own a handle of the node.
     function: watch::Sender<Option<Weak<AnswerFn>>>,
+    /// The function of the replica of an `App`.
+    replica: watch::Sender<Option<Weak<AnswerFn>>>,
     permits: Semaphore,
     reports: ReportReceiver,
 }
@@ -112,7 +116,11 @@ impl Answerer {
             Some((&REPORT, report)) => {
                 return self.0.reports.answer(from, report).await.unwrap_or_default();
             }
-            Some((&FOR_LEADER, _)) => self.try_answer(from, question.slice(1..)).await,
+            Some((&FOR_LEADER, _)) if !self.0.leadership.current().is_leader() => {
+                Err(Refusal::NotLeader)
+            }
+            Some((&FOR_LEADER, _)) => self.call(&self.0.function, from, question.slice(1..)).await,
+            Some((&FOR_REPLICA, _)) => self.call(&self.0.replica, from, question.slice(1..)).await,
             Some(_) | None => Err(Refusal::NotAnswering),
         };
         match answer {
@@ -121,16 +129,18 @@ impl Answerer {
         }
     }
 
-    async fn try_answer(&self, from: NodeId, question: Bytes) -> Result<Bytes, Refusal> {
-        let Answering { leadership, call_timeout, function, permits, .. } = &*self.0;
+    async fn call(
+        &self,
+        function: &watch::Sender<Option<Weak<AnswerFn>>>,
+        from: NodeId,
+        question: Bytes,
+    ) -> Result<Bytes, Refusal> {
+        let Answering { call_timeout, permits, .. } = &*self.0;
         let limited = |bytes: Bytes| match bytes.len() {
             ..=QUESTION_BYTES_MAX => Ok(bytes),
             _ => Err(Refusal::TooLarge),
         };
         let question = limited(question)?;
-        if !leadership.current().is_leader() {
-            return Err(Refusal::NotLeader);
-        }
         let function = function.borrow().as_ref().and_then(Weak::upgrade);
         let function = function.ok_or(Refusal::NotAnswering)?;
         let _permit = permits.try_acquire().map_err(|_| Refusal::Busy)?;
@@ -168,6 +178,7 @@ impl Questions {
             leadership,
             call_timeout,
             function: watch::Sender::new(None),
+            replica: watch::Sender::new(None),
             permits: Semaphore::new(ANSWERING_MAX),
             reports,
         }));
@@ -179,6 +190,23 @@ impl Questions {
     /// Answers questions with `function` until it is dropped or replaced.
     pub(crate) fn answer_with(&self, function: &Arc<AnswerFn>) {
         self.answerer.0.function.send_replace(Some(Arc::downgrade(function)));
+    }
+
+    /// Answers the questions of [`ask_replica`](Self::ask_replica) until `function` is dropped.
+    pub(crate) fn answer_for_replica(&self, function: &Arc<AnswerFn>) {
+        self.answerer.0.replica.send_replace(Some(Arc::downgrade(function)));
+    }
+
+    pub(crate) async fn ask_replica(
+        &self,
+        peer: NodeId,
+        question: &[u8],
+    ) -> Result<Bytes, AskError> {
+        if question.len() > QUESTION_BYTES_MAX {
+            return Err(AskError::TooLarge);
+        }
+        let reply = timeout(self.answerer.0.call_timeout, self.send(peer, FOR_REPLICA, question));
+        decode(peer, &reply.await.map_err(|_| AskError::TimedOut(peer))??)
     }
 
     pub(crate) async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {
@@ -196,20 +224,20 @@ impl Questions {
                 changed = leadership.wait_for(|now| now.leader != Some(leader)) => {
                     Err(changed.map_or(AskError::Stopped, |_| AskError::LeaderChanged))
                 }
-                reply = self.send(leader, question) => decode(leader, &reply?),
+                reply = self.send(leader, FOR_LEADER, &question) => decode(leader, &reply?),
             }
         };
         let answer = timeout(self.answerer.0.call_timeout, asking).await;
         answer.unwrap_or_else(|_| Err(asked.map_or(AskError::NoLeader, AskError::TimedOut)))
     }
 
-    async fn send(&self, leader: NodeId, question: Bytes) -> Result<Bytes, AskError> {
+    async fn send(&self, peer: NodeId, kind: u8, question: &[u8]) -> Result<Bytes, AskError> {
         let _permit = self.permits.acquire().await;
-        let question = [&[FOR_LEADER], &question[..]].concat().into();
-        if leader == self.id {
+        let question = [&[kind], question].concat().into();
+        if peer == self.id {
             return Ok(self.answerer.answer(self.id, question).await);
         }
-        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(leader, question);
+        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, question);
         asking.await
     }
 }

@@ -25,6 +25,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki-server", &["kontiki", "kontiki-client", "kontiki-tls"]),
     ("kontiki-torture", &["kontiki-client", "kontiki-server", "kontiki-testkit"]),
     ("kontiki-examples", &[]),
+    ("kontiki-service-tests", &["kontiki"]),
     ("kv", &["kontiki"]),
 ];
 

@@ -1,9 +1,16 @@
+mod group;
+mod releases;
+mod replicas;
+
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use kontiki_core::{Payload, Term};
+use bytes::Bytes;
+use kontiki_core::{Entry, Index, Payload, Term};
 
 use super::*;
-use crate::sessions::{Frame, Outcome, Request};
+use crate::StateMachine;
+use crate::codec::{decode, encode};
+use crate::sessions::{Answer, Frame, Outcome, Request};
 
 /// A list of numbers, with commands that panic.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -84,19 +91,17 @@ fn numbers(machine: &Runner<Numbers>) -> Vec<u64> {
 }
 
 #[test]
-fn commands_that_cannot_be_executed_are_rejected_and_change_nothing() {
+fn commands_that_panic_are_rejected_and_change_nothing() {
     let commands = [
         encoded(&Command::Append(1)),
-        Bytes::from_static(b"\x7fjunk"),
         encoded(&Command::Trap),
         encoded(&Command::Append(2)),
-        Bytes::new(),
         encoded(&Command::Trap),
         encoded(&Command::Append(3)),
     ];
     let entries = entries(2, commands);
-    let (undecodable, panicked) = (Err(Rejected::Undecodable), Err(Rejected::Panicked));
-    let expected = [Ok(1), undecodable, panicked, Ok(3), undecodable, panicked, Ok(6)];
+    let panicked = Err(Rejected::Panicked);
+    let expected = [Ok(1), panicked, Ok(3), panicked, Ok(6)];
     // The outcome depends neither on the batches nor on snapshots between them.
     for size in 1..=entries.len() {
         let (mut one, mut responses) = (machine(), Vec::new());
@@ -109,7 +114,7 @@ fn commands_that_cannot_be_executed_are_rejected_and_change_nothing() {
         }
         assert_eq!(responses, expected, "in batches of {size}");
         assert_eq!(numbers(&one), [1, 2, 3]);
-        assert_eq!(one.applied(), Index(8));
+        assert_eq!(one.applied(), Index(6));
     }
     let mut one = machine();
     assert_eq!(apply(&mut one, &entries), expected);
@@ -119,14 +124,29 @@ fn commands_that_cannot_be_executed_are_rejected_and_change_nothing() {
 #[test]
 fn a_retry_is_rejected_like_the_first_attempt() {
     let mut machine = machine();
-    for command in [Bytes::from_static(b"\x7fjunk"), encoded(&Command::Trap)] {
-        let number = machine.applied().next().0;
-        let first = entries(number, [command]);
-        let again = Entry { index: Index(number + 1), ..first[0].clone() };
-        let rejected = apply(&mut machine, &first);
-        assert!(rejected[0].is_err());
-        assert_eq!(apply(&mut machine, &[again]), rejected);
-    }
+    let first = entries(2, [encoded(&Command::Trap)]);
+    let again = Entry { index: Index(3), ..first[0].clone() };
+    assert_eq!(apply(&mut machine, &first), [Err(Rejected::Panicked)]);
+    assert_eq!(apply(&mut machine, &[again]), [Err(Rejected::Panicked)]);
+    assert_eq!(machine.view().look(|replica| replica.overview().rejected), 1);
+}
+
+#[test]
+fn an_unconverted_group_stops_at_a_command_that_it_cannot_decode() {
+    let entries = entries(2, [Bytes::from_static(b"\x7fjunk")]);
+    let error = machine().apply(&entries, &mut Vec::new()).expect_err("it never skips").to_string();
+    assert!(error.starts_with("cannot execute the command in entry 2"), "{error}");
+    assert!(error.contains("first upgrade Kontiki on all members"), "{error}");
+}
+
+#[test]
+fn an_unconverted_group_writes_snapshots_of_format_1() {
+    let mut machine = machine();
+    apply(&mut machine, &entries(2, [encoded(&Command::Append(7))]));
+    let mut bytes = Vec::new();
+    machine.snapshot().expect("encodable").read_to_end(&mut bytes).expect("readable");
+    let (_, state): (crate::sessions::Sessions, Numbers) = decode(&bytes).expect("format 1");
+    assert_eq!(state.numbers, [7]);
 }
 
 #[test]
@@ -140,16 +160,15 @@ fn a_command_whose_panic_does_not_repeat_is_executed() {
 
 #[test]
 fn a_savepoint_is_bounded_by_the_size_of_the_state() {
-    let mut machine = machine();
-    let count = 20_000;
-    for index in 1..=count {
-        let append = encoded(&Command::Append(1));
-        assert_eq!(apply(&mut machine, &entries(index + 1, [append])), [Ok(index)]);
-        let savepoint = &machine.savepoint;
-        let most = savepoint.state.len().max(SAVEPOINT_BYTES_MIN);
-        assert!(savepoint.len_bytes() <= most);
+    use savepoint::{BYTES_MIN, Savepoint, Step};
+    let mut state = Numbers::default();
+    let mut savepoint = Savepoint::new(&state, 0).expect("encodable");
+    let (context, append) = (Context::default(), encoded(&Command::Append(1)));
+    for _ in 0..5000 {
+        state.numbers.push(1);
+        savepoint.add(Step::Command(Encoding::Bincode), &context, &append);
+        savepoint.renew(&state, 0);
+        assert!(savepoint.len_bytes() <= BYTES_MIN);
     }
-    let trap = entries(count + 2, [encoded(&Command::Trap)]);
-    assert_eq!(apply(&mut machine, &trap), [Err(Rejected::Panicked)]);
-    assert_eq!(numbers(&machine).len() as u64, count);
+    assert_eq!(savepoint.rebuild().expect("decodable").numbers, state.numbers);
 }

@@ -210,7 +210,7 @@ mod tests {
             pending.add(request(waiter, at(until)));
         }
         assert_eq!(pending.deadline(at(0)), Some(at(3)));
-        assert_eq!(waiters(pending.expire(at(2))), []);
+        assert_eq!(waiters(pending.expire(at(2))), [0; 0]);
         assert_eq!(waiters(pending.expire(at(4))), [2, 3]);
         assert_eq!(pending.deadline(at(4)), Some(at(5)));
         assert_eq!(waiters(pending.take()), [1]);

@@ -44,12 +44,18 @@ pub enum Request {
 impl Frame {
     /// Encodes the frame.
     pub fn encode(&self) -> Bytes {
+        self.encode_after(&[])
+    }
+
+    /// Encodes the frame after a prefix, which the state machine must remove.
+    pub fn encode_after(&self, prefix: &[u8]) -> Bytes {
         let command_len = match &self.request {
             Request::Execute { command, .. } => 24 + command.len(),
             Request::Open { .. } => 8,
             Request::Tick => 0,
         };
-        let mut bytes = BytesMut::with_capacity(9 + command_len);
+        let mut bytes = BytesMut::with_capacity(prefix.len() + 9 + command_len);
+        bytes.put_slice(prefix);
         let kind = match self.request {
             Request::Open { .. } => 1,
             Request::Tick => 2,

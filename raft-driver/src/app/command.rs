@@ -1,0 +1,178 @@
+//! Encodes and decodes commands and responses, so that nothing in them is lost on the way.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use kontiki_core::Index;
+use rmpv::ValueRef;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::digest::{Digest, Survey};
+use super::entry::Label;
+use super::group::Phase;
+use super::{App, Rejected};
+use crate::codec::{CodecError, Encoding, decode, encode};
+
+/// The first byte of the response to a command that panicked. Its index follows. Other responses
+/// begin with the tag of their encoding.
+const PANICKED: u8 = 0xff;
+
+/// An encoded command.
+#[derive(Debug)]
+pub struct Prepared {
+    /// The bytes of the command.
+    pub command: Bytes,
+    /// `None` in format 1.
+    label: Option<[u8; Label::BYTES]>,
+    digest: Digest,
+}
+
+impl Prepared {
+    /// Encodes a command, and decodes it once. The inner error is that of decoding.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the command.
+    pub fn new<A: App>(
+        command: &A::Command,
+        phase: Phase,
+    ) -> Result<Result<Self, CodecError>, CodecError> {
+        if phase == Phase::Unconverted {
+            let command = encode(command)?;
+            let decoded = decode::<A::Command>(&command);
+            return Ok(decoded.map(|_| Self { command, label: None, digest: Digest::default() }));
+        }
+        let Survey { digest, has_some_nothing, .. } = Survey::of_command(command)?;
+        let (encoding, command) = encode_exactly::<A, _>(command, has_some_nothing, Vec::new())?;
+        let shape = digest.used().fold(0, |shape, id| shape ^ id as u32);
+        let label = Some(Label { encoding, version: A::VERSION, shape }.encode());
+        let decoded = encoding.decode::<A::Command>(&command);
+        Ok(decoded.map(|_| Self { command: command.into(), label, digest }))
+    }
+
+    /// Returns the bytes that precede the frame of the session in the entry.
+    pub fn label(&self) -> &[u8] {
+        self.label.as_ref().map_or(&[], |label| label)
+    }
+
+    /// Returns the ids of the fields and variants that the command uses.
+    pub fn fields(&self) -> impl Iterator<Item = u64> {
+        self.digest.used()
+    }
+
+    /// Decodes the response to this command.
+    ///
+    /// # Errors
+    /// The bytes are not a response of this type.
+    pub fn response<A: App>(&self, bytes: &[u8]) -> Result<Response<A::Response>, CodecError> {
+        if self.label.is_none() {
+            let response: Result<A::Response, Rejected> = decode(bytes)?;
+            return Ok(response.map_or_else(Response::Rejected, Response::Executed));
+        }
+        if let Some(index) = Response::panicked_at(bytes) {
+            return Ok(Response::Panicked(index));
+        }
+        let encoding = bytes.first().copied().and_then(Encoding::from_tag);
+        let encoding = encoding.ok_or_else(|| CodecError::decoding("its encoding is unknown"))?;
+        encoding.decode(&bytes[1..]).map(Response::Executed)
+    }
+}
+
+/// The response to a command.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Response<R> {
+    /// The command was executed.
+    Executed(R),
+    /// The command was rejected, in format 1.
+    Rejected(Rejected),
+    /// The command at this index has panicked. The caller may hear of it once a
+    /// [`Reject`](super::entry::Control::Reject) has taken effect.
+    Panicked(Index),
+}
+
+impl Response<()> {
+    /// Returns the index of the command if this is the response to one that panicked.
+    pub fn panicked_at(bytes: &[u8]) -> Option<Index> {
+        Some(Index(u64::from_le_bytes(bytes.strip_prefix(&[PANICKED])?.try_into().ok()?)))
+    }
+}
+
+pub(super) fn panic_response(index: Index) -> Bytes {
+    [&[PANICKED][..], &index.0.to_le_bytes()].concat().into()
+}
+
+/// Encodes a response in format 2.
+pub(super) fn encode_response<A: App>(
+    response: &A::Response,
+    has_some_nothing: bool,
+) -> Result<Bytes, CodecError> {
+    let (encoding, mut bytes) = encode_exactly::<A, _>(response, has_some_nothing, vec![0])?;
+    bytes[0] = encoding.tag();
+    Ok(bytes.into())
+}
+
+/// Appends a value to `bytes` in the encoding of the app, or in bincode if only that keeps it.
+fn encode_exactly<A: App, T: Serialize + DeserializeOwned>(
+    value: &T,
+    has_some_nothing: bool,
+    mut bytes: Vec<u8>,
+) -> Result<(Encoding, Vec<u8>), CodecError> {
+    let suits_bincode = || encode(value).and_then(|bytes| decode::<T>(&bytes)).is_ok();
+    let encoding =
+        if has_some_nothing && suits_bincode() { Encoding::Bincode } else { A::ENCODING };
+    bytes.reserve(63);
+    encoding.write(value, &mut bytes)?;
+    Ok((encoding, bytes))
+}
+
+/// Checks that this release can execute a command of another node: its label, then its bytes.
+///
+/// # Errors
+/// The command cannot be decoded, or not completely.
+pub fn check_readable<A: App>(labelled: &Bytes) -> Result<(), CodecError> {
+    let unknown = || CodecError::decoding("its format is unknown");
+    let (label, bytes) = Label::decode(labelled).ok_or_else(unknown)?;
+    check_complete::<A>(label, &bytes, &label.encoding.decode(&bytes)?)
+}
+
+/// Checks that `command` has all data of the bytes from which it was decoded. Serde ignores unknown
+/// fields, which is intended only if this release is later than the command's and has removed them.
+pub(super) fn check_complete<A: App>(
+    label: Label,
+    bytes: &[u8],
+    command: &A::Command,
+) -> Result<(), CodecError> {
+    if label.encoding != Encoding::MessagePack || label.version < A::VERSION {
+        return Ok(());
+    }
+    let kept = label.encoding.encode(command)?;
+    if kept == bytes {
+        return Ok(());
+    }
+    match paths_with_data(bytes)?.difference(&paths_with_data(&kept)?).next() {
+        Some(lost) => Err(CodecError(format!("the field `{}` is unknown", &lost[1..]))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the paths of the values in MessagePack that are not empty, each after a dot.
+fn paths_with_data(mut bytes: &[u8]) -> Result<BTreeSet<String>, CodecError> {
+    let value = rmpv::decode::read_value_ref(&mut bytes).map_err(CodecError::decoding)?;
+    let (mut paths, mut open) = (BTreeSet::new(), vec![(String::new(), &value)]);
+    while let Some((path, value)) = open.pop() {
+        match value {
+            ValueRef::Array(items) => open.extend(items.iter().map(|item| (path.clone(), item))),
+            ValueRef::Map(entries) => open.extend(entries.iter().map(|(key, value)| {
+                let name = if let ValueRef::String(key) = key { key.as_str() } else { None };
+                (format!("{path}.{}", name.unwrap_or("*")), value)
+            })),
+            ValueRef::Nil | ValueRef::Boolean(false) | ValueRef::Binary([]) => {}
+            ValueRef::String(text) if text.as_bytes().is_empty() => {}
+            ValueRef::Integer(number) if number.as_u64() == Some(0) => {}
+            ValueRef::F32(0.0) | ValueRef::F64(0.0) => {}
+            _ if path.is_empty() => {}
+            _ => drop(paths.insert(path)),
+        }
+    }
+    Ok(paths)
+}

@@ -1,0 +1,280 @@
+//! Compares a replica with the others, and with its own past, through the log.
+//!
+//! ```text
+//!   … commands … │ Check │ … │ Report of 1 │ … │ Report of 3 │ … │ Report of 2 │ …
+//!                    └─ every replica takes its digests here
+//! ```
+//! Every replica compares the reports with its own digests, also when it replays the log:
+//!
+//! | the reports of the voters | standing |
+//! |---|---|
+//! | a majority agrees | sound |
+//! | otherwise, a majority differs, or the replica's own report does | diverged |
+//! | otherwise, one differs | disputed, until a later report or check has a majority |
+//!
+//! A later agreement does not end a divergence: after the same mistake in all nodes, they would
+//! agree with each other, but not with the state that was acknowledged.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+
+use kontiki_core::Index;
+
+use super::digest::Survey;
+use super::entry::{Digests, Roster};
+
+/// The number of checks whose reports are still compared.
+const CHECKS_MAX: usize = 16;
+
+/// The result of the comparisons so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Standing {
+    /// No difference is known.
+    #[default]
+    Sound,
+    /// The replica differs from another one, and no majority has decided which is right.
+    Disputed(Divergence),
+    /// The replica does not have the state of the group.
+    Diverged(Divergence),
+}
+
+/// A difference between replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Divergence {
+    pub(super) finding: String,
+    /// What can end the difference.
+    pub remedy: Remedy,
+}
+
+/// The way to end a divergence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// Another release. This one has changed the past, and would diverge again with any state.
+    Release,
+    /// The state of a sound replica.
+    Repair,
+    /// The same, without a fault of this replica: the group has decided for another outcome.
+    Adopt,
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let advice = match self.remedy {
+            Remedy::Release => {
+                "either `apply` is not deterministic, or this release has changed it: then start \
+                 the previous release, or keep the old behaviour for the old `Context::version`"
+            }
+            Remedy::Repair => {
+                "use another node; check that `apply` is deterministic and the same on all nodes, \
+                 and if no node serves, call `Node::force_state` on the one to keep"
+            }
+            Remedy::Adopt => "use another node until this one has fetched the state of the group",
+        };
+        write!(f, "{}; {advice}", self.finding)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Comparison {
+    /// The id of this node, once it is known.
+    node: Option<u64>,
+    checks: VecDeque<Check>,
+    /// The result of the checks that are no longer kept.
+    earlier: Outcome,
+    /// The result of all checks.
+    result: Outcome,
+    /// The node whose state was declared to be the group's, and the index of that entry.
+    forced: Option<(u64, Index)>,
+}
+
+/// A standing, and the last check at which a majority agreed with this replica.
+type Outcome = (Standing, Index);
+
+#[derive(Debug)]
+struct Check {
+    index: Index,
+    /// The previous check, or zero.
+    since: Index,
+    roster: Roster,
+    responses: Survey,
+    state: Own,
+    reports: BTreeMap<u64, Digests>,
+}
+
+/// The digest of this replica's state at a check.
+#[derive(Debug)]
+pub(super) enum Own {
+    /// The check is old, so only its responses are compared.
+    Skipped,
+    /// Another thread computes it.
+    Pending,
+    Taken(Survey),
+}
+
+impl Comparison {
+    pub(super) fn identify(&mut self, node: u64) {
+        self.node = Some(node);
+        self.update();
+    }
+
+    pub(super) fn node(&self) -> Option<u64> {
+        self.node
+    }
+
+    pub(super) fn on_check(&mut self, index: Index, roster: Roster, responses: Survey, state: Own) {
+        let since = self.checks.back().map_or(Index::ZERO, |check| check.index);
+        // A check that waits for its digest is kept: it may be the only evidence of the past.
+        let is_done = |check: &Check| !matches!(check.state, Own::Pending);
+        if self.checks.len() >= CHECKS_MAX
+            && let Some(at) = self.checks.iter().position(is_done)
+            && let Some(oldest) = self.checks.remove(at)
+        {
+            self.earlier = oldest.judge(self.node, self.earlier.clone());
+        }
+        let reports = BTreeMap::new();
+        self.checks.push_back(Check { index, since, roster, responses, state, reports });
+        self.update();
+    }
+
+    pub(super) fn on_digest(&mut self, index: Index, state: Own) {
+        if let Some(check) = self.checks.iter_mut().find(|check| check.index == index) {
+            check.state = state;
+            self.update();
+        }
+    }
+
+    pub(super) fn on_report(&mut self, index: Index, node: u64, digests: Digests) {
+        let check = self.checks.iter_mut().find(|check| check.index == index);
+        if let Some(check) = check.filter(|check| check.roster.members().any(|id| id == node)) {
+            check.reports.entry(node).or_insert(digests);
+            self.update();
+        }
+    }
+
+    /// Records a divergence that was found in another way.
+    pub(super) fn diverge(&mut self, finding: String, remedy: Remedy) {
+        if !matches!(self.result.0, Standing::Diverged(_)) {
+            self.earlier.0 = Standing::Diverged(Divergence { finding, remedy });
+            self.update();
+        }
+    }
+
+    /// Forgets all checks, because the state of `node` is the group's from `index` on.
+    pub(super) fn force(&mut self, index: Index, node: u64) {
+        *self = Self { node: self.node, forced: Some((node, index)), ..Self::default() };
+        self.update();
+    }
+
+    /// Forgets all checks, because the state was replaced.
+    pub(super) fn reset(&mut self) {
+        *self = Self { node: self.node, ..Self::default() };
+    }
+
+    /// Returns the standing, and the last check at which a majority agreed with this replica.
+    pub(super) fn result(&self) -> &Outcome {
+        &self.result
+    }
+
+    /// Returns whether this replica was known to have diverged before a check. It then has nothing
+    /// to report.
+    pub(super) fn has_diverged_before(&self, check: Index) -> bool {
+        matches!(self.result_before(check).0, Standing::Diverged(_))
+    }
+
+    fn update(&mut self) {
+        self.result = self.result_before(Index(u64::MAX));
+    }
+
+    fn result_before(&self, end: Index) -> Outcome {
+        if let Some((node, index)) = self.forced.filter(|(node, _)| Some(*node) != self.node) {
+            let finding = format!("entry {index} made the state of node {node} that of the group");
+            return (
+                Standing::Diverged(Divergence { finding, remedy: Remedy::Adopt }),
+                Index::ZERO,
+            );
+        }
+        let checks = self.checks.iter().filter(|check| check.index < end);
+        checks.fold(self.earlier.clone(), |before, check| check.judge(self.node, before))
+    }
+
+    /// Returns whether the digest of a check up to this index is still being computed.
+    pub(super) fn is_pending(&self, last: Index) -> bool {
+        self.checks.iter().any(|check| check.index <= last && matches!(check.state, Own::Pending))
+    }
+
+    /// Returns the newest check with a digest if this node has not reported on it.
+    pub(super) fn unreported(&self) -> Option<(Index, Digests)> {
+        let node = self.node?;
+        let (check, state) = self.checks.iter().rev().find_map(|check| match &check.state {
+            Own::Taken(state) => Some((check, state)),
+            Own::Skipped | Own::Pending => None,
+        })?;
+        let is_due =
+            check.roster.members().any(|id| id == node) && !check.reports.contains_key(&node);
+        let (responses, state) = (&check.responses.digest, &state.digest);
+        is_due
+            .then(|| (check.index, Digests { responses: responses.clone(), state: state.clone() }))
+    }
+
+    /// Returns the nodes that have reported on the newest check.
+    pub(super) fn reporters(&self) -> Vec<u64> {
+        self.checks.back().map(|check| check.reports.keys().copied().collect()).unwrap_or_default()
+    }
+}
+
+impl Check {
+    /// Returns the standing and the last confirmed check after this check.
+    fn judge(&self, node: Option<u64>, before: Outcome) -> Outcome {
+        let (standing, confirmed) = before;
+        if matches!(standing, Standing::Diverged(_)) || matches!(self.state, Own::Pending) {
+            return (standing, confirmed);
+        }
+        let voters = &self.roster.voters;
+        let majority = voters.len() / 2 + 1;
+        let difference = |id: u64| self.reports.get(&id).and_then(|it| self.difference(it));
+        let reporters = voters.iter().copied().filter(|id| self.reports.contains_key(id));
+        let (agreeing, differing): (Vec<u64>, Vec<u64>) =
+            reporters.partition(|id| difference(*id).is_none());
+        let own_vote =
+            node.is_some_and(|id| voters.contains(&id) && !self.reports.contains_key(&id));
+        if agreeing.len() + usize::from(own_vote) >= majority {
+            return match self.state {
+                Own::Taken(_) => (Standing::Sound, confirmed.max(self.index)),
+                Own::Skipped | Own::Pending => (standing, confirmed),
+            };
+        }
+        let found = |what: String, from: String, remedy| {
+            let (first, last) = (self.since.next(), self.index);
+            let finding = format!("after entries {first} to {last}, {what} from {from}");
+            Divergence { finding, remedy }
+        };
+        if let Some(what) = node.and_then(difference) {
+            let divergence = found(what, "its previous run".into(), Remedy::Release);
+            return (Standing::Diverged(divergence), confirmed);
+        }
+        let Some(what) = differing.first().copied().and_then(difference) else {
+            return (standing, confirmed);
+        };
+        let others: Vec<String> = differing.iter().map(|id| format!("node {id}")).collect();
+        let divergence = found(what, others.join(" and "), Remedy::Repair);
+        match differing.len() >= majority {
+            true => (Standing::Diverged(divergence), confirmed),
+            false => (Standing::Disputed(divergence), confirmed),
+        }
+    }
+
+    /// Describes how a report differs from this replica.
+    fn difference(&self, report: &Digests) -> Option<String> {
+        let describe = |what: &str, own: &Survey, other| {
+            Some(match own.path(own.digest.difference(other)?) {
+                "" => format!("this node differs in its {what}"),
+                path => format!("this node differs in `{path}` of its {what}"),
+            })
+        };
+        let state = match &self.state {
+            Own::Taken(state) => describe("state", state, &report.state),
+            Own::Skipped | Own::Pending => None,
+        };
+        state.or_else(|| describe("responses", &self.responses, &report.responses))
+    }
+}

@@ -1,0 +1,161 @@
+//! The entries of an [`App`](crate::App), format 2.
+//!
+//! ```text
+//!   f5 4b │ 1 │ encoding u8 │ version u32 │ shape u32 │ a frame of the sessions     a command
+//!   f5 4b │ 2 │ a `Control` in bincode
+//!   Numbers are little-endian.
+//! ```
+//! In format 1 an entry is a bare frame of the sessions, with a command in bincode. Releases that
+//! know only format 1 ignore the entries above, so those have no effect on the state until the
+//! group is [converted](Control::Convert).
+
+use bytes::{Buf, Bytes};
+use kontiki_core::{Index, Membership};
+use serde::{Deserialize, Serialize};
+
+use super::digest::Digest;
+use crate::codec::{CodecError, Encoding, decode, encode};
+use crate::sessions::Frame;
+
+const MAGIC: [u8; 2] = [0xf5, b'K'];
+const COMMAND: u8 = 1;
+const CONTROL: u8 = 2;
+
+/// The contents of an entry.
+pub(super) enum Contents {
+    /// A request of a session. It has no label in format 1.
+    Request(Option<Label>, Frame),
+    Control(Control),
+    /// Bytes that the application has proposed by itself. They have no effect.
+    Foreign,
+}
+
+/// The description of a command.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Label {
+    pub(super) encoding: Encoding,
+    /// The version of the node that proposed the command.
+    pub(super) version: u32,
+    /// A hash of the fields in which the command has data.
+    pub(super) shape: u32,
+}
+
+/// An entry that the engine proposes. Variants may be added only at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Control {
+    /// A part of the first state, as a snapshot. `state` is the total of its digest.
+    Found { attempt: u64, offset: u64, is_last: bool, version: u32, state: u64, part: Bytes },
+    /// Ends format 1.
+    Convert,
+    /// Raises the active version.
+    Activate { version: u32 },
+    /// Asks every member for a report. `is_start` is set if the proposer has just started.
+    Check { roster: Roster, unix_ms: u64, is_start: bool },
+    /// The digests of a node at a check, and the version that it runs.
+    Report { node: u64, version: u32, check: u64, digests: Digests },
+    /// Makes the rejection of the command at this index final.
+    Reject { index: u64 },
+    /// Advances the clock, and executes the first timer if it is due.
+    Fire { clock_ms: u64 },
+    /// Declares the state of this node to be the state of the group.
+    Force { node: u64 },
+}
+
+/// The members at a check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Roster {
+    /// The voters, of which a majority decides.
+    pub voters: Vec<u64>,
+    /// The other members.
+    pub learners: Vec<u64>,
+}
+
+/// The digests of a replica at a check. An empty one agrees with any other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digests {
+    /// The responses since the previous check.
+    pub(super) responses: Digest,
+    pub(super) state: Digest,
+}
+
+impl Roster {
+    /// Returns the members of a configuration.
+    pub fn of(membership: &Membership) -> Self {
+        let ids = membership.members().iter().map(|member| member.id);
+        let (voters, learners): (Vec<_>, Vec<_>) = ids.partition(|id| membership.is_voter(*id));
+        let numbers = |ids: Vec<kontiki_core::NodeId>| ids.into_iter().map(|id| id.get()).collect();
+        Self { voters: numbers(voters), learners: numbers(learners) }
+    }
+
+    /// Returns all members.
+    pub fn members(&self) -> impl Iterator<Item = u64> {
+        self.voters.iter().chain(&self.learners).copied()
+    }
+}
+
+impl Control {
+    /// Returns the entry.
+    pub fn encode(&self) -> Bytes {
+        let control = encode(self).expect("bincode encodes numbers and lists");
+        [&MAGIC[..], &[CONTROL], &control].concat().into()
+    }
+}
+
+impl Label {
+    pub(super) const BYTES: usize = 12;
+
+    pub(super) fn encode(self) -> [u8; Self::BYTES] {
+        let [v0, v1, v2, v3] = self.version.to_le_bytes();
+        let [s0, s1, s2, s3] = self.shape.to_le_bytes();
+        [MAGIC[0], MAGIC[1], COMMAND, self.encoding.tag(), v0, v1, v2, v3, s0, s1, s2, s3]
+    }
+
+    /// Splits the bytes into a label and the rest.
+    pub(super) fn decode(bytes: &Bytes) -> Option<(Self, Bytes)> {
+        let mut label = bytes.strip_prefix(&MAGIC)?.strip_prefix(&[COMMAND])?;
+        let encoding = Encoding::from_tag(label.try_get_u8().ok()?)?;
+        let version = label.try_get_u32_le().ok()?;
+        let shape = label.try_get_u32_le().ok()?;
+        Some((Self { encoding, version, shape }, bytes.slice(Self::BYTES..)))
+    }
+}
+
+impl Encoding {
+    pub(super) fn tag(self) -> u8 {
+        match self {
+            Self::Bincode => 0,
+            Self::MessagePack => 1,
+        }
+    }
+
+    pub(super) fn from_tag(tag: u8) -> Option<Self> {
+        [Self::Bincode, Self::MessagePack].into_iter().find(|encoding| encoding.tag() == tag)
+    }
+}
+
+impl Contents {
+    /// Decodes the entry at `index`.
+    ///
+    /// # Errors
+    /// The entry is of a later format.
+    pub(super) fn decode(index: Index, bytes: &Bytes) -> Result<Self, CodecError> {
+        if !bytes.starts_with(&MAGIC) {
+            return Ok(Frame::decode(bytes).map_or(Self::Foreign, |it| Self::Request(None, it)));
+        }
+        let command = || {
+            let (label, frame) = Label::decode(bytes)?;
+            Some(Self::Request(Some(label), Frame::decode(&frame)?))
+        };
+        command().or_else(|| Self::control(bytes).map(Self::Control)).ok_or_else(|| {
+            CodecError(format!(
+                "entry {index} has a format that this release of Kontiki does not know; upgrade it"
+            ))
+        })
+    }
+
+    /// Decodes an entry if it is a control entry.
+    pub(super) fn control(bytes: &[u8]) -> Option<Control> {
+        decode(bytes.strip_prefix(&MAGIC)?.strip_prefix(&[CONTROL])?).ok()
+    }
+}

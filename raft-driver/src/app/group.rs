@@ -1,0 +1,130 @@
+//! The replicated state besides the app and the sessions: the format, the versions, the rejections.
+//!
+//! ```text
+//!              Found
+//!    New ─────────────────────────────────────────────▶ Founded
+//!     └──▶ Unconverted ────────────────────────────────────▲
+//!       an entry of format 1      Convert, once all members have reported
+//! ```
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use kontiki_core::Term;
+use serde::{Deserialize, Serialize};
+
+use super::entry::{Control, Label};
+use super::rejections::Rejections;
+
+/// The least jump of the term when a group is restored or recovered. Elections never make one.
+const TERM_JUMP_MIN: u64 = 1 << 20;
+/// More than the replicated clock lags in an idle group.
+const CLOCK_LAG_MS: u64 = 30_000;
+/// The most shapes of commands that are told apart.
+const SHAPES_MAX: usize = 256;
+
+/// The stage of a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// The group has no state yet.
+    #[default]
+    New,
+    /// The group was founded in format 1, and may have members that know no other.
+    Unconverted,
+    /// The group uses format 2.
+    Founded,
+}
+
+/// Snapshots of format 1 contain none of this, so it counts only from `Founded` on.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Group {
+    pub(super) phase: Phase,
+    pub(super) active_version: u32,
+    /// The index at which the phase or the active version last changed.
+    pub(super) changed_at: u64,
+    /// The version that each member has last reported.
+    pub(super) versions: BTreeMap<u64, u32>,
+    pub(super) rejections: Rejections,
+    /// For each shape of a command, the lowest version that has proposed it.
+    shapes: BTreeMap<u32, u32>,
+    /// The highest version that has proposed a shape beyond the limit.
+    other_shapes: u32,
+    anchor: Option<Anchor>,
+}
+
+/// The replicated clock and the time of day at the last check.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Anchor {
+    term: u64,
+    clock_ms: u64,
+    unix_ms: u64,
+}
+
+impl Group {
+    pub(super) fn new(phase: Phase, active_version: u32, changed_at: u64) -> Self {
+        Self {
+            phase,
+            active_version,
+            changed_at,
+            versions: BTreeMap::new(),
+            rejections: Rejections::default(),
+            shapes: BTreeMap::new(),
+            other_shapes: 0,
+            anchor: None,
+        }
+    }
+
+    pub(super) fn on_command(&mut self, Label { version, shape, .. }: Label) {
+        if let Some(lowest) = self.shapes.get_mut(&shape) {
+            *lowest = version.min(*lowest);
+        } else if self.shapes.len() < SHAPES_MAX {
+            self.shapes.insert(shape, version);
+        } else {
+            self.other_shapes = self.other_shapes.max(version);
+        }
+    }
+
+    /// Returns the lowest version that is known to understand all commands so far.
+    pub(super) fn version_of_commands(&self) -> u32 {
+        self.shapes.values().copied().fold(self.other_shapes, u32::max)
+    }
+
+    /// Returns the replicated clock after a check.
+    ///
+    /// A restored group has lost the time since its backup, during which its clock ran on. It adds
+    /// the difference in the time of day, which is the only evidence that is left.
+    pub(super) fn clock_at_check(&mut self, term: Term, clock_ms: u64, unix_ms: u64) -> u64 {
+        let restored = self.anchor.filter(|it| term.0.saturating_sub(it.term) >= TERM_JUMP_MIN);
+        let clock_ms = restored.map_or(clock_ms, |anchor| {
+            let lost_ms = unix_ms.saturating_sub(anchor.unix_ms).saturating_add(CLOCK_LAG_MS);
+            clock_ms.max(anchor.clock_ms.saturating_add(lost_ms))
+        });
+        self.anchor = Some(Anchor { term: term.0, clock_ms, unix_ms });
+        clock_ms
+    }
+}
+
+/// Splits a first state into the entries that found a group.
+pub struct Founding {
+    pub(super) image: Box<dyn Read + Send>,
+    pub(super) attempt: u64,
+    pub(super) version: u32,
+    pub(super) state: u64,
+    pub(super) offset: u64,
+}
+
+impl Founding {
+    /// Returns the next entry, with at most `bytes_max` of the state, and whether it is the last.
+    ///
+    /// # Errors
+    /// The state cannot be encoded.
+    pub fn next_entry(&mut self, bytes_max: usize) -> io::Result<(Control, bool)> {
+        let mut part = Vec::new();
+        self.image.by_ref().take(bytes_max as u64).read_to_end(&mut part)?;
+        let Self { attempt, version, state, offset, .. } = *self;
+        let is_last = part.len() < bytes_max;
+        self.offset += part.len() as u64;
+        let part = part.into();
+        Ok((Control::Found { attempt, offset, is_last, version, state, part }, is_last))
+    }
+}

@@ -1,0 +1,127 @@
+//! Adapters between serde, which pushes bytes, and snapshots, which are pulled.
+
+use std::io::{self, BufWriter, Cursor, Read, Write};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use crate::app::runner::Host;
+use crate::codec::CodecError;
+
+/// The size of the chunks between the threads, and the number of them that may wait.
+const CHUNK_BYTES: usize = 256 << 10;
+const CHUNKS_MAX: usize = 4;
+
+/// A chunk, or the reason why there are no more. An empty chunk is the end.
+type Chunk = Result<Vec<u8>, CodecError>;
+
+/// The destination of a producer.
+pub(super) type Sink = BufWriter<Sender>;
+
+/// Returns the bytes that `produce` writes on another thread. Its writes fail once the reader is
+/// dropped.
+pub(super) fn produced(
+    host: &dyn Host,
+    produce: impl FnOnce(&mut Sink) -> Result<(), CodecError> + Send + 'static,
+) -> Result<Box<dyn Read + Send>, CodecError> {
+    let (sender, chunks) = sync_channel(CHUNKS_MAX);
+    let job = move || {
+        let mut sink = BufWriter::with_capacity(CHUNK_BYTES, Sender(sender.clone()));
+        let done = produce(&mut sink).and_then(|()| sink.flush().map_err(CodecError::encoding));
+        // Ignore the error: the reader was dropped.
+        let _ = sender.send(done.map(|()| Vec::new()));
+    };
+    host.spawn(Box::new(job)).map_err(CodecError::encoding)?;
+    Ok(Box::new(Chunks { chunks, current: Cursor::default(), is_complete: false }))
+}
+
+pub(super) struct Sender(SyncSender<Chunk>);
+
+impl Write for Sender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        if !chunk.is_empty() {
+            self.0.send(Ok(chunk.to_vec())).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        }
+        Ok(chunk.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Chunks {
+    chunks: Receiver<Chunk>,
+    current: Cursor<Vec<u8>>,
+    is_complete: bool,
+}
+
+impl Read for Chunks {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.current.position() == self.current.get_ref().len() as u64 && !self.is_complete {
+            let chunk = self.chunks.recv().map_err(|_| io::Error::other("the encoder panicked"))?;
+            self.current = Cursor::new(chunk.map_err(io::Error::other)?);
+            self.is_complete = self.current.get_ref().is_empty();
+        }
+        self.current.read(into)
+    }
+}
+
+/// Returns bytes that can be read only if they pass `check`, which runs at the first read.
+pub(super) fn checked(
+    bytes: Vec<u8>,
+    check: impl Fn(&[u8]) -> Result<(), CodecError> + Send + 'static,
+) -> Box<dyn Read + Send> {
+    Box::new(Checked { bytes: Cursor::new(bytes), check })
+}
+
+struct Checked<F> {
+    bytes: Cursor<Vec<u8>>,
+    check: F,
+}
+
+impl<F: Fn(&[u8]) -> Result<(), CodecError>> Read for Checked<F> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.bytes.position() == 0 {
+            (self.check)(self.bytes.get_ref()).map_err(io::Error::other)?;
+        }
+        self.bytes.read(into)
+    }
+}
+
+/// Keeps the first bytes that are written to it, and lets them be read again.
+pub(super) struct Prefix {
+    bytes: Cursor<Vec<u8>>,
+    bytes_max: usize,
+}
+
+impl Prefix {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes: Cursor::default(), bytes_max }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes.get_ref().len() == self.bytes_max
+    }
+
+    /// Returns whether a reader has come to the point at which bytes were left out.
+    pub(super) fn was_exhausted(&self) -> bool {
+        self.bytes.position() == self.bytes_max as u64
+    }
+}
+
+impl Write for Prefix {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let kept = self.bytes.get_mut();
+        kept.write(&bytes[..bytes.len().min(self.bytes_max - kept.len())])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Read for Prefix {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.bytes.read(into)
+    }
+}

@@ -1,0 +1,370 @@
+//! One replica of an [`App`]: applies entries, and tells the engine what to propose next.
+
+mod control;
+mod execute;
+mod repair;
+
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io::Read;
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki_core::{Entry, Index, Payload};
+
+use super::App;
+use super::comparison::{Comparison, Standing};
+use super::digest::Survey;
+use super::entry::{Contents, Control};
+use super::group::{Founding, Group, Phase};
+use super::image::{Capture, Image};
+use super::runner::Host;
+use super::savepoint::Savepoint;
+use crate::codec::CodecError;
+use crate::sessions::{Answer, Outcome, Sessions};
+use control::FirstState;
+use execute::Executor;
+use repair::Backlog;
+
+/// The most due timers that the engine fires at once.
+const FIRED_MAX: usize = 256;
+/// The size of a report without its fields, and of each field, at most.
+const REPORT_BYTES: usize = 40;
+const FIELD_BYTES: usize = 18;
+
+/// The state of an app, and everything that decides whether it may be served.
+pub struct Replica<A> {
+    app: Executor<A>,
+    sessions: Sessions,
+    group: Group,
+    applied: Index,
+    /// The state with which this node was started.
+    first: Survey,
+    /// The parts of the group's first state so far.
+    founding: Option<FirstState>,
+    comparison: Comparison,
+    /// The copies of the state whose digests are still to be computed, by check.
+    copies: VecDeque<(Index, A)>,
+    /// The last check that is known to have a report. The state is not compared at earlier ones.
+    last_reported: Index,
+    /// The last report in the log at the start. The replay is not verified before it.
+    replay_end: Index,
+    backlog: Backlog,
+    /// The index up to which a fetched state already has the effects of the entries.
+    fetched: Index,
+    host: Option<Arc<dyn Host>>,
+    /// The index of the last check.
+    checked: Index,
+    digest_time: Duration,
+    next_timers_ms: Vec<u64>,
+    starts: u64,
+    repairs: u64,
+    is_news: bool,
+}
+
+/// The facts from which the engine decides what to propose, and whether to serve.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Overview {
+    /// The stage of the group.
+    pub phase: Phase,
+    /// The version that the group has activated.
+    pub active_version: u32,
+    /// The index at which the phase or the active version last changed, or the state was repaired.
+    pub changed_at: Index,
+    /// The version that each member has last reported.
+    pub versions: BTreeMap<u64, u32>,
+    /// The result of the comparisons.
+    pub standing: Standing,
+    /// The last check at which a majority agreed with this replica.
+    pub confirmed: Index,
+    /// Whether the state may have changed since the last check.
+    pub needs_check: bool,
+    /// The nodes that have reported on the last check.
+    pub reporters: Vec<u64>,
+    /// The check on which this node should report.
+    pub unreported: Option<Index>,
+    /// The check of the first copy whose digest is still to be computed.
+    pub undigested: Option<Index>,
+    /// Whether no digest of the replay at the start is still being computed.
+    pub is_replay_verified: bool,
+    /// The time that the last digest of the state took.
+    pub digest_time: Duration,
+    /// The commands that have panicked here and wait for a decision.
+    pub undecided: Vec<Index>,
+    /// The replicated times of the next timers, in milliseconds.
+    pub next_timers_ms: Vec<u64>,
+    /// The number of starts of any node that this replica has seen.
+    pub starts: u64,
+    /// The number of times that the state was replaced by that of another node.
+    pub repairs: u64,
+    /// The number of commands that were not executed because they panic.
+    pub rejected: u64,
+    /// The approximate size of the encoded state.
+    pub state_bytes: u64,
+}
+
+impl<A> Replica<A> {
+    /// Returns the state of the app.
+    pub fn state(&self) -> &A {
+        &self.app.state
+    }
+
+    /// Returns the index of the last applied entry.
+    pub fn applied(&self) -> Index {
+        self.applied
+    }
+
+    /// Returns the index of the last entry that may have changed the state.
+    pub fn changed_at(&self) -> Index {
+        self.app.changed_at
+    }
+
+    /// Returns the first command that has panicked here and waits for a decision.
+    pub fn first_undecided(&self) -> Option<Index> {
+        self.group.rejections.undecided().next()
+    }
+
+    /// Returns the result of the comparisons.
+    pub fn standing(&self) -> &Standing {
+        &self.comparison.result().0
+    }
+
+    /// Lets the replica use the threads and the clock of an engine.
+    pub fn set_host(&mut self, host: Arc<dyn Host>) {
+        self.host = Some(host);
+        self.is_news = true;
+    }
+
+    /// Tells the replica the id of its node, without which it makes no reports.
+    pub fn identify(&mut self, node: u64) {
+        self.comparison.identify(node);
+        self.is_news = true;
+    }
+
+    pub(super) fn take_news(&mut self) -> (Option<Arc<dyn Host>>, bool) {
+        (self.host.clone(), mem::take(&mut self.is_news))
+    }
+}
+
+impl<A: App> Replica<A> {
+    pub(super) fn new(state: A) -> Result<Self, CodecError> {
+        const { assert!(A::VERSION > 0, "versions begin at 1") };
+        let first = Survey::of_state(&state)?;
+        Ok(Self {
+            app: Executor {
+                savepoint: Savepoint::new(&state, first.bytes)?,
+                state,
+                state_bytes: first.bytes,
+                changed_at: Index::ZERO,
+                responses: Some(Survey::for_responses()),
+                doomed: BTreeSet::new(),
+                complete_shapes: BTreeSet::new(),
+                rejected: 0,
+            },
+            sessions: Sessions::default(),
+            group: Group::new(Phase::New, 1, 0),
+            applied: Index::ZERO,
+            first,
+            founding: None,
+            comparison: Comparison::default(),
+            copies: VecDeque::new(),
+            last_reported: Index::ZERO,
+            replay_end: Index::ZERO,
+            backlog: Backlog::default(),
+            fetched: Index::ZERO,
+            host: None,
+            checked: Index::ZERO,
+            digest_time: Duration::ZERO,
+            next_timers_ms: Vec::new(),
+            starts: 0,
+            repairs: 0,
+            is_news: true,
+        })
+    }
+
+    /// Returns what the engine needs to know.
+    pub fn overview(&self) -> Overview {
+        let (standing, confirmed) = self.comparison.result().clone();
+        Overview {
+            phase: self.group.phase,
+            active_version: self.group.active_version,
+            changed_at: Index(self.group.changed_at).max(self.fetched),
+            versions: self.group.versions.clone(),
+            standing,
+            confirmed,
+            needs_check: self.needs_check(),
+            reporters: self.comparison.reporters(),
+            unreported: self.comparison.unreported().map(|(check, _)| check),
+            undigested: self.copies.front().map(|(check, _)| *check),
+            is_replay_verified: !self.comparison.is_pending(self.replay_end),
+            digest_time: self.digest_time,
+            undecided: self.group.rejections.undecided().collect(),
+            next_timers_ms: self.next_timers_ms.clone(),
+            starts: self.starts,
+            repairs: self.repairs,
+            rejected: self.app.rejected,
+            state_bytes: self.app.state_bytes,
+        }
+    }
+
+    fn needs_check(&self) -> bool {
+        self.app.changed_at.0.max(self.group.changed_at) > self.checked.0
+    }
+
+    /// Returns the report that this node should propose, with at most `bytes_max`.
+    pub fn report(&self, bytes_max: usize) -> Option<Control> {
+        let (check, mut digests) = self.comparison.unreported()?;
+        let is_decided = self.first_undecided().is_none_or(|index| index > check);
+        if !is_decided || self.comparison.has_diverged_before(check) {
+            return None;
+        }
+        let fields_max = bytes_max.saturating_sub(REPORT_BYTES) / FIELD_BYTES / 2;
+        digests.state.truncate(fields_max);
+        digests.responses.truncate(fields_max);
+        let node = self.comparison.node()?;
+        Some(Control::Report { node, version: A::VERSION, check: check.0, digests })
+    }
+
+    /// Returns the entries that found the group with the state of this replica. `attempt` tells
+    /// them from those of another leader.
+    ///
+    /// # Errors
+    /// The state cannot be encoded.
+    pub fn founding(&self, attempt: u64) -> Result<Founding, CodecError> {
+        let image = self.capture()?;
+        Ok(Founding { image, attempt, version: A::VERSION, state: self.first.total, offset: 0 })
+    }
+
+    pub(super) fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
+        self.replay_end = self.look_ahead(entries);
+    }
+
+    /// Notes the rejections and the reports among entries that are not applied yet. Returns the
+    /// index of the last report.
+    fn look_ahead(&mut self, entries: impl Iterator<Item = impl Borrow<Entry>>) -> Index {
+        let (mut reported, mut last_report) = (self.group.rejections.reported(), Index::ZERO);
+        for entry in entries {
+            let Entry { index: at, payload: Payload::Command(bytes), .. } = entry.borrow() else {
+                continue;
+            };
+            match Contents::control(bytes) {
+                Some(Control::Reject { index }) if index > reported.max(self.applied.0) => {
+                    self.app.doomed.insert(Index(index));
+                }
+                Some(Control::Report { check, .. }) => {
+                    reported = reported.max(check);
+                    last_report = *at;
+                }
+                _ => {}
+            }
+        }
+        self.last_reported = self.last_reported.max(Index(reported));
+        last_report
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        entries: &[Entry],
+        answers: &mut Vec<Answer>,
+    ) -> Result<(), CodecError> {
+        let before = (self.needs_check(), self.app.rejected);
+        self.look_ahead(entries.iter());
+        self.backlog.extend(entries);
+        for entry in entries {
+            if let Payload::Command(bytes) = &entry.payload {
+                answers.push(match entry.index <= self.fetched {
+                    true => self.sessions.answer(Outcome::Foreign),
+                    false => self.apply_contents(entry, Contents::decode(entry.index, bytes)?)?,
+                });
+            }
+            self.applied = entry.index;
+        }
+        self.is_news |= before != (self.needs_check(), self.app.rejected);
+        self.note_timers();
+        Ok(())
+    }
+
+    fn apply_contents(&mut self, entry: &Entry, contents: Contents) -> Result<Answer, CodecError> {
+        match contents {
+            Contents::Request(label, frame) => {
+                if self.group.phase == Phase::New {
+                    self.group.phase = Phase::Unconverted;
+                    self.founding = None;
+                    self.is_news = true;
+                }
+                let Self { app, group, sessions, .. } = self;
+                sessions.apply_frame(entry, frame, |context, command| {
+                    app.command(group, context, label, command)
+                })
+            }
+            Contents::Control(control) => {
+                self.is_news = true;
+                let outcome = self.control(entry, control)?;
+                Ok(self.sessions.answer(outcome))
+            }
+            Contents::Foreign => Ok(self.sessions.answer(Outcome::Foreign)),
+        }
+    }
+
+    /// Notes the time of the next timer, and of those that are due already.
+    fn note_timers(&mut self) {
+        let Some(timers) = self.app.state.timers() else { return };
+        let until_ms = timers.times_ms().next().unwrap_or(0).max(self.sessions.clock_ms());
+        let next = || timers.times_ms().take_while(|at_ms| *at_ms <= until_ms).take(FIRED_MAX);
+        if !next().eq(self.next_timers_ms.iter().copied()) {
+            self.next_timers_ms = next().collect();
+            self.is_news = true;
+        }
+    }
+
+    /// Returns a snapshot.
+    ///
+    /// # Errors
+    /// The state cannot be encoded, or is not known to be the group's. It must then not replace the
+    /// log, from which another release can compute the right one.
+    pub fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
+        if let Standing::Disputed(reason) | Standing::Diverged(reason) = self.standing() {
+            return Err(CodecError(reason.to_string()));
+        }
+        let is_behind = self.applied < self.replay_end.max(self.fetched);
+        if is_behind || self.founding.is_some() || self.comparison.is_pending(self.replay_end) {
+            return Err(CodecError("the state is not complete and verified yet".into()));
+        }
+        self.capture()
+    }
+
+    fn capture(&self) -> Result<Box<dyn Read + Send>, CodecError> {
+        let (sessions, group) = (self.sessions.clone(), self.group.clone());
+        let capture = Capture { sessions, group, first: self.first.digest.clone() };
+        capture.snapshot(&self.app.state, self.host.as_ref())
+    }
+
+    pub(super) fn restore(&mut self, applied: Index, image: Image<A>) -> Result<(), CodecError> {
+        let Image { sessions, group, state, survey } = image;
+        self.replace_state(applied, state, &survey)?;
+        self.sessions = sessions;
+        self.group = group;
+        self.applied = applied;
+        self.fetched = Index::ZERO;
+        self.backlog = Backlog::default();
+        self.founding = None;
+        self.app.responses = None; // It would lack the responses that the snapshot covers.
+        self.copies.clear();
+        self.comparison.reset();
+        self.is_news = true;
+        self.note_timers();
+        Ok(())
+    }
+
+    fn replace_state(&mut self, at: Index, state: A, survey: &Survey) -> Result<(), CodecError> {
+        // An equal first state is kept, with its fields that serde skips.
+        if self.app.changed_at > Index::ZERO || survey.total != self.first.total {
+            self.app.savepoint = Savepoint::new(&state, survey.bytes)?;
+            self.app.state = state;
+            self.app.state_bytes = survey.bytes;
+            self.app.changed_at = at;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,197 @@
+//! Applies the entries that the engine proposes.
+
+use std::io::Cursor;
+
+use bytes::Bytes;
+use kontiki_core::{Entry, Index};
+
+use super::Replica;
+use crate::app::App;
+use crate::app::comparison::{Own, Remedy};
+use crate::app::digest::Survey;
+use crate::app::entry::{Control, Digests, Roster};
+use crate::app::group::{Group, Phase};
+use crate::app::image::{Image, check_version};
+use crate::app::rejections::Rejection;
+use crate::app::runner::View;
+use crate::codec::CodecError;
+use crate::sessions::Outcome;
+
+/// The outcomes of a control entry.
+const EFFECTIVE: Outcome = Outcome::Ticked;
+const IGNORED: Outcome = Outcome::Forgotten;
+
+/// The most copies that wait for their digest: that of the last check in the log at the start, and
+/// the newest one.
+const COPIES_MAX: usize = 2;
+
+/// The parts of a first state that have arrived.
+pub(super) struct FirstState {
+    attempt: u64,
+    len_bytes: u64,
+    /// Empty if this node has the same state.
+    bytes: Vec<u8>,
+}
+
+impl<A: App> Replica<A> {
+    /// Returns [`Outcome::Ticked`] if the entry has taken effect.
+    pub(super) fn control(
+        &mut self,
+        entry: &Entry,
+        control: Control,
+    ) -> Result<Outcome, CodecError> {
+        let at = entry.index;
+        match (self.group.phase, control) {
+            (Phase::New, Control::Found { attempt, offset, is_last, version, state, part }) => {
+                let is_own = state == self.first.total;
+                if !self.add_first_part(attempt, offset, &part, is_own) {
+                    return Ok(IGNORED);
+                }
+                if is_last {
+                    self.found(at, version, is_own)?;
+                }
+            }
+            (Phase::New, _) => return Ok(IGNORED),
+            (_, Control::Check { roster, unix_ms, is_start }) => {
+                self.starts += u64::from(is_start);
+                self.check(entry, roster, unix_ms);
+            }
+            (_, Control::Report { node, version, check, digests }) => {
+                self.group.versions.insert(node, version);
+                self.on_report(node, Index(check), digests);
+            }
+            (_, Control::Force { node }) => self.force(at, node),
+            (Phase::Unconverted, Control::Convert) => {
+                self.group = Group::new(Phase::Founded, 1, at.0)
+            }
+            (Phase::Founded, Control::Activate { version }) => {
+                check_version::<A>(version)?;
+                if version > self.group.active_version {
+                    self.group.active_version = version;
+                    self.group.changed_at = at.0;
+                }
+            }
+            (Phase::Founded, Control::Reject { index }) => return Ok(self.on_reject(index)),
+            (Phase::Founded, Control::Fire { clock_ms }) => {
+                self.sessions.advance(clock_ms);
+                let panicked = self.app.timer(&mut self.group, &self.sessions.context(entry))?;
+                return Ok(panicked.map_or(EFFECTIVE, Outcome::Executed));
+            }
+            (Phase::Unconverted | Phase::Founded, _) => return Ok(IGNORED),
+        }
+        Ok(EFFECTIVE)
+    }
+
+    /// Adds a part of the first state if it begins an attempt, or continues the last one.
+    fn add_first_part(&mut self, attempt: u64, offset: u64, part: &Bytes, is_own: bool) -> bool {
+        if offset == 0 {
+            self.founding = Some(FirstState { attempt, len_bytes: 0, bytes: Vec::new() });
+        }
+        let continues =
+            |first: &&mut FirstState| (first.attempt, first.len_bytes) == (attempt, offset);
+        let Some(first) = self.founding.as_mut().filter(continues) else { return false };
+        first.len_bytes += part.len() as u64;
+        if !is_own {
+            first.bytes.extend_from_slice(part);
+        }
+        true
+    }
+
+    fn found(&mut self, at: Index, version: u32, is_own: bool) -> Result<(), CodecError> {
+        check_version::<A>(version)?;
+        if let Some(first) = self.founding.take().filter(|_| !is_own) {
+            let Image { state, survey, .. } = Image::read(&mut Cursor::new(first.bytes))?;
+            tracing::info!("the group was founded with another first state; using that one");
+            self.replace_state(at, state, &survey)?;
+        }
+        self.group = Group::new(Phase::Founded, version, at.0);
+        Ok(())
+    }
+
+    fn check(&mut self, entry: &Entry, roster: Roster, unix_ms: u64) {
+        if self.group.phase == Phase::Founded {
+            let clock_ms = self.group.clock_at_check(entry.term, self.sessions.clock_ms(), unix_ms);
+            self.sessions.advance(clock_ms);
+        }
+        self.group.versions.retain(|node, _| roster.members().any(|member| member == *node));
+        self.checked = entry.index;
+        let responses = self.app.responses.replace(Survey::for_responses()).unwrap_or_default();
+        let state = self.take_digest(entry.index);
+        self.comparison.on_check(entry.index, roster, responses, state);
+    }
+
+    /// Computes the digest of the state, or leaves a copy for the engine to do that.
+    fn take_digest(&mut self, check: Index) -> Own {
+        if check < self.last_reported {
+            return Own::Skipped;
+        }
+        if let Some(copy) = self.host.as_ref().and_then(|_| self.app.state.cheap_copy()) {
+            if self.copies.len() == COPIES_MAX
+                && let Some((replaced, _)) = self.copies.pop_back()
+            {
+                self.comparison.on_digest(replaced, Own::Skipped);
+            }
+            self.copies.push_back((check, copy));
+            return Own::Pending;
+        }
+        let now = || self.host.as_ref().map(|host| host.now()).unwrap_or_default();
+        let start = now();
+        let survey = survey(&self.app.state);
+        self.digest_time = now().saturating_sub(start);
+        self.app.state_bytes = survey.bytes;
+        Own::Taken(survey)
+    }
+
+    fn on_report(&mut self, node: u64, check: Index, digests: Digests) {
+        if let Some(index) = self.group.rejections.on_report(check.0) {
+            let finding = format!(
+                "the command in entry {index} panicked on this node, but not on node {node}"
+            );
+            self.comparison.diverge(finding, Remedy::Adopt);
+        }
+        self.comparison.on_report(check, node, digests);
+    }
+
+    fn on_reject(&mut self, index: u64) -> Outcome {
+        match self.group.rejections.on_reject(index) {
+            Rejection::Final => {}
+            Rejection::Contradicted => {
+                let finding = format!("this node executed entry {index}, which the group rejected");
+                self.comparison.diverge(finding, Remedy::Adopt);
+            }
+            Rejection::TooLate => return IGNORED,
+        }
+        EFFECTIVE
+    }
+
+    fn force(&mut self, at: Index, node: u64) {
+        self.copies.clear();
+        self.app.responses = None;
+        self.group.changed_at = at.0;
+        self.comparison.force(at, node);
+    }
+}
+
+impl<A: App> View<A> {
+    /// Computes the digest of the first copy that waits for one. The replica is not locked meanwhile.
+    #[doc(hidden)]
+    pub fn digest_copy(&self) {
+        let taken = self.change(|it| it.copies.pop_front().zip(it.host.clone()));
+        let Some(((check, copy), host)) = taken else { return };
+        let start = host.now();
+        let survey = survey(&copy);
+        drop(copy);
+        let digest_time = host.now().saturating_sub(start);
+        self.change(|replica| {
+            replica.digest_time = digest_time;
+            replica.app.state_bytes = survey.bytes;
+            replica.comparison.on_digest(check, Own::Taken(survey));
+            replica.is_news = true;
+        });
+    }
+}
+
+/// Surveys a state. One that cannot be serialized is not compared; its snapshots report the error.
+fn survey<A: App>(state: &A) -> Survey {
+    Survey::of_state(state).unwrap_or_default()
+}

@@ -1,0 +1,190 @@
+//! Executes a command or a timer, or rejects it and leaves the state unchanged.
+
+use std::collections::BTreeSet;
+use std::panic::{self, AssertUnwindSafe};
+
+use bytes::Bytes;
+use kontiki_core::Index;
+
+use crate::app::command::{check_complete, encode_response, panic_response};
+use crate::app::digest::Survey;
+use crate::app::entry::Label;
+use crate::app::group::{Group, Phase};
+use crate::app::image::CONVERT_FIRST;
+use crate::app::savepoint::{Savepoint, Step, pop_timer};
+use crate::app::{App, Rejected};
+use crate::applier::describe;
+use crate::codec::{CodecError, Encoding, encode};
+use crate::sessions::Context;
+
+/// The most shapes of commands that are remembered as complete. Others are checked each time.
+const SHAPES_MAX: usize = 1024;
+
+/// The state of the app, and the records of its execution.
+pub(super) struct Executor<A> {
+    pub(super) state: A,
+    pub(super) savepoint: Savepoint<A>,
+    pub(super) state_bytes: u64,
+    /// The last entry that has executed a command or replaced the state.
+    pub(super) changed_at: Index,
+    /// The responses since the last check. `None` if some of them are unknown.
+    pub(super) responses: Option<Survey>,
+    /// The commands whose `Reject` was seen ahead in the log.
+    pub(super) doomed: BTreeSet<Index>,
+    /// The versions and shapes of commands that this release decodes without a loss.
+    pub(super) complete_shapes: BTreeSet<(u32, u32)>,
+    pub(super) rejected: u64,
+}
+
+impl<A: App> Executor<A> {
+    /// Executes a command, and returns the encoded response.
+    ///
+    /// # Errors
+    /// This release cannot decode the command, which the other nodes may have executed.
+    pub(super) fn command(
+        &mut self,
+        group: &mut Group,
+        context: &Context,
+        label: Option<Label>,
+        bytes: &[u8],
+    ) -> Result<Bytes, CodecError> {
+        let context = &context.with_version(group.active_version);
+        let encoding = label.map_or(Encoding::Bincode, |label| label.encoding);
+        let is_new = |it: &Label| !self.complete_shapes.contains(&(it.version, it.shape));
+        let unchecked = label.filter(is_new);
+        let decode = |_: &mut A| {
+            let command = encoding.decode(bytes)?;
+            unchecked.map_or(Ok(()), |label| check_complete::<A>(label, bytes, &command))?;
+            Ok(command)
+        };
+        let respond = |response: &A::Response, has_some_nothing| match label {
+            Some(_) => encode_response::<A>(response, has_some_nothing),
+            None => encode(&Ok::<_, Rejected>(response)),
+        };
+        let reason = match self.run(context, decode, respond)? {
+            Run::Executed(response) => {
+                if let Some(label) = label {
+                    group.on_command(label);
+                }
+                if let Some(label) = unchecked.filter(|_| self.complete_shapes.len() < SHAPES_MAX) {
+                    self.complete_shapes.insert((label.version, label.shape));
+                }
+                self.record(Step::Command(encoding), context, bytes);
+                return Ok(response);
+            }
+            Run::Panicked => Rejected::Panicked,
+            // Nodes of a founded group propose only labelled commands, so these bytes are junk.
+            Run::Undecodable(_) if label.is_none() && group.phase == Phase::Founded => {
+                Rejected::Undecodable
+            }
+            Run::Undecodable(error) => return Err(undecodable::<A>(context.index, label, &error)),
+        };
+        self.reject(group, context.index);
+        match label {
+            Some(_) => Ok(panic_response(context.index)),
+            None => encode(&Err::<(), _>(reason)),
+        }
+    }
+
+    /// Executes the first timer if it is due. Returns the response if it has panicked.
+    pub(super) fn timer(
+        &mut self,
+        group: &mut Group,
+        context: &Context,
+    ) -> Result<Option<Bytes>, CodecError> {
+        let context = &context.with_version(group.active_version);
+        let first_ms = self.state.timers().and_then(|timers| timers.times_ms().next());
+        if first_ms.is_none_or(|at_ms| u128::from(at_ms) > context.time.as_millis()) {
+            return Ok(None);
+        }
+        let pop = |state: &mut A| Ok(pop_timer(state, context).expect("the timer is due"));
+        if let Run::Executed(_) = self.run(context, pop, |_, _| Ok(Bytes::new()))? {
+            self.record(Step::Timer, context, &[]);
+            return Ok(None);
+        }
+        pop_timer(&mut self.state, context);
+        self.record(Step::DroppedTimer, context, &[]);
+        self.reject(group, context.index);
+        Ok(Some(panic_response(context.index)))
+    }
+
+    /// Executes the command that `take` returns. Leaves the state unchanged unless it is executed.
+    fn run(
+        &mut self,
+        context: &Context,
+        take: impl Fn(&mut A) -> Result<A::Command, CodecError>,
+        respond: impl Fn(&A::Response, bool) -> Result<Bytes, CodecError>,
+    ) -> Result<Run, CodecError> {
+        let index = context.index;
+        if self.doomed.remove(&index) {
+            return Ok(Run::Panicked);
+        }
+        // A panic that does not repeat has a local cause: the other nodes execute the command.
+        for _ in 0..2 {
+            let mut is_responding = false;
+            let run = panic::catch_unwind(AssertUnwindSafe(|| {
+                let command = match take(&mut self.state) {
+                    Ok(command) => command,
+                    Err(error) => return Run::Undecodable(error),
+                };
+                let response = self.state.apply(context, command);
+                is_responding = true;
+                let mut unused = Survey::default();
+                let survey = self.responses.as_mut().unwrap_or(&mut unused);
+                survey.has_some_nothing = false;
+                let added = survey.add(index.0, &response);
+                let response = added.and_then(|()| respond(&response, survey.has_some_nothing));
+                Run::Executed(response.unwrap_or_else(|error| panic!("its response: {error}")))
+            }));
+            match run {
+                Ok(run) => return Ok(run),
+                Err(panic) => {
+                    let reason = describe(&*panic);
+                    tracing::error!(%index, reason, "a command panicked; rebuilding the state");
+                    self.responses.take_if(|_| is_responding);
+                    self.state = self.savepoint.rebuild()?;
+                }
+            }
+        }
+        Ok(Run::Panicked)
+    }
+
+    fn record(&mut self, step: Step, context: &Context, command: &[u8]) {
+        self.changed_at = context.index;
+        self.savepoint.add(step, context, command);
+        self.savepoint.renew(&self.state, self.state_bytes);
+    }
+
+    fn reject(&mut self, group: &mut Group, index: Index) {
+        tracing::error!(%index, "rejected a command");
+        self.rejected += 1;
+        self.changed_at = index; // A check follows, in which a node that executed it reports.
+        if group.phase == Phase::Founded {
+            group.rejections.on_skipped(index);
+        }
+    }
+}
+
+enum Run {
+    Executed(Bytes),
+    Panicked,
+    Undecodable(CodecError),
+}
+
+fn undecodable<A: App>(index: Index, label: Option<Label>, error: &CodecError) -> CodecError {
+    let own = A::VERSION;
+    let advice = match label.map(|label| label.version) {
+        Some(needed) if needed > own => {
+            format!("this node runs version {own}, and needs version {needed}")
+        }
+        Some(version) => format!(
+            "start the release of version {version} that proposed it; a later release must give \
+             new fields a default, keep all variants, and raise `App::VERSION` to remove a field"
+        ),
+        None => format!(
+            "{CONVERT_FIRST}; if the command was rejected at the time, start the previous release \
+             with a `log_retention` of zero and take a snapshot"
+        ),
+    };
+    CodecError(format!("cannot execute the command in entry {index} ({error}); {advice}"))
+}

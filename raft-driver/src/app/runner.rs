@@ -1,0 +1,132 @@
+//! The state machine of an [`App`], and the view that it shares with readers.
+
+use std::fmt;
+use std::io::{self, Read};
+use std::sync::{Arc, PoisonError, RwLock, TryLockError};
+use std::time::Duration;
+
+use kontiki_core::{Entry, Index};
+
+use super::App;
+use super::image::Image;
+use super::replica::Replica;
+use crate::codec::CodecError;
+use crate::machine::StateMachine;
+use crate::sessions::Answer;
+
+/// A [`StateMachine`] that executes the commands of an [`App`], each once. The response to a frame
+/// of the [sessions](crate::sessions) is a `Result<A::Response, Rejected>` in bincode.
+pub struct Runner<A>(View<A>);
+
+/// Gives readers access to the state. Clones share it.
+pub struct View<A>(Arc<RwLock<Replica<A>>>);
+
+/// The threads and the clock of an engine.
+pub trait Host: Send + Sync {
+    /// Called after the replica was unlocked. `is_news` is set if its overview may have changed.
+    fn on_unlock(&self, is_news: bool);
+
+    /// Runs a job on a thread of its own.
+    ///
+    /// # Errors
+    /// The thread cannot be created.
+    fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()>;
+
+    /// Returns the time on a monotonic clock.
+    fn now(&self) -> Duration;
+}
+
+impl<A> View<A> {
+    /// Calls `read` with the state. Commands wait until it returns.
+    pub fn read<T>(&self, read: impl FnOnce(&A) -> T) -> T {
+        self.look(|replica| read(replica.state()))
+    }
+
+    /// Calls `look` with the replica. Blocks while it is being changed.
+    #[doc(hidden)]
+    pub fn look<T>(&self, look: impl FnOnce(&Replica<A>) -> T) -> T {
+        look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Calls `look` with the replica, or returns it if the replica is being changed.
+    #[doc(hidden)]
+    pub fn try_look<T, F: FnOnce(&Replica<A>) -> T>(&self, look: F) -> Result<T, F> {
+        match self.0.try_read() {
+            Ok(replica) => Ok(look(&replica)),
+            Err(TryLockError::Poisoned(replica)) => Ok(look(&replica.into_inner())),
+            Err(TryLockError::WouldBlock) => Err(look),
+        }
+    }
+
+    /// Changes the replica. Blocks while it is being read or changed.
+    #[doc(hidden)]
+    pub fn change<T>(&self, change: impl FnOnce(&mut Replica<A>) -> T) -> T {
+        let mut replica = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut replica);
+        let (host, is_news) = replica.take_news();
+        drop(replica);
+        if let Some(host) = host {
+            host.on_unlock(is_news);
+        }
+        result
+    }
+}
+
+impl<A> Clone for View<A> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<A> fmt::Debug for View<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("View")
+    }
+}
+
+impl<A> fmt::Debug for Runner<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Runner(applied {})", self.0.look(Replica::applied))
+    }
+}
+
+impl<A: App> Runner<A> {
+    /// Creates a state machine with this first state.
+    ///
+    /// # Errors
+    /// The state cannot be encoded.
+    pub fn new(state: A) -> Result<Self, CodecError> {
+        Ok(Self(View(Arc::new(RwLock::new(Replica::new(state)?)))))
+    }
+
+    /// Returns a view of the state for readers.
+    pub fn view(&self) -> View<A> {
+        self.0.clone()
+    }
+}
+
+impl<A: App> StateMachine for Runner<A> {
+    type Response = Answer;
+    type Error = CodecError;
+
+    fn applied(&self) -> Index {
+        self.0.look(Replica::applied)
+    }
+
+    fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
+        self.0.change(|replica| replica.preview(entries));
+    }
+
+    fn apply(&mut self, entries: &[Entry], answers: &mut Vec<Answer>) -> Result<(), CodecError> {
+        self.0.change(|replica| replica.apply(entries, answers))
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
+        self.0.look(Replica::snapshot)
+    }
+
+    fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), CodecError> {
+        let image = Image::read(state)?;
+        self.0.change(|replica| replica.restore(applied, image))
+    }
+}

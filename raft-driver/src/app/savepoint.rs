@@ -1,0 +1,115 @@
+//! Undoes a command that has panicked. A panic may leave the state half changed, and differently on
+//! each node, so the state is rebuilt:
+//!
+//! ```text
+//!   savepoint (a copy, or the encoded state) ──▶ steps since then ──▶ state before the panic
+//! ```
+
+use super::App;
+use super::digest::Survey;
+use super::image::encoding_for;
+use crate::codec::{CodecError, Encoding};
+use crate::sessions::Context;
+
+/// The least size of steps after which a new savepoint is made.
+pub(super) const BYTES_MIN: usize = 64 << 10;
+/// A copy is renewed after steps of this fraction of the state, which bounds the memory that it
+/// keeps from being freed.
+const COPY_FRACTION: usize = 64;
+
+/// A change of the state.
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    /// A command was executed.
+    Command(Encoding),
+    /// The first timer was executed.
+    Timer,
+    /// The first timer was dropped, because its command panics.
+    DroppedTimer,
+}
+
+/// An earlier state, and the steps since.
+pub(super) struct Savepoint<A> {
+    state: Saved<A>,
+    /// The bytes of all commands.
+    commands: Vec<u8>,
+    /// Each step with its context, and the end of its bytes.
+    steps: Vec<(Step, Context, usize)>,
+    /// The size of steps after which a new savepoint is made. It grows with the state, so that the
+    /// cost of saving the state stays proportional to the bytes of commands.
+    bytes_max: usize,
+}
+
+enum Saved<A> {
+    Copy(A),
+    Encoded(Encoding, Vec<u8>),
+}
+
+impl<A: App> Savepoint<A> {
+    /// Saves a state whose encoding has about this size.
+    pub(super) fn new(state: &A, state_bytes: u64) -> Result<Self, CodecError> {
+        let (state, bytes_max) = match state.cheap_copy() {
+            Some(copy) => (Saved::Copy(copy), state_bytes as usize / COPY_FRACTION),
+            None => {
+                let encoding = encoding_for::<A>(&Survey::of_command(state)?);
+                let bytes = encoding.encode(state)?;
+                let len = bytes.len();
+                (Saved::Encoded(encoding, bytes), len)
+            }
+        };
+        let bytes_max = bytes_max.max(BYTES_MIN);
+        Ok(Self { state, commands: Vec::new(), steps: Vec::new(), bytes_max })
+    }
+
+    /// Records a step.
+    pub(super) fn add(&mut self, step: Step, context: &Context, command: &[u8]) {
+        self.commands.extend_from_slice(command);
+        self.steps.push((step, *context, self.commands.len()));
+    }
+
+    /// Saves the current state if the steps have reached their limit.
+    pub(super) fn renew(&mut self, state: &A, state_bytes: u64) {
+        if self.len_bytes() <= self.bytes_max {
+            return;
+        }
+        match Self::new(state, state_bytes) {
+            Ok(savepoint) => *self = savepoint,
+            Err(error) => {
+                tracing::warn!(%error, "the state cannot be encoded, so no snapshot can be taken");
+                self.bytes_max *= 2;
+            }
+        }
+    }
+
+    /// Returns the state after the last step.
+    pub(super) fn rebuild(&self) -> Result<A, CodecError> {
+        let mut state: A = match &self.state {
+            Saved::Copy(copy) => copy.cheap_copy().ok_or_else(|| {
+                CodecError("`cheap_copy` returns `None` for a copy; return `Some` always".into())
+            })?,
+            Saved::Encoded(encoding, bytes) => encoding.decode(bytes)?,
+        };
+        let mut start = 0;
+        for (step, context, end) in &self.steps {
+            let command = match step {
+                Step::Command(encoding) => Some(encoding.decode(&self.commands[start..*end])?),
+                Step::Timer => pop_timer(&mut state, context),
+                Step::DroppedTimer => pop_timer(&mut state, context).and(None),
+            };
+            if let Some(command) = command {
+                state.apply(context, command);
+            }
+            start = *end;
+        }
+        Ok(state)
+    }
+
+    pub(super) fn len_bytes(&self) -> usize {
+        self.commands.len() + self.steps.len() * size_of::<(Step, Context, usize)>()
+    }
+}
+
+/// Removes the first timer if it is due.
+pub(super) fn pop_timer<A: App>(state: &mut A, context: &Context) -> Option<A::Command> {
+    state.timers()?.pop_due(context.time)
+}

@@ -1,0 +1,141 @@
+//! A log that tests write by hand, and replicas that apply it.
+
+use std::io::Cursor;
+
+use super::*;
+use crate::protocol::{Control, Overview, Phase, Prepared, Replica, Response, Roster, Standing};
+
+/// A log in which the group is founded and a session is open.
+pub(super) struct Log {
+    pub(super) entries: Vec<Entry>,
+    pub(super) term: Term,
+    pub(super) unix_ms: u64,
+    session: u64,
+}
+
+impl Log {
+    pub(super) fn founded<A: App>(state: A) -> Self {
+        let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, session: 0 };
+        let founder = Runner::new(state).expect("encodable");
+        let mut founding = founder.view().look(|it| it.founding(1)).expect("encodable");
+        loop {
+            let (part, is_last) = founding.next_entry(100).expect("decodable");
+            log.control(&part);
+            if is_last {
+                break;
+            }
+        }
+        let open = Frame { clock_ms: 0, request: Request::Open { lifetime_ms: u64::MAX } };
+        log.session = log.push(open.encode());
+        log
+    }
+
+    pub(super) fn push(&mut self, bytes: Bytes) -> u64 {
+        let index = Index(self.entries.len() as u64 + 1);
+        self.entries.push(Entry { index, term: self.term, payload: Payload::Command(bytes) });
+        index.0
+    }
+
+    pub(super) fn control(&mut self, control: &Control) -> u64 {
+        self.push(control.encode())
+    }
+
+    /// Appends a command of the release `A`.
+    pub(super) fn command<A: App>(&mut self, command: A::Command) -> (u64, Prepared) {
+        let prepared = Prepared::new::<A>(&command, Phase::Founded).expect("encodable");
+        let prepared = prepared.expect("decodable");
+        let (session, number) = (self.session, self.entries.len() as u64);
+        let command = prepared.command.clone();
+        let request = Request::Execute { session, number, answered: number, command };
+        (self.push(Frame { clock_ms: 0, request }.encode_after(prepared.label())), prepared)
+    }
+
+    pub(super) fn check(&mut self) {
+        let roster = Roster { voters: vec![1, 2, 3], learners: Vec::new() };
+        self.control(&Control::Check { roster, unix_ms: self.unix_ms, is_start: false });
+    }
+
+    /// Lets a node apply the log, and appends its report if it has one.
+    pub(super) fn report<A: App>(&mut self, node: &mut Node<A>) -> bool {
+        node.follow(self);
+        let report = node.0.view().look(|replica| replica.report(usize::MAX));
+        report.map(|report| self.control(&report)).is_some()
+    }
+
+    /// Appends a check, and the reports of these nodes.
+    pub(super) fn compare<A: App>(&mut self, nodes: &mut [Node<A>]) {
+        self.check();
+        nodes.iter_mut().for_each(|node| drop(self.report(node)));
+        nodes.iter_mut().for_each(|node| node.follow(self));
+    }
+}
+
+pub(super) struct Node<A>(pub(super) Runner<A>);
+
+impl<A: App> Node<A> {
+    pub(super) fn new(id: u64, state: A) -> Self {
+        let runner = Runner::new(state).expect("encodable");
+        runner.view().change(|replica| replica.identify(id));
+        Self(runner)
+    }
+
+    /// Starts a node that has this log on its disk.
+    pub(super) fn restarted(id: u64, state: A, log: &Log) -> Self {
+        let mut node = Self::new(id, state);
+        node.0.preview(&mut log.entries.iter().cloned());
+        node
+    }
+
+    /// Applies the new entries one by one, and returns the last outcome.
+    pub(super) fn try_follow(&mut self, log: &Log) -> Result<Option<Outcome>, String> {
+        let mut answers = Vec::new();
+        for entry in log.entries[self.0.applied().0 as usize..].chunks(1) {
+            self.0.apply(entry, &mut answers).map_err(|error| error.to_string())?;
+        }
+        Ok(answers.pop().map(|answer| answer.outcome))
+    }
+
+    pub(super) fn follow(&mut self, log: &Log) {
+        self.try_follow(log).expect("the node does not stop");
+    }
+
+    pub(super) fn execute(&mut self, log: &mut Log, command: A::Command) -> Response<A::Response> {
+        let (_, prepared) = log.command::<A>(command);
+        let Ok(Some(Outcome::Executed(response))) = self.try_follow(log) else { panic!("stopped") };
+        prepared.response::<A>(&response).expect("decodable")
+    }
+
+    pub(super) fn snapshot(&self) -> Result<(Index, Vec<u8>), String> {
+        let mut bytes = Vec::new();
+        let mut snapshot = self.0.snapshot().map_err(|error| error.to_string())?;
+        snapshot.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+        Ok((self.0.applied(), bytes))
+    }
+
+    pub(super) fn restore<B: App>(&mut self, from: &Node<B>) -> Result<(), String> {
+        let (index, bytes) = from.snapshot()?;
+        self.0.restore(index, &mut Cursor::new(bytes)).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn state<T>(&self, read: impl FnOnce(&A) -> T) -> T {
+        self.0.view().read(read)
+    }
+
+    pub(super) fn overview(&self) -> Overview {
+        self.0.view().look(Replica::overview)
+    }
+
+    /// Returns "sound", or the standing with its reason.
+    pub(super) fn standing(&self) -> String {
+        match self.overview().standing {
+            Standing::Sound => "sound".into(),
+            Standing::Disputed(reason) => format!("disputed: {reason}"),
+            Standing::Diverged(reason) => format!("diverged: {reason}"),
+        }
+    }
+}
+
+#[track_caller]
+pub(super) fn assert_says(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "{text:?} lacks one of {parts:?}");
+}

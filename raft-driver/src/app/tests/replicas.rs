@@ -1,0 +1,219 @@
+//! Replicas compare themselves, decide panics, fire timers, and are repaired.
+
+use std::io::Cursor;
+use std::time::Duration;
+
+use super::group::{Log, Node, assert_says};
+use super::*;
+use crate::protocol::{Control, Image, Response};
+
+/// A sum. Its code differs from node to node.
+#[derive(Default, Serialize, Deserialize)]
+struct Sum {
+    sum: u64,
+    timers: Timers<Op>,
+    #[serde(skip)]
+    code: Code,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Code {
+    #[default]
+    Usual,
+    /// Adds this much more, and responds as usual.
+    Adds(u64),
+    WrongResponse,
+    /// Does not panic on 13.
+    Fixed,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Op {
+    Add(u64),
+    AddAt(u64, u64),
+}
+
+impl App for Sum {
+    type Command = Op;
+    type Response = u64;
+
+    fn apply(&mut self, context: &Context, op: Op) -> u64 {
+        match op {
+            Op::Add(amount) => {
+                self.sum += amount + if let Code::Adds(more) = self.code { more } else { 0 };
+                assert!(amount != 13 || self.code == Code::Fixed, "unlucky");
+            }
+            Op::AddAt(amount, ms) => {
+                drop(self.timers.schedule(Duration::from_millis(ms), Op::Add(amount)))
+            }
+        }
+        context.time.as_millis() as u64 + u64::from(self.code == Code::WrongResponse)
+    }
+
+    fn timers(&mut self) -> Option<&mut Timers<Op>> {
+        Some(&mut self.timers)
+    }
+}
+
+fn sum(code: Code) -> Sum {
+    Sum { code, ..Sum::default() }
+}
+
+fn group(codes: [Code; 3]) -> (Log, [Node<Sum>; 3]) {
+    (Log::founded(Sum::default()), [1, 2, 3].map(|id| Node::new(id, sum(codes[id as usize - 1]))))
+}
+
+#[test]
+fn a_replica_that_differs_from_the_majority_has_diverged() {
+    for (code, what) in
+        [(Code::Adds(1), "`sum` of its state"), (Code::WrongResponse, "its responses")]
+    {
+        let (mut log, mut nodes) = group([code, Code::Usual, Code::Usual]);
+        log.compare(&mut nodes);
+        let (index, _) = log.command::<Sum>(Op::Add(5));
+        log.compare(&mut nodes);
+        let range = format!("entries {} to {}", index - 3, index + 1);
+        assert_says(&nodes[0].standing(), &["diverged", &range, what, "node 2 and node 3"]);
+        assert_eq!([nodes[1].standing(), nodes[2].standing()], ["sound", "sound"]);
+        assert_says(&nodes[0].snapshot().expect_err("it must keep its log"), &[what]);
+        log.check();
+        assert!(!log.report(&mut nodes[0]), "it has no vote any more");
+    }
+}
+
+#[test]
+fn two_replicas_that_differ_wait_for_the_third() {
+    let (mut log, mut nodes) = group([Code::Adds(1), Code::Usual, Code::Usual]);
+    log.command::<Sum>(Op::Add(5));
+    for _ in 0..20 {
+        log.compare(&mut nodes[..2]);
+        assert!(nodes[..2].iter().all(|node| node.standing().starts_with("disputed")));
+    }
+    log.compare(&mut nodes);
+    assert_says(&nodes[0].standing(), &["diverged"]);
+    assert_eq!(nodes[1].standing(), "sound");
+}
+
+#[test]
+fn three_different_states_need_an_operator() {
+    let (mut log, mut nodes) = group([Code::Adds(1), Code::Adds(2), Code::Usual]);
+    log.command::<Sum>(Op::Add(5));
+    log.compare(&mut nodes);
+    nodes.iter().for_each(|node| assert_says(&node.standing(), &["diverged", "force_state"]));
+    log.control(&Control::Force { node: 3 });
+    log.compare(&mut nodes);
+    assert_eq!(nodes[2].standing(), "sound");
+    assert_says(&nodes[0].standing(), &["diverged", "the state of node 3"]);
+}
+
+#[test]
+fn a_release_that_changes_the_past_on_all_nodes_is_noticed() {
+    let (mut log, mut nodes) = group([Code::Usual; 3]);
+    log.command::<Sum>(Op::Add(5));
+    log.compare(&mut nodes);
+    let mut nodes = [1, 2, 3].map(|id| Node::restarted(id, sum(Code::Adds(1)), &log));
+    assert_says(&nodes[0].snapshot().expect_err("replaying"), &["not complete and verified"]);
+    for _ in 0..20 {
+        log.compare(&mut nodes);
+    }
+    nodes.iter().for_each(|node| assert_says(&node.standing(), &["diverged", "its previous run"]));
+    let mut nodes = [1, 2, 3].map(|id| Node::restarted(id, sum(Code::Usual), &log));
+    log.compare(&mut nodes);
+    assert!(nodes.iter().all(|node| node.standing() == "sound"), "after the rollback");
+}
+
+#[test]
+fn a_repair_catches_up_whether_the_snapshot_is_behind_or_ahead() {
+    for is_ahead in [false, true] {
+        let (mut log, [mut wrong, mut right, _]) = group([Code::Adds(1), Code::Usual, Code::Usual]);
+        log.command::<Sum>(Op::Add(1));
+        wrong.follow(&log);
+        wrong.0.view().change(|replica| replica.begin_repair());
+        log.command::<Sum>(Op::Add(10));
+        right.follow(&log);
+        let (index, bytes) = right.snapshot().expect("sound");
+        log.command::<Sum>(Op::Add(100));
+        if !is_ahead {
+            wrong.follow(&log);
+        }
+        let image = Image::read(&mut Cursor::new(bytes)).expect("decodable");
+        wrong.0.view().change(|replica| replica.finish_repair(index, image)).expect("repaired");
+        log.command::<Sum>(Op::Add(1000));
+        wrong.follow(&log);
+        assert_eq!(wrong.state(|it| it.sum), 1111, "ahead: {is_ahead}");
+    }
+}
+
+#[test]
+fn a_rejection_holds_for_a_release_that_does_not_panic() {
+    let (mut log, mut nodes) = group([Code::Usual; 3]);
+    let Response::Panicked(index) = nodes[0].execute(&mut log, Op::Add(13)) else { panic!() };
+    log.check();
+    assert!(!log.report(&mut nodes[0]), "a report would say that the command was executed");
+    log.control(&Control::Reject { index: index.0 });
+    assert_eq!(nodes[0].try_follow(&log), Ok(Some(Outcome::Ticked)));
+
+    let mut restarted = Node::restarted(2, sum(Code::Fixed), &log);
+    restarted.follow(&log);
+    assert_eq!((restarted.state(|it| it.sum), restarted.standing().as_str()), (0, "sound"));
+    let mut lagging = Node::new(3, sum(Code::Fixed));
+    lagging.follow(&log);
+    assert_says(&lagging.standing(), &["diverged", "which the group rejected"]);
+}
+
+#[test]
+fn a_command_that_one_node_has_executed_and_reported_is_not_rejected() {
+    let (mut log, mut nodes) = group([Code::Fixed, Code::Usual, Code::Usual]);
+    let (index, _) = log.command::<Sum>(Op::Add(13));
+    log.compare(&mut nodes);
+    log.control(&Control::Reject { index });
+    assert_eq!(nodes[0].try_follow(&log), Ok(Some(Outcome::Forgotten)));
+    assert_eq!(nodes[0].standing(), "sound");
+    assert_says(&nodes[1].standing(), &["diverged", "panicked on this node, but not on node 1"]);
+    let mut restarted = Node::restarted(2, sum(Code::Fixed), &log);
+    restarted.follow(&log);
+    assert_eq!(restarted.state(|it| it.sum), 13);
+}
+
+#[test]
+fn timers_fire_once_and_never_early_also_around_a_panic() {
+    let (mut log, [mut node, ..]) = group([Code::Usual; 3]);
+    for (amount, at_ms) in [(100, 30), (1, 10), (13, 20)] {
+        node.execute(&mut log, Op::AddAt(amount, at_ms));
+    }
+    assert_eq!(node.overview().next_timers_ms, [10]);
+    for (clock_ms, expected) in [(9, 0), (10, 1), (10, 1), (40, 1), (40, 101), (40, 101)] {
+        log.control(&Control::Fire { clock_ms });
+        node.follow(&log);
+        assert_eq!(node.state(|it| it.sum), expected, "at {clock_ms}");
+    }
+    node.execute(&mut log, Op::Add(13));
+    assert_eq!(node.state(|it| (it.sum, it.timers.is_empty())), (101, true), "after a rebuild");
+}
+
+#[test]
+fn the_clock_follows_the_time_of_day_only_after_a_restore() {
+    let (mut log, [mut node, ..]) = group([Code::Usual; 3]);
+    log.check();
+    for (term, expected_ms) in [(2, 0), (2 + (1 << 20), 3_630_000)] {
+        log.term = Term(term);
+        log.unix_ms += 3_600_000;
+        log.check();
+        assert_eq!(node.execute(&mut log, Op::Add(1)), Response::Executed(expected_ms));
+    }
+}
+
+#[test]
+fn the_first_state_is_that_of_the_last_complete_attempt() {
+    let other = Log::founded(Sum { sum: 7, ..Sum::default() });
+    let mut log = Log::founded(Sum { sum: 100, ..Sum::default() });
+    let attempt = [&other.entries[..1], &log.entries, &other.entries].concat();
+    log.entries.clear();
+    for entry in attempt {
+        let Payload::Command(bytes) = entry.payload else { panic!() };
+        log.push(bytes);
+    }
+    let mut node = Node::new(1, Sum::default());
+    node.follow(&log);
+    assert_eq!(node.state(|it| it.sum), 100);
+}

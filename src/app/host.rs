@@ -1,0 +1,124 @@
+//! Lets tasks read a replica without blocking their runtime, and gives the replica its threads.
+//!
+//! A task only *tries* the lock. If that fails, it registers and sleeps. The thread that releases
+//! the lock wakes the registered tasks and gives them a moment, so that a busy state machine cannot
+//! starve them. No task holds anything while it sleeps, so one that is not polled delays nobody.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{io, thread};
+
+use kontiki_driver::View;
+use kontiki_driver::protocol::{Host, Replica};
+use tokio::sync::Notify;
+
+use crate::clock::Clock;
+
+/// The longest time that the next change waits for the woken readers.
+const READERS_TURN: Duration = Duration::from_millis(2);
+
+pub(super) struct TokioHost {
+    /// Notified when the overview of the replica may have changed.
+    pub(super) news: Notify,
+    unlocked: Notify,
+    readers: Mutex<Readers>,
+    have_read: Condvar,
+    clock: Clock,
+}
+
+#[derive(Default)]
+struct Readers {
+    /// The number of turns that readers were given.
+    turn: u64,
+    /// The number of readers that wait for the next turn.
+    waiting: usize,
+    /// The number of readers of the current turn that have not read yet.
+    woken: usize,
+}
+
+/// The registration of a reader for the turn after this one.
+struct Ticket<'a>(&'a TokioHost, u64);
+
+impl TokioHost {
+    pub(super) fn new() -> Self {
+        Self {
+            news: Notify::new(),
+            unlocked: Notify::new(),
+            readers: Mutex::default(),
+            have_read: Condvar::new(),
+            clock: Clock::start(),
+        }
+    }
+
+    /// Calls `look` with the replica as soon as it is not being changed.
+    pub(super) async fn look<A, T>(
+        &self,
+        view: &View<A>,
+        look: impl FnOnce(&Replica<A>) -> T,
+    ) -> T {
+        let mut look = match view.try_look(look) {
+            Ok(seen) => return seen,
+            Err(look) => look,
+        };
+        let mut ticket = None;
+        loop {
+            let unlocked = self.unlocked.notified();
+            // The ticket of the current turn is returned only after the attempt.
+            let current = ticket.replace(self.register());
+            look = match view.try_look(look) {
+                Ok(seen) => return seen,
+                Err(look) => look,
+            };
+            drop(current);
+            unlocked.await;
+        }
+    }
+
+    fn register(&self) -> Ticket<'_> {
+        let mut readers = self.readers();
+        readers.waiting += 1;
+        Ticket(self, readers.turn)
+    }
+
+    fn readers(&self) -> MutexGuard<'_, Readers> {
+        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let mut readers = self.0.readers();
+        match readers.turn - self.1 {
+            0 => readers.waiting -= 1,
+            1 => readers.woken -= 1,
+            _ => return,
+        }
+        if readers.woken == 0 {
+            self.0.have_read.notify_all();
+        }
+    }
+}
+
+impl Host for TokioHost {
+    fn on_unlock(&self, is_news: bool) {
+        if is_news {
+            self.news.notify_one();
+        }
+        let mut readers = self.readers();
+        if readers.waiting == 0 {
+            return;
+        }
+        *readers = Readers { turn: readers.turn + 1, waiting: 0, woken: readers.waiting };
+        drop(readers);
+        self.unlocked.notify_waiters();
+        drop(self.have_read.wait_timeout_while(self.readers(), READERS_TURN, |it| it.woken > 0));
+    }
+
+    fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        thread::Builder::new().name("kontiki-encode".into()).spawn(job).map(drop)
+    }
+
+    fn now(&self) -> Duration {
+        Duration::from_nanos(self.clock.now().0)
+    }
+}

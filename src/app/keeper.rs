@@ -1,0 +1,321 @@
+//! The task that proposes the entries which a replica needs besides commands. Each duty is a loop
+//! that waits for the [facts](super::service::Facts) to call for it.
+
+mod repair;
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::Index;
+use kontiki_driver::App;
+use kontiki_driver::protocol::{Control, Overview, Phase, Response, Standing};
+use kontiki_driver::sessions::Outcome;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::probe::{self, PROBE};
+use super::service::{Facts, Service};
+use crate::reads::Consistency;
+use crate::transport::AnswerFn;
+use repair::Source;
+
+/// The pause after a proposal has failed.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// The time for which a node waits for the reports of others, besides the time for their digests.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The largest part of a first state in one entry, and the room that the entry needs besides it.
+const PART_BYTES_MAX: usize = 1 << 20;
+const PART_OVERHEAD_BYTES: usize = 48;
+
+/// What becomes of the entries before a change of the format or the version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OldEntries {
+    /// They are removed at once. Every node must then start from a snapshot, at which a release of
+    /// Kontiki without versions stops; it would skip the entries that it does not know.
+    #[cfg_attr(not(all(feature = "wal", feature = "grpc")), expect(dead_code))]
+    Removed,
+    /// They stay as usual, because the transport may not be able to send snapshots.
+    Retained,
+}
+
+/// Performs all duties until the node stops.
+pub(super) async fn run<A: App>(service: Arc<Service<A>>, old_entries: OldEntries) {
+    let source = Arc::new(Source::default());
+    let answer = answerer(&service, &source);
+    service.link.questions.answer_for_replica(&answer);
+    let duties = async {
+        let id = service.id.get();
+        // Ignore the error: the runtime is shutting down.
+        let _ = service.blocking(move |view| view.change(|replica| replica.identify(id))).await;
+        let caught_up = service.catch_up().await;
+        tokio::join!(
+            service.join(caught_up),
+            service.session.keep_time(),
+            service.report(),
+            service.call_for_checks(),
+            service.convert(),
+            service.decide_panics(),
+            service.fire_timers(),
+            service.compact(old_entries),
+            service.repair(),
+            source.expire(),
+        );
+    };
+    tokio::select! {
+        _ = async { tokio::join!(service.follow(), service.digest_copies(), duties) } => {}
+        _ = service.link.stopped() => {}
+    }
+}
+
+/// Returns the function that answers the questions of other replicas.
+fn answerer<A: App>(service: &Arc<Service<A>>, source: &Arc<Source>) -> Arc<AnswerFn> {
+    let (service, source) = (Arc::clone(service), Arc::clone(source));
+    Arc::new(move |from, question: Bytes| {
+        let (service, source) = (Arc::clone(&service), Arc::clone(&source));
+        Box::pin(async move {
+            match question.first() {
+                Some(&PROBE) => probe::answer::<A>(&question.slice(1..)),
+                _ => source.answer(&service, from, &question).await,
+            }
+        })
+    })
+}
+
+/// Returns the time between two checks. Digests take a hundredth of the time, or up to a twentieth
+/// where that finds a divergence within ten seconds.
+fn check_interval(digest_time: Duration) -> Duration {
+    let usual = (100 * digest_time).clamp(Duration::from_millis(100), Duration::from_secs(10));
+    usual.max(20 * digest_time)
+}
+
+impl<A: App> Service<A> {
+    /// Publishes every change of the replica.
+    async fn follow(&self) {
+        loop {
+            self.publish().await;
+            self.host.news.notified().await;
+        }
+    }
+
+    /// Waits until `holds` returns true for the overview.
+    async fn wait(&self, holds: impl Fn(&Overview) -> bool) {
+        self.until(|facts| holds(&facts.overview).then_some(())).await;
+    }
+
+    /// Waits until this node leads, and `holds` returns true for the overview.
+    async fn wait_as_leader(&self, holds: impl Fn(&Overview) -> bool) {
+        loop {
+            if self.link.leadership().wait_for(|now| now.is_leader()).await.is_none() {
+                return std::future::pending().await;
+            }
+            self.wait(&holds).await;
+            if self.link.fencing_token().is_some() {
+                return;
+            }
+        }
+    }
+
+    fn digest_time(&self) -> Duration {
+        self.facts.borrow().overview.digest_time
+    }
+
+    /// Waits until this node has applied what the group had committed at its start, and the group
+    /// has a state. Returns that index.
+    async fn catch_up(&self) -> Index {
+        let index = loop {
+            match self.link.read(Consistency::Linearizable).await {
+                Ok(permit) => break permit.index,
+                Err(_) => sleep(RETRY_AFTER).await,
+            }
+        };
+        self.publish().await;
+        let founding = async {
+            loop {
+                self.wait_as_leader(|_| true).await;
+                if let Err(reason) = self.found().await {
+                    tracing::warn!(reason, "cannot replicate the first state");
+                }
+                sleep(RETRY_AFTER).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.wait(|it| it.phase != Phase::New) => index,
+            () = founding => index,
+        }
+    }
+
+    /// Proposes the state of this node as the first state of the group.
+    async fn found(&self) -> Result<(), String> {
+        let attempt = rand::random();
+        let founding = self.blocking(move |view| view.look(|it| it.founding(attempt))).await?;
+        let mut founding = founding.map_err(|error| error.to_string())?;
+        let room = self.link.entry_bytes_max.saturating_sub(PART_OVERHEAD_BYTES);
+        let bytes_max = room.clamp(1, PART_BYTES_MAX);
+        loop {
+            let next;
+            (next, founding) =
+                self.blocking(move |_| (founding.next_entry(bytes_max), founding)).await?;
+            let (entry, is_last) = next.map_err(|error| error.to_string())?;
+            let proposed = self.propose(&entry, self.link.deadline()).await;
+            let is_accepted = proposed.map_err(|error| error.to_string())?;
+            if is_last || !is_accepted || self.link.fencing_token().is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Announces this node, and lets it serve once it was compared with the group.
+    async fn join(&self, caught_up: Index) {
+        let announce = async {
+            while self.check(true).await.is_err() {
+                sleep(RETRY_AFTER).await;
+            }
+        };
+        let admit = async {
+            self.wait(|it| it.is_replay_verified).await;
+            // Members of an unconverted group may not report. Others may be slow, or unable to.
+            let confirmed = self.wait(|it| it.confirmed > caught_up || it.phase != Phase::Founded);
+            let _ = timeout(PATIENCE + 3 * self.digest_time(), confirmed).await;
+            self.facts.send_modify(|facts| facts.has_joined = true);
+        };
+        tokio::join!(announce, admit);
+    }
+
+    async fn digest_copies(&self) {
+        loop {
+            self.wait(|it| it.undigested.is_some()).await;
+            if let Err(reason) = self.blocking(|view| view.digest_copy()).await {
+                tracing::error!(reason, "cannot compute the digest of the state");
+            }
+            self.publish().await;
+        }
+    }
+
+    /// Proposes the digests of this replica after each check.
+    async fn report(&self) {
+        let mut facts = self.facts.subscribe();
+        loop {
+            self.wait(|it| it.unreported.is_some()).await;
+            facts.mark_unchanged();
+            match self.look(|replica| replica.report(self.link.entry_bytes_max)).await {
+                Some(report) => {
+                    if self.propose(&report, self.link.deadline()).await.is_err() {
+                        sleep(RETRY_AFTER).await;
+                    }
+                }
+                None => drop(facts.changed().await),
+            }
+        }
+    }
+
+    /// Proposes a check now and then, while commands are executed and this node leads.
+    async fn call_for_checks(&self) {
+        loop {
+            self.wait_as_leader(|it| it.needs_check).await;
+            // Ignore the error: the check is still needed then.
+            let _ = self.check(false).await;
+            sleep(check_interval(self.digest_time())).await;
+        }
+    }
+
+    /// Converts a group of format 1 once all members have reported, which shows that they know
+    /// format 2.
+    async fn convert(&self) {
+        let is_complete =
+            |it: &Overview| self.roster().members().all(|id| it.reporters.contains(&id));
+        loop {
+            self.wait_as_leader(|it| it.phase == Phase::Unconverted && is_complete(it)).await;
+            if self.propose(&Control::Convert, self.link.deadline()).await == Ok(true) {
+                tracing::info!(
+                    "all members know versions and MessagePack; the group now uses them"
+                );
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Rejects commands that have panicked if their callers are gone. A node that has executed them
+    /// first gets a check, and the time to report on it.
+    async fn decide_panics(&self) {
+        let undecided = |facts: &Facts| {
+            let is_sound = facts.overview.standing == Standing::Sound;
+            Some(facts.overview.undecided.clone()).filter(|it| is_sound && !it.is_empty())
+        };
+        loop {
+            let mut commands = self.until(undecided).await;
+            let mut remain = async |pause| {
+                sleep(pause).await;
+                let now = undecided(&self.facts.borrow()).unwrap_or_default();
+                commands.retain(|index| now.contains(index));
+                !commands.is_empty()
+            };
+            if remain(PATIENCE / 4).await
+                && self.check(false).await.is_ok()
+                && remain(PATIENCE + 3 * self.digest_time()).await
+            {
+                for Index(index) in commands {
+                    // Ignore the error: the command is still undecided then.
+                    let _ = self.propose(&Control::Reject { index }, self.link.deadline()).await;
+                }
+            }
+        }
+    }
+
+    /// Proposes an entry for each timer that is due, while this node leads.
+    async fn fire_timers(self: &Arc<Self>) {
+        loop {
+            self.wait_as_leader(|it| it.phase == Phase::Founded && !it.next_timers_ms.is_empty())
+                .await;
+            let timers_ms = self.facts.borrow().overview.next_timers_ms.clone();
+            let clock_ms = self.session.clock_ms();
+            let due = timers_ms.iter().filter(|at_ms| **at_ms <= clock_ms).count();
+            let mut fired: JoinSet<()> =
+                (0..due).map(|_| Arc::clone(self).fire(clock_ms)).collect();
+            while fired.join_next().await.is_some() {}
+            self.publish().await;
+            // The estimate of the clock may jump ahead, so look at it at least once per second.
+            let left_ms = timers_ms.first().and_then(|at_ms| at_ms.checked_sub(clock_ms + 1));
+            let pause = left_ms.map_or(RETRY_AFTER, |ms| Duration::from_millis(ms.min(999) + 1));
+            let _ = timeout(pause, self.wait(|it| it.next_timers_ms != timers_ms)).await;
+        }
+    }
+
+    async fn fire(self: Arc<Self>, clock_ms: u64) {
+        let deadline = self.link.deadline();
+        // Ignore errors: the timer is still due then, or its panic is decided later.
+        if let Ok(reply) = self.session.propose(Control::Fire { clock_ms }.encode(), deadline).await
+            && let Outcome::Executed(response) = reply.outcome
+            && let Some(index) = Response::panicked_at(&response)
+        {
+            let _ = self.propose(&Control::Reject { index: index.0 }, deadline).await;
+        }
+    }
+
+    /// Takes a snapshot after each repair, and each change of the format or the version, so that
+    /// the next start need not execute the entries before it.
+    async fn compact(&self, old_entries: OldEntries) {
+        let covered = || {
+            let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
+            if old_entries == OldEntries::Removed { status.base } else { status.snapshot }
+        };
+        let mut pause = RETRY_AFTER;
+        loop {
+            let changed_at = self
+                .until(|facts| {
+                    facts.serving()?.ok()?;
+                    Some(facts.overview.changed_at).filter(|index| *index > covered())
+                })
+                .await;
+            if old_entries == OldEntries::Removed {
+                self.link.release_log(changed_at).await;
+            }
+            // Ignore the error: it is logged, and the entries are still not covered then.
+            let _ = self.link.snapshot().await;
+            pause =
+                if covered() >= changed_at { RETRY_AFTER } else { (2 * pause).min(30 * PATIENCE) };
+            sleep(pause).await;
+        }
+    }
+}

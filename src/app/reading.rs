@@ -1,0 +1,182 @@
+//! Reads the state of an [`App`], and follows its changes.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki_core::Index;
+use kontiki_driver::App;
+use kontiki_driver::protocol::{Replica, Standing};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Node;
+use super::service::Service;
+use crate::error::{NotExecuted, ReadError};
+use crate::reads::Consistency;
+
+/// The pause before a read of [`Changes`] is retried.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+impl<A: App> Node<A> {
+    /// Reads the state with `read`. It sees the effect of every command that was executed anywhere
+    /// before this call. Commands of this node wait while `read` runs, so keep it short. The call
+    /// does not block its thread while commands are executed.
+    ///
+    /// # Errors
+    /// See [`ReadError`]. Reads change nothing, so they can always be tried again.
+    pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
+        self.service.read(|replica| read(replica.state())).await
+    }
+
+    /// Reads the state under another [`Consistency`]. `read` may be called twice, and the last
+    /// result counts. A [`Stale`](Consistency::Stale) read waits for its index without a timeout. It
+    /// does not wait until a node that has just started was compared with the group.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn read_with<T>(
+        &self,
+        consistency: Consistency,
+        mut read: impl FnMut(&A) -> T,
+    ) -> Result<T, ReadError> {
+        let service = &self.service;
+        let mut deadline = service.link.deadline();
+        let permit = service.link.read(consistency).await?;
+        let decided = if let Consistency::Stale { .. } = consistency {
+            deadline = service.link.deadline();
+            Index::ZERO
+        } else {
+            service.readable(deadline).await?;
+            permit.index
+        };
+        let seen = service.look_at_sound(decided, deadline, |it| read(it.state())).await?;
+        if permit.still_valid() {
+            return Ok(seen);
+        }
+        self.read(read).await
+    }
+
+    /// Waits until `holds` returns true for the state of this node, without a timeout. The first
+    /// state that it sees has the effect of every command that was executed before this call.
+    ///
+    /// Commands are applied in batches, so a state that lasts only briefly may be missed.
+    ///
+    /// # Errors
+    /// This node has [stopped](ReadError::Stopped) or [diverged](ReadError::Diverged).
+    pub async fn wait_for(&self, mut holds: impl FnMut(&A) -> bool) -> Result<(), ReadError> {
+        let mut changes = self.changes();
+        while !changes.next(&mut holds).await? {}
+        Ok(())
+    }
+
+    /// Follows the state of this node. The result does not keep the node running.
+    pub fn changes(&self) -> Changes<A> {
+        Changes { service: Arc::clone(&self.service), seen: None }
+    }
+}
+
+/// Follows the state of a node; see [`Node::changes`].
+pub struct Changes<A> {
+    service: Arc<Service<A>>,
+    /// The last entry whose effect was seen.
+    seen: Option<Index>,
+}
+
+impl<A: App> Changes<A> {
+    /// Waits until a command was executed since the last call, and reads the state with `read`.
+    /// Several commands may appear as one change. The first call is a [read](Node::read) that waits
+    /// for a leader without a timeout. Dropping the future loses no change.
+    ///
+    /// # Errors
+    /// The node has [stopped](ReadError::Stopped) or [diverged](ReadError::Diverged).
+    pub async fn next<T>(&mut self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
+        let Self { service, seen } = self;
+        let mut applied = service.link.applied.clone();
+        let mut read = Some(read);
+        loop {
+            applied.mark_unchanged();
+            let is_first = seen.is_none();
+            let look = |replica: &Replica<A>| {
+                let is_new = seen.replace(replica.changed_at()) != Some(replica.changed_at());
+                read.take_if(|_| is_new).map(|read| read(replica.state()))
+            };
+            let is_unchanged = match match is_first {
+                true => service.read(look).await,
+                false => service.look_at_sound(Index::ZERO, service.link.deadline(), look).await,
+            } {
+                Ok(Some(value)) => return Ok(value),
+                Err(error @ (ReadError::Stopped | ReadError::Diverged(_))) => return Err(error),
+                Ok(None) => true,
+                Err(_) => false,
+            };
+            match is_unchanged {
+                true => applied.changed().await.map_err(|_| ReadError::Stopped)?,
+                false => sleep(RETRY_AFTER).await,
+            }
+        }
+    }
+}
+
+impl<A> fmt::Debug for Changes<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Changes").field("seen", &self.seen).finish_non_exhaustive()
+    }
+}
+
+impl<A: App> Service<A> {
+    /// Performs a linearizable read.
+    async fn read<T>(&self, read: impl FnOnce(&Replica<A>) -> T) -> Result<T, ReadError> {
+        let deadline = self.link.deadline();
+        let permit = self.link.read(Consistency::Linearizable).await?;
+        self.readable(deadline).await?;
+        self.look_at_sound(permit.index, deadline, read).await
+    }
+
+    async fn readable(&self, deadline: Instant) -> Result<(), ReadError> {
+        match self.serving(deadline).await {
+            Ok(_) => Ok(()),
+            Err(NotExecuted::Diverged(reason)) => Err(ReadError::Diverged(reason)),
+            Err(NotExecuted::Stopped) => Err(ReadError::Stopped),
+            Err(_) => Err(ReadError::TimedOut),
+        }
+    }
+
+    /// Calls `read` once the replica is sound, and has no undecided panic up to `decided`: another
+    /// node may have executed that command.
+    async fn look_at_sound<T>(
+        &self,
+        decided: Index,
+        deadline: Instant,
+        read: impl FnOnce(&Replica<A>) -> T,
+    ) -> Result<T, ReadError> {
+        let mut read = Some(read);
+        let attempts = async {
+            loop {
+                let mut facts = None;
+                let attempt = |replica: &Replica<A>| match replica.standing() {
+                    Standing::Sound if replica.first_undecided().is_none_or(|it| it > decided) => {
+                        read.take().map(|read| Ok(read(replica)))
+                    }
+                    Standing::Diverged(reason) => {
+                        Some(Err(ReadError::Diverged(reason.to_string())))
+                    }
+                    Standing::Sound | Standing::Disputed(_) => {
+                        facts = Some(self.facts.subscribe());
+                        None
+                    }
+                };
+                if let Some(result) = self.look(attempt).await {
+                    return result;
+                }
+                let mut facts = facts.expect("set unless there is a result");
+                tokio::select! {
+                    _ = facts.changed() => {}
+                    _ = self.link.stopped() => return Err(ReadError::Stopped),
+                }
+            }
+        };
+        timeout_at(deadline, attempts).await.unwrap_or_else(|_| {
+            Err(self.facts.borrow().doubt().map_or(ReadError::TimedOut, ReadError::Diverged))
+        })
+    }
+}

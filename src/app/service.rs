@@ -1,0 +1,189 @@
+//! The state that the calls of a node share with its keeper, and the rule for when a node serves.
+
+use std::sync::{Arc, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use kontiki_core::NodeId;
+use kontiki_driver::protocol::{Control, Overview, Phase, Replica, Roster, Standing};
+use kontiki_driver::sessions::{Answer, Outcome};
+use kontiki_driver::{App, Runner, View};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::host::TokioHost;
+use super::probe::Probes;
+use crate::error::{ExecuteError, NotExecuted};
+use crate::link::Link;
+use crate::sessions::Session;
+use crate::status::AppStatus;
+
+/// A replica and its connection to the group. It does not keep the node running.
+pub(super) struct Service<A> {
+    pub(super) id: NodeId,
+    pub(super) link: Link<Answer>,
+    pub(super) session: Session,
+    pub(super) view: View<A>,
+    pub(super) host: Arc<TokioHost>,
+    pub(super) facts: watch::Sender<Facts>,
+    pub(super) probes: Probes,
+}
+
+/// The state of the replica, shortly after it has changed.
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) overview: Overview,
+    /// Whether the node has caught up after its start, and was compared with the group.
+    pub(super) has_joined: bool,
+}
+
+/// The facts that a command needs.
+#[derive(Clone, Copy)]
+pub(super) struct Serving {
+    pub(super) phase: Phase,
+    pub(super) active_version: u32,
+    pub(super) starts: u64,
+}
+
+impl Facts {
+    /// Returns whether the node serves, or `None` while that is undecided.
+    pub(super) fn serving(&self) -> Option<Result<Serving, String>> {
+        let Overview { phase, active_version, starts, ref standing, .. } = self.overview;
+        match standing {
+            Standing::Sound => {
+                self.has_joined.then_some(Ok(Serving { phase, active_version, starts }))
+            }
+            Standing::Disputed(_) => None,
+            Standing::Diverged(reason) => Some(Err(reason.to_string())),
+        }
+    }
+
+    /// Returns the reason why the state is not known to be the group's.
+    pub(super) fn doubt(&self) -> Option<String> {
+        match &self.overview.standing {
+            Standing::Sound => None,
+            Standing::Disputed(reason) | Standing::Diverged(reason) => Some(reason.to_string()),
+        }
+    }
+}
+
+impl<A: App> Service<A> {
+    /// Prepares a state machine for its start. Returns the function that completes the service.
+    pub(super) fn prepare(machine: &Runner<A>) -> impl FnOnce(Link<Answer>) -> Self + use<A> {
+        let (view, host) = (machine.view(), Arc::new(TokioHost::new()));
+        view.change(|replica| replica.set_host(host.clone()));
+        move |link| {
+            let mut status = link.status.lock().unwrap_or_else(PoisonError::into_inner);
+            status.app = Some(AppStatus { version: A::VERSION, ..AppStatus::default() });
+            let id = status.id;
+            drop(status);
+            let session = Session::idle(link.clone());
+            let facts = watch::Sender::default();
+            Self { id, link, session, view, host, facts, probes: Probes::default() }
+        }
+    }
+
+    pub(super) async fn look<T>(&self, look: impl FnOnce(&Replica<A>) -> T) -> T {
+        self.host.look(&self.view, look).await
+    }
+
+    /// Runs a job that may block.
+    pub(super) async fn blocking<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&View<A>) -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let view = self.view.clone();
+        tokio::task::spawn_blocking(move || job(&view)).await.map_err(|error| error.to_string())
+    }
+
+    /// Brings the facts and the status up to date.
+    pub(super) async fn publish(&self) {
+        // The replica stays locked, so that an older overview cannot replace a newer one.
+        self.look(|replica| {
+            self.facts.send_modify(|facts| {
+                facts.overview = replica.overview();
+                let Overview { active_version, repairs, rejected, state_bytes, .. } =
+                    facts.overview;
+                let app = AppStatus {
+                    version: A::VERSION,
+                    active_version,
+                    divergence: facts.doubt(),
+                    repairs,
+                    rejected_commands: rejected,
+                    state_bytes,
+                };
+                self.link.status.lock().unwrap_or_else(PoisonError::into_inner).app = Some(app);
+            });
+        })
+        .await;
+    }
+
+    /// Waits until `find` returns a value for the facts.
+    pub(super) async fn until<T>(&self, mut find: impl FnMut(&Facts) -> Option<T>) -> T {
+        let mut facts = self.facts.subscribe();
+        loop {
+            if let Some(found) = find(&facts.borrow_and_update()) {
+                return found;
+            }
+            // Ignore the error: `self` owns the sender.
+            let _ = facts.changed().await;
+        }
+    }
+
+    /// Waits until this node serves.
+    pub(super) async fn serving(&self, deadline: Instant) -> Result<Serving, NotExecuted> {
+        let known = self.facts.borrow().serving();
+        let serving = match known {
+            Some(serving) => serving,
+            None => tokio::select! {
+                _ = self.link.stopped() => return Err(NotExecuted::Stopped),
+                serving = timeout_at(deadline, self.until(Facts::serving)) => serving.map_err(|_| {
+                    self.facts.borrow().doubt().map_or_else(|| self.session.delay(), NotExecuted::Diverged)
+                })?,
+            },
+        };
+        serving.map_err(NotExecuted::Diverged)
+    }
+
+    /// Proposes a control entry, and returns whether it has taken effect.
+    pub(super) async fn propose(
+        &self,
+        entry: &Control,
+        deadline: Instant,
+    ) -> Result<bool, ExecuteError> {
+        Ok(self.session.propose(entry.encode(), deadline).await?.outcome == Outcome::Ticked)
+    }
+
+    /// Asks all members to compare their states.
+    pub(super) async fn check(&self, is_start: bool) -> Result<bool, ExecuteError> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let check = Control::Check { roster: self.roster(), unix_ms, is_start };
+        self.propose(&check, self.link.deadline()).await
+    }
+
+    /// Waits until the log has a report of this node that covers all commands.
+    pub(super) async fn last_check(&self) {
+        let is_running = self.link.stopped.borrow().is_none();
+        let has_leader = self.link.leadership().current().leader.is_some();
+        if !is_running || !has_leader || !matches!(self.facts.borrow().serving(), Some(Ok(_))) {
+            return;
+        }
+        self.publish().await;
+        if self.facts.borrow().overview.needs_check && self.check(false).await.is_err() {
+            return;
+        }
+        self.publish().await;
+        let is_reported = |it: &Overview| it.unreported.is_none() && it.undigested.is_none();
+        self.until(|facts| is_reported(&facts.overview).then_some(())).await;
+    }
+
+    pub(super) fn roster(&self) -> Roster {
+        Roster::of(&self.link.members.borrow().membership)
+    }
+
+    /// Returns the other members.
+    pub(super) fn peers(&self) -> Vec<NodeId> {
+        let members = self.link.members.borrow();
+        members.membership.members().iter().map(|it| it.id).filter(|id| *id != self.id).collect()
+    }
+}

@@ -1,0 +1,162 @@
+//! Starts, asks and kills the processes of a bank.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// The time limit for anything that must happen.
+const LIMIT: Duration = Duration::from_secs(60);
+pub const ALL: [usize; 3] = [1, 2, 3];
+
+pub struct Group {
+    nodes: [Mutex<Option<Process>>; 3],
+    addresses: String,
+    pub dir: TempDir,
+}
+
+struct Process {
+    child: Child,
+    answers: Receiver<String>,
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.child.kill().expect("a child can be killed");
+        self.child.wait().expect("it ends");
+    }
+}
+
+impl Group {
+    /// Returns a group whose nodes are not started yet.
+    pub fn stopped() -> Self {
+        // Each test process has its own loopback address, and uses each port once.
+        static PORT: AtomicU16 = AtomicU16::new(7000);
+        let [.., high, low] = std::process::id().to_be_bytes();
+        let host = if cfg!(target_os = "linux") {
+            format!("127.78.{high}.{low}")
+        } else {
+            "127.0.0.1".into()
+        };
+        let addresses = ALL.map(|_| format!("{host}:{}", PORT.fetch_add(1, Ordering::Relaxed)));
+        let dir = tempfile::tempdir().expect("a directory");
+        Self { nodes: Default::default(), addresses: addresses.join(","), dir }
+    }
+
+    pub fn new(release: &str) -> Self {
+        let group = Self::stopped();
+        group.restart_all(release);
+        group
+    }
+
+    pub fn data_dir(&self, id: usize) -> PathBuf {
+        self.dir.path().join(id.to_string())
+    }
+
+    pub fn kill(&self, id: usize) {
+        *self.nodes[id - 1].lock().expect("no panic") = None;
+    }
+
+    /// Kills a node if it runs, and starts it in this release.
+    pub fn restart(&self, id: usize, release: &str) {
+        self.run(id, Path::new(env!("CARGO_BIN_EXE_bank")), release, None);
+    }
+
+    /// Kills all nodes, and starts them in this release.
+    pub fn restart_all(&self, release: &str) {
+        ALL.into_iter().for_each(|id| self.kill(id));
+        ALL.into_iter().for_each(|id| self.restart(id, release));
+    }
+
+    pub fn run(&self, id: usize, program: &Path, release: &str, backup: Option<&Path>) {
+        let mut node = self.nodes[id - 1].lock().expect("no panic");
+        *node = None;
+        let mut command = Command::new(program);
+        command.args([release, &id.to_string()]).arg(self.data_dir(id)).arg(&self.addresses);
+        command
+            .args(backup)
+            .env("RUST_BACKTRACE", "0")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut child = command.spawn().expect("the program starts");
+        let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
+        let (sender, answers) = channel();
+        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|it| sender.send(it)));
+        *node = Some(Process { child, answers });
+    }
+
+    /// Sends a line to a node, and returns its answer or its error.
+    pub fn ask(&self, id: usize, line: &str) -> Result<Value, String> {
+        let mut node = self.nodes[id - 1].lock().expect("no panic");
+        let node = node.as_mut().expect("the node runs");
+        writeln!(node.child.stdin.as_mut().expect("piped"), "{line}").expect("the node reads");
+        let answer = node.answers.recv_timeout(LIMIT).expect("the node answers");
+        match answer.strip_prefix("ok ") {
+            Some(json) => Ok(serde_json::from_str(json).expect("JSON")),
+            None => Err(answer),
+        }
+    }
+
+    #[track_caller]
+    pub fn ok(&self, id: usize, line: &str) -> Value {
+        self.ask(id, line).unwrap_or_else(|error| panic!("node {id}, {line}: {error}"))
+    }
+
+    /// Asserts that a request fails, or that `stopped` answers, with all of these words.
+    #[track_caller]
+    pub fn refuses(&self, id: usize, line: &str, parts: &[&str]) {
+        let text = match self.ask(id, line) {
+            Ok(reason) if line == "stopped" => reason.to_string(),
+            Ok(answer) => panic!("node {id} answers {line} with {answer}"),
+            Err(error) => error,
+        };
+        assert!(parts.iter().all(|part| text.contains(part)), "{text} lacks one of {parts:?}");
+    }
+
+    /// Asserts that these nodes serve these balances.
+    #[track_caller]
+    pub fn assert_balances(&self, ids: &[usize], expected: &Value) {
+        for id in ids {
+            assert_eq!(&self.ok(*id, "read")["balances"], expected, "node {id}");
+        }
+    }
+
+    /// Waits until the answer to a request satisfies `holds`.
+    #[track_caller]
+    pub fn until(&self, id: usize, line: &str, holds: impl Fn(&Result<Value, String>) -> bool) {
+        let deadline = Instant::now() + LIMIT;
+        loop {
+            let answer = self.ask(id, line);
+            if holds(&answer) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "node {id} still answers {line} with {answer:?}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Lets a node take a snapshot that covers all commands so far.
+    pub fn snapshot(&self, id: usize) {
+        self.ok(id, "read");
+        // The first call may join a snapshot that began earlier.
+        for _ in 0..2 {
+            self.until(id, "snapshot", |it| {
+                it.as_ref().err().is_none_or(|it| it.contains("up to date"))
+            });
+        }
+    }
+
+    /// Waits until all nodes have taken the snapshot that follows the founding of a group, so that
+    /// later commands are only in the log.
+    pub fn settle(&self) {
+        for id in ALL {
+            self.until(id, "status", |it| it.as_ref().is_ok_and(|it| it["base"] != 0));
+        }
+    }
+}
