@@ -1,5 +1,6 @@
 //! Configures and starts a node on the write-ahead log and the gRPC transport of this project.
 
+mod disaster;
 mod lost_state;
 mod open;
 mod opened;
@@ -46,6 +47,8 @@ pub struct Builder {
     join: Vec<String>,
     data_dir: PathBuf,
     is_restored: bool,
+    backup: Option<PathBuf>,
+    recovery: Option<disaster::Recovery>,
     listen: Vec<String>,
     tls: Option<PeerTls>,
     has_open_admin: bool,
@@ -82,6 +85,8 @@ impl Builder {
             join: Vec::new(),
             data_dir: PathBuf::from("raft"),
             is_restored: false,
+            backup: None,
+            recovery: None,
             listen: Vec::new(),
             tls: None,
             has_open_admin: false,
@@ -93,7 +98,9 @@ impl Builder {
 
     /// Sets the number of the group. Nodes of groups with different numbers refuse to talk, so that
     /// a wrong address does no harm. A new group has number 0 by default. A node that joins a group
-    /// or restarts takes its number, and refuses to start with another one.
+    /// or restarts takes its number, and refuses to start with another one. A group that was
+    /// [restored](Self::restore) or [recovered](Self::recover) has a number derived from this one,
+    /// which is accepted too.
     #[must_use]
     pub fn cluster_id(mut self, cluster_id: u64) -> Self {
         self.cluster_id = Some(cluster_id);

@@ -267,6 +267,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
                 Request::Snapshot(it) => {
                     self.driver.take_snapshot(now, Caller::Snapshot(it), &mut self.work);
                 }
+                Request::SnapshotFile(it) => {
+                    self.driver.take_snapshot_file(now, Caller::Snapshot(it), &mut self.work);
+                }
                 Request::ReleaseLog(index) => self.driver.release_log(index),
                 Request::Transfer(to, it) => {
                     let (request, caller) =
@@ -286,7 +289,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
             Request::Read(_, it) => Caller::Read(it),
             Request::Change(_, it) => Caller::ChangeMembership(it),
             Request::Transfer(_, it) => Caller::TransferLeadership(it),
-            Request::Snapshot(it) => Caller::Snapshot(it),
+            Request::Snapshot(it) | Request::SnapshotFile(it) => Caller::Snapshot(it),
             Request::ReleaseLog(_) | Request::Shutdown => Caller::Node,
         };
         caller.end(result, self.clock);

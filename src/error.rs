@@ -65,6 +65,7 @@ macro_rules! error_from {
 }
 
 error_from!(
+    crate::BackupError,
     StartError,
     ActivateError,
     ExecuteError,

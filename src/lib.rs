@@ -121,6 +121,7 @@
 
 mod app;
 mod apply;
+mod backup;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 mod builder;
 mod callers;
@@ -146,6 +147,7 @@ mod transfers;
 pub mod transport;
 
 pub use app::{Changes, Node};
+pub use backup::BackupError;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub use builder::Builder;
 pub use error::{

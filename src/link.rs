@@ -48,6 +48,7 @@ pub(crate) enum Request<R> {
     Change(ChangeSet, ChangeCaller),
     Transfer(Option<NodeId>, TransferCaller),
     Snapshot(SnapshotCaller),
+    SnapshotFile(SnapshotCaller),
     ReleaseLog(Index),
     Shutdown,
 }

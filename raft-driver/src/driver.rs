@@ -14,6 +14,7 @@ mod observer;
 mod pending;
 mod reports;
 mod retry;
+mod snapshot_calls;
 mod snapshots;
 mod work;
 
@@ -34,8 +35,9 @@ pub use pending::ReadKind;
 use pending::{AllowedLeader, Commands, PendingRequest, PendingRequests, Request};
 use reports::Exchanges;
 pub use reports::Questions;
-use snapshots::{Due, SnapshotRequest, Snapshots};
+use snapshot_calls::SnapshotCalls;
 pub use snapshots::{DurableState, SnapshotPolicy};
+use snapshots::{SnapshotRequest, Snapshots};
 pub use work::{
     Batch, BuildFailed, Input, Load, MembershipUpdate, NoSnapshot, Progress, Regression,
     RequestResult, SnapshotJob, Task, Work,
@@ -80,8 +82,7 @@ pub struct Driver<W> {
     /// True if the transport can reach the leader.
     is_leader_reachable: bool,
     snapshots: Snapshots,
-    /// The callers that wait for the next snapshot.
-    snapshot_callers: Vec<W>,
+    snapshot_calls: SnapshotCalls<W>,
     /// Whether the engine knows that the configuration in force is committed.
     is_membership_committed: bool,
     /// `None` unless the engine carries reports.
@@ -144,7 +145,7 @@ impl<W> Driver<W> {
             commands: Commands::default(),
             retry_timeout: election_timeout * 2,
             is_leader_reachable: true,
-            snapshot_callers: Vec::new(),
+            snapshot_calls: SnapshotCalls::new(),
             is_membership_committed: false,
             exchanges: None,
             observed: Observed::default(),
@@ -294,31 +295,13 @@ impl<W> Driver<W> {
         self.step(now, Event::Admin { request: request.first, operation: copy }, work);
     }
 
-    /// Takes a snapshot. If one is in progress, the caller waits for that one.
-    pub fn take_snapshot(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
-        if self.is_full() {
-            return refuse_all([waiter], Refusal::Overloaded, work);
-        }
-        if let Err(last) = self.snapshots.request(self.raft.applied_index()) {
-            let result = RequestResult::Snapshot(Err(NoSnapshot::NothingNew(last)));
-            return work.ended.push((waiter, result));
-        }
-        self.snapshot_callers.push(waiter);
-        self.follow_up(now, work);
-    }
-
     /// Lets the next snapshot remove the entries up to `index`; see [`Raft::release_log`].
     pub fn release_log(&mut self, index: Index) {
         self.raft.release_log(index);
     }
 
-    fn end_snapshot_callers(&mut self, result: Result<Index, NoSnapshot>, work: &mut Work<W>) {
-        let callers = self.snapshot_callers.drain(..);
-        work.ended.extend(callers.map(|waiter| (waiter, RequestResult::Snapshot(result))));
-    }
-
     fn is_full(&self) -> bool {
-        let waiting = self.waiters.open() + self.pending.len() + self.snapshot_callers.len();
+        let waiting = self.waiters.open() + self.pending.len() + self.snapshot_calls.len();
         waiting + self.committed.len() + self.confirmed.len() >= CALLS_MAX
     }
 
@@ -350,7 +333,7 @@ impl<W> Driver<W> {
             }
             Input::Built(Ok(snapshot)) => {
                 self.snapshots.on_built(now, &snapshot, &mut work.snapshots);
-                self.end_snapshot_callers(Ok(snapshot.last.index), work);
+                self.snapshot_calls.on_built(snapshot.last.index, work);
                 Event::SnapshotTaken(snapshot)
             }
             Input::Built(Err(BuildFailed)) => {
@@ -403,10 +386,9 @@ impl<W> Driver<W> {
 
     /// Ends all open requests, because the node stops.
     pub fn stop(&mut self, work: &mut Work<W>) {
+        self.snapshot_calls.end_all(&RequestResult::Stopped, work);
         let ended = &mut work.ended;
         ended.extend(self.committed.drain(..).map(|(_, waiter)| (waiter, RequestResult::Unknown)));
-        let callers = self.snapshot_callers.drain(..);
-        ended.extend(callers.map(|waiter| (waiter, RequestResult::Stopped)));
         ended.extend(self.confirmed.drain(..).map(|it| (it.reader, RequestResult::Stopped)));
         // These requests were not sent, or were refused, so they were not executed.
         ended.extend(self.pending.take().into_iter().map(|it| (it.waiter, RequestResult::Stopped)));
@@ -418,7 +400,7 @@ impl<W> Driver<W> {
 
     /// Returns when [`Input::Timer`] is due.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        let (pending, snapshots) = (self.pending.deadline(now), self.snapshots.deadline(now));
+        let (pending, snapshots) = (self.pending.deadline(now), self.snapshot_deadline(now));
         let exchanges = self.exchanges.as_ref().and_then(Exchanges::deadline);
         [self.raft.deadline(), pending, snapshots, exchanges].into_iter().flatten().min()
     }
@@ -430,24 +412,7 @@ impl<W> Driver<W> {
 
     /// Handles everything that may be due after an event: snapshots, members, retries and reports.
     fn follow_up(&mut self, now: Instant, work: &mut Work<W>) {
-        while let Some(peer) = self.snapshots.pop_undeliverable(now) {
-            self.handle_event(now, Event::SnapshotSent { peer, last: None }, work);
-        }
-        match self.snapshots.due(now, self.raft.applied_index()) {
-            None => {}
-            Some(Due::Capture) => work.tasks.push(Task::Capture),
-            Some(Due::Compact(index)) => {
-                let snapshot = self.raft.snapshot_at(index);
-                let taken = snapshot.as_ref().map(|it| it.last.index).ok_or(NoSnapshot::Failed);
-                if let Some(snapshot) = snapshot {
-                    self.handle_event(now, Event::SnapshotTaken(snapshot), work);
-                }
-                self.end_snapshot_callers(taken, work);
-            }
-        }
-        if self.snapshots.has_failed(now) {
-            self.end_snapshot_callers(Err(NoSnapshot::Failed), work);
-        }
+        self.follow_up_snapshots(now, work);
         if !self.is_membership_committed && self.is_membership_known() {
             self.is_membership_committed = true;
             let (index, membership) =

@@ -7,9 +7,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kontiki_core::{Index, Membership};
+use kontiki_core::Membership;
 
-use crate::disk::{Access, Disk, list_or_empty, read_full};
+use crate::disk::{Access, Disk, DiskLock, list_or_empty, read_full};
 use crate::error::{CreateError, DiskError, OpenError};
 use crate::map::Map;
 use crate::meta::{Copies, Meta, NAMES, SyncMark};
@@ -17,6 +17,7 @@ use crate::open::{CHUNK_BYTES, Recovered, WalParts, lock, newest_meta, prealloca
 use crate::options::{Identity, Options};
 use crate::sector::{SECTOR_BYTES, is_zero};
 use crate::segment::{Header, NEXT_NAME, header_bytes, publish};
+use crate::snapshots::{Snapshots, end_of};
 use crate::state::State;
 use crate::wal::Wal;
 
@@ -54,7 +55,7 @@ impl Wal {
     }
 
     /// Creates an empty log in a directory that contains none. The log is durable when this method
-    /// returns. Other files in the directory are left alone.
+    /// returns. Snapshots of another cluster are renamed to `*.damaged`; other files are left alone.
     ///
     /// # Errors
     /// See [`CreateError`].
@@ -64,20 +65,50 @@ impl Wal {
         membership: &Membership,
         options: &Options,
     ) -> Result<(Self, Recovered), CreateError> {
+        let state = State::initial(Arc::new(membership.clone()));
+        Ok(Vacant::claim(dir, identity, options)?.fill(membership, state)?)
+    }
+}
+
+/// A locked directory without a log.
+pub(crate) struct Vacant<'a> {
+    dir: &'a Path,
+    identity: Identity,
+    options: &'a Options,
+    lock: Box<dyn DiskLock>,
+}
+
+impl<'a> Vacant<'a> {
+    /// Creates and locks the directory, and removes the remains of an interrupted attempt.
+    pub(crate) fn claim(
+        dir: &'a Path,
+        identity: Identity,
+        options: &'a Options,
+    ) -> Result<Self, CreateError> {
         options.validate()?;
         let disk = &options.disk;
         disk.create_dir(dir).map_err(|error| DiskError::new("create", dir, 0, error))?;
         let lock =
             lock(&**disk, dir)?.ok_or_else(|| CreateError::Locked { dir: dir.to_owned() })?;
-        if Self::exists(dir, options)? {
+        if Wal::exists(dir, options)? {
             let found = Copies::read(&**disk, dir)?.newest().map(|meta| meta.identity);
             return Err(CreateError::Exists { dir: dir.to_owned(), identity: found });
         }
-        remove_remains(&**disk, dir)?;
+        remove_remains(disk, dir, identity.cluster_id)?;
+        Ok(Self { dir, identity, options, lock })
+    }
 
+    /// Creates a log that begins in the state `before`.
+    pub(crate) fn fill(
+        self,
+        founders: &Membership,
+        before: State,
+    ) -> Result<(Wal, Recovered), DiskError> {
+        let Self { dir, identity, options, lock } = self;
+        let disk = &options.disk;
         let preallocator = preallocator(dir, options)?;
-        let founders = Arc::new(membership.clone());
-        let (number, before) = (FIRST_SEGMENT, State::initial(Arc::clone(&founders)));
+        let founders = Arc::new(founders.clone());
+        let number = FIRST_SEGMENT;
         let space = preallocator.take(header_bytes(&before), options.first_bytes())?;
         let header = Header { identity, number, bytes: space.bytes, before };
         let segment = Arc::new(publish(&**disk, dir, space, &header)?);
@@ -95,7 +126,7 @@ impl Wal {
         meta.write(&**disk, dir)?;
         tracing::info!(dir = %dir.display(), %identity, "created a log");
 
-        let mut map = Map::starting_after(Index::ZERO);
+        let mut map = Map::starting_after(header.before.log.last_index());
         map.add_segment(Arc::clone(&segment));
         let (state, end) = (header.before, segment.start);
         let wal = WalParts { preallocator, meta, state, map, segment, end, lock }.wal(dir, options);
@@ -132,12 +163,16 @@ pub(crate) fn holds_batches(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskErr
     Ok(false)
 }
 
-/// Removes the remains of an interrupted `create`.
-fn remove_remains(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+/// Removes the remains of an interrupted `create` or restore. Snapshots of another cluster would
+/// hide the new log's own, so they are set aside.
+fn remove_remains(disk: &Arc<dyn Disk>, dir: &Path, cluster_id: u64) -> Result<(), DiskError> {
     let names = disk.list(dir).map_err(|error| DiskError::new("list", dir, 0, error))?;
+    if names.iter().any(|name| end_of(name).is_some()) {
+        Snapshots::new(Arc::clone(disk), dir, cluster_id).set_unusable_aside()?;
+    }
     for name in names {
         if name.ends_with(".wal") || name == NEXT_NAME || NAMES.contains(&&*name) {
-            remove(disk, dir.join(name))?;
+            remove(&**disk, dir.join(name))?;
         }
     }
     disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))

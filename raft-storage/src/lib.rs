@@ -111,8 +111,9 @@
 //! module comment of `repair.rs` explains why a repair forgets no vote and loses no acknowledged
 //! entry. [`Wal::scrubber`] finds damage early, while other members still have the data. When a
 //! majority of a cluster is permanently lost, [`force_new_cluster`] starts a new cluster from one
-//! member's log.
+//! member's log. When all are lost, [`Wal::restore`] starts one from a [`Backup`].
 
+mod backup;
 mod batch;
 mod check;
 mod checkpoint;
@@ -140,8 +141,10 @@ mod segment;
 mod snapshots;
 mod state;
 mod stream;
+mod successor;
 mod wal;
 
+pub use backup::{Backup, BackupError, BackupWriter, Restore};
 pub use disk::{Access, Disk, DiskFile, DiskLock, RealDisk};
 pub use error::{
     CreateError, Damage, DiskError, OpenError, OptionsError, RecoverError, SnapshotError, WalError,
@@ -154,7 +157,8 @@ pub use meter::{WriteCounts, WriteMeter};
 pub use open::Recovered;
 pub use options::{Identity, OnDamage, Options, Owner, Preparation, StateKept};
 pub use reader::WalReader;
-pub use recover::{Forced, force_new_cluster};
+pub use recover::{Forced, force_new_cluster, force_new_cluster_at, recover_once};
 pub use scrub::{Scrubbed, Scrubber};
 pub use snapshots::{SnapshotFile, Snapshots};
+pub use successor::{TERM_JUMP_MIN, is_successor};
 pub use wal::Wal;

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use kontiki_core::{Change, Incarnation, LogStore, Member, Membership, NodeId};
 use kontiki_grpc::{ClusterId, Discovered, PeerTls, discover};
-use kontiki_storage::{Identity, OpenError, Options, Owner, Recovered, StateKept, Wal};
+use kontiki_storage::{
+    Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
+};
 use tokio::net::TcpListener;
 use tokio::time;
 
@@ -43,6 +45,8 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
     // Bind the known addresses first, so that a failure leaves the disk unchanged.
     let has_tls = builder.tls.is_some();
     let mut listeners = bind(&builder.listen, has_tls).await?;
+    let found = Wal::identity_in(&builder.data_dir, &options).map_err(storage_error)?;
+    builder.recover_log(found, id, &options).await?;
     let begun = if exists { Some(builder.open_log(id, &options)?) } else { None };
     let knows_members = |recovered: &Recovered| {
         recovered.memberships.iter().any(|(_, known)| !known.members().is_empty())
@@ -62,7 +66,13 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
                 listeners = bind_own(&founders, id, has_tls).await?;
             }
             let cluster = builder.cluster_id.unwrap_or_default();
-            let (log, recovered) = builder.create_log(id, cluster, &founders, &options)?;
+            let (log, recovered) = match &builder.backup {
+                Some(backup) => {
+                    let identity = new_identity(id, cluster);
+                    builder.restore_log(backup, identity, founders, &options).await?
+                }
+                None => builder.create_log(id, cluster, &founders, &options)?,
+            };
             (log, recovered, BTreeMap::new())
         }
         // A new member, or one that stopped before it received the membership.
@@ -189,7 +199,7 @@ impl Builder {
             }
         };
         let wrong = |reason| Err(StartError::Join(reason));
-        if self.cluster_id.is_some_and(|given| given != found.cluster.0) {
+        if !self.accepts_cluster(found.cluster.0) {
             let ClusterId(theirs) = found.cluster;
             return wrong(format!(
                 "the group at {addresses} has cluster id {theirs:x}, not the given one; correct \
@@ -219,17 +229,21 @@ impl Builder {
         members: &Membership,
         options: &Options,
     ) -> Result<(Wal, Recovered), StartError> {
-        let incarnation = rand::random_range(1..=u64::MAX);
-        let identity = Identity { cluster_id, node_id: id, incarnation };
+        let identity = new_identity(id, cluster_id);
         Wal::create(&self.data_dir, identity, members, options).map_err(storage_error)
     }
 
-    /// Opens the existing log. Accepts any cluster id if the settings have none.
+    /// Returns whether the settings allow this cluster id. Without one, they allow any.
+    fn accepts_cluster(&self, found: u64) -> bool {
+        self.cluster_id.is_none_or(|given| given == found || is_successor(found, given))
+    }
+
+    /// Opens the existing log.
     fn open_log(&self, id: NodeId, options: &Options) -> Result<(Wal, Recovered), StartError> {
         let owner = Owner { cluster_id: self.cluster_id.unwrap_or_default(), node_id: id };
         let opened = match Wal::open(&self.data_dir, owner, options) {
             Err(OpenError::WrongOwner { found, .. })
-                if self.cluster_id.is_none() && found.node_id == id =>
+                if self.accepts_cluster(found.cluster_id) && found.node_id == id =>
             {
                 Wal::open(&self.data_dir, found, options)
             }
@@ -237,6 +251,11 @@ impl Builder {
         };
         opened.map_err(storage_error)
     }
+}
+
+/// Returns the identity of a new disk.
+fn new_identity(node_id: NodeId, cluster_id: u64) -> Identity {
+    Identity { cluster_id, node_id, incarnation: rand::random_range(1..=u64::MAX) }
 }
 
 /// Returns the address of each member.

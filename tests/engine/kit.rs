@@ -5,6 +5,7 @@ pub mod journals;
 mod list;
 mod log;
 mod network;
+pub mod site;
 mod snapshots;
 
 use std::sync::Arc;

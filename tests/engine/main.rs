@@ -1,6 +1,7 @@
 //! Tests of the engine with real nodes, threads and timers.
 
 mod apps;
+mod backup;
 mod builder;
 mod durable;
 mod kit;

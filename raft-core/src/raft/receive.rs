@@ -14,6 +14,9 @@ use crate::{
 /// The maximum number of terms that a node can have missed. Each term is an election. At a hundred
 /// elections per second, this many would take more than a year.
 const TERMS_MISSED_MAX: u64 = 1 << 32;
+/// The highest term that a node accepts before it knows its group, whose term may have jumped in
+/// restores and recoveries.
+const JOINING_TERM_MAX: u64 = (1 << 62) + TERMS_MISSED_MAX;
 
 impl Raft {
     /// Returns whether messages of `term` are accepted. Those of a term too far ahead are ignored.
@@ -22,6 +25,7 @@ impl Raft {
     /// message of the largest term, from a faulty node, would prevent all further elections.
     pub fn accepts_term(&self, term: Term) -> bool {
         term.0 <= self.node.term.0.saturating_add(TERMS_MISSED_MAX)
+            || (term.0 <= JOINING_TERM_MAX && self.node.membership.members().is_empty())
     }
 
     /// Handles a message: checks its term (Raft §5.1), then passes it to the current role.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! For a durable state machine, the log is compacted without a snapshot file. A file is built only
-//! when a peer needs it, and removed when no peer has needed it for a while.
+//! when a peer or a backup needs it, and removed when no peer has needed it for a while.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -88,6 +88,8 @@ pub(crate) struct Snapshots {
     bytes: u64,
     /// Whether a snapshot was due but could not be taken.
     is_overdue: bool,
+    /// Whether a caller needs a file of a state that is not captured yet.
+    is_file_requested: bool,
     stage: Stage,
     retry_at: Instant,
     /// The peers that wait for a file, and the term of their requests.
@@ -123,6 +125,7 @@ impl Snapshots {
             taken,
             bytes: 0,
             is_overdue: false,
+            is_file_requested: false,
             stage: Stage::Idle,
             retry_at: Instant(0),
             wanted: BTreeMap::new(),
@@ -153,6 +156,12 @@ impl Snapshots {
         Ok(())
     }
 
+    /// Makes a file due, after the one in progress.
+    pub(crate) fn request_file(&mut self) {
+        self.is_file_requested = true;
+        self.retry_at = Instant(0);
+    }
+
     /// Returns whether the last snapshot could not be built, and the next attempt is not due.
     pub(crate) fn has_failed(&self, now: Instant) -> bool {
         self.stage == Stage::Idle && now < self.retry_at
@@ -161,7 +170,9 @@ impl Snapshots {
     /// Returns the work that is due, once. Must be called after every step.
     pub(crate) fn due(&mut self, now: Instant, applied: Index) -> Option<Due> {
         let may_build = self.stage == Stage::Idle && now >= self.retry_at;
-        if may_build && (!self.wanted.is_empty() || self.is_file_due(applied)) {
+        let is_needed = self.is_file_requested || !self.wanted.is_empty();
+        if may_build && (is_needed || self.is_file_due(applied)) {
+            self.is_file_requested = false;
             self.stage = Stage::Capturing;
             (self.bytes, self.is_overdue) = (0, false);
             return Some(Due::Capture);
@@ -209,6 +220,7 @@ impl Snapshots {
         self.stage = Stage::Idle;
         self.retry_at = now + RETRY_AFTER;
         self.is_overdue = true;
+        self.is_file_requested = false; // Its callers are told of the failure.
     }
 
     /// Handles a new file whose last entry is `last`.

@@ -13,17 +13,17 @@ pub(crate) const MAGIC: [u8; 8] = *b"KONTSNAP";
 pub(crate) const END_MAGIC: [u8; 8] = *b"KONTSEND";
 const MEMBERS_OFFSET: usize = 56;
 const CHECK_BYTES: usize = 4;
-pub(super) const BLOCK_BYTES: usize = 64 << 10;
-pub(super) const BLOCK_HEAD_BYTES: usize = 8;
+pub(crate) const BLOCK_BYTES: usize = 64 << 10;
+pub(crate) const BLOCK_HEAD_BYTES: usize = 8;
 /// The number of data bytes in a full block.
-pub(super) const BLOCK_DATA_BYTES: usize = BLOCK_BYTES - BLOCK_HEAD_BYTES;
+pub(crate) const BLOCK_DATA_BYTES: usize = BLOCK_BYTES - BLOCK_HEAD_BYTES;
 pub(crate) const TRAILER_BYTES: usize = 24;
 /// The maximum length of a header, enough for any realistic number of members.
 const HEADER_BYTES_MAX: usize = 16 << 20;
 
 /// A snapshot file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Name {
+pub(crate) enum Name {
     Whole(LogPosition),
     Building(LogPosition),
     /// The last entry and the transfer id.
@@ -31,7 +31,7 @@ pub(super) enum Name {
 }
 
 impl Name {
-    pub(super) fn file(&self) -> String {
+    pub(crate) fn file(&self) -> String {
         let stem = |last: &LogPosition| format!("{:016x}-{:016x}", last.index.0, last.term.0);
         match self {
             Self::Whole(last) => format!("{}.snap", stem(last)),
@@ -41,7 +41,7 @@ impl Name {
     }
 
     /// Parses a file name. Returns `None` if it is not the name of a snapshot.
-    pub(super) fn parse(name: &str) -> Option<Self> {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
         let (stem, ending) = name.split_once('.')?;
         let mut numbers = stem.split('-').map(|digits| u64::from_str_radix(digits, 16).ok());
         let index = Index(numbers.next()??);
@@ -136,12 +136,12 @@ impl Header {
 
 /// Returns the checksum of the header. It is part of each block's checksum, which binds the blocks
 /// to their snapshot.
-pub(super) fn salt_of(header: &[u8]) -> u32 {
+pub(crate) fn salt_of(header: &[u8]) -> u32 {
     u32_at(header, header.len() - CHECK_BYTES)
 }
 
 /// Writes the header of a block whose data is complete.
-pub(super) fn seal(block: &mut [u8], salt: u32, number: u64) {
+pub(crate) fn seal(block: &mut [u8], salt: u32, number: u64) {
     let length = (block.len() - BLOCK_HEAD_BYTES) as u32;
     block[4..8].copy_from_slice(&length.to_le_bytes());
     let check = crc(&block[4..]) ^ salt ^ number as u32;
@@ -149,22 +149,22 @@ pub(super) fn seal(block: &mut [u8], salt: u32, number: u64) {
 }
 
 /// Returns whether a block is valid.
-pub(super) fn is_sound(block: &[u8], salt: u32, number: u64) -> bool {
+pub(crate) fn is_sound(block: &[u8], salt: u32, number: u64) -> bool {
     block.len() > BLOCK_HEAD_BYTES
         && u32_at(block, 4) as usize == block.len() - BLOCK_HEAD_BYTES
         && u32_at(block, 0) == crc(&block[4..]) ^ salt ^ number as u32
 }
 
 /// Returns the total size of the blocks that contain `data` bytes.
-pub(super) fn blocks_bytes(data: u64) -> u64 {
+pub(crate) fn blocks_bytes(data: u64) -> u64 {
     data + data.div_ceil(BLOCK_DATA_BYTES as u64) * BLOCK_HEAD_BYTES as u64
 }
 
 /// The trailer of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trailer {
-    pub(super) len_bytes: u64,
-    pub(super) check: u32,
+    pub(crate) len_bytes: u64,
+    pub(crate) check: u32,
 }
 
 impl Trailer {

@@ -18,6 +18,8 @@ pub struct List {
     pub survives: Arc<AtomicBool>,
     /// Number of restores that will fail halfway.
     pub failing_restores: Arc<AtomicU32>,
+    /// Number of snapshots that will be refused.
+    pub failing_snapshots: Arc<AtomicU32>,
 }
 
 impl List {
@@ -73,6 +75,9 @@ impl StateMachine for List {
     }
 
     fn snapshot(&self) -> Result<Box<dyn Read + Send>, String> {
+        if take_one(&self.failing_snapshots) {
+            return Err("not now".into());
+        }
         let list = self.state.lock().map_err(|error| error.to_string())?;
         let bytes = codec::encode(&list.0.iter().map(|it| it.to_vec()).collect::<Vec<_>>());
         Ok(Box::new(Cursor::new(bytes.map_err(|error| error.to_string())?)))

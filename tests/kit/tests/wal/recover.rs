@@ -13,6 +13,8 @@ use crate::model::{
 };
 
 const NEW: u64 = 0xc9;
+/// The term after a recovery without a clock.
+const JUMPED: u64 = 5 + (1 << 20);
 
 /// Creates a log with four entries after a snapshot of the first, two of them committed.
 fn old_cluster() -> SimDisk {
@@ -37,7 +39,7 @@ fn one_member_continues_as_a_new_cluster_with_its_whole_log() {
     assert_eq!((forced.before, forced.identity.cluster_id), (identity(), NEW));
     assert_eq!(forced.identity.incarnation, identity().incarnation);
     assert_eq!((forced.commit, forced.last), (Index(2), at(4, 3)));
-    assert_eq!((forced.dropped, forced.membership), (vec![node(2)], at(5, 6)));
+    assert_eq!((forced.dropped, forced.membership), (vec![node(2)], at(5, JUMPED)));
 
     let refused = Wal::open(dir(), owner(), &options(&disk)).map(drop);
     assert!(matches!(refused, Err(OpenError::WrongOwner { .. })), "{refused:?}");
@@ -47,7 +49,7 @@ fn one_member_continues_as_a_new_cluster_with_its_whole_log() {
     assert_eq!((index, alone.voters().collect::<Vec<NodeId>>()), (Index(5), vec![node(1)]));
     assert_eq!(alone.members()[0].address, "one:7000");
     assert!(!alone.is_joint());
-    let expected = HardState { term: Term(6), vote: Some(node(1)), commit: Index(2) };
+    let expected = HardState { term: Term(JUMPED), vote: Some(node(1)), commit: Index(2) };
     assert_eq!((recovered.hard_state, recovered.snapshot), (expected, at(1, 3)));
     let mut found = Vec::new();
     wal.reader().read(Index(3), Index(4), 1 << 20, &mut found).expect("the entries are kept");
@@ -70,7 +72,7 @@ fn an_interrupted_recovery_can_be_repeated() {
                     let owner = Owner { cluster_id: NEW, ..owner() };
                     let (_, found) =
                         Wal::open(dir(), owner, &options(&disk)).expect("the log is complete");
-                    assert_eq!(found.log.last(), at(5, 6), "{boundary}, {outcome}");
+                    assert_eq!(found.log.last(), at(5, JUMPED), "{boundary}, {outcome}");
                 }
                 Err(error) => panic!("{boundary}, {outcome}: {error}"),
             }

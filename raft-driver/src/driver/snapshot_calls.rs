@@ -1,0 +1,101 @@
+//! The callers that wait for a snapshot, and the snapshots that are due after a step.
+
+use kontiki_core::{Event, Index, Instant, Refusal};
+
+use super::snapshots::Due;
+use super::{Driver, NoSnapshot, RequestResult, Task, Work, refuse_all};
+
+/// The callers that wait for a snapshot.
+#[derive(Debug)]
+pub(super) struct SnapshotCalls<W> {
+    /// The callers for which the next snapshot suffices, with or without a file.
+    any: Vec<W>,
+    /// The callers that need a file of a state that is not captured yet.
+    next_file: Vec<W>,
+    /// The callers that wait for the file in progress.
+    this_file: Vec<W>,
+}
+
+impl<W> SnapshotCalls<W> {
+    pub(super) fn new() -> Self {
+        Self { any: Vec::new(), next_file: Vec::new(), this_file: Vec::new() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.any.len() + self.next_file.len() + self.this_file.len()
+    }
+
+    /// Answers the callers that a new file up to `last` satisfies.
+    pub(super) fn on_built(&mut self, last: Index, work: &mut Work<W>) {
+        end(&mut self.any, &RequestResult::Snapshot(Ok(last)), work);
+        end(&mut self.this_file, &RequestResult::Snapshot(Ok(last)), work);
+    }
+
+    pub(super) fn end_all(&mut self, result: &RequestResult, work: &mut Work<W>) {
+        for callers in [&mut self.any, &mut self.this_file, &mut self.next_file] {
+            end(callers, result, work);
+        }
+    }
+}
+
+impl<W> Driver<W> {
+    /// Takes a snapshot. If one is in progress, the caller waits for that one.
+    pub fn take_snapshot(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
+        if self.is_full() {
+            return refuse_all([waiter], Refusal::Overloaded, work);
+        }
+        if let Err(last) = self.snapshots.request(self.raft.applied_index()) {
+            let result = RequestResult::Snapshot(Err(NoSnapshot::NothingNew(last)));
+            return work.ended.push((waiter, result));
+        }
+        self.snapshot_calls.any.push(waiter);
+        self.follow_up(now, work);
+    }
+
+    /// Builds a snapshot file of a state that is captured after this call, even if the state machine
+    /// is durable by itself, or nothing was applied since the last file.
+    pub fn take_snapshot_file(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
+        if self.is_full() {
+            return refuse_all([waiter], Refusal::Overloaded, work);
+        }
+        self.snapshots.request_file();
+        self.snapshot_calls.next_file.push(waiter);
+        self.follow_up(now, work);
+    }
+
+    /// Begins the snapshot that is due, and tells peers and callers if none can be built.
+    pub(super) fn follow_up_snapshots(&mut self, now: Instant, work: &mut Work<W>) {
+        while let Some(peer) = self.snapshots.pop_undeliverable(now) {
+            self.handle_event(now, Event::SnapshotSent { peer, last: None }, work);
+        }
+        match self.snapshots.due(now, self.raft.applied_index()) {
+            None => {}
+            Some(Due::Capture) => {
+                let SnapshotCalls { next_file, this_file, .. } = &mut self.snapshot_calls;
+                this_file.append(next_file);
+                work.tasks.push(Task::Capture);
+            }
+            Some(Due::Compact(index)) => {
+                let snapshot = self.raft.snapshot_at(index);
+                let taken = snapshot.as_ref().map(|it| it.last.index).ok_or(NoSnapshot::Failed);
+                if let Some(snapshot) = snapshot {
+                    self.handle_event(now, Event::SnapshotTaken(snapshot), work);
+                }
+                end(&mut self.snapshot_calls.any, &RequestResult::Snapshot(taken), work);
+            }
+        }
+        if self.snapshots.has_failed(now) {
+            self.snapshot_calls.end_all(&RequestResult::Snapshot(Err(NoSnapshot::Failed)), work);
+        }
+    }
+
+    /// Returns when snapshots need the timer. Callers learn of a failed capture at once.
+    pub(super) fn snapshot_deadline(&self, now: Instant) -> Option<Instant> {
+        let has_news = self.snapshots.has_failed(now) && self.snapshot_calls.len() > 0;
+        if has_news { Some(now) } else { self.snapshots.deadline(now) }
+    }
+}
+
+fn end<W>(callers: &mut Vec<W>, result: &RequestResult, work: &mut Work<W>) {
+    work.ended.extend(callers.drain(..).map(|waiter| (waiter, result.clone())));
+}

@@ -1,0 +1,97 @@
+//! Creates the log of a founder of a new group from a backup.
+//!
+//! The founders restore independently, and must agree without talking. Their logs begin after the
+//! last entry of the backup, and their cluster id is derived from the backup and the members. Only
+//! their first terms differ, with their clocks; the highest one prevails in the first election.
+//!
+//! The snapshot is durable before the log exists, and the first segment already names it. After a
+//! crash, the directory therefore has either no log or the complete one.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki_core::{HardState, Index, Membership, Snapshot, SnapshotSource, TermRuns};
+
+use super::{Backup, BackupError, BackupWriter, open_verified};
+use crate::check::Crc32c;
+use crate::create::Vacant;
+use crate::open::Recovered;
+use crate::options::{Identity, Options};
+use crate::snapshots::format::{Header, Name};
+use crate::state::State;
+use crate::successor::{first_term, successor_id};
+use crate::wal::Wal;
+
+/// The backup to restore, and the time of the restore.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Restore<'a> {
+    /// The backup.
+    pub file: &'a Path,
+    /// The time since 1970. A later restore begins with a higher term.
+    pub now: Duration,
+}
+
+impl<'a> Restore<'a> {
+    /// Returns the restore of `file` at `now`, the time since 1970.
+    pub fn new(file: &'a Path, now: Duration) -> Self {
+        Self { file, now }
+    }
+}
+
+impl Wal {
+    /// Creates the log of a founder of a new group, whose first state is a backup. Give all founders
+    /// the same backup, the same `founders` and the same cluster id.
+    ///
+    /// The log gets a [successor](crate::is_successor) of the cluster id in `identity`, which
+    /// depends on the backup and the founders. Its term is at least
+    /// [`TERM_JUMP_MIN`](crate::TERM_JUMP_MIN) above that of the backup. If the call is
+    /// interrupted and no log [exists](Self::exists), call it again.
+    ///
+    /// # Errors
+    /// See [`BackupError`]. Nothing is changed unless the backup is intact.
+    pub fn restore(
+        dir: &Path,
+        identity: Identity,
+        founders: &Membership,
+        restore: Restore<'_>,
+        options: &Options,
+    ) -> Result<(Self, Recovered), BackupError> {
+        let source = open_verified(&*options.disk, restore.file)?;
+        let last = source.snapshot().last;
+        let term = first_term(last.term, restore.now);
+        let term = term.ok_or_else(|| BackupError::NoTermLeft { file: restore.file.to_owned() })?;
+        let salt = fingerprint(&Backup::of(&source), founders, identity.cluster_id);
+        let cluster_id = successor_id(identity.cluster_id, salt);
+        let vacant = Vacant::claim(dir, Identity { cluster_id, ..identity }, options)?;
+
+        let membership = Arc::new(founders.clone());
+        let mut state = State::initial(Arc::clone(&membership));
+        state.log = TermRuns::starting_after(last);
+        state.snapshot = last;
+        state.hard_state = HardState { term, vote: None, commit: last.index };
+
+        let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
+        let header = Header { first_cluster_id: cluster_id, snapshot };
+        let path = dir.join(Name::Whole(last).file());
+        let temporary = dir.join(Name::Building(last).file());
+        let mut writer = BackupWriter::begin(Arc::clone(&options.disk), &path, temporary, header)?;
+        writer.copy(&source)?;
+        writer.finish_checked(source.len_bytes(), source.check())?;
+        Ok(vacant.fill(founders, state)?)
+    }
+}
+
+/// Returns a checksum of everything on which the founders must agree.
+fn fingerprint(backup: &Backup, founders: &Membership, cluster_id: u64) -> u32 {
+    let last = backup.snapshot.last;
+    let mut check = Crc32c::new();
+    let numbers = [cluster_id, last.index.0, last.term.0, backup.len_bytes, backup.check.into()];
+    // Addresses are left out: the founders may know each other under different names.
+    let ids = founders.members().iter().map(|member| member.id.get());
+    for number in numbers.into_iter().chain(ids) {
+        check.update(&number.to_le_bytes());
+    }
+    check.finish()
+}

@@ -1,0 +1,122 @@
+//! Starts a new group after the loss of an old one: from a backup, or from one surviving directory.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use kontiki_core::{Membership, NodeId};
+use kontiki_storage::{Identity, Options, Owner, Recovered, Restore, Wal, recover_once};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::Builder;
+use super::open::storage_error;
+use crate::error::StartError;
+
+/// The pause before the clock is read for the first term. The term grows by one in 100 ms, so it
+/// then passes the first terms of a group that was restored or recovered a moment ago.
+const CLOCK_PAUSE: Duration = Duration::from_millis(300);
+
+/// The arguments of [`Builder::recover`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Recovery {
+    survivor: u64,
+    lost_cluster_id: u64,
+}
+
+/// Disasters.
+impl Builder {
+    /// Founds the group from a [backup](crate::machine::Handle::backup) instead of an empty state.
+    /// Give all founders the same file and the same [`members`](Self::members). The setting is
+    /// ignored if the directory contains a log, or if the node [joins](Self::join).
+    ///
+    /// The new group gets a cluster id of its own, which depends on the backup, the ids of the
+    /// founders and the [given id](Self::cluster_id). It refuses the nodes of the old group, and
+    /// founders with another backup or none. Its fencing tokens are above those of the old group.
+    ///
+    /// The file is verified before anything is changed. An interrupted start can be repeated.
+    #[must_use]
+    pub fn restore(mut self, backup: impl Into<PathBuf>) -> Self {
+        self.backup = Some(backup.into());
+        self
+    }
+
+    /// Makes the node `survivor` the only member of a new group, after the majority of the group
+    /// `lost_cluster_id` is lost for good. **Commands that the survivor lacks are lost**, even
+    /// acknowledged ones. The other members must never run again with their directories.
+    ///
+    /// The lost group's id is 0 unless you have [set one](Self::cluster_id), or the group was
+    /// restored or recovered before; every node logs it at its start. The new group has another id,
+    /// so the recovery happens once, even if the setting stays. Other nodes with this setting
+    /// refuse to start with a directory of the lost group.
+    #[must_use]
+    pub fn recover(mut self, survivor: u64, lost_cluster_id: u64) -> Self {
+        self.recovery = Some(Recovery { survivor, lost_cluster_id });
+        self
+    }
+
+    /// Creates the log of a founder from a backup.
+    pub(super) async fn restore_log(
+        &self,
+        backup: &Path,
+        identity: Identity,
+        founders: Membership,
+        options: &Options,
+    ) -> Result<(Wal, Recovered), StartError> {
+        let now = time_for_term().await;
+        let (dir, file, options) = (self.data_dir.clone(), backup.to_owned(), options.clone());
+        let restored = spawn_blocking(move || {
+            Wal::restore(&dir, identity, &founders, Restore::new(&file, now), &options)
+        });
+        let (log, recovered) = restored.await.map_err(storage_error)?.map_err(storage_error)?;
+        tracing::info!(backup = %backup.display(), identity = %recovered.identity,
+            last = ?recovered.snapshot, term = %recovered.hard_state.term, "restored a backup");
+        Ok((log, recovered))
+    }
+
+    /// Performs the recovery that the settings ask for, unless it is done. `found` is the identity
+    /// of the log in the directory.
+    pub(super) async fn recover_log(
+        &self,
+        found: Option<Identity>,
+        id: NodeId,
+        options: &Options,
+    ) -> Result<(), StartError> {
+        let Some(Recovery { survivor, lost_cluster_id }) = self.recovery else { return Ok(()) };
+        let dir = self.data_dir.display();
+        let wrong = |reason| Err(StartError::Settings(reason));
+        match (survivor == self.id, found) {
+            (true, Some(_)) => {}
+            (true, None) => {
+                return wrong(format!(
+                    "this node is to recover its group, but {dir} contains no log; correct the \
+                     data directory, or remove the call of recover"
+                ));
+            }
+            (false, Some(found)) if found.cluster_id == lost_cluster_id => {
+                return wrong(format!(
+                    "{dir} belongs to the lost group, which node {survivor} recovers; add this \
+                     node to the new group with an empty directory"
+                ));
+            }
+            (false, _) => return Ok(()),
+        }
+        let lost = Owner { cluster_id: lost_cluster_id, node_id: id };
+        let forced = recover_once(&self.data_dir, lost, time_for_term().await, options);
+        match forced.map_err(storage_error)? {
+            Some(forced) => tracing::warn!(identity = %forced.identity, last = ?forced.last,
+                dropped = ?forced.dropped, "recovered as the only member of a new group"),
+            None => tracing::warn!(
+                cluster_id = found.map(|found| found.cluster_id),
+                lost_cluster_id,
+                "ignored recover: the log no longer belongs to the lost group"
+            ),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the time since 1970, from which the first term of a new group is derived.
+async fn time_for_term() -> Duration {
+    sleep(CLOCK_PAUSE).await;
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}

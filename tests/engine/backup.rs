@@ -1,0 +1,146 @@
+//! Backups, groups that are restored from them, and the recovery from one surviving directory.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use kontiki::kontiki_storage::{Backup, TERM_JUMP_MIN};
+use kontiki::membership::{Change, NewMember};
+use kontiki::{BackupError, Builder, StartError};
+
+use crate::kit::journals::{Journal, note};
+use crate::kit::site::{Running, Site, stop};
+use crate::kit::{List, free_address, id};
+
+/// Writes a backup of a single node that has applied `texts`.
+async fn backup_of(texts: &[&'static str], file: &Path) {
+    let site = Site::new(1);
+    let one = Running::start(site.founder(1)).await;
+    for text in texts {
+        one.add(text).await;
+    }
+    one.node.backup(file).await.expect("written");
+    stop(vec![one]).await;
+}
+
+async fn cluster_id(builder: Builder) -> u64 {
+    builder.open().await.expect("opens").cluster_id()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_is_restored_from_the_backup_of_a_follower_and_grows() {
+    let site = Site::new(3);
+    let file = site.path("backup");
+    let old = site.found(|it| it.cluster_id(7)).await;
+    let leader = old[0].node.leader().await.expect("running").get() as usize - 1;
+    old[leader].add("a").await;
+    let backup = old[(leader + 1) % 3].node.backup(&file).await.expect("written");
+    assert_eq!(Backup::verify(&file).expect("intact"), backup);
+    old[leader].add("after the backup").await;
+    let old_term = old[leader].term();
+    stop(old).await;
+    (1..=3).for_each(|number| site.lose_disk(number));
+
+    let new = site.found(|it| it.cluster_id(7).restore(&file)).await;
+    new[0].add("b").await;
+    assert_eq!(new[2].read().await, ["a", "b"]);
+    assert!(new[2].term() >= old_term + TERM_JUMP_MIN);
+
+    let member = NewMember { id: id(4), address: free_address() };
+    new[0].node.change_membership(Change::AddLearner(member).into()).await.expect("added");
+    let four = Running::start(site.node(4).cluster_id(7).join(&site.addresses)).await;
+    assert_eq!(four.read().await, ["a", "b"]);
+    stop(new).await;
+
+    std::fs::remove_file(&file).expect("removed");
+    let again = site.found(|it| it.cluster_id(7).restore(&file)).await;
+    assert_eq!(again[1].read().await, ["a", "b"], "an existing log takes precedence");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_durable_state_machine_is_backed_up_although_its_first_snapshots_fail() {
+    let site = Site::new(1);
+    let durable = || {
+        let list = List::default();
+        list.survives.store(true, Ordering::SeqCst);
+        list
+    };
+    let one = Running::start_with(site.founder(1), durable()).await;
+    for text in ["a", "b"] {
+        one.add(text).await;
+        one.node.snapshot().await.expect("the log is compacted");
+        one.list.failing_snapshots.store(3, Ordering::SeqCst);
+        one.node.backup(site.path("backup")).await.expect("written");
+    }
+    let failed = one.node.backup(site.path("absent/backup")).await;
+    assert!(matches!(failed, Err(BackupError::File(_))), "{failed:?}");
+    stop(vec![one]).await;
+    site.lose_disk(1);
+    let one = Running::start_with(site.founder(1).restore(site.path("backup")), durable()).await;
+    assert_eq!(one.read().await, ["a", "b"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_token_of_an_app_grows_with_each_restore_of_one_backup() {
+    let site = Site::new(1);
+    let file = site.path("backup");
+    let mut node = site.founder(1).start(Journal::default()).await.expect("starts");
+    node.execute(note("a")).await.expect("executed");
+    node.backup(&file).await.expect("written");
+    for _ in 0..2 {
+        let before = node.fencing_token().expect("leads");
+        node.shutdown().await;
+        site.lose_disk(1);
+        node = site.founder(1).restore(&file).start(Journal::default()).await.expect("starts");
+        assert_eq!(node.execute(note("b")).await.expect("executed").0, 2);
+        assert!(node.fencing_token().expect("leads") > before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_founders_with_the_same_backup_share_a_cluster_id() {
+    let site = Site::new(5);
+    let (first, second) = (site.path("first"), site.path("second"));
+    backup_of(&["a"], &first).await;
+    backup_of(&["b"], &second).await;
+    let (one, two, other_backup, no_backup, other_id) = tokio::join!(
+        cluster_id(site.founder(1).restore(&first)),
+        cluster_id(site.founder(2).restore(&first)),
+        cluster_id(site.founder(3).restore(&second)),
+        cluster_id(site.founder(4)),
+        cluster_id(site.founder(5).restore(&first).cluster_id(7)),
+    );
+    assert_eq!(one, two);
+    assert!(![other_backup, no_backup, other_id].contains(&one));
+    assert_ne!(other_id, 7, "the old group has the given id");
+    let refused = site.founder(5).cluster_id(8).open().await;
+    assert!(matches!(refused, Err(StartError::Storage(_))), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_survivor_recovers_its_group_once() {
+    let site = Site::new(3);
+    let old = site.found(|it| it).await;
+    old[0].add("a").await;
+    let old_term = old[0].term();
+    stop(old).await;
+
+    let other = site.founder(2).recover(1, 0).open().await.expect_err("not the survivor");
+    assert!(other.to_string().contains("belongs to the lost group"), "{other}");
+    let wrong = site.founder(1).recover(1, 9).open().await.expect_err("another group");
+    assert!(wrong.to_string().contains("belongs to node 1 of cluster 0"), "{wrong}");
+    let empty = site.node(9).recover(9, 0).open().await.expect_err("no log");
+    assert!(empty.to_string().contains("contains no log"), "{empty}");
+
+    let one = Running::start(site.founder(1).recover(1, 0)).await;
+    assert_eq!(one.read().await, ["a"]);
+    assert!(one.term() >= old_term + TERM_JUMP_MIN);
+    let member = NewMember { id: id(4), address: free_address() };
+    one.node.change_membership(Change::AddVoter(member).into()).await.expect("added");
+    let four = Running::start(site.node(4).recover(1, 0).join(&site.addresses[..1])).await;
+    one.settle(2).await;
+    stop(vec![one]).await;
+
+    let one = Running::start(site.founder(1).recover(1, 0)).await;
+    assert_eq!(one.node.status().members.membership.voters().len(), 2, "recovered again");
+    assert_eq!(four.read().await, ["a"]);
+}
