@@ -8,4 +8,5 @@ mod kit;
 mod leadership;
 mod members;
 mod node;
+mod reacting;
 mod snapshots;

@@ -42,7 +42,7 @@ impl Prepared {
             let decoded = decode::<A::Command>(&command);
             return Ok(decoded.map(|_| Self { command, label: None, digest: Digest::default() }));
         }
-        let Survey { digest, has_some_nothing, .. } = Survey::of_command(command)?;
+        let Survey { digest, has_some_nothing, .. } = Survey::without_paths(command)?;
         let (encoding, command) = encode_exactly::<A, _>(command, has_some_nothing, Vec::new())?;
         let shape = digest.used().fold(0, |shape, id| shape ^ id as u32);
         let label = Some(Label { encoding, version: A::VERSION, shape }.encode());

@@ -47,6 +47,10 @@ impl Digest {
         self.fields.binary_search_by_key(&id, |(id, _)| *id).is_err_and(|at| at < FIELDS_MAX)
     }
 
+    pub(super) fn into_fields(self) -> Vec<(u64, u64)> {
+        self.fields
+    }
+
     /// Keeps at most this many fields.
     pub(super) fn truncate(&mut self, count: usize) {
         self.fields.truncate(count);
@@ -75,16 +79,16 @@ pub(super) struct Survey {
 
 impl Survey {
     /// Surveys a state.
-    pub(super) fn of_state(state: &impl Serialize) -> Result<Self, CodecError> {
+    pub(super) fn of(state: &impl Serialize) -> Result<Self, CodecError> {
         let mut survey = Self { paths: Some(Vec::new()), ..Self::default() };
         survey.add(0, state)?;
         Ok(survey)
     }
 
-    /// Surveys a command.
-    pub(super) fn of_command(command: &impl Serialize) -> Result<Self, CodecError> {
+    /// Surveys a value whose fields need not be named.
+    pub(super) fn without_paths(value: &impl Serialize) -> Result<Self, CodecError> {
         let mut survey = Self::default();
-        survey.add(0, command)?;
+        survey.add(0, value)?;
         Ok(survey)
     }
 

@@ -92,7 +92,7 @@ impl Capture {
         if group.phase == Phase::Unconverted {
             return Ok((Encoding::Bincode.encode(&sessions)?, Encoding::Bincode));
         }
-        let survey = Survey::of_state(state)?;
+        let survey = Survey::of(state)?;
         let encoding = encoding_for::<A>(&survey);
         let changed = survey.digest.used().filter(|id| first.sum(*id) != survey.digest.sum(*id));
         let fields = changed.map(|id| (id, survey.path(id).to_owned())).collect();
@@ -155,7 +155,7 @@ impl<A: App> Image<A> {
                 "{error}; start the release that wrote it, or give new fields a default"
             ))
         })?;
-        let survey = Survey::of_state(&state)?;
+        let survey = Survey::of(&state)?;
         // A later release removes a field on purpose. An earlier one loses nothing that was
         // acknowledged if it understands all commands that have led to the state.
         let may_drop = version < A::VERSION
@@ -175,7 +175,7 @@ impl<A: App> Image<A> {
         from.read_to_end(&mut bytes).map_err(CodecError::decoding)?;
         let (sessions, state): (Sessions, A) =
             decode(&bytes).map_err(|error| CodecError(format!("{error}; {CONVERT_FIRST}")))?;
-        let survey = Survey::of_state(&state)?;
+        let survey = Survey::of(&state)?;
         Ok(Self { sessions, group: Group::new(Phase::Unconverted, 1, 0), state, survey })
     }
 }

@@ -150,7 +150,7 @@ impl<A> Replica<A> {
 impl<A: App> Replica<A> {
     pub(super) fn new(state: A) -> Result<Self, CodecError> {
         const { assert!(A::VERSION > 0, "versions begin at 1") };
-        let first = Survey::of_state(&state)?;
+        let first = Survey::of(&state)?;
         Ok(Self {
             app: Executor {
                 savepoint: Savepoint::new(&state, first.bytes)?,
@@ -206,6 +206,14 @@ impl<A: App> Replica<A> {
             rejected: self.app.rejected,
             state_bytes: self.app.state_bytes,
         }
+    }
+
+    /// Returns the id and the sum of each field of the state's digest.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the state.
+    pub fn fields(&self) -> Result<Vec<(u64, u64)>, CodecError> {
+        Ok(Survey::without_paths(&self.app.state)?.digest.into_fields())
     }
 
     fn needs_check(&self) -> bool {

@@ -51,7 +51,7 @@ impl<A: App> Savepoint<A> {
         let (state, bytes_max) = match state.cheap_copy() {
             Some(copy) => (Saved::Copy(copy), state_bytes as usize / COPY_FRACTION),
             None => {
-                let encoding = encoding_for::<A>(&Survey::of_command(state)?);
+                let encoding = encoding_for::<A>(&Survey::without_paths(state)?);
                 let bytes = encoding.encode(state)?;
                 let len = bytes.len();
                 (Saved::Encoded(encoding, bytes), len)

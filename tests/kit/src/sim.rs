@@ -16,7 +16,7 @@
 //! # Your own state
 //!
 //! [`Cluster::for_app`] runs an [`App`](kontiki_driver::App), and fails if its `apply` is not
-//! deterministic; `examples/simulated.rs` shows it.
+//! deterministic; `examples/simulated.rs` shows it. [`Cluster::for_upgrade`] runs two releases of it.
 //!
 //! [`Cluster::new`] runs any [`StateMachine`] on three nodes under the faults of a seed. It
 //! compares the bytes of [`snapshot`](StateMachine::snapshot) across nodes at equal applied index,
@@ -94,6 +94,7 @@ mod starting;
 mod state_disk;
 mod swarm;
 mod transfer;
+mod upgrade;
 mod workload;
 
 use core::time::Duration;
@@ -110,6 +111,7 @@ pub use run::{Report, Violation, run, run_recorded, run_with_timeline};
 pub use shrink::shrink;
 pub use state_disk::StateMedium;
 pub use swarm::{Fault, Faults, plan};
+pub use upgrade::Releases;
 pub use workload::{CallOutcome, Request, Workload};
 
 use crate::clock::Clock;

@@ -6,7 +6,7 @@ use super::*;
 
 /// Returns the path of a field in which two values differ.
 fn difference(one: &impl Serialize, other: &impl Serialize) -> Option<String> {
-    let (one, other) = (Survey::of_state(one).expect("one"), Survey::of_state(other).expect("two"));
+    let (one, other) = (Survey::of(one).expect("one"), Survey::of(other).expect("two"));
     one.digest.difference(&other.digest).map(|id| one.path(id).to_owned())
 }
 
@@ -68,7 +68,7 @@ fn every_difference_is_found_and_named() {
         (first(|it| it.owner = Some(String::new())), "accounts.*.owner"),
         (first(|it| it.history.reverse()), "accounts.*.history.*"),
         (first(|it| it.history.push(0)), "accounts.*.history"),
-        (first(|it| drop(it.tags.insert(String::new()))), "accounts.*.tags"),
+        (first(|it| it.tags.extend([String::new()])), "accounts.*.tags"),
     ] {
         assert_eq!(difference(&bank(|_| {}), &other).as_deref(), Some(path));
     }
@@ -111,7 +111,7 @@ fn a_digest_has_a_limited_number_of_fields_whatever_their_order() {
         fields: HashMap<String, u64>,
     }
     let wide = || Wide { fields: (0..3000).map(|n| (n.to_string(), n)).collect() };
-    let digest = || Survey::of_state(&[wide(), wide()]).expect("serializable").digest;
+    let digest = || Survey::of(&[wide(), wide()]).expect("serializable").digest;
     assert_eq!(digest().fields.len(), FIELDS_MAX);
     assert_eq!(digest(), digest());
 }
@@ -120,5 +120,5 @@ fn a_digest_has_a_limited_number_of_fields_whatever_their_order() {
 fn the_hashes_are_a_stable_format() {
     let value =
         (BTreeMap::from([("a", vec![Some(1.5)])]), Ok::<_, ()>(-7), u128::MAX, json!([true]));
-    assert_eq!(Survey::of_state(&value).expect("serializable").total, 0);
+    assert_eq!(Survey::of(&value).expect("serializable").total, 10599997884604503226);
 }

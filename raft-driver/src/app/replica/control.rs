@@ -193,5 +193,5 @@ impl<A: App> View<A> {
 
 /// Surveys a state. One that cannot be serialized is not compared; its snapshots report the error.
 fn survey<A: App>(state: &A) -> Survey {
-    Survey::of_state(state).unwrap_or_default()
+    Survey::of(state).unwrap_or_default()
 }

@@ -65,7 +65,9 @@ impl Log {
     /// Appends a check, and the reports of these nodes.
     pub(super) fn compare<A: App>(&mut self, nodes: &mut [Node<A>]) {
         self.check();
-        nodes.iter_mut().for_each(|node| drop(self.report(node)));
+        for node in nodes.iter_mut() {
+            self.report(node);
+        }
         nodes.iter_mut().for_each(|node| node.follow(self));
     }
 }

@@ -44,7 +44,7 @@ impl App for Sum {
                 assert!(amount != 13 || self.code == Code::Fixed, "unlucky");
             }
             Op::AddAt(amount, ms) => {
-                drop(self.timers.schedule(Duration::from_millis(ms), Op::Add(amount)))
+                self.timers.schedule(Duration::from_millis(ms), Op::Add(amount));
             }
         }
         context.time.as_millis() as u64 + u64::from(self.code == Code::WrongResponse)

@@ -1,6 +1,7 @@
 //! State machines of the simulation: lists that clients append to, and a wrapper that checks any
 //! state machine.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -162,24 +163,42 @@ pub(super) struct StateHashes(Arc<Mutex<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
-    first: BTreeMap<Index, (u64, NodeId)>,
+    /// The first hash of each field at each index.
+    first: BTreeMap<(Index, u64), (u64, NodeId)>,
     compared: u64,
+    fields: Option<Fields>,
 }
 
+/// Returns the id and the hash of each field of a state machine. Machines are compared in the fields
+/// that they both have.
+pub(super) type Fields = fn(&dyn Any) -> Result<Vec<(u64, u64)>, String>;
+
 impl StateHashes {
+    /// Compares machines by these fields, instead of the bytes of their snapshots.
+    pub(super) fn compare_by(&self, fields: Fields) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).fields = Some(fields);
+    }
+
+    fn fields(&self) -> Option<Fields> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).fields
+    }
+
     /// Checks **equal state at equal index** (Raft figure 3, State Machine Safety): the same
     /// commands in the same order produce the same state on every node, also after restarts and
     /// restored snapshots.
-    fn compare(&self, at: Index, hash: u64, node: NodeId) -> Result<(), String> {
+    fn compare(&self, at: Index, fields: &[(u64, u64)], node: NodeId) -> Result<(), String> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (first, by) = *known.first.entry(at).or_insert((hash, node));
         known.compared += 1;
-        if first == hash {
-            return Ok(());
+        for (field, hash) in fields {
+            let (first, by) = *known.first.entry((at, *field)).or_insert((*hash, node));
+            if first != *hash {
+                return Err(format!(
+                    "equal state at equal index: the states of {node:?} and {by:?} differ at index \
+                     {at}"
+                ));
+            }
         }
-        Err(format!(
-            "equal state at equal index: the states of {node:?} and {by:?} differ at index {at}"
-        ))
+        Ok(())
     }
 
     /// Returns the number of compared states.
@@ -224,7 +243,11 @@ impl<S: StateMachine> CheckedMachine<S> {
 
     /// Compares the current state with the other replicas.
     pub(super) fn compare(&self) -> Result<(), String> {
-        self.hashes.compare(self.next.prev(), hash(&self.state()?), self.node)
+        let fields = match self.hashes.fields() {
+            Some(fields) => fields(&self.machine)?,
+            None => vec![(0, hash(&self.state()?))],
+        };
+        self.hashes.compare(self.next.prev(), &fields, self.node)
     }
 
     fn state(&self) -> Result<Bytes, String> {

@@ -2,3 +2,4 @@
 
 mod broken;
 mod seeds;
+mod upgrades;

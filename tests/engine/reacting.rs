@@ -1,0 +1,202 @@
+//! Reads beside a slow `apply`, waiting for the state, timers, and states with a cheap copy.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use kontiki::{App, Consistency, Context, Index, Node, NotExecuted, ReadError, Rejected, Timers};
+use serde::{Deserialize, Serialize, Serializer};
+use tokio::time::timeout;
+
+use crate::kit::{LIMIT, eventually, free_address};
+
+/// Blocks a thread of the node until the test lets it pass. It is open unless a test has closed it.
+#[derive(Clone, Default)]
+struct Gate(Arc<Mutex<Option<(Sender<()>, Receiver<()>)>>>);
+
+impl Gate {
+    /// Returns a receiver that hears when a thread has arrived, and a sender that opens the gate
+    /// when it is dropped.
+    fn close(&self) -> (Receiver<()>, Sender<()>) {
+        let ((arrive, arrived), (opener, opened)) = (channel(), channel());
+        *self.0.lock().expect("no panic") = Some((arrive, opened));
+        (arrived, opener)
+    }
+
+    fn pass(&self) {
+        let closed = self.0.lock().expect("no panic").take();
+        if let Some((arrive, opened)) = closed {
+            arrive.send(()).expect("the test waits");
+            opened.recv().expect_err("nothing is sent");
+        }
+    }
+
+    /// Passes the gate when a snapshot is encoded.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if std::thread::current().name() == Some("kontiki-encode") {
+            self.pass();
+        }
+        serializer.serialize_unit()
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Shop {
+    stock: HashMap<u64, HashSet<u64>>,
+    /// The times at which timers have fired.
+    rung: Vec<Duration>,
+    timers: Timers<Command>,
+    #[serde(skip)]
+    in_apply: Gate,
+    #[serde(skip_deserializing, serialize_with = "Gate::serialize")]
+    in_encoder: Gate,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Command {
+    Stock(u64),
+    Spoil,
+    RingIn(Duration),
+    Ring,
+}
+
+impl App for Shop {
+    type Command = Command;
+    type Response = Duration;
+
+    fn apply(&mut self, context: &Context, command: Command) -> Duration {
+        self.in_apply.pass();
+        match command {
+            Command::Stock(item) => self.stock.entry(item % 7).or_default().extend([item]),
+            Command::Spoil => {
+                self.stock.clear();
+                panic!("spoilt");
+            }
+            Command::RingIn(delay) => {
+                self.timers.schedule(context.time + delay, Command::Ring);
+            }
+            Command::Ring => self.rung.push(context.time),
+        }
+        context.time
+    }
+
+    fn cheap_copy(&self) -> Option<Self> {
+        Some(self.clone())
+    }
+
+    fn timers(&mut self) -> Option<&mut Timers<Command>> {
+        Some(&mut self.timers)
+    }
+}
+
+fn items(shop: &Shop) -> usize {
+    shop.stock.values().map(HashSet::len).sum()
+}
+
+async fn alone(dir: &tempfile::TempDir, shop: Shop) -> Node<Shop> {
+    let node = Node::builder(1).data_dir(dir.path()).call_timeout(LIMIT).start(shop).await;
+    let node = node.expect("starts");
+    eventually("the first snapshot", || node.status().base > Index::ZERO).await;
+    node
+}
+
+async fn three(dir: &tempfile::TempDir) -> Vec<Node<Shop>> {
+    let members = [1, 2, 3].map(|id| (id, free_address()));
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        let builder = Node::builder(id).members(members.clone()).call_timeout(LIMIT);
+        let builder = builder.data_dir(dir.path().join(id.to_string())).segment_bytes(1 << 20);
+        nodes.push(builder.snapshot_entries(50).start(Shop::default()).await.expect("starts"));
+    }
+    nodes
+}
+
+#[tokio::test]
+async fn readers_do_not_block_the_runtime_while_a_command_is_applied() {
+    let (dir, shop) = (tempfile::tempdir().expect("a directory"), Shop::default());
+    let node = alone(&dir, shop.clone()).await;
+    let (arrived, opener) = shop.in_apply.close();
+    let writer = node.clone();
+    let write = tokio::spawn(async move { writer.execute(Command::Stock(1)).await });
+    eventually("apply has begun", || arrived.try_recv().is_ok()).await;
+    // If the only thread of the runtime blocks, this one opens the gate, and the reads end early.
+    let (is_alive, watchdog) = channel::<()>();
+    std::thread::spawn(move || (watchdog.recv_timeout(LIMIT), opener));
+    let reads = [(); 4].map(|()| {
+        let (node, stale) = (node.clone(), Consistency::Stale { at_least: Index::ZERO });
+        tokio::spawn(async move { node.read_with(stale, items).await })
+    });
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    assert!(reads.iter().all(|read| !read.is_finished()));
+    drop(is_alive);
+    for read in reads {
+        assert_eq!(read.await.expect("no panic"), Ok(1));
+    }
+    write.await.expect("no panic").expect("executed");
+}
+
+#[tokio::test]
+async fn commands_continue_while_a_cheap_copy_is_encoded() {
+    let (dir, shop) = (tempfile::tempdir().expect("a directory"), Shop::default());
+    let node = alone(&dir, shop.clone()).await;
+    node.execute(Command::Stock(1)).await.expect("executed");
+    let (arrived, opener) = shop.in_encoder.close();
+    let taker = node.clone();
+    let snapshot = tokio::spawn(async move { taker.snapshot().await });
+    eventually("the encoder has begun", || arrived.try_recv().is_ok()).await;
+    node.execute(Command::Stock(2)).await.expect("executed");
+    let rejected = node.execute(Command::Spoil).await;
+    assert_eq!(rejected, Err(NotExecuted::Rejected(Rejected::Panicked).into()));
+    assert_eq!(node.read(items).await, Ok(2));
+    drop(opener);
+    snapshot.await.expect("no panic").expect("written");
+    node.shutdown().await;
+    assert_eq!(alone(&dir, Shop::default()).await.read(items).await, Ok(2));
+}
+
+#[tokio::test]
+async fn a_node_follows_its_state_and_hash_maps_raise_no_alarm() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let nodes = three(&dir).await;
+    let mut changes = nodes[1].changes();
+    assert_eq!(changes.next(items).await, Ok(0));
+    let early = timeout(Duration::from_millis(300), changes.next(items)).await;
+    assert!(early.is_err(), "no command was executed");
+    nodes[0].execute(Command::Stock(0)).await.expect("executed");
+    assert_eq!(changes.next(items).await, Ok(1));
+
+    let writes = async {
+        for item in 1..200 {
+            nodes[item % 3].execute(Command::Stock(item as u64)).await.expect("executed");
+        }
+    };
+    let (waited, ()) = tokio::join!(nodes[2].wait_for(|shop| items(shop) == 200), writes);
+    assert_eq!(waited, Ok(()));
+    nodes[1].shutdown().await; // After a last comparison.
+    for node in &nodes {
+        let app = node.status().app.expect("an app");
+        assert_eq!((app.divergence, app.repairs), (None, 0));
+        assert!(app.state_bytes > 0, "the states were compared");
+    }
+    assert_eq!(nodes[1].wait_for(|_| false).await, Err(ReadError::Stopped));
+}
+
+#[tokio::test]
+async fn timers_fire_once_and_not_early_although_their_leader_has_stopped() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut nodes = three(&dir).await;
+    let (delay, mut due) = (Duration::from_millis(500), Vec::new());
+    for _ in 0..5 {
+        due.push(nodes[0].execute(Command::RingIn(delay)).await.expect("executed") + delay);
+    }
+    let leader = nodes[0].leader().await.expect("a leader");
+    nodes.remove(leader.get() as usize - 1).shutdown().await;
+    timeout(LIMIT, nodes[0].wait_for(|shop| shop.timers.is_empty()))
+        .await
+        .expect("in time")
+        .expect("runs");
+    let rung = nodes[1].read(|shop| shop.rung.clone()).await.expect("runs");
+    assert_eq!(rung.len(), 5);
+    assert!(rung.iter().zip(&due).all(|(rung, due)| rung >= due), "{rung:?} before {due:?}");
+}
