@@ -22,6 +22,7 @@ use crate::clock::Clock;
 use crate::completion::{Completion, Reports};
 use crate::error::StopReason;
 use crate::link::Request;
+use crate::metrics::CommitTimer;
 use crate::persist::Writes;
 use crate::runtime::Inbox;
 use crate::snapshot_builder::SnapshotBuilder;
@@ -68,6 +69,7 @@ pub(crate) struct Engine<S: StateMachine, L, T> {
     /// Set while the node is shutting down.
     pub(crate) shutting_down: Option<ShuttingDown>,
     pub(crate) views: Views,
+    pub(crate) commits: CommitTimer,
 }
 
 /// A shutdown in progress.
@@ -203,10 +205,17 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         if self.driver.deadline(now).is_some_and(|due| due <= now) {
             self.driver.handle(now, Input::Timer, &mut self.work);
         }
+        self.time_commits(now);
         self.dispatch(); // Before entries are applied, because other nodes wait for the messages.
         reason = self.perform_tasks(now).or(reason);
         self.dispatch();
         reason.or_else(|| self.finished_shutdown(now))
+    }
+
+    fn time_commits(&mut self, now: Instant) {
+        let raft = self.driver.raft();
+        let leading = (raft.role() == RoleKind::Leader).then(|| raft.term());
+        self.commits.on_turn(now, leading, raft.last().index, raft.commit_index());
     }
 
     /// Performs the tasks of the state machine in order: quick ones on this thread, others on the

@@ -15,8 +15,9 @@ use crate::error::{
 };
 use crate::link::Link;
 use crate::reads::{Consistency, ReadPermit};
-use crate::status::{FencingToken, LeadershipWatch, MembersWatch, Status};
+use crate::status::{AppliedWatch, FencingToken, LeadershipWatch, MembersWatch, Status};
 use crate::transport::{AnswerFn, AskError};
+use crate::{leading, metrics};
 
 /// A running node whose state machine responds with `R`. Clones are cheap and share it; when the
 /// last one is dropped, the node stops.
@@ -200,6 +201,56 @@ impl<R: Send + 'static> Handle<R> {
         self.link.fencing_token()
     }
 
+    /// Runs a task on the leader only. Call this on every node, and await or spawn the future.
+    ///
+    /// Each time that this node becomes the leader, `task` is called with the token of that
+    /// leadership. The task's future is dropped when the leadership ends or the node stops. A task
+    /// that returns is not started again before the next leadership.
+    ///
+    /// A leader learns late that it was deposed, so the tasks of two nodes may overlap. Send the
+    /// token along with everything that the task does outside of the group.
+    ///
+    /// The returned future ends when the node has stopped, with the reason. It does not keep the
+    /// node running, but a clone of the handle in `task` does.
+    ///
+    /// # Examples
+    /// ```
+    /// # use std::time::Duration;
+    /// # async fn send_invoices(_: kontiki::status::FencingToken) {}
+    /// # async fn run(node: kontiki::machine::Handle<()>) {
+    /// tokio::spawn(node.while_leader(|token| async move {
+    ///     loop {
+    ///         send_invoices(token).await;
+    ///         tokio::time::sleep(Duration::from_secs(60)).await;
+    ///     }
+    /// }));
+    /// # }
+    /// ```
+    #[must_use = "the task runs only while the future is polled"]
+    pub fn while_leader<F, T>(&self, task: F) -> impl Future<Output = StopReason> + use<R, F, T>
+    where
+        F: FnMut(FencingToken) -> T,
+        T: Future<Output = ()>,
+    {
+        leading::while_leader(self.link(), task)
+    }
+
+    /// Watches the index of the last entry that this node's state machine has applied. The index
+    /// changes after the state does, so a caller that wakes up sees the effect of the entry.
+    ///
+    /// # Examples
+    /// ```
+    /// # async fn run(node: kontiki::machine::Handle<()>, is_ready: impl Fn() -> bool) {
+    /// let mut applied = node.applied();
+    /// while !is_ready() && applied.changed().await.is_some() {}
+    /// # }
+    /// ```
+    pub fn applied(&self) -> AppliedWatch {
+        let mut applied = self.link.applied.clone();
+        applied.mark_unchanged();
+        AppliedWatch(applied)
+    }
+
     /// Waits until a leader is known, and returns it. `None` if the node stops first.
     pub async fn leader(&self) -> Option<NodeId> {
         self.leadership().wait_for(|now| now.leader.is_some()).await?.leader
@@ -208,6 +259,24 @@ impl<R: Send + 'static> Handle<R> {
     /// Returns the state of this node: its role, its log and, on the leader, the other members.
     pub fn status(&self) -> Status {
         self.link.status.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the metrics of this node in the text format of Prometheus: its role, leader changes,
+    /// the latency of commits and syncs, the lag of members and, for an [`App`](crate::App), its
+    /// versions, rejected commands and the size of its state.
+    ///
+    /// Serve the text with the content type `text/plain; version=0.0.4`. All names begin with
+    /// `kontiki_`, so the text can be appended to the metrics of your service. The call waits
+    /// neither for the disk nor for the state machine.
+    ///
+    /// # Examples
+    /// ```
+    /// # fn run(node: kontiki::machine::Handle<()>) {
+    /// let page: String = node.metrics();
+    /// # }
+    /// ```
+    pub fn metrics(&self) -> String {
+        metrics::page(self)
     }
 
     /// Stops the node, and returns the reason if it had stopped before. A leader first transfers

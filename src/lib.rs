@@ -131,10 +131,13 @@ mod engine;
 mod error;
 mod former_names;
 mod handle;
+mod leading;
 mod link;
 pub mod machine;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 mod meters;
+#[doc(hidden)]
+pub mod metrics;
 mod persist;
 mod reads;
 mod runtime;

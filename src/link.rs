@@ -16,6 +16,7 @@ use crate::error::{
     ChangeMembershipError, ProposeError, ReadError, Refused, SnapshotError, StopReason,
     TransferLeadershipError,
 };
+use crate::metrics::Sources;
 use crate::reads::{Consistency, ReadPermit};
 use crate::status::{FencingToken, Leadership, LeadershipWatch, Members, Status};
 use crate::transport::Questions;
@@ -39,6 +40,7 @@ pub(crate) struct Shared<R> {
     pub(crate) status: Arc<Mutex<Status>>,
     pub(crate) questions: Questions,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) metrics: Sources,
 }
 
 /// A request to the driver.

@@ -15,6 +15,7 @@ use crate::engine::{Engine, Views};
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
 use crate::link::{Link, Shared};
+use crate::metrics::{CommitTimer, Sources};
 use crate::persist;
 use crate::status::{Leadership, LeadershipWatch, Members, Status};
 use crate::transfers::Transfers;
@@ -193,6 +194,8 @@ where
         recorder.start(clock.now(), driver.raft());
         driver.observe(Box::new(recorder));
     }
+    let commits = CommitTimer::new(driver.raft().last().index);
+    let metrics = Sources::new(&commits);
     let engine = Engine {
         driver,
         work: Default::default(),
@@ -216,6 +219,7 @@ where
         builder: Default::default(),
         shutting_down: None,
         views,
+        commits,
     };
     tokio::spawn(async move {
         let reason = engine.run([storage_thread, apply_thread]).await;
@@ -243,6 +247,7 @@ where
         status,
         questions,
         snapshots,
+        metrics,
     });
     Ok(Handle::new(link, running))
 }

@@ -95,6 +95,32 @@ impl MembersWatch {
     }
 }
 
+/// Watches the index of the last entry that a node's state machine has applied. A watch does not
+/// keep the node running.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct AppliedWatch(pub(crate) watch::Receiver<Index>);
+
+impl AppliedWatch {
+    /// Returns the index of the last applied entry.
+    pub fn current(&self) -> Index {
+        *self.0.borrow()
+    }
+
+    /// Waits until the index has changed since the watch was created or last waited for, and
+    /// returns it. Returns `None` if the node stops. Several entries may appear as one change.
+    pub async fn changed(&mut self) -> Option<Index> {
+        self.0.changed().await.ok()?;
+        Some(*self.0.borrow_and_update())
+    }
+
+    /// Waits until the entry at `index` is applied, and returns the index of the last applied one.
+    /// Returns `None` if the node stops first.
+    pub async fn at_least(&mut self, index: Index) -> Option<Index> {
+        self.0.wait_for(|applied| *applied >= index).await.ok().map(|applied| *applied)
+    }
+}
+
 /// The state of a node at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -171,7 +197,21 @@ pub struct PeerStatus {
     pub snapshot: Option<SnapshotProgress>,
 }
 
+/// The results of [`Status::role_name`].
+pub(crate) const ROLE_NAMES: [&str; 4] = ["leader", "follower", "candidate", "learner"];
+
 impl Status {
+    /// Returns the role as operators see it, in metrics and in `kontiki status`.
+    pub(crate) fn role_name(&self) -> &'static str {
+        let [leader, follower, candidate, learner] = ROLE_NAMES;
+        match self.leadership.role {
+            RoleKind::Leader => leader,
+            RoleKind::Follower if self.members.membership.is_learner(self.id) => learner,
+            RoleKind::Follower => follower,
+            RoleKind::PreCandidate | RoleKind::Candidate => candidate,
+        }
+    }
+
     pub(crate) fn of(raft: &Raft, transfers: &Transfers) -> Self {
         let mut status = Self {
             id: raft.id(),

@@ -120,6 +120,7 @@ impl Opened {
             Parts { store: log, snapshots, transport: Arc::clone(&transport), inbox, machine };
         let servers = Servers::start(&transport, listeners);
         let node = runtime::start_with(config, saved, parts, servers.close())?;
+        node.link().metrics.meters.get_or_init(|| meters.clone());
         let stopped = node.stopped();
         tokio::spawn(async move {
             tokio::select! {

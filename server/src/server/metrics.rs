@@ -10,13 +10,13 @@
 //! ```
 
 mod calls;
+mod engine;
 mod process;
 mod sampled;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kontiki::machine::Meters;
 use prometheus::core::Collector;
 use prometheus::{Encoder, IntCounter, IntGauge, Registry, TextEncoder};
 use tonic::Status;
@@ -36,7 +36,6 @@ const SLOW_READ_MIN: Duration = Duration::from_millis(500);
 /// All metrics of a node.
 pub(super) struct Metrics {
     registry: Registry,
-    meters: Meters,
     pub(super) calls: Arc<Calls>,
     proposals_pending: IntGauge,
     proposals_failed: IntCounter,
@@ -50,13 +49,11 @@ impl Metrics {
     pub(super) fn new(
         services: &[&'static str],
         detail: MetricsDetail,
-        meters: Meters,
         store: &StoreReader,
     ) -> Self {
         let calls = Arc::new(Calls::new(services, detail));
         let metrics = Self {
             registry: Registry::new(),
-            meters,
             proposals_pending: gauge(
                 "etcd_server_proposals_pending",
                 "The current number of pending proposals to commit.",
@@ -131,7 +128,8 @@ impl Metrics {
     /// Returns the page with all metrics.
     pub(super) fn page(&self, backend: &Backend) -> Result<Vec<u8>, prometheus::Error> {
         let mut families = self.registry.gather();
-        families.extend(sampled::families(backend, &self.meters));
+        families.extend(engine::families(backend));
+        families.extend(sampled::families(backend));
         families.extend(process::families());
         families.sort_by(|a, b| a.name().cmp(b.name()));
         let mut page = Vec::new();

@@ -200,11 +200,11 @@ async fn run_once(
     let (lessor, lease_requests) = Lessor::new(reader.clone(), config.lease_checkpoint_interval);
     let checks = Arc::new(Checks::new(is_rebuilding));
     let machine = Machine { store, lessor: lessor.clone(), checks: Arc::clone(&checks) };
-    let (node, meters) = opened.start_metered(machine)?;
+    let node = opened.start(machine)?;
     if let Some(warning) = alone_warning(&config, &node.membership().current().membership) {
         tracing::warn!("{warning}");
     }
-    let metrics = Arc::new(Metrics::new(SERVICES, config.metrics, meters, &reader));
+    let metrics = Arc::new(Metrics::new(SERVICES, config.metrics, &reader));
     let hub = Hub::new(reader.clone());
     let hub_task = tokio::spawn(Arc::clone(&hub).run());
     let backend = Backend {

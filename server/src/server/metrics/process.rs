@@ -10,7 +10,7 @@ pub(super) fn families() -> Vec<MetricFamily> {
 
 #[cfg(target_os = "linux")]
 pub(super) fn families() -> Vec<MetricFamily> {
-    use super::sampled::{counter, gauge};
+    use kontiki::metrics::family::{counter, gauge};
     let mut families = Vec::new();
     if let Some(stat) = linux::stat() {
         let cpu = "Total user and system CPU time spent in seconds.";
