@@ -2,7 +2,8 @@
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=proto");
-    let files = protox::compile(["proto/raft.proto", "proto/questions.proto"], ["proto"])?;
+    let files = ["proto/raft.proto", "proto/questions.proto", "proto/operator.proto"];
+    let files = protox::compile(files, ["proto"])?;
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::codec::StreamCodec")

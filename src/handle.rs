@@ -294,6 +294,25 @@ impl<R: Send + 'static> Handle<R> {
     }
 }
 
+/// A handle that does not keep its node running.
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) struct WeakHandle<R> {
+    link: Link<R>,
+    running: std::sync::Weak<KeepsRunning>,
+}
+
+#[cfg(all(feature = "wal", feature = "grpc"))]
+impl<R> WeakHandle<R> {
+    pub(crate) fn of(node: &Handle<R>) -> Self {
+        Self { link: node.link.clone(), running: Arc::downgrade(&node.running) }
+    }
+
+    /// Returns `None` if the last handle was dropped.
+    pub(crate) fn upgrade(&self) -> Option<Handle<R>> {
+        Some(Handle { link: self.link.clone(), running: self.running.upgrade()? })
+    }
+}
+
 impl<R> Clone for Handle<R> {
     fn clone(&self) -> Self {
         Self { link: self.link.clone(), running: Arc::clone(&self.running) }

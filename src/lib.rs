@@ -119,6 +119,9 @@
 //! [`machine::StateMachine`]; [`sessions`] gives it commands that are executed
 //! exactly once. [`machine::start`] also takes a log store and a transport of your own.
 
+#[cfg(all(feature = "wal", feature = "grpc"))]
+#[doc(hidden)]
+pub mod admin;
 mod app;
 mod apply;
 mod backup;

@@ -30,14 +30,15 @@ pub(crate) fn size_bytes(operation: &AdminRequest) -> usize {
 pub(crate) fn encode(session: u64, request: RequestId, operation: AdminRequest) -> proto::Admin {
     use proto::admin::Operation;
     let operation = match operation {
-        AdminRequest::Change(ChangeSet { changes, expected, force }) => {
-            let changes = changes.into_iter().map(encode_change).collect();
-            let expected = expected.map(|index| index.0);
-            Operation::Change(proto::ChangeSet { changes, expected, force })
-        }
+        AdminRequest::Change(set) => Operation::Change(encode_set(set)),
         AdminRequest::Transfer(to) => Operation::Transfer(to.map_or(0, NodeId::get)),
     };
     proto::Admin { request: request.0, session, operation: Some(operation) }
+}
+
+pub(crate) fn encode_set(ChangeSet { changes, expected, force }: ChangeSet) -> proto::ChangeSet {
+    let changes = changes.into_iter().map(encode_change).collect();
+    proto::ChangeSet { changes, expected: expected.map(|index| index.0), force }
 }
 
 fn encode_change(change: Change) -> proto::Change {
@@ -63,20 +64,22 @@ fn encode_change(change: Change) -> proto::Change {
 pub(crate) fn decode(wire: proto::Admin) -> Result<Message, DecodeError> {
     use proto::admin::Operation;
     let operation = match wire.operation.ok_or(DecodeError::Missing("admin.operation"))? {
-        Operation::Change(set) => {
-            if set.changes.len() > CHANGES_MAX {
-                let (value, rule) = (set.changes.len() as u64, "more changes than a set can have");
-                return Err(DecodeError::Invalid { field: "admin.change.changes", value, rule });
-            }
-            let changes = set.changes.into_iter().map(decode_change).collect::<Option<_>>();
-            let changes = changes.ok_or(DecodeError::Missing("admin.change.changes"))?;
-            let expected = set.expected.map(|it| index("admin.change.expected", it)).transpose()?;
-            AdminRequest::Change(ChangeSet { changes, expected, force: set.force })
-        }
+        Operation::Change(set) => AdminRequest::Change(decode_set(set)?),
         Operation::Transfer(to) => AdminRequest::Transfer(NodeId::new(to)),
     };
     let request = requests("admin.request", wire.request, 1)?.first;
     Ok(Message::Admin { session: wire.session, request, operation })
+}
+
+pub(crate) fn decode_set(set: proto::ChangeSet) -> Result<ChangeSet, DecodeError> {
+    if set.changes.len() > CHANGES_MAX {
+        let (value, rule) = (set.changes.len() as u64, "more changes than a set can have");
+        return Err(DecodeError::Invalid { field: "admin.change.changes", value, rule });
+    }
+    let changes = set.changes.into_iter().map(decode_change).collect::<Option<_>>();
+    let changes = changes.ok_or(DecodeError::Missing("admin.change.changes"))?;
+    let expected = set.expected.map(|it| index("admin.change.expected", it)).transpose()?;
+    Ok(ChangeSet { changes, expected, force: set.force })
 }
 
 /// Returns `None` if the kind is unknown, or if a field that it requires is missing.

@@ -6,7 +6,7 @@
 //! therefore cannot displace members on other hosts. A member on the same host still gets in,
 //! because its handshake takes only milliseconds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -26,6 +26,8 @@ use tonic::Request;
 const BYTES_MAX: usize = 64 << 10;
 /// The most connections without an accepted handshake.
 const CONNECTIONS_MAX: usize = 64;
+/// The most connections of accepted [operators](crate::operator).
+pub(crate) const OPERATORS_MAX: usize = 32;
 
 /// The connections without an accepted handshake.
 #[derive(Debug)]
@@ -39,6 +41,8 @@ pub(crate) struct Callers {
 struct Waiting {
     /// The oldest connection first.
     connections: BTreeMap<u64, WaitingConnection>,
+    /// The connections that were accepted for the admin service.
+    operators: BTreeSet<u64>,
     next: u64,
 }
 
@@ -117,6 +121,20 @@ impl Caller {
             let _ = waiting.lift.send(()); // Ignore the error: the connection has closed.
         }
     }
+
+    /// Lifts the limits for an operator. Returns `false` if too many are connected.
+    pub(crate) fn accept_operator(&self) -> bool {
+        let mut waiting = self.callers.lock();
+        let is_full = waiting.operators.len() >= OPERATORS_MAX;
+        if is_full && waiting.connections.contains_key(&self.number) {
+            return false;
+        }
+        if let Some(connection) = waiting.connections.remove(&self.number) {
+            waiting.operators.insert(self.number);
+            let _ = connection.lift.send(()); // Ignore the error: the connection has closed.
+        }
+        true
+    }
 }
 
 /// An incoming connection.
@@ -157,7 +175,9 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.caller.callers.lock().connections.remove(&self.caller.number);
+        let mut waiting = self.caller.callers.lock();
+        waiting.connections.remove(&self.caller.number);
+        waiting.operators.remove(&self.caller.number);
     }
 }
 
@@ -281,6 +301,25 @@ mod tests {
         assert_eq!(read(called, 1).await.expect("still open"), 1);
         drop((oldest, others));
         assert!(callers.lock().connections.is_empty(), "closed connections are removed");
+    }
+
+    #[tokio::test]
+    async fn limits_the_connections_of_operators() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
+        let callers = Callers::new(TIMEOUT * 10);
+        let mut operators = Vec::new();
+        for _ in 0..OPERATORS_MAX {
+            let (calling, called) = connect(&listener, &callers).await;
+            assert!(called.caller.accept_operator());
+            operators.push((calling, called));
+        }
+        let (mut calling, mut further) = connect(&listener, &callers).await;
+        assert!(!further.caller.accept_operator());
+        assert!(operators[0].1.caller.accept_operator(), "an accepted one calls again");
+        operators.pop();
+        assert!(further.caller.accept_operator());
+        calling.write_all(&[7; BYTES_MAX + 1]).await.expect("sent");
+        read(&mut further, BYTES_MAX + 1).await.expect("no limit");
     }
 
     #[test]

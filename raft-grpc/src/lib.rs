@@ -86,6 +86,8 @@ mod inbound_streams;
 mod incoming;
 mod link;
 mod log_limit;
+#[doc(hidden)]
+pub mod operator;
 mod peer;
 mod questions;
 mod queue;
@@ -101,7 +103,7 @@ mod tls;
 mod transport;
 pub mod wire;
 
-/// The code generated from `raft.proto` and `questions.proto`.
+/// The code generated from the files in `proto/`.
 mod proto {
     #![allow(missing_docs, unused_qualifications, clippy::all)]
     tonic::include_proto!("kontiki.raft.v1");

@@ -17,6 +17,7 @@ use crate::config::{Config, ConfigError, Identity};
 use crate::event::PeerEvent;
 use crate::hello::{ConnectReason, Hello, REVISION, StreamKind};
 use crate::log_limit::LogLimiter;
+use crate::operator::OperatedNode;
 use crate::peer::{CONFIRMING_MAX, Kind, Peer};
 use crate::questions::Answerer;
 use crate::refusal::HandshakeError;
@@ -46,6 +47,7 @@ pub(crate) struct Shared {
     /// The rate limit for outgoing snapshots.
     pub(crate) rate_limit: RateLimit,
     pub(crate) answerer: Answerer,
+    pub(crate) operated: OperatedNode,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +92,7 @@ impl Shared {
             incoming: Incoming::default(),
             rate_limit: RateLimit::new(config.snapshot_bytes_per_second),
             answerer: Answerer::default(),
+            operated: OperatedNode::default(),
             config,
         })
     }

@@ -18,8 +18,10 @@ use crate::discovery::DiscoveryService;
 use crate::hello::ADMIN_REVISION;
 use crate::incoming::Incoming;
 use crate::link;
+use crate::operator::{self, OperatorService};
 use crate::peer::{Kind, Peer};
 use crate::proto::discovery_server::DiscoveryServer;
+use crate::proto::operator_server::OperatorServer;
 use crate::proto::peer_server::PeerServer;
 use crate::proto::questions_server::QuestionsServer;
 use crate::service::{Inbound, PeerService};
@@ -202,11 +204,13 @@ impl GrpcTransport {
         let (shared, inbound) = (Arc::clone(&self.shared), self.inbound.clone());
         let discovery = DiscoveryServer::new(DiscoveryService { shared: Arc::clone(&shared) })
             .max_decoding_message_size(DISCOVERY_REQUEST_BYTES_MAX);
+        let operator = OperatorServer::new(OperatorService { shared: Arc::clone(&shared) })
+            .max_decoding_message_size(operator::REQUEST_BYTES_MAX);
         let service = PeerService { shared, inbound };
         let questions = QuestionsServer::new(service.clone())
             .max_decoding_message_size(config.message_bytes_max);
         let peer = PeerServer::new(service).max_decoding_message_size(config.message_bytes_max);
-        server.add_service(peer).add_service(questions).add_service(discovery)
+        server.add_service(peer).add_service(questions).add_service(discovery).add_service(operator)
     }
 
     /// Serves other nodes on `listener` until `shutdown` resolves, with TLS if this node has

@@ -1,12 +1,13 @@
 //! Operator calls beyond the etcd API, as an extension of [`Client`].
 
+use kontiki::kontiki_grpc::operator::{MemberView, NodeState};
 use kontiki_client::{Client, ClientError, Retry};
 
 use crate::proto::kontiki::admin_client::AdminClient;
 use crate::proto::kontiki::{
     ChangeMembersRequest, ChangeMembersResponse, GetLimitsRequest, GetLimitsResponse,
-    InspectRequest, InspectResponse, SetLimitsRequest, SetLimitsResponse,
-    TransferLeadershipRequest, TransferLeadershipResponse,
+    InspectRequest, InspectResponse, InspectedMember, Progress, SetLimitsRequest,
+    SetLimitsResponse, TransferLeadershipRequest, TransferLeadershipResponse,
 };
 
 /// The calls of Kontiki's `Admin` service. Endpoints of other stores reject them as unimplemented.
@@ -97,4 +98,52 @@ impl Admin for Client {
             |channel, request| async move { AdminClient::new(channel).inspect(request).await };
         self.call(Retry::Safe, InspectRequest {}, call).await
     }
+}
+
+/// Converts the engine's description of a node. Names, client URLs and alarms stay empty, because
+/// only the store has them.
+pub(crate) fn inspected(node: &NodeState) -> InspectResponse {
+    InspectResponse {
+        cluster_id: node.cluster,
+        member_id: node.node,
+        role: node.role.clone(),
+        term: node.term,
+        leader: node.leader,
+        base: node.base,
+        last: node.last,
+        durable: node.durable,
+        committed: node.committed,
+        applied: node.applied,
+        snapshot: node.snapshot,
+        repair_target: node.repair_target,
+        is_storage_stalled: node.is_storage_stalled,
+        transferring_to: node.transferring_to,
+        membership_index: node.membership_index,
+        members: node.members.iter().map(inspected_member).collect(),
+        version: node.release.clone(),
+    }
+}
+
+fn inspected_member(member: &MemberView) -> InspectedMember {
+    InspectedMember {
+        id: member.id,
+        peer_urls: peer_urls(&member.address),
+        state: member.state.clone(),
+        priority: member.priority,
+        incarnation: member.incarnation,
+        progress: member.replication.map(|it| Progress {
+            matched: it.matched,
+            is_live: it.is_live,
+            has_caught_up: it.has_caught_up,
+            needs_snapshot: it.needs_snapshot,
+            snapshot_sent_bytes: it.snapshot_sent_bytes,
+            snapshot_len_bytes: it.snapshot_len_bytes,
+        }),
+        ..InspectedMember::default()
+    }
+}
+
+/// Splits the address of a member into its URLs.
+pub(crate) fn peer_urls(address: &str) -> Vec<String> {
+    address.split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect()
 }

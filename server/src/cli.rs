@@ -5,6 +5,7 @@
 
 pub(crate) mod cert;
 mod connect;
+mod embedded;
 mod external;
 mod failure;
 mod import;

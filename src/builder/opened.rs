@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use kontiki_core::{Incarnation, NodeId};
 use kontiki_driver::StateMachine;
+use kontiki_grpc::operator::Access;
 use kontiki_grpc::{ClusterId, GrpcTransport, Identity, Inbound, PeerEvent, PeerTls, Refused};
 use kontiki_storage::{Options, Recovered, Wal};
 use tokio::net::TcpListener;
@@ -15,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::admin::Admin;
 use crate::error::StartError;
 use crate::handle::Handle;
 use crate::meters::Meters;
@@ -89,6 +91,32 @@ impl Opened {
         self,
         machine: S,
     ) -> Result<(Handle<S::Response>, Meters), StartError> {
+        let access = if self.has_open_admin { Access::Anyone } else { Access::Certified };
+        self.start_for(machine, Some(access))
+    }
+
+    /// Starts the node like [`start`](Self::start), but without the admin service on its peer port,
+    /// so that `kontiki status`, `member` and `snapshot` cannot reach it there. Use this for a
+    /// service that has users of its own, if their certificates are from the nodes' authority.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn start_without_admin<S: StateMachine>(
+        self,
+        machine: S,
+    ) -> Result<Handle<S::Response>, StartError> {
+        self.start_for(machine, None).map(|(node, _)| node)
+    }
+
+    /// Starts the node, with an admin service for these operators.
+    fn start_for<S: StateMachine>(
+        self,
+        machine: S,
+        operators: Option<Access>,
+    ) -> Result<(Handle<S::Response>, Meters), StartError> {
         let opened = self.with_snapshot_for(machine.applied(), machine.durable())?;
         let Self { config, incarnation, listeners, others, seeds, tls, .. } = opened;
         let Self { limit, log, recovered, .. } = opened;
@@ -118,9 +146,14 @@ impl Opened {
         let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
         let parts =
             Parts { store: log, snapshots, transport: Arc::clone(&transport), inbox, machine };
+        let admin = Arc::new(Admin::new(cluster.0));
+        if let Some(access) = operators {
+            transport.serve_operators(access, admin.clone());
+        }
         let servers = Servers::start(&transport, listeners);
         let node = runtime::start_with(config, saved, parts, servers.close())?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
+        admin.on_started(&node);
         let stopped = node.stopped();
         tokio::spawn(async move {
             tokio::select! {

@@ -8,12 +8,14 @@ use clap::Args;
 use kontiki_client::tls::{Authority, ClientTls, Connector, Identity, Pem, Protocol};
 use kontiki_client::{Client, ClientUrl, Options, Timeouts, User};
 
+use super::embedded::Group;
 use super::{Failure, seconds};
 
 /// The endpoints and the time limits of a command, and how it proves who it is.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Connect {
-    /// Client addresses of the nodes, comma-separated and tried in this order
+    /// Client addresses of the store, or peer addresses of an embedded group; comma-separated and
+    /// tried in this order
     #[arg(
         long,
         env = "KONTIKI_ENDPOINTS",
@@ -66,6 +68,12 @@ impl Connect {
     pub(super) fn client(&self) -> Result<Client, Failure> {
         let timeouts = Timeouts { dial: self.dial_timeout, command: self.command_timeout };
         Ok(Client::new(self.endpoints.clone(), self.access.options(timeouts)?))
+    }
+
+    /// Returns a client for the same endpoints as an embedded group, which has no users.
+    pub(super) fn group(&self) -> Result<Group, Failure> {
+        let access = Access { user: None, ..self.access.clone() };
+        Self { access, ..self.clone() }.client().map(Group)
     }
 }
 

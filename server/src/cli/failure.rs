@@ -5,6 +5,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use kontiki_client::ClientError;
+use tonic::Code;
 
 /// An error message with the exit code of the process.
 #[derive(Debug)]
@@ -56,6 +57,15 @@ pub(crate) fn print_warning(message: impl Display) {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let advice = match &error {
+            ClientError::Refused(status)
+                if status.code() == Code::Unimplemented && status.message().is_empty() =>
+            {
+                return Self::new(
+                    "the endpoint does not support this command; pass a client address of the \
+                     store. On peer addresses of an embedded group, status, member and snapshot \
+                     save work",
+                );
+            }
             ClientError::Refused(status) => match status.message() {
                 "etcdserver: user name is empty" => "; pass --user",
                 "etcdserver: user name not found" => "; pass --user, or the certificate of a user",

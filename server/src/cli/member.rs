@@ -1,5 +1,8 @@
 //! The command `kontiki member`, with the output of etcdctl where the commands are the same.
 
+mod addresses;
+mod embedded;
+
 use std::process::ExitCode;
 
 use crate::admin::Admin;
@@ -10,8 +13,12 @@ use crate::proto::kontiki::{
     ChangeMembersRequest, MemberChange, NewAddress, NewMember, NewPriority,
 };
 use clap::{Args, Subcommand};
+use kontiki::NodeId;
+use kontiki::membership::Change as GroupChange;
 use serde_json::json;
 
+use self::addresses::PeerAddresses;
+use super::embedded::of_store;
 use super::{Connect, Failure, block_on, show};
 
 #[derive(Subcommand)]
@@ -49,11 +56,12 @@ pub(super) struct ListArgs {
 
 #[derive(Args)]
 pub(super) struct AddArgs {
-    /// Value of --name that the new member will be started with
+    /// Value of --name that the new member will be started with; in an embedded group, its id in
+    /// hexadecimal
     name: String,
-    /// Peer URLs of the new member, comma-separated
+    /// Peer URLs of the new member, comma-separated; in an embedded group also HOST:PORT
     #[arg(long, value_name = "URLS")]
-    peer_urls: UrlList,
+    peer_urls: PeerAddresses,
     /// Keep the member a learner until it is promoted manually
     #[arg(long)]
     learner: bool,
@@ -64,8 +72,8 @@ pub(super) struct AddArgs {
 #[derive(Args)]
 pub(super) struct IdArgs {
     /// Id of the member, as printed by kontiki member list
-    #[arg(value_parser = member_id)]
-    id: u64,
+    #[arg(value_parser = node_id)]
+    id: NodeId,
     #[command(flatten)]
     connect: Connect,
 }
@@ -73,8 +81,8 @@ pub(super) struct IdArgs {
 #[derive(Args)]
 pub(super) struct RemoveArgs {
     /// Id of the member, as printed by kontiki member list
-    #[arg(value_parser = member_id)]
-    id: u64,
+    #[arg(value_parser = node_id)]
+    id: NodeId,
     /// Remove the member even if the remaining voters have no live quorum
     #[arg(long)]
     force: bool,
@@ -85,11 +93,11 @@ pub(super) struct RemoveArgs {
 #[derive(Args)]
 pub(super) struct UpdateArgs {
     /// Id of the member, as printed by kontiki member list
-    #[arg(value_parser = member_id)]
-    id: u64,
-    /// New peer URLs of the member, comma-separated
+    #[arg(value_parser = node_id)]
+    id: NodeId,
+    /// New peer URLs of the member, comma-separated; in an embedded group also HOST:PORT
     #[arg(long, value_name = "URLS")]
-    peer_urls: UrlList,
+    peer_urls: PeerAddresses,
     #[command(flatten)]
     connect: Connect,
 }
@@ -97,13 +105,14 @@ pub(super) struct UpdateArgs {
 #[derive(Args)]
 pub(super) struct ReplaceArgs {
     /// Id of the member to remove, as printed by kontiki member list
-    #[arg(value_parser = member_id)]
-    id: u64,
-    /// Value of --name that the new member will be started with
+    #[arg(value_parser = node_id)]
+    id: NodeId,
+    /// Value of --name that the new member will be started with; in an embedded group, its id in
+    /// hexadecimal
     name: String,
-    /// Peer URLs of the new member, comma-separated
+    /// Peer URLs of the new member, comma-separated; in an embedded group also HOST:PORT
     #[arg(long, value_name = "URLS")]
-    peer_urls: UrlList,
+    peer_urls: PeerAddresses,
     /// Replace the member even if the voters have no live quorum
     #[arg(long)]
     force: bool,
@@ -120,8 +129,8 @@ pub(super) struct CancelArgs {
 #[derive(Args)]
 pub(super) struct PriorityArgs {
     /// Id of the member, as printed by kontiki member list
-    #[arg(value_parser = member_id)]
-    id: u64,
+    #[arg(value_parser = node_id)]
+    id: NodeId,
     /// Priority, 0 to 255
     priority: u8,
     #[command(flatten)]
@@ -140,37 +149,36 @@ pub(super) struct MoveLeaderArgs {
 pub(super) fn run(command: MemberCommand) -> Result<ExitCode, Failure> {
     match command {
         MemberCommand::List(args) => list(&args),
-        MemberCommand::Add(args) => add(args),
+        MemberCommand::Add(args) => add(&args),
         MemberCommand::Remove(RemoveArgs { id, force, connect }) => {
-            change(&connect, vec![Change::Remove(id)], force)?;
-            show(format!("Member {id:x} removed\n").as_bytes())
+            change(&connect, Change::Remove(id.get()), GroupChange::Remove(id), force)?;
+            show(format!("Member {id} removed\n").as_bytes())
         }
-        MemberCommand::Update(UpdateArgs { id, peer_urls, connect }) => {
-            let address = NewAddress { id, peer_urls: url_strings(&peer_urls.0) };
-            change(&connect, vec![Change::SetAddress(address)], false)?;
-            show(format!("Member {id:x} updated: peer URLs {peer_urls}\n").as_bytes())
-        }
+        MemberCommand::Update(args) => update(&args),
         MemberCommand::Promote(IdArgs { id, connect }) => {
-            change(&connect, vec![Change::Promote(id)], false)?;
-            show(format!("Member {id:x} promoted to voter\n").as_bytes())
+            change(&connect, Change::Promote(id.get()), GroupChange::Promote(id), false)?;
+            show(format!("Member {id} promoted to voter\n").as_bytes())
         }
         MemberCommand::Demote(IdArgs { id, connect }) => {
-            change(&connect, vec![Change::Demote(id)], false)?;
-            show(format!("Member {id:x} demoted to learner\n").as_bytes())
+            change(&connect, Change::Demote(id.get()), GroupChange::Demote(id), false)?;
+            show(format!("Member {id} demoted to learner\n").as_bytes())
         }
-        MemberCommand::Replace(args) => replace(args),
+        MemberCommand::Replace(args) => replace(&args),
         MemberCommand::Cancel(CancelArgs { connect }) => {
-            change(&connect, vec![Change::Cancel(true)], false)?;
+            change(&connect, Change::Cancel(true), GroupChange::Cancel, false)?;
             show(b"Pending membership changes cancelled\n")
         }
         MemberCommand::SetPriority(PriorityArgs { id, priority, connect }) => {
-            let new = NewPriority { id, priority: priority.into() };
-            change(&connect, vec![Change::SetPriority(new)], false)?;
-            show(format!("Priority of member {id:x} set to {priority}\n").as_bytes())
+            let new = Change::SetPriority(NewPriority { id: id.get(), priority: priority.into() });
+            change(&connect, new, GroupChange::SetPriority(id, priority), false)?;
+            show(format!("Priority of member {id} set to {priority}\n").as_bytes())
         }
         MemberCommand::MoveLeader(MoveLeaderArgs { id, connect }) => {
-            let client = connect.client()?;
-            let leader = block_on(client.transfer_leadership(id.unwrap_or(0)))??.leader;
+            let to = id.unwrap_or(0);
+            let leader = match of_store(block_on(connect.client()?.transfer_leadership(to))?)? {
+                Some(response) => response.leader,
+                None => embedded::move_leader(&connect, to)?,
+            };
             show(format!("Leadership transferred to member {leader:x}\n").as_bytes())
         }
     }
@@ -178,15 +186,38 @@ pub(super) fn run(command: MemberCommand) -> Result<ExitCode, Failure> {
 
 /// Parses a member id in hexadecimal.
 pub(super) fn member_id(text: &str) -> Result<u64, String> {
-    match u64::from_str_radix(text, 16) {
-        Ok(id) if id != 0 => Ok(id),
-        _ => Err("expected a member id as printed by kontiki member list".to_owned()),
-    }
+    node_id(text).map(NodeId::get)
 }
 
-fn change(connect: &Connect, changes: Vec<Change>, force: bool) -> Result<(), Failure> {
-    block_on(connect.client()?.change_members(request(changes, force)))??;
+fn node_id(text: &str) -> Result<NodeId, String> {
+    let id = u64::from_str_radix(text, 16).ok().and_then(NodeId::new);
+    id.ok_or_else(|| "expected a member id as printed by kontiki member list".to_owned())
+}
+
+/// Makes a change in the form that the endpoints take: that of the store, or of an embedded group.
+fn change(
+    connect: &Connect,
+    store: Change,
+    group: GroupChange,
+    force: bool,
+) -> Result<(), Failure> {
+    let answer = block_on(connect.client()?.change_members(request(vec![store], force)))?;
+    if of_store(answer)?.is_none() {
+        embedded::change(connect, force, |_| vec![group])?;
+    }
     Ok(())
+}
+
+fn update(UpdateArgs { id, peer_urls, connect }: &UpdateArgs) -> Result<ExitCode, Failure> {
+    let group = GroupChange::SetAddress(*id, peer_urls.to_string());
+    match peer_urls.for_store(None, connect)? {
+        Some(urls) => {
+            let address = NewAddress { id: id.get(), peer_urls: url_strings(&urls.0) };
+            change(connect, Change::SetAddress(address), group, false)?;
+        }
+        None => drop(embedded::change(connect, false, |_| vec![group])?),
+    }
+    show(format!("Member {id} updated: peer URLs {peer_urls}\n").as_bytes())
 }
 
 fn request(changes: Vec<Change>, force: bool) -> ChangeMembersRequest {
@@ -195,7 +226,9 @@ fn request(changes: Vec<Change>, force: bool) -> ChangeMembersRequest {
 }
 
 fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
-    let response = block_on(args.connect.client()?.members())??;
+    let Some(response) = of_store(block_on(args.connect.client()?.members())?)? else {
+        return embedded::list(args);
+    };
     if args.json {
         let members: Vec<_> = response.members.iter().map(member_json).collect();
         show(format!("{:#}\n", json!(members)).as_bytes())
@@ -205,27 +238,38 @@ fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
     }
 }
 
-fn add(args: AddArgs) -> Result<ExitCode, Failure> {
+fn add(args: &AddArgs) -> Result<ExitCode, Failure> {
     let AddArgs { name, peer_urls, learner, connect } = args;
-    let request = MemberAddRequest { peer_ur_ls: url_strings(&peer_urls.0), is_learner: learner };
-    let response = block_on(connect.client()?.add_member(request))??;
+    let Some(peer_urls) = peer_urls.for_store(Some(name), connect)? else {
+        return embedded::add(args);
+    };
+    let request = MemberAddRequest { peer_ur_ls: url_strings(&peer_urls.0), is_learner: *learner };
+    let Some(response) = of_store(block_on(connect.client()?.add_member(request))?)? else {
+        return embedded::add(args);
+    };
     let (id, cluster) =
         (response.member.map_or(0, |it| it.id), response.header.map_or(0, |it| it.cluster_id));
     let head = format!("Member {id:x} added to cluster {cluster:x}\n")
-        + &certificate_hint(id, &name, &peer_urls);
-    show((head + &join_variables(id, &name, &peer_urls, &response.members)).as_bytes())
+        + &certificate_hint(id, name, peer_urls);
+    show((head + &join_variables(id, name, peer_urls, &response.members)).as_bytes())
 }
 
-fn replace(args: ReplaceArgs) -> Result<ExitCode, Failure> {
-    let ReplaceArgs { id: old, name, peer_urls, force, connect } = args;
+fn replace(args: &ReplaceArgs) -> Result<ExitCode, Failure> {
+    let ReplaceArgs { id, name, peer_urls, force, connect } = args;
+    let Some(peer_urls) = peer_urls.for_store(Some(name), connect)? else {
+        return embedded::replace(args);
+    };
+    let old = id.get();
     let new = NewMember { id: 0, peer_urls: url_strings(&peer_urls.0) };
-    let request = request(vec![Change::AddVoter(new), Change::Remove(old)], force);
+    let request = request(vec![Change::AddVoter(new), Change::Remove(old)], *force);
     let client = connect.client()?;
     let replacing = async {
         client.change_members(request).await?;
         client.members().await
     };
-    let members = block_on(replacing)??.members;
+    let Some(members) = of_store(block_on(replacing)?)?.map(|list| list.members) else {
+        return embedded::replace(args);
+    };
     let is_new = |member: &&Member| {
         let mut found = member.peer_ur_ls.clone();
         let mut wanted = url_strings(&peer_urls.0);
@@ -236,9 +280,9 @@ fn replace(args: ReplaceArgs) -> Result<ExitCode, Failure> {
     let id = members.iter().find(is_new).map_or(0, |member| member.id);
     let head =
         format!("Member {id:x} added; member {old:x} will be removed when {name} has caught up\n")
-            + &certificate_hint(id, &name, &peer_urls);
+            + &certificate_hint(id, name, peer_urls);
     let others: Vec<Member> = members.into_iter().filter(|member| member.id != old).collect();
-    show((head + &join_variables(id, &name, &peer_urls, &others)).as_bytes())
+    show((head + &join_variables(id, name, peer_urls, &others)).as_bytes())
 }
 
 /// Returns the command that makes the certificate of a member with https URLs.

@@ -47,7 +47,14 @@ pub(super) fn run(args: RecoverArgs) -> Result<ExitCode, Failure> {
     let options = kontiki_storage::Options { state_kept, ..Default::default() };
     let cluster_id = rand::random_range(1..=u64::MAX);
     let forced = force_new_cluster(&dir, cluster_id, &options).map_err(Failure::new)?;
-    show(outcome(&args.data_dir, &forced).as_bytes())
+    let mut text = outcome(&args.data_dir, &forced);
+    // The store keeps its log in a subdirectory.
+    if dir == args.data_dir {
+        text += &format!(
+            "If the node is embedded and sets Builder::cluster_id, change that to {cluster_id:#x}.\n"
+        );
+    }
+    show(text.as_bytes())
 }
 
 /// Describes what would change and what may be lost.

@@ -1,6 +1,8 @@
 //! The command `kontiki status`: prints the status of each endpoint, and of the members as the
 //! leader sees them.
 
+mod embedded;
+
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -8,9 +10,11 @@ use crate::admin::Admin;
 use crate::proto::etcdserverpb::{AlarmType, StatusResponse};
 use crate::proto::kontiki::{InspectResponse, InspectedMember, Progress};
 use clap::Args;
-use kontiki_client::ClientUrl;
+use kontiki::kontiki_grpc::operator::NodeState;
+use kontiki_client::{Client, ClientUrl};
 use serde_json::json;
 
+use super::embedded::{Group, of_store};
 use super::failure::print_error;
 use super::{Align, Connect, Failure, Table, block_on, show};
 
@@ -25,27 +29,32 @@ pub(super) struct StatusArgs {
     connect: Connect,
 }
 
+/// The fields of the JSON output that an embedded node does not have.
+const STORE_FIELDS: [&str; 4] = ["revision", "version", "db_size", "db_size_in_use"];
+
 /// The response of an endpoint.
 struct Answer {
     endpoint: ClientUrl,
     status: StatusResponse,
     /// `None` if the endpoint is not a Kontiki node.
     inspected: Option<InspectResponse>,
+    /// Set if the endpoint is a node of an embedded group.
+    embedded: Option<NodeState>,
 }
 
 pub(super) fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
     let mut answers = Vec::new();
     let mut problems = Vec::new();
     let client = args.connect.client()?;
+    let Group(peers) = args.connect.group()?;
     block_on(async {
-        let statuses = client.statuses().await;
-        for ((endpoint, status), (_, client)) in statuses.into_iter().zip(client.per_endpoint()) {
-            match status {
-                Ok(status) => {
-                    let inspected = client.inspect().await.ok();
-                    answers.push(Answer { endpoint, status, inspected });
-                }
-                Err(error) => problems.push(error.to_string()),
+        let endpoints = client.per_endpoint().zip(peers.per_endpoint());
+        let asking = endpoints
+            .map(|((endpoint, store), (_, peer))| tokio::spawn(ask(endpoint, store, Group(peer))));
+        for asked in asking.collect::<Vec<_>>() {
+            match asked.await.unwrap_or_else(|panic| Err(Failure::new(panic))) {
+                Ok(answer) => answers.push(answer),
+                Err(failure) => problems.push(failure.to_string()),
             }
         }
     })?;
@@ -55,16 +64,36 @@ pub(super) fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
         let statuses: Vec<_> = answers.iter().map(answer_json).collect();
         show(format!("{:#}\n", json!(statuses)).as_bytes())?;
     } else if !answers.is_empty() {
-        let mut text = status_table(&answers).boxed();
-        if let Some(inspected) = best_informed(&answers) {
-            text += &member_table(inspected).boxed();
-        }
-        show(text.as_bytes())?;
+        show(tables(&answers).as_bytes())?;
     }
     for problem in &problems {
         print_error(problem);
     }
     Ok(ExitCode::from(u8::from(!problems.is_empty())))
+}
+
+/// Asks one endpoint as a store, and otherwise as an embedded node.
+async fn ask(endpoint: ClientUrl, store: Client, group: Group) -> Result<Answer, Failure> {
+    if let Some(status) = of_store(store.status().await)? {
+        let inspected = store.inspect().await.ok();
+        return Ok(Answer { endpoint, status, inspected, embedded: None });
+    }
+    match group.inspect().await {
+        Ok(node) => Ok(embedded::answer(endpoint, node)),
+        Err(failure) => Err(Failure::new(format!("{endpoint}: {failure}"))),
+    }
+}
+
+fn tables(answers: &[Answer]) -> String {
+    let has_store = answers.iter().any(|answer| answer.embedded.is_none());
+    let has_embedded = answers.iter().any(|answer| answer.embedded.is_some());
+    let members = best_informed(answers).map(member_table);
+    let tables = [
+        has_store.then(|| status_table(answers)),
+        has_embedded.then(|| embedded::table(answers)),
+        if has_store { members } else { members.map(Table::without_empty_columns) },
+    ];
+    tables.iter().flatten().map(Table::boxed).collect()
 }
 
 /// Returns the problems that the endpoints report, such as a missing leader or a raised alarm, and
@@ -109,7 +138,7 @@ fn best_informed(answers: &[Answer]) -> Option<&InspectResponse> {
     inspected.max_by_key(|it| (it.leader == it.member_id && it.leader != 0, it.term))
 }
 
-fn member_table(inspected: &InspectResponse) -> Table {
+pub(super) fn member_table(inspected: &InspectResponse) -> Table {
     let mut table = Table::new([
         ("MEMBER", Align::Left),
         ("NAME", Align::Left),
@@ -172,7 +201,7 @@ fn status_table(answers: &[Answer]) -> Table {
         ("APPLIED", Align::Right),
         ("ERRORS", Align::Left),
     ]);
-    for Answer { endpoint, status, .. } in answers {
+    for Answer { endpoint, status, .. } in answers.iter().filter(|it| it.embedded.is_none()) {
         let member_id = status.header.as_ref().map_or(0, |header| header.member_id);
         table.row([
             endpoint.to_string(),
@@ -191,9 +220,9 @@ fn status_table(answers: &[Answer]) -> Table {
 }
 
 fn answer_json(answer: &Answer) -> serde_json::Value {
-    let Answer { endpoint, status, inspected } = answer;
+    let Answer { endpoint, status, inspected, embedded } = answer;
     let header = status.header.unwrap_or_default();
-    json!({
+    let mut json = json!({
         "endpoint": endpoint.to_string(),
         "cluster_id": format!("{:x}", header.cluster_id),
         "member_id": format!("{:x}", header.member_id),
@@ -209,7 +238,12 @@ fn answer_json(answer: &Answer) -> serde_json::Value {
         "raft_applied_index": status.raft_applied_index,
         "errors": status.errors,
         "inspected": inspected.as_ref().map(inspected_json),
-    })
+    });
+    if let (Some(node), Some(fields)) = (embedded, json.as_object_mut()) {
+        fields.retain(|name, _| !STORE_FIELDS.contains(&name.as_str()));
+        fields.insert("app".to_owned(), node.app.as_ref().map(embedded::app_json).into());
+    }
+    json
 }
 
 fn inspected_json(inspected: &InspectResponse) -> serde_json::Value {
@@ -228,7 +262,7 @@ fn inspected_json(inspected: &InspectResponse) -> serde_json::Value {
     })
 }
 
-fn member_json(member: &InspectedMember) -> serde_json::Value {
+pub(super) fn member_json(member: &InspectedMember) -> serde_json::Value {
     json!({
         "id": format!("{:x}", member.id),
         "name": member.name,
@@ -284,7 +318,7 @@ mod tests {
             ..Default::default()
         };
         let endpoint = format!("127.0.0.1:{port}").parse().expect("a valid endpoint");
-        Answer { endpoint, status, inspected: None }
+        Answer { endpoint, status, inspected: None, embedded: None }
     }
 
     #[test]

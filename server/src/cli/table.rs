@@ -31,6 +31,17 @@ impl Table {
         self.rows.push(cells);
     }
 
+    /// Removes the columns in which every cell is empty.
+    pub(super) fn without_empty_columns(mut self) -> Self {
+        for at in (0..self.header.len()).rev() {
+            if !self.rows.is_empty() && self.rows.iter().all(|row| row[at].is_empty()) {
+                self.header.remove(at);
+                self.rows.iter_mut().for_each(|row| drop(row.remove(at)));
+            }
+        }
+        self
+    }
+
     /// Returns the table in a frame of `+`, `-` and `|`.
     pub fn boxed(&self) -> String {
         let widths = self.widths();

@@ -1,20 +1,19 @@
 //! The Admin service: operations that etcd's API does not have.
 
-use kontiki::kontiki_core::{AfterLeaving, Member, MemberState, NodeId};
-use kontiki::status::RoleKind;
 use tonic::{Request, Response, Status};
 
 use super::backend::Backend;
-use super::cluster::{member_id, peer_urls};
+use super::cluster::member_id;
 use super::lessor::LeaseQuery;
 use super::refusal;
 use super::wire::from_wire;
+use crate::admin::inspected;
 use crate::proto::kontiki::admin_server::Admin;
 use crate::proto::kontiki::auth_change::Change;
 use crate::proto::kontiki::{
     ChangeMembersRequest, ChangeMembersResponse, GetLimitsRequest, GetLimitsResponse,
-    InspectRequest, InspectResponse, InspectedMember, LeasesRequest, LeasesResponse, Progress,
-    SetLimitsRequest, SetLimitsResponse, TransferLeadershipRequest, TransferLeadershipResponse,
+    InspectRequest, InspectResponse, LeasesRequest, LeasesResponse, SetLimitsRequest,
+    SetLimitsResponse, TransferLeadershipRequest, TransferLeadershipResponse,
 };
 
 impl Admin for Backend {
@@ -92,82 +91,15 @@ impl Admin for Backend {
         request: Request<InspectRequest>,
     ) -> Result<Response<InspectResponse>, Status> {
         self.require_user(&request).await?;
-        let status = self.node.status();
-        let members = &status.members;
-        Ok(Response::new(InspectResponse {
-            cluster_id: self.cluster_id,
-            member_id: status.id.get(),
-            role: self.role(&status).to_owned(),
-            term: status.leadership.term.0,
-            leader: status.leadership.leader.map_or(0, NodeId::get),
-            base: status.base.0,
-            last: status.last.0,
-            durable: status.durable.0,
-            committed: status.committed.0,
-            applied: status.applied.0,
-            snapshot: status.snapshot.0,
-            repair_target: status.repair_target.map(|repair_target| repair_target.last.index.0),
-            is_storage_stalled: status.is_storage_stalled,
-            transferring_to: status.transferring_to.map_or(0, NodeId::get),
-            membership_index: members.index.0,
-            members: members
-                .membership
-                .members()
-                .iter()
-                .map(|it| self.inspected(it, &status))
-                .collect(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-        }))
-    }
-}
-
-impl Backend {
-    fn role(&self, status: &kontiki::status::Status) -> &'static str {
-        match status.leadership.role {
-            RoleKind::Leader => "leader",
-            RoleKind::Follower if status.members.membership.is_learner(self.id) => "learner",
-            RoleKind::Follower => "follower",
-            RoleKind::PreCandidate | RoleKind::Candidate => "candidate",
+        let mut node = inspected(&kontiki::admin::describe(self.cluster_id, &self.node.status()));
+        let alarms = self.reader.alarms();
+        for member in &mut node.members {
+            let said = self.reader.members().get(&member.id).cloned().unwrap_or_default();
+            let own = alarms.iter().filter(|alarm| alarm.member_id == member.id);
+            member.name = said.name;
+            member.client_urls = said.client_urls;
+            member.alarms = own.map(|alarm| alarm.alarm().as_str_name().to_owned()).collect();
         }
-    }
-
-    fn inspected(&self, member: &Member, status: &kontiki::status::Status) -> InspectedMember {
-        let said = self.reader.members().get(&member.id.get()).cloned().unwrap_or_default();
-        let peer = status.peers.iter().find(|peer| peer.id == member.id);
-        let progress = peer.map(|peer| Progress {
-            matched: peer.matched.0,
-            is_live: peer.is_live,
-            has_caught_up: peer.keeps_up,
-            needs_snapshot: peer.needs_snapshot,
-            snapshot_sent_bytes: peer.snapshot.map_or(0, |snapshot| snapshot.sent_bytes),
-            snapshot_len_bytes: peer.snapshot.map_or(0, |snapshot| snapshot.len_bytes),
-        });
-        let alarms = self.reader.alarms().into_iter();
-        let alarms = alarms.filter(|alarm| alarm.member_id == member.id.get());
-        InspectedMember {
-            id: member.id.get(),
-            name: said.name,
-            peer_urls: peer_urls(&member.address),
-            client_urls: said.client_urls,
-            state: state(member.state).to_owned(),
-            priority: member.priority.into(),
-            incarnation: member.incarnation.map_or(0, |disk| disk.get()),
-            progress,
-            alarms: alarms.map(|alarm| alarm.alarm().as_str_name().to_owned()).collect(),
-        }
-    }
-}
-
-/// Returns a readable name of a member's state.
-fn state(state: MemberState) -> &'static str {
-    match state {
-        MemberState::Learner { promote: false } => "learner",
-        MemberState::Learner { promote: true } => "learner, to vote",
-        MemberState::Voter { retiring: None } => "voter",
-        MemberState::Voter { retiring: Some(AfterLeaving::Removed) } => "voter, to be removed",
-        MemberState::Voter { retiring: Some(AfterLeaving::Learner) } => "voter, to be learner",
-        MemberState::Joining => "joining",
-        MemberState::Leaving(AfterLeaving::Removed) => "leaving",
-        MemberState::Leaving(AfterLeaving::Learner) => "leaving, to be learner",
+        Ok(Response::new(node))
     }
 }

@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::backend::Backend;
 use super::refusal;
+use crate::admin::peer_urls;
 use crate::config::{HttpUrl, UrlList};
 use crate::proto::etcdserverpb::cluster_server::Cluster;
 use crate::proto::etcdserverpb::{
@@ -119,11 +120,6 @@ impl Cluster for Backend {
 /// Parses a member id, which is never zero.
 pub(super) fn member_id(id: u64) -> Result<NodeId, Status> {
     NodeId::new(id).ok_or_else(|| Status::not_found("etcdserver: member not found"))
-}
-
-/// Splits the address of a member into its URLs.
-pub(super) fn peer_urls(address: &str) -> Vec<String> {
-    address.split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect()
 }
 
 /// Parses peer URLs. There must be at least one, without duplicates, and other members must be able

@@ -200,7 +200,8 @@ async fn run_once(
     let (lessor, lease_requests) = Lessor::new(reader.clone(), config.lease_checkpoint_interval);
     let checks = Arc::new(Checks::new(is_rebuilding));
     let machine = Machine { store, lessor: lessor.clone(), checks: Arc::clone(&checks) };
-    let node = opened.start(machine)?;
+    // The admin service of the peer port would bypass users and roles.
+    let node = opened.start_without_admin(machine)?;
     if let Some(warning) = alone_warning(&config, &node.membership().current().membership) {
         tracing::warn!("{warning}");
     }

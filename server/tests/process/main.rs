@@ -22,6 +22,7 @@ mod corruption;
 mod damage;
 mod demonstration;
 mod disks;
+mod embedded;
 mod endpoints;
 mod failover;
 mod files;

@@ -1,0 +1,193 @@
+//! The admin service of the peer port, through which the command line operates a node.
+//!
+//! The service is off until [`GrpcTransport::serve_operators`] is called. It checks the caller,
+//! validates the request, and passes it to the [`Operated`] node. A request has at most 64 KiB, and
+//! at most 32 connections of operators are open.
+//!
+//! This module connects the engine and the command line, and is not part of the stable API.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use kontiki_core::{Change, ChangeSet, Index, NodeId};
+pub use tonic::async_trait;
+use tonic::{Request, Response, Status};
+
+use crate::caller::{Caller, OPERATORS_MAX};
+use crate::proto::operator_server::Operator;
+pub use crate::proto::{
+    AppState, InspectRequest, MemberView, NodeState, Replication, TransferRequest,
+    operator_client::OperatorClient,
+};
+use crate::shared::Shared;
+use crate::transport::GrpcTransport;
+use crate::{address, admin, proto};
+
+/// The size limit of a request.
+pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+/// A node that executes the calls of operators.
+#[async_trait]
+pub trait Operated: Send + Sync + 'static {
+    /// Returns the state of the node.
+    fn inspect(&self) -> Result<NodeState, Failure>;
+
+    /// Changes the members, and returns the index of the new configuration.
+    async fn change_members(&self, set: ChangeSet) -> Result<Index, Failure>;
+
+    /// Transfers leadership, and returns the new leader.
+    async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, Failure>;
+}
+
+/// A failed call, with a message for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Failure {
+    /// The call was not executed.
+    Refused(String),
+    /// The call may have been executed. If it changes nothing, another node may answer it.
+    Unavailable(String),
+}
+
+/// The callers that may operate a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Access {
+    /// Callers with a certificate of the nodes' authority.
+    Certified,
+    /// All callers that can connect.
+    Anyone,
+}
+
+/// Returns the request for [`OperatorClient::change_members`].
+pub fn change_request(set: ChangeSet) -> proto::ChangeSet {
+    admin::encode_set(set)
+}
+
+impl GrpcTransport {
+    /// Turns the admin service on. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn serve_operators(&self, access: Access, node: Arc<dyn Operated>) {
+        self.shared.operated.0.get_or_init(|| (access, node));
+    }
+}
+
+/// The node behind the service, once it is set.
+#[derive(Default)]
+pub(crate) struct OperatedNode(OnceLock<(Access, Arc<dyn Operated>)>);
+
+impl fmt::Debug for OperatedNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("OperatedNode").field(&self.0.get().map(|(access, _)| access)).finish()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct OperatorService {
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl OperatorService {
+    /// Returns the node if the caller may operate it.
+    fn admit<T>(&self, request: &Request<T>) -> Result<&dyn Operated, Status> {
+        let Some((access, node)) = self.shared.operated.0.get() else {
+            return Err(Status::permission_denied(
+                "this peer address has no admin service; for the store, pass a client address in \
+                 --endpoints",
+            ));
+        };
+        let caller = Caller::of(request);
+        // Without an authority, a certificate proves nothing.
+        let has_authority =
+            self.shared.config.tls.as_ref().is_some_and(|it| it.authority.is_some());
+        let is_certified = has_authority && caller.is_some_and(|it| it.certificate.is_some());
+        if *access == Access::Certified && !is_certified {
+            return Err(Status::permission_denied(match has_authority {
+                true => {
+                    "this address of the node is not encrypted, so it takes no admin commands; use \
+                     an https address with --cacert, --cert and --key, or start the node with \
+                     Builder::admin_without_tls() if you trust everyone who can connect to it"
+                }
+                false => {
+                    "this node takes no admin commands, because it cannot check certificates; start \
+                     it with Builder::tls and an authority, and pass --cacert, --cert and --key, or \
+                     start it with Builder::admin_without_tls() if you trust everyone who can \
+                     connect to it"
+                }
+            }));
+        }
+        if caller.is_some_and(|caller| !caller.accept_operator()) {
+            return Err(Status::resource_exhausted(format!(
+                "this node has {OPERATORS_MAX} connections of operators; close one, or try again later"
+            )));
+        }
+        Ok(&**node)
+    }
+
+    /// Rejects addresses that this node could not connect to.
+    fn check_addresses(&self, set: &ChangeSet) -> Result<(), Status> {
+        for change in &set.changes {
+            let address = match change {
+                Change::AddVoter(new) | Change::AddLearner(new) => &new.address,
+                Change::SetAddress(_, address) => address,
+                _ => continue,
+            };
+            address::parse_all(address, self.shared.tls.is_some()).map_err(|reason| {
+                Status::invalid_argument(format!(
+                    "invalid member address {address:?}: {reason}; write it as host:port"
+                ))
+            })?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Operator for OperatorService {
+    async fn inspect(
+        &self,
+        request: Request<InspectRequest>,
+    ) -> Result<Response<NodeState>, Status> {
+        Ok(Response::new(self.admit(&request)?.inspect()?))
+    }
+
+    async fn change_members(
+        &self,
+        request: Request<proto::ChangeSet>,
+    ) -> Result<Response<proto::MembersChanged>, Status> {
+        let node = self.admit(&request)?;
+        log(&request, "change members");
+        let set = admin::decode_set(request.into_inner());
+        let set = set.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        self.check_addresses(&set)?;
+        let index = node.change_members(set).await?.0;
+        Ok(Response::new(proto::MembersChanged { index }))
+    }
+
+    async fn transfer_leadership(
+        &self,
+        request: Request<TransferRequest>,
+    ) -> Result<Response<proto::LeadershipTransferred>, Status> {
+        let node = self.admit(&request)?;
+        log(&request, "transfer leadership");
+        let leader = node.transfer_leadership(NodeId::new(request.get_ref().to)).await?.get();
+        Ok(Response::new(proto::LeadershipTransferred { leader }))
+    }
+}
+
+/// Logs the origin of a call that changes the group or reads its state.
+fn log<T>(request: &Request<T>, call: &str) {
+    let caller = Caller::of(request);
+    let remote = caller.and_then(|it| it.remote).map(|it| it.to_string());
+    let name = caller.and_then(|it| it.certificate.as_ref()?.common_name());
+    tracing::info!(call, remote, name, "admin call");
+}
+
+impl From<Failure> for Status {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Refused(message) => Self::failed_precondition(message),
+            Failure::Unavailable(message) => Self::unavailable(message),
+        }
+    }
+}

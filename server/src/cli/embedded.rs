@@ -1,0 +1,66 @@
+//! The client for embedded groups, whose nodes have an admin service on their peer ports.
+//!
+//! A command first sends the store's call. A peer port rejects that as unimplemented, without
+//! executing it, and the command then uses a [`Group`].
+
+use kontiki::kontiki_core::ChangeSet;
+use kontiki::kontiki_grpc::operator::{
+    InspectRequest, NodeState, OperatorClient, TransferRequest, change_request,
+};
+use kontiki_client::{Client, ClientError, Retry};
+use tonic::Code;
+
+use super::Failure;
+
+/// Returns the answer of a store, or `None` if the endpoint is of another kind.
+pub(super) fn of_store<T>(answer: Result<T, ClientError>) -> Result<Option<T>, Failure> {
+    match answer {
+        Err(ClientError::Refused(status)) if status.code() == Code::Unimplemented => Ok(None),
+        answer => Ok(Some(answer?)),
+    }
+}
+
+/// The peer addresses of an embedded group.
+pub(super) struct Group(pub(super) Client);
+
+impl Group {
+    /// Returns the state of the first node that answers. Later calls go to the same node.
+    pub(super) async fn inspect(&self) -> Result<NodeState, Failure> {
+        let call =
+            |channel, request| async move { OperatorClient::new(channel).inspect(request).await };
+        self.0.call(Retry::Safe, InspectRequest {}, call).await.map_err(failure)
+    }
+
+    pub(super) async fn change_members(&self, set: ChangeSet) -> Result<(), Failure> {
+        let call = |channel, request| async move {
+            OperatorClient::new(channel).change_members(request).await
+        };
+        self.0.call(Retry::Never, change_request(set), call).await.map(drop).map_err(failure)
+    }
+
+    /// Transfers leadership to `to`, or to the most suitable member if it is zero. Returns the new
+    /// leader.
+    pub(super) async fn transfer_leadership(&self, to: u64) -> Result<u64, Failure> {
+        let call = |channel, request| async move {
+            OperatorClient::new(channel).transfer_leadership(request).await
+        };
+        let answer = self.0.call(Retry::Never, TransferRequest { to }, call).await;
+        Ok(answer.map_err(failure)?.leader)
+    }
+}
+
+fn failure(error: ClientError) -> Failure {
+    match error {
+        ClientError::Refused(status) if status.code() == Code::Unimplemented => Failure::new(
+            "the endpoint does not support this command; pass a client address of the store, or a \
+             peer address of an embedded node. Upgrade a node that runs an older release of \
+             Kontiki, and use etcdctl for etcd",
+        ),
+        ClientError::Refused(status) => Failure::new(status.message()),
+        ClientError::Unknown { endpoint, status } => Failure::new(format!(
+            "{endpoint}: {status}\nthe request may have been executed; run kontiki status before \
+             you retry it"
+        )),
+        ClientError::Unreachable(_) => Failure::new(error),
+    }
+}

@@ -1,0 +1,93 @@
+//! The command `kontiki member` on an embedded group. Its members have no names, and the operator
+//! chooses their ids.
+
+use std::process::ExitCode;
+
+use kontiki::NodeId;
+use kontiki::kontiki_grpc::operator::NodeState;
+use kontiki::membership::{Change, ChangeSet, NewMember};
+use serde_json::json;
+
+use super::{AddArgs, ListArgs, PeerAddresses, ReplaceArgs, node_id};
+use crate::admin::inspected;
+use crate::cli::status::{member_json, member_table};
+use crate::cli::{Connect, Failure, block_on, show};
+
+pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
+    let inspected = inspected(&block_on(args.connect.group()?.inspect())??);
+    if args.json {
+        let members: Vec<_> = inspected.members.iter().map(member_json).collect();
+        return show(format!("{:#}\n", json!(members)).as_bytes());
+    }
+    show(member_table(&inspected).without_empty_columns().boxed().as_bytes())
+}
+
+pub(super) fn add(args: &AddArgs) -> Result<ExitCode, Failure> {
+    let id = new_id(&args.name)?;
+    let node = change(&args.connect, false, |node| {
+        let new = NewMember { id, address: spelled_as_known(&args.peer_urls, node) };
+        vec![if args.learner { Change::AddLearner(new) } else { Change::AddVoter(new) }]
+    })?;
+    let head = format!("Member {id} added to cluster {:x}\n", node.cluster);
+    show((head + &how_to_start(id, &node, None)).as_bytes())
+}
+
+pub(super) fn replace(args: &ReplaceArgs) -> Result<ExitCode, Failure> {
+    let (old, id) = (args.id, new_id(&args.name)?);
+    let node = change(&args.connect, args.force, |node| {
+        let new = NewMember { id, address: spelled_as_known(&args.peer_urls, node) };
+        vec![Change::AddVoter(new), Change::Remove(old)]
+    })?;
+    let head = format!("Member {id} added; member {old} will be removed when {id} has caught up\n");
+    show((head + &how_to_start(id, &node, Some(old))).as_bytes())
+}
+
+/// Makes the changes that `decide` returns for the state of a node. Returns that state.
+pub(super) fn change(
+    connect: &Connect,
+    force: bool,
+    decide: impl FnOnce(&NodeState) -> Vec<Change>,
+) -> Result<NodeState, Failure> {
+    let group = connect.group()?;
+    block_on(async {
+        // This call may be retried, so it finds a working node for the change, which may not.
+        let node = group.inspect().await?;
+        group.change_members(ChangeSet { changes: decide(&node), expected: None, force }).await?;
+        Ok(node)
+    })?
+}
+
+pub(super) fn move_leader(connect: &Connect, to: u64) -> Result<u64, Failure> {
+    let group = connect.group()?;
+    block_on(async {
+        group.inspect().await?;
+        group.transfer_leadership(to).await
+    })?
+}
+
+fn new_id(name: &str) -> Result<NodeId, Failure> {
+    node_id(name).map_err(|_| {
+        Failure::usage(format!(
+            "members of an embedded group have no names; instead of {name:?}, pass the id of the \
+             new member in hexadecimal"
+        ))
+    })
+}
+
+/// Returns the address as the membership spells it, if a member has it with or without a scheme.
+/// The group compares addresses as text.
+fn spelled_as_known(addresses: &PeerAddresses, node: &NodeState) -> String {
+    let given = addresses.to_string();
+    let plain = |text: &str| text.replace("https://", "").replace("http://", "").replace('/', "");
+    let known =
+        node.members.iter().find(|it| plain(&it.address).eq_ignore_ascii_case(&plain(&given)));
+    known.map_or(given, |member| member.address.clone())
+}
+
+/// Returns the call that starts the new member.
+fn how_to_start(id: NodeId, node: &NodeState, replaced: Option<NodeId>) -> String {
+    let others = node.members.iter().filter(|member| NodeId::new(member.id) != replaced);
+    let others: Vec<&str> = others.map(|member| member.address.as_str()).collect();
+    // The builder takes a number, which people write in decimal.
+    format!("Start it with an empty data directory: Node::builder({}).join({others:?})\n", id.get())
+}

@@ -1,0 +1,71 @@
+//! The command line on embedded groups. The nodes run in the process of the test.
+
+mod access;
+mod group;
+mod members;
+
+use kontiki::StopReason;
+
+use self::group::{Group, Sum, kontiki};
+use crate::kit::with_deadline;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_shows_every_node_and_fails_if_one_is_down() {
+    let group = Group::start(3).await;
+    let text = group.run(&["status"]).await.succeeded();
+    for address in &group.addresses {
+        assert!(text.contains(&format!("| {address} |")), "{text}");
+    }
+    assert!(text.contains("| follower |") && text.contains("CAUGHT UP"), "{text}");
+    assert!(!text.contains("DB SIZE") && !text.contains("ALARMS"), "{text}");
+
+    // Users are for the store, and may be set in the environment.
+    let json = group.run(&["status", "--json", "--user=root:secret"]).await.succeeded();
+    let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+    assert_eq!(json[1]["member_id"], "2");
+    assert_eq!(json[1]["inspected"]["members"][2]["peer_urls"][0], group.addresses[2]);
+    let version = group.nodes[1].status().app.map(|app| app.version);
+    assert_eq!(json[1]["app"]["version"], serde_json::json!(version));
+    assert!(json[1].get("db_size").is_none(), "{json}");
+
+    group.run(&["get", "key"]).await.failed(1, "pass a client address of the store");
+
+    group.nodes[2].shutdown().await;
+    let ran = group.run(&["status"]).await;
+    assert!(ran.stdout.contains(&group.addresses[0]), "{ran:?}");
+    ran.failed(1, &group.addresses[2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_admin_service_does_not_keep_a_node_running() {
+    let mut group = Group::start(1).await;
+    group.run(&["status"]).await.succeeded();
+    let stopped = group.nodes[0].stopped();
+    group.nodes.clear();
+    assert_eq!(with_deadline("the node stops", stopped).await, StopReason::Shutdown);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recover_makes_a_group_of_the_survivor() {
+    let group = Group::start(3).await;
+    group.nodes[0].execute(5).await.expect("executed");
+    group.nodes[0].snapshot().await.expect("a snapshot");
+    group.nodes[0].execute(2).await.expect("executed");
+    let dir = format!("--data-dir={}", group.data_dir(1).display());
+    let recover = ["recover", "--force-new-cluster", &dir, "--accept-that-data-may-be-lost"];
+    kontiki(&recover).await.failed(1, "stop");
+    for node in &group.nodes {
+        node.shutdown().await;
+    }
+    let text = kontiki(&recover).await.succeeded();
+    assert!(
+        text.contains("Removed members: 2, 3") && text.contains("Builder::cluster_id"),
+        "{text}"
+    );
+
+    let survivor = group.founder(1).start(Sum::default()).await.expect("starts");
+    assert_eq!(survivor.execute(1).await, Ok(8));
+    let endpoint = format!("--endpoints={}", group.addresses[0]);
+    let members = kontiki(&["member", "list", &endpoint]).await.succeeded();
+    assert!(!members.contains(&group.addresses[1]), "{members}");
+}

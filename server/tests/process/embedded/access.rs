@@ -1,0 +1,107 @@
+//! The callers that the admin service of a peer port accepts.
+
+use kontiki::{Builder, Node, PeerTls};
+
+use super::group::{Group, Sum, free_address, kontiki};
+use crate::kit::certificates::Issuer;
+use crate::kit::until;
+
+/// One command for each call of the service.
+const COMMANDS: [&[&str]; 3] =
+    [&["status"], &["member", "set-priority", "1", "9"], &["member", "move-leader"]];
+
+async fn start(builder: Builder) -> Node<Sum> {
+    let node = builder.start(Sum::default()).await.expect("starts");
+    until("the node serves", async || node.read(|_| ()).await.ok()).await;
+    node
+}
+
+async fn assert_refused(endpoint: &str, flags: &[String], message: &str) {
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    for command in COMMANDS {
+        kontiki(&[command, &["--endpoints", endpoint], &flags].concat()).await.failed(1, message);
+    }
+}
+
+/// Writes the certificates of a node, an operator and a stranger, and returns those of the node.
+fn certificates(group: &Group) -> PeerTls {
+    let (dir, issuer) = (group.dir.path(), Issuer::new("ca"));
+    issuer.write_own(dir, "ca");
+    issuer.write(dir, "node", &["127.0.0.1"]);
+    issuer.write(dir, "operator", &[]);
+    Issuer::new("other").write(dir, "stranger", &[]);
+    PeerTls::files(dir.join("ca.crt"), dir.join("node.crt"), dir.join("node.key"))
+}
+
+/// Returns `--cacert`, `--cert` and `--key` for this holder of a certificate.
+fn flags(group: &Group, name: &str) -> [String; 3] {
+    let dir = group.dir.path().display();
+    [
+        format!("--cacert={dir}/ca.crt"),
+        format!("--cert={dir}/{name}.crt"),
+        format!("--key={dir}/{name}.key"),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_tls_a_node_refuses_and_says_what_to_do() {
+    let group = Group::planned(1);
+    let _node = start(group.builder(1).members([(1, &group.addresses[0])])).await;
+    assert_refused(&group.addresses[0], &[], "Builder::admin_without_tls()").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_tls_a_caller_needs_a_certificate_of_the_authority() {
+    let group = Group::planned(1);
+    let (address, plain) = (&group.addresses[0], format!("http://{}", free_address()));
+    let builder = group.builder(1).members([(1, address)]).tls(certificates(&group));
+    let _node = start(builder.listen(address).listen(&plain)).await;
+
+    let operator = flags(&group, "operator");
+    let [cacert, cert, key] = &operator;
+    group.run(&["status", cacert, cert, key]).await.succeeded();
+    group.run(&["member", "set-priority", "1", "3", cacert, cert, key]).await.succeeded();
+    assert_refused(&plain, &operator, "this address of the node is not encrypted").await;
+    // The text depends on whether the TLS alert arrives before the connection is closed.
+    for flags in [&operator[..1], &flags(&group, "stranger")] {
+        let flags = [flags, &["--command-timeout=0.3".to_owned()]].concat();
+        assert_refused(address, &flags, address).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_counts_for_nothing_without_an_authority() {
+    let group = Group::planned(1);
+    let tls = PeerTls { authority: None, ..certificates(&group) };
+    let _node = start(group.builder(1).members([(1, &group.addresses[0])]).tls(tls)).await;
+    let flags = flags(&group, "operator");
+    assert_refused(&group.addresses[0], &flags, "it cannot check certificates").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_peer_port_of_the_store_has_no_admin_service() {
+    let group = Group::planned(1);
+    certificates(&group);
+    let dir = group.dir.path().display();
+    let (peer, client) = (format!("https://{}", group.addresses[0]), free_address());
+    let mut serve = tokio::process::Command::from(crate::kit::command());
+    serve.kill_on_drop(true).stderr(std::process::Stdio::null()).args([
+        "serve".to_owned(),
+        format!("--data-dir={dir}/store"),
+        format!("--listen-client-urls=http://{client}"),
+        format!("--listen-peer-urls={peer}"),
+        format!("--initial-advertise-peer-urls={peer}"),
+        format!("--peer-trusted-ca-file={dir}/ca.crt"),
+        format!("--peer-cert-file={dir}/node.crt"),
+        format!("--peer-key-file={dir}/node.key"),
+    ]);
+    let mut store = serve.spawn().expect("the binary runs");
+    let status =
+        async || kontiki(&["status", "--endpoints", &client]).await.code.filter(|it| *it == 0);
+    until("the store serves", status).await;
+
+    assert_refused(&peer, &flags(&group, "operator"), "for the store, pass a client address").await;
+    let add = ["member", "add", "2", "--peer-urls", &free_address(), "--endpoints", &client];
+    kontiki(&add).await.failed(2, "write it as http://HOST:PORT");
+    store.kill().await.expect("killed");
+}
