@@ -3,9 +3,11 @@
 //! The store describes its nodes with the same function. This module is public only for that
 //! purpose, and is not part of the stable API.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
-use kontiki_core::{AfterLeaving, ChangeError, ChangeSet, Index, Member, MemberState, NodeId};
+use kontiki_core::{
+    AfterLeaving, ChangeError, ChangeSet, Index, Member, MemberState, NodeId, SnapshotSource,
+};
 use kontiki_grpc::operator::{
     AppState, Failure, MemberView, NodeState, Operated, Replication, async_trait,
 };
@@ -13,6 +15,7 @@ use tokio::time::timeout_at;
 
 use crate::error::{ChangeMembershipError, TransferLeadershipError};
 use crate::handle::{Handle, WeakHandle};
+use crate::reads::Consistency;
 use crate::status::{AppStatus, PeerStatus, Status};
 
 /// The node behind the admin service. It does not keep the node running.
@@ -67,6 +70,16 @@ impl<R: Send + 'static> Operated for Admin<R> {
             E::TimedOut | E::Stopped => Failure::Unavailable(error.to_string()),
             _ => Failure::Refused(error.to_string()),
         })
+    }
+
+    async fn catch_up(&self) -> Result<(), Failure> {
+        let read = self.node()?.read(Consistency::Linearizable).await;
+        read.map(drop).map_err(|error| Failure::Unavailable(error.to_string()))
+    }
+
+    async fn snapshot(&self) -> Result<Arc<dyn SnapshotSource>, Failure> {
+        let link = self.node()?.link();
+        link.backup_source().await.map_err(|error| Failure::Unavailable(error.to_string()))
     }
 }
 

@@ -6,18 +6,22 @@
 //!
 //! This module connects the engine and the command line, and is not part of the stable API.
 
+mod backup;
+
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use kontiki_core::{Change, ChangeSet, Index, NodeId};
+use kontiki_core::{Change, ChangeSet, Index, NodeId, SnapshotSource};
+use tokio::sync::Semaphore;
 pub use tonic::async_trait;
 use tonic::{Request, Response, Status};
 
+use self::backup::BACKUPS_MAX;
 use crate::caller::{Caller, OPERATORS_MAX};
 use crate::proto::operator_server::Operator;
 pub use crate::proto::{
-    AppState, InspectRequest, MemberView, NodeState, Replication, TransferRequest,
-    operator_client::OperatorClient,
+    AppState, BackupPart, BackupRequest, InspectRequest, MemberView, NodeState, Replication,
+    TransferRequest, operator_client::OperatorClient,
 };
 use crate::shared::Shared;
 use crate::transport::GrpcTransport;
@@ -37,6 +41,12 @@ pub trait Operated: Send + Sync + 'static {
 
     /// Transfers leadership, and returns the new leader.
     async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, Failure>;
+
+    /// Waits until the node has every acknowledged command. Ends within the call timeout.
+    async fn catch_up(&self) -> Result<(), Failure>;
+
+    /// Takes a snapshot with every acknowledged command, for a backup. This may take long.
+    async fn snapshot(&self) -> Result<Arc<dyn SnapshotSource>, Failure>;
 }
 
 /// A failed call, with a message for the operator.
@@ -68,17 +78,25 @@ impl GrpcTransport {
     /// Turns the admin service on. Only the first call has an effect.
     #[doc(hidden)]
     pub fn serve_operators(&self, access: Access, node: Arc<dyn Operated>) {
-        self.shared.operated.0.get_or_init(|| (access, node));
+        let backups = Arc::new(Semaphore::new(BACKUPS_MAX));
+        self.shared.operated.0.get_or_init(|| Served { access, node, backups });
     }
 }
 
 /// The node behind the service, once it is set.
 #[derive(Default)]
-pub(crate) struct OperatedNode(OnceLock<(Access, Arc<dyn Operated>)>);
+pub(crate) struct OperatedNode(OnceLock<Served>);
+
+struct Served {
+    access: Access,
+    node: Arc<dyn Operated>,
+    /// A permit for each backup that may still begin.
+    backups: Arc<Semaphore>,
+}
 
 impl fmt::Debug for OperatedNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("OperatedNode").field(&self.0.get().map(|(access, _)| access)).finish()
+        f.debug_tuple("OperatedNode").field(&self.0.get().map(|served| served.access)).finish()
     }
 }
 
@@ -89,8 +107,8 @@ pub(crate) struct OperatorService {
 
 impl OperatorService {
     /// Returns the node if the caller may operate it.
-    fn admit<T>(&self, request: &Request<T>) -> Result<&dyn Operated, Status> {
-        let Some((access, node)) = self.shared.operated.0.get() else {
+    fn admit<T>(&self, request: &Request<T>) -> Result<&Served, Status> {
+        let Some(served) = self.shared.operated.0.get() else {
             return Err(Status::permission_denied(
                 "this peer address has no admin service; for the store, pass a client address in \
                  --endpoints",
@@ -101,7 +119,7 @@ impl OperatorService {
         let has_authority =
             self.shared.config.tls.as_ref().is_some_and(|it| it.authority.is_some());
         let is_certified = has_authority && caller.is_some_and(|it| it.certificate.is_some());
-        if *access == Access::Certified && !is_certified {
+        if served.access == Access::Certified && !is_certified {
             return Err(Status::permission_denied(match has_authority {
                 true => {
                     "this address of the node is not encrypted, so it takes no admin commands; use \
@@ -121,7 +139,7 @@ impl OperatorService {
                 "this node has {OPERATORS_MAX} connections of operators; close one, or try again later"
             )));
         }
-        Ok(&**node)
+        Ok(served)
     }
 
     /// Rejects addresses that this node could not connect to.
@@ -144,18 +162,20 @@ impl OperatorService {
 
 #[async_trait]
 impl Operator for OperatorService {
+    type BackupStream = backup::Parts;
+
     async fn inspect(
         &self,
         request: Request<InspectRequest>,
     ) -> Result<Response<NodeState>, Status> {
-        Ok(Response::new(self.admit(&request)?.inspect()?))
+        Ok(Response::new(self.admit(&request)?.node.inspect()?))
     }
 
     async fn change_members(
         &self,
         request: Request<proto::ChangeSet>,
     ) -> Result<Response<proto::MembersChanged>, Status> {
-        let node = self.admit(&request)?;
+        let node = &self.admit(&request)?.node;
         log(&request, "change members");
         let set = admin::decode_set(request.into_inner());
         let set = set.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -168,10 +188,28 @@ impl Operator for OperatorService {
         &self,
         request: Request<TransferRequest>,
     ) -> Result<Response<proto::LeadershipTransferred>, Status> {
-        let node = self.admit(&request)?;
+        let node = &self.admit(&request)?.node;
         log(&request, "transfer leadership");
         let leader = node.transfer_leadership(NodeId::new(request.get_ref().to)).await?.get();
         Ok(Response::new(proto::LeadershipTransferred { leader }))
+    }
+
+    async fn backup(
+        &self,
+        request: Request<BackupRequest>,
+    ) -> Result<Response<backup::Parts>, Status> {
+        let Served { node, backups, .. } = self.admit(&request)?;
+        log(&request, "backup");
+        let permit = Arc::clone(backups).try_acquire_owned().map_err(|_| {
+            Status::resource_exhausted(format!(
+                "this node is sending {BACKUPS_MAX} backups already; try again when one has ended"
+            ))
+        })?;
+        // Fail before the response begins, so that the caller can try another node.
+        node.catch_up().await?;
+        let Shared { identity, config, .. } = &*self.shared;
+        let stall_timeout = config.snapshot_stall_timeout;
+        Ok(Response::new(backup::send(identity.node, Arc::clone(node), stall_timeout, permit)))
     }
 }
 

@@ -8,6 +8,7 @@ mod duplicates;
 mod handshake;
 mod impersonation;
 mod members;
+mod operators;
 mod questions;
 mod snapshots;
 mod streams;

@@ -5,10 +5,11 @@
 
 use kontiki::kontiki_core::ChangeSet;
 use kontiki::kontiki_grpc::operator::{
-    InspectRequest, NodeState, OperatorClient, TransferRequest, change_request,
+    BackupPart, BackupRequest, InspectRequest, NodeState, OperatorClient, TransferRequest,
+    change_request,
 };
 use kontiki_client::{Client, ClientError, Retry};
-use tonic::Code;
+use tonic::{Code, Streaming};
 
 use super::Failure;
 
@@ -46,6 +47,13 @@ impl Group {
         };
         let answer = self.0.call(Retry::Never, TransferRequest { to }, call).await;
         Ok(answer.map_err(failure)?.leader)
+    }
+
+    /// Requests a backup from the first node that has all acknowledged commands.
+    pub(super) async fn backup(&self) -> Result<Streaming<BackupPart>, Failure> {
+        let call =
+            |channel, request| async move { OperatorClient::new(channel).backup(request).await };
+        self.0.call(Retry::Safe, BackupRequest {}, call).await.map_err(failure)
     }
 }
 

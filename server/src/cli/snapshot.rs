@@ -1,6 +1,8 @@
 //! The command `kontiki snapshot`: saves a backup of a running node, checks it, and restores it as
 //! a new cluster.
 
+mod embedded;
+
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -8,11 +10,14 @@ use std::process::ExitCode;
 
 use crate::backup::{self, Backup, Restoration};
 use crate::config::{InitialCluster, MemberList, Settings, UrlList};
+use crate::proto::etcdserverpb::SnapshotResponse;
 use clap::{Args, Subcommand};
 use kontiki_client::{Client, ClientError, ErrorStatus};
 use serde_json::json;
 use tempfile::NamedTempFile;
+use tonic::Streaming;
 
+use super::embedded::of_store;
 use super::status::size;
 use super::{Align, Connect, Failure, Table, block_on, show};
 
@@ -75,15 +80,21 @@ pub(super) struct RestoreArgs {
 
 pub(super) fn run(command: SnapshotCommand) -> Result<ExitCode, Failure> {
     match command {
-        SnapshotCommand::Save(args) => save(&args),
+        SnapshotCommand::Save(args) => block_on(save(&args))?,
         SnapshotCommand::Status(args) => status(&args),
         SnapshotCommand::Restore(args) => restore(args),
     }
 }
 
-fn save(args: &SaveArgs) -> Result<ExitCode, Failure> {
+async fn save(args: &SaveArgs) -> Result<ExitCode, Failure> {
     let client = args.connect.client()?;
-    let backup = write_backup(&args.file, |file| block_on(fetch(&client, file))?)?;
+    let mut part = begin_backup(&args.file)?;
+    let Some(chunks) = of_store(client.snapshot().await)? else {
+        drop(part);
+        return embedded::save(&args.connect.group()?, &args.file).await;
+    };
+    receive(&client, chunks, part.as_file_mut()).await?;
+    let backup = finish_backup(part, &args.file)?;
     let bytes = backup.bytes().map_err(Failure::new)?;
     let text = format!(
         "Snapshot saved at {}: revision {}, {} keys, {}\n",
@@ -100,16 +111,24 @@ pub(super) fn write_backup(
     path: &Path,
     write: impl FnOnce(&mut File) -> Result<(), Failure>,
 ) -> Result<Backup, Failure> {
-    let failed = |what: &str, error: std::io::Error| {
-        Failure::new(format!("cannot {what} {}: {error}", path.display()))
-    };
+    let mut part = begin_backup(path)?;
+    write(part.as_file_mut())?;
+    finish_backup(part, path)
+}
+
+fn begin_backup(path: &Path) -> Result<NamedTempFile, Failure> {
     if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
         // Renaming would replace a device or a symbolic link.
         let path = path.display();
         return Err(Failure::usage(format!("{path} is not a regular file; choose another name")));
     }
-    let mut part = temporary_file_beside(path, ".part")?;
-    write(part.as_file_mut())?;
+    temporary_file_beside(path, ".part")
+}
+
+fn finish_backup(part: NamedTempFile, path: &Path) -> Result<Backup, Failure> {
+    let failed = |what: &str, error: std::io::Error| {
+        Failure::new(format!("cannot {what} {}: {error}", path.display()))
+    };
     part.as_file().sync_all().map_err(|error| failed("sync", error))?;
     let backup = Backup::open(part.path()).map_err(Failure::new)?;
     part.persist(path).map_err(|error| failed("write", error.error))?;
@@ -144,7 +163,14 @@ fn dir_of(path: &Path) -> &Path {
 /// Downloads the snapshot of a running node. It may also be an etcd, whose snapshots have another
 /// format.
 pub(super) async fn fetch(client: &Client, file: &mut impl Write) -> Result<(), Failure> {
-    let mut chunks = client.snapshot().await?;
+    receive(client, client.snapshot().await?, file).await
+}
+
+async fn receive(
+    client: &Client,
+    mut chunks: Streaming<SnapshotResponse>,
+    file: &mut impl Write,
+) -> Result<(), Failure> {
     let incomplete = |error: &dyn std::fmt::Display| {
         Failure::new(format!("the snapshot is incomplete: {error}; try again"))
     };
@@ -170,6 +196,12 @@ pub(super) async fn fetch(client: &Client, file: &mut impl Write) -> Result<(), 
 }
 
 fn status(args: &StatusArgs) -> Result<ExitCode, Failure> {
+    if let Some(backup) = embedded::verify(&args.file)? {
+        return match args.json {
+            true => show(format!("{:#}\n", embedded::status_json(&backup)).as_bytes()),
+            false => show(embedded::status_table(&backup).boxed().as_bytes()),
+        };
+    }
     let backup = Backup::open(&args.file).map_err(Failure::new)?;
     let (status, bytes) = (backup.status, backup.bytes().map_err(Failure::new)?);
     if args.json {
@@ -204,6 +236,13 @@ fn status(args: &StatusArgs) -> Result<ExitCode, Failure> {
 }
 
 fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
+    if embedded::verify(&args.file)?.is_some() {
+        return Err(Failure::usage(format!(
+            "{} is a backup of an embedded group, not of the store; start each founder of the new \
+             group with Builder::restore and this file",
+            args.file.display()
+        )));
+    }
     let has_token = args.initial_cluster_token.is_some();
     let settings = Settings {
         name: args.name,

@@ -1,6 +1,7 @@
 //! The command line on embedded groups. The nodes run in the process of the test.
 
 mod access;
+mod backups;
 mod group;
 mod members;
 

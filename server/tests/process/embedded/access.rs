@@ -6,10 +6,6 @@ use super::group::{Group, Sum, free_address, kontiki};
 use crate::kit::certificates::Issuer;
 use crate::kit::until;
 
-/// One command for each call of the service.
-const COMMANDS: [&[&str]; 3] =
-    [&["status"], &["member", "set-priority", "1", "9"], &["member", "move-leader"]];
-
 async fn start(builder: Builder) -> Node<Sum> {
     let node = builder.start(Sum::default()).await.expect("starts");
     until("the node serves", async || node.read(|_| ()).await.ok()).await;
@@ -18,7 +14,16 @@ async fn start(builder: Builder) -> Node<Sum> {
 
 async fn assert_refused(endpoint: &str, flags: &[String], message: &str) {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    for command in COMMANDS {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("backup").display().to_string();
+    // One command for each call of the service.
+    let commands: [&[&str]; 4] = [
+        &["status"],
+        &["member", "set-priority", "1", "9"],
+        &["member", "move-leader"],
+        &["snapshot", "save", &file],
+    ];
+    for command in commands {
         kontiki(&[command, &["--endpoints", endpoint], &flags].concat()).await.failed(1, message);
     }
 }
