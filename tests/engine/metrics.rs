@@ -11,11 +11,12 @@ use crate::kit::{ELECTION, Group, HEARTBEAT, eventually, free_address};
 struct Sum(u64);
 
 impl App for Sum {
+    const VERSION: u32 = 3;
     type Command = u64;
     type Response = ();
 
     fn apply(&mut self, _: &Context, amount: u64) {
-        self.0 += amount;
+        self.0 = self.0.checked_add(amount).expect("no overflow");
     }
 }
 
@@ -63,6 +64,9 @@ async fn the_manual_lists_the_metrics_of_an_app() {
         nodes.push(builder.start(Sum::default()).await.expect("starts"));
     }
     nodes[0].execute(1).await.expect("executed");
+    nodes[0].execute(u64::MAX).await.expect_err("rejected");
+    let rejected = || value(&nodes[0].metrics(), "kontiki_app_rejected_commands_total");
+    eventually("the rejection is counted", || rejected() == 1.0).await;
     let mut page = String::new();
     eventually("a leader", || {
         page = nodes.iter().map(|node| node.metrics()).collect();
@@ -70,6 +74,7 @@ async fn the_manual_lists_the_metrics_of_an_app() {
     })
     .await;
     assert!(value(&page, "kontiki_log_sync_duration_seconds_count") > 0.0);
+    assert_eq!(value(&page, "kontiki_app_version"), 3.0);
 
     let shown: BTreeSet<_> =
         page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect();
@@ -80,9 +85,6 @@ async fn the_manual_lists_the_metrics_of_an_app() {
     let mut listed = BTreeSet::new();
     for row in rows.collect::<Vec<Vec<&str>>>() {
         let [_, name, kind, label, ..] = row[..] else { panic!("too few cells: {row:?}") };
-        if name.starts_with("kontiki_app_") && nodes[0].status().app.is_none() {
-            continue;
-        }
         let suffix = if kind == "histogram" { "_count" } else { "" };
         let labels = if label.is_empty() { " ".to_owned() } else { format!("{{{label}=") };
         assert!(page.contains(&format!("\n{name}{suffix}{labels}")), "{name} {label}:\n{page}");

@@ -17,7 +17,12 @@ async fn status_shows_every_node_and_fails_if_one_is_down() {
     for address in &group.addresses {
         assert!(text.contains(&format!("| {address} |")), "{text}");
     }
-    assert!(text.contains("| follower |") && text.contains("CAUGHT UP"), "{text}");
+    assert!(
+        text.contains("| follower |")
+            && text.contains("ACTIVE VERSION")
+            && text.contains("CAUGHT UP"),
+        "{text}"
+    );
     assert!(!text.contains("DB SIZE") && !text.contains("ALARMS"), "{text}");
 
     // Users are for the store, and may be set in the environment.
@@ -25,8 +30,7 @@ async fn status_shows_every_node_and_fails_if_one_is_down() {
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(json[1]["member_id"], "2");
     assert_eq!(json[1]["inspected"]["members"][2]["peer_urls"][0], group.addresses[2]);
-    let version = group.nodes[1].status().app.map(|app| app.version);
-    assert_eq!(json[1]["app"]["version"], serde_json::json!(version));
+    assert_eq!(json[1]["app"]["version"], 3);
     assert!(json[1].get("db_size").is_none(), "{json}");
 
     group.run(&["get", "key"]).await.failed(1, "pass a client address of the store");

@@ -13,6 +13,7 @@ use crate::kit::{command, ports, until};
 pub(super) struct Sum(pub(super) u64);
 
 impl App for Sum {
+    const VERSION: u32 = 3;
     type Command = u64;
     type Response = u64;
 
