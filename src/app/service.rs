@@ -168,13 +168,17 @@ impl<A: App> Service<A> {
         if !is_running || !has_leader || !matches!(self.facts.borrow().serving(), Some(Ok(_))) {
             return;
         }
+        let is_applied = {
+            let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
+            status.applied >= status.last
+        };
         self.publish().await;
-        if self.facts.borrow().overview.needs_check && self.check(false).await.is_err() {
-            return;
+        let is_checked = is_applied && !self.facts.borrow().overview.needs_check;
+        if is_checked || self.check(false).await.is_ok() {
+            self.publish().await;
+            let id = self.id.get();
+            self.until(|facts| facts.overview.reporters.contains(&id).then_some(())).await;
         }
-        self.publish().await;
-        let is_reported = |it: &Overview| it.unreported.is_none() && it.undigested.is_none();
-        self.until(|facts| is_reported(&facts.overview).then_some(())).await;
     }
 
     pub(super) fn roster(&self) -> Roster {

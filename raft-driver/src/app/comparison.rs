@@ -78,6 +78,8 @@ impl fmt::Display for Divergence {
 pub(super) struct Comparison {
     /// The id of this node, once it is known.
     node: Option<u64>,
+    /// The index at which the state was last replaced.
+    base: Index,
     checks: VecDeque<Check>,
     /// The result of the checks that are no longer kept.
     earlier: Outcome,
@@ -93,8 +95,8 @@ type Outcome = (Standing, Index);
 #[derive(Debug)]
 struct Check {
     index: Index,
-    /// The previous check, or zero.
-    since: Index,
+    /// The index of the snapshot from which this replica has started, or zero.
+    base: Index,
     roster: Roster,
     responses: Survey,
     state: Own,
@@ -122,7 +124,6 @@ impl Comparison {
     }
 
     pub(super) fn on_check(&mut self, index: Index, roster: Roster, responses: Survey, state: Own) {
-        let since = self.checks.back().map_or(Index::ZERO, |check| check.index);
         // A check that waits for its digest is kept: it may be the only evidence of the past.
         let is_done = |check: &Check| !matches!(check.state, Own::Pending);
         if self.checks.len() >= CHECKS_MAX
@@ -132,7 +133,7 @@ impl Comparison {
             self.earlier = oldest.judge(self.node, self.earlier.clone());
         }
         let reports = BTreeMap::new();
-        self.checks.push_back(Check { index, since, roster, responses, state, reports });
+        self.checks.push_back(Check { index, base: self.base, roster, responses, state, reports });
         self.update();
     }
 
@@ -161,13 +162,14 @@ impl Comparison {
 
     /// Forgets all checks, because the state of `node` is the group's from `index` on.
     pub(super) fn force(&mut self, index: Index, node: u64) {
-        *self = Self { node: self.node, forced: Some((node, index)), ..Self::default() };
+        *self =
+            Self { node: self.node, base: index, forced: Some((node, index)), ..Self::default() };
         self.update();
     }
 
     /// Forgets all checks, because the state was replaced.
-    pub(super) fn reset(&mut self) {
-        *self = Self { node: self.node, ..Self::default() };
+    pub(super) fn reset(&mut self, base: Index) {
+        *self = Self { node: self.node, base, ..Self::default() };
     }
 
     /// Returns the standing, and the last check at which a majority agreed with this replica.
@@ -244,7 +246,7 @@ impl Check {
             };
         }
         let found = |what: String, from: String, remedy| {
-            let (first, last) = (self.since.next(), self.index);
+            let (first, last) = (confirmed.max(self.base).next(), self.index);
             let finding = format!("after entries {first} to {last}, {what} from {from}");
             Divergence { finding, remedy }
         };

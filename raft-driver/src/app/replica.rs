@@ -359,7 +359,7 @@ impl<A: App> Replica<A> {
         self.founding = None;
         self.app.responses = None; // It would lack the responses that the snapshot covers.
         self.copies.clear();
-        self.comparison.reset();
+        self.comparison.reset(applied);
         self.is_news = true;
         self.note_timers();
         Ok(())

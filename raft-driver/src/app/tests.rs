@@ -1,3 +1,4 @@
+mod format;
 mod group;
 mod releases;
 mod replicas;

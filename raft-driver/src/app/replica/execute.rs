@@ -183,7 +183,7 @@ fn undecodable<A: App>(index: Index, label: Option<Label>, error: &CodecError) -
         ),
         None => format!(
             "{CONVERT_FIRST}; if the command was rejected at the time, start the previous release \
-             with a `log_retention` of zero and take a snapshot"
+             and take a snapshot"
         ),
     };
     CodecError(format!("cannot execute the command in entry {index} ({error}); {advice}"))

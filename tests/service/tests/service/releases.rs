@@ -95,6 +95,7 @@ fn a_change_of_apply_works_with_a_version() {
 #[test]
 fn a_change_of_apply_without_a_version_is_noticed_before_a_node_serves() {
     let group = bank();
+    group.ok(3, "read");
     group.ok(3, "shutdown");
     group.restart(3, "lower-case");
     group.refuses(3, "read", &["does not serve", "`balances", "its previous run"]);

@@ -1,0 +1,107 @@
+//! Entries and a snapshot of format 2, as they were first written. Every release must read them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::group::{Log, Node};
+use super::*;
+use crate::protocol::Control;
+
+/// One entry per line, in hexadecimal. The last line is the snapshot after them.
+const RECORDED: &str = include_str!("format-2.txt");
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Notes {
+    notes: BTreeMap<String, BTreeSet<i64>>,
+    timers: Timers<Note>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+enum Note {
+    Add {
+        name: String,
+        number: i64,
+    },
+    Later(u64, Box<Note>),
+    /// Is written in bincode. It panicked in the release that wrote it.
+    Clear(Option<()>),
+}
+
+impl App for Notes {
+    const VERSION: u32 = 2;
+    type Command = Note;
+    type Response = (usize, u32);
+
+    fn apply(&mut self, context: &Context, note: Note) -> (usize, u32) {
+        match note {
+            Note::Add { name, number } => self.notes.entry(name).or_default().extend([number]),
+            Note::Later(ms, note) => {
+                self.timers.schedule(Duration::from_millis(ms), *note);
+            }
+            Note::Clear(_) => panic!("TEMP"),
+        }
+        (self.notes.len(), context.version())
+    }
+
+    fn timers(&mut self) -> Option<&mut Timers<Note>> {
+        Some(&mut self.timers)
+    }
+}
+
+fn add(name: &str, number: i64) -> Note {
+    Note::Add { name: name.into(), number }
+}
+
+#[test]
+fn temp_record() {
+    let mut log =
+        Log::founded(Notes { notes: [("first".into(), [1].into())].into(), ..Notes::default() });
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Notes::default()));
+    log.control(&Control::Convert);
+    log.control(&Control::Activate { version: 2 });
+    log.command::<Notes>(add("anna", -7));
+    log.command::<Notes>(Note::Later(10, Box::new(add("anna", 8))));
+    log.command::<Notes>(Note::Later(99, Box::new(add("ben", 9))));
+    log.control(&Control::Fire { clock_ms: 20 });
+    let (index, _) = log.command::<Notes>(Note::Clear(Some(())));
+    log.control(&Control::Reject { index });
+    log.compare(&mut nodes);
+    log.control(&Control::Force { node: 1 });
+    log.command::<Notes>(add("anna", 1 << 40));
+    log.compare(&mut nodes);
+    let hex = |b: &[u8]| b.iter().map(|b| format!("{b:02x}")).collect::<String>();
+    for e in &log.entries {
+        if let Payload::Command(b) = &e.payload {
+            println!("HEX {}", hex(b));
+        }
+    }
+    println!("HEX {}", hex(&nodes[0].snapshot().expect("").1));
+}
+
+#[test]
+fn recorded_entries_and_their_snapshot_give_the_recorded_state() {
+    let unhex = |line: &str| -> Bytes {
+        let byte = |at| u8::from_str_radix(&line[at..at + 2], 16).expect("hexadecimal");
+        (0..line.len()).step_by(2).map(byte).collect()
+    };
+    let mut lines: Vec<Bytes> = RECORDED.lines().map(unhex).collect();
+    let snapshot = lines.pop().expect("not empty");
+    let mut log = Log::founded(Notes::default());
+    log.entries.clear();
+    for entry in lines {
+        log.push(entry);
+    }
+    let mut replayed = Node::restarted(1, Notes::default(), &log);
+    for end in 1..=log.entries.len() {
+        replayed.0.apply(&log.entries[end - 1..end], &mut Vec::new()).expect("readable");
+        assert_eq!(replayed.standing(), "sound", "the recorded digests agree at entry {end}");
+    }
+    let mut restored = Node::new(1, Notes::default());
+    restored.0.restore(replayed.0.applied(), &mut &snapshot[..]).expect("readable");
+    for node in [replayed, restored] {
+        let notes = [("anna".into(), [-7, 8, 1 << 40].into()), ("first".into(), [1].into())];
+        node.state(|state| assert_eq!(state.notes, notes.into()));
+        let overview = node.overview();
+        assert_eq!((overview.active_version, overview.next_timers_ms), (2, vec![99]));
+    }
+}
