@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::group::{Log, Node};
 use super::*;
-use crate::protocol::Control;
 
 /// One entry per line, in hexadecimal. The last line is the snapshot after them.
 const RECORDED: &str = include_str!("format-2.txt");
@@ -38,7 +37,7 @@ impl App for Notes {
             Note::Later(ms, note) => {
                 self.timers.schedule(Duration::from_millis(ms), *note);
             }
-            Note::Clear(_) => panic!("TEMP"),
+            Note::Clear(_) => self.notes.clear(),
         }
         (self.notes.len(), context.version())
     }
@@ -46,36 +45,6 @@ impl App for Notes {
     fn timers(&mut self) -> Option<&mut Timers<Note>> {
         Some(&mut self.timers)
     }
-}
-
-fn add(name: &str, number: i64) -> Note {
-    Note::Add { name: name.into(), number }
-}
-
-#[test]
-fn temp_record() {
-    let mut log =
-        Log::founded(Notes { notes: [("first".into(), [1].into())].into(), ..Notes::default() });
-    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Notes::default()));
-    log.control(&Control::Convert);
-    log.control(&Control::Activate { version: 2 });
-    log.command::<Notes>(add("anna", -7));
-    log.command::<Notes>(Note::Later(10, Box::new(add("anna", 8))));
-    log.command::<Notes>(Note::Later(99, Box::new(add("ben", 9))));
-    log.control(&Control::Fire { clock_ms: 20 });
-    let (index, _) = log.command::<Notes>(Note::Clear(Some(())));
-    log.control(&Control::Reject { index });
-    log.compare(&mut nodes);
-    log.control(&Control::Force { node: 1 });
-    log.command::<Notes>(add("anna", 1 << 40));
-    log.compare(&mut nodes);
-    let hex = |b: &[u8]| b.iter().map(|b| format!("{b:02x}")).collect::<String>();
-    for e in &log.entries {
-        if let Payload::Command(b) = &e.payload {
-            println!("HEX {}", hex(b));
-        }
-    }
-    println!("HEX {}", hex(&nodes[0].snapshot().expect("").1));
 }
 
 #[test]
