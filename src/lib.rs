@@ -54,6 +54,8 @@
 //!   Without a majority, calls fail and nothing is lost.
 //! - **Three outcomes.** [`Node::execute`] ends within the [call timeout](Builder::call_timeout), and
 //!   [`ExecuteError`] says whether the command was executed, was not executed, or may have been.
+//! - **Right, or refusing.** The nodes compare their states. One that differs from the group, or
+//!   whose release cannot read a command, does not serve and says why.
 //!
 //! You have to keep these rules:
 //!
@@ -84,14 +86,17 @@
 //!
 //! # Write an `App`
 //!
-//! - **State**: any type that serde can serialize. It lives in memory.
+//! - **State**: any type that serde can serialize and deserialize; see [`codec::Encoding`]. It lives
+//!   in memory.
 //! - **Failures are responses.** For "this job does not exist", return a `Result` or an `Option` as
 //!   the [response](App::Response); an error of `execute` is a failure of the
 //!   group, and says whether the command was executed.
-//! - **Time**: [`Context::time`] is a clock that all nodes agree on and that never goes back. For a
-//!   timeout, keep `context.time + timeout` in the state and compare it in later commands.
+//! - **Time**: [`Context::time`] is a clock that all nodes agree on and that never goes back. With
+//!   [`Timers`], a command schedules another one.
 //! - **Bad commands are rejected.** A command that cannot be decoded, or on which `apply` panics,
 //!   changes nothing on any node, and its caller gets [`NotExecuted::Rejected`].
+//! - **The next release** may add fields and variants. If it changes `apply`, it needs a new
+//!   [`VERSION`](App::VERSION), which the group [activates](Node::activate_version).
 //! - **Tests**: `apply` is a plain function. Call it with `&Context::default()`.
 //!
 //! # Run a group
@@ -101,21 +106,22 @@
 //! - **Restart**: start the node with the same directory. Calls on the other nodes continue.
 //! - **Grow, shrink, replace**: change the [`membership`], and start new nodes with
 //!   [`join`](Builder::join).
-//! - **Act on the leader only**, for example to run a periodic job: watch the
-//!   [leadership](machine::Handle::leadership), and send the [fencing
-//!   token](machine::Handle::fencing_token) along with everything done outside of the group.
-//! - **Observe**: [`status`](machine::Handle::status) shows the role, the log and the peers. Events
-//!   are logged with `tracing`.
+//! - **Act on the leader only**, for example to run a periodic job: use
+//!   [`while_leader`](machine::Handle::while_leader), and send its fencing token along with
+//!   everything done outside of the group. [`Node::wait_for`] waits for the state.
+//! - **Observe**: [`status`](machine::Handle::status) shows the role, the log and the peers, and
+//!   [`metrics`](machine::Handle::metrics) has them for Prometheus. Events are logged with `tracing`.
+//! - **Back up** with [`backup`](machine::Handle::backup), and [`restore`](Builder::restore).
 //! - **Notice failures**: a node stops by itself when its disk fails or it was removed.
 //!   [`stopped`](machine::Handle::stopped) returns the reason.
-//! - **Stop**: [`shutdown`](machine::Handle::shutdown) hands leadership over first.
+//! - **Stop**: [`shutdown`](Node::shutdown) hands leadership over first.
 //!
-//! These methods are on [`machine::Handle`], to which a [`Node`] dereferences.
+//! Most of these methods are on [`machine::Handle`], to which a [`Node`] dereferences.
 //!
 //! # A state that does not fit
 //!
-//! Commands wait while the state of an `App` is encoded for a snapshot, so it suits states for
-//! which that takes milliseconds. For a larger one, or one in a database such as SQLite, implement
+//! Commands wait while the state of an `App` is encoded for a snapshot, unless it offers a
+//! [cheap copy](App::cheap_copy). For a state in a database such as SQLite, implement
 //! [`machine::StateMachine`]; [`sessions`] gives it commands that are executed
 //! exactly once. [`machine::start`] also takes a log store and a transport of your own.
 

@@ -13,6 +13,8 @@ use super::workload::{CallOutcome, Request, Workload};
 use super::{Cluster, Dice};
 
 const CLIENTS: usize = 4;
+/// The chance that a client fires a timer instead of executing a command, per mille.
+const FIRE_CHANCE: u64 = 500;
 /// Longer than any run, so that no session expires.
 const LIFETIME_MS: u64 = 3_600_000;
 /// The size of the parts of the first state. Any state that suits the simulator is one part.
@@ -77,6 +79,7 @@ pub(super) struct AppClients {
     founding: Option<Bytes>,
     steps: Steps,
     active_version: u32,
+    has_timers: bool,
     /// The last known replicated time, and when it was observed.
     time: (u64, Instant),
     /// The first command that was rejected.
@@ -98,13 +101,15 @@ enum Call {
     Open,
     Execute(Prepared, String),
     Activate(u32),
+    Fire,
 }
 
 impl AppClients {
     pub(super) fn new<A: App>(
-        first: A,
+        mut first: A,
         steps: impl FnMut(&mut Dice, u32) -> Step + 'static,
     ) -> Self {
+        let has_timers = first.timers().is_some();
         let founding = runner(first).view().look(|replica| replica.founding(1));
         let entry =
             founding.expect("the first state can be encoded").next_entry(FIRST_STATE_BYTES_MAX);
@@ -115,6 +120,7 @@ impl AppClients {
             founding: Some(entry.encode()),
             steps: Box::new(steps),
             active_version: A::VERSION,
+            has_timers,
             time: (0, Instant(0)),
             rejected: None,
             summary: Box::new(String::new),
@@ -132,6 +138,9 @@ impl AppClients {
         }
         if self.clients[client].session.is_none() {
             return Some(Call::Open);
+        }
+        if self.has_timers && dice.chance(FIRE_CHANCE) {
+            return Some(Call::Fire);
         }
         self.clients[client].number += 1;
         match (self.steps)(dice, self.active_version) {
@@ -176,6 +185,7 @@ impl<S: StateMachine<Response = Answer>> Workload<S> for AppClients {
                     sessions::Request::Execute { session, number, answered: number, command };
                 frame(request).encode_after(prepared.label())
             }
+            Call::Fire => Control::Fire { clock_ms: self.clock_ms(now) }.encode(),
             Call::Activate(version) => Control::Activate { version: *version }.encode(),
         }))
     }
@@ -194,6 +204,10 @@ impl<S: StateMachine<Response = Answer>> Workload<S> for AppClients {
                 if Response::panicked_at(&response).is_some() {
                     self.rejected.get_or_insert(format!("{text}: {}", Rejected::Panicked));
                 }
+            }
+            (Some(Call::Fire), Outcome::Ticked) => {}
+            (Some(Call::Fire), Outcome::Executed(_)) => {
+                self.rejected.get_or_insert(format!("a timer: {}", Rejected::Panicked));
             }
             (_, outcome) => panic!("a call is answered {outcome:?}"),
         }

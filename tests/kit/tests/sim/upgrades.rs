@@ -1,4 +1,4 @@
-//! Upgrades and rollbacks of an app, under all other faults.
+//! Upgrades, rollbacks and timers of an app, under all other faults.
 
 use std::collections::HashMap;
 
@@ -88,4 +88,26 @@ fn a_versioned_change_survives_upgrades_rollbacks_and_its_activation() {
 fn a_change_that_ignores_the_version_is_found() {
     let violation = (1..=12).find_map(|seed| upgrade::<1>(seed).err()).expect("it is found");
     assert!(violation.to_string().contains("equal state at equal index"), "{violation}");
+}
+
+#[test]
+fn timers_fire() {
+    /// Schedules a command that panics.
+    #[derive(Default, Serialize, Deserialize)]
+    struct Fuse(kontiki_driver::Timers<bool>);
+    impl App for Fuse {
+        type Command = bool;
+        type Response = ();
+
+        fn apply(&mut self, context: &Context, is_due: bool) {
+            assert!(!is_due);
+            self.0.schedule(context.time + std::time::Duration::from_secs(1), true);
+        }
+
+        fn timers(&mut self) -> Option<&mut kontiki_driver::Timers<bool>> {
+            Some(&mut self.0)
+        }
+    }
+    let violation = Cluster::for_app(1, Fuse::default, |_| false).run().expect_err("it panics");
+    assert!(violation.to_string().contains("a timer: the command was rejected"), "{violation}");
 }
