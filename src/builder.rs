@@ -1,9 +1,11 @@
 //! Configures and starts a node on the write-ahead log and the gRPC transport of this project.
 
 mod disaster;
+mod join;
 mod lost_state;
 mod open;
 mod opened;
+mod rejoin;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,6 +47,8 @@ pub struct Builder {
     founders: Vec<(u64, String)>,
     metadata: Vec<(u64, String)>,
     join: Vec<String>,
+    may_found: bool,
+    rejoins: bool,
     data_dir: PathBuf,
     is_restored: bool,
     backup: Option<PathBuf>,
@@ -83,6 +87,8 @@ impl Builder {
             founders: Vec::new(),
             metadata: Vec::new(),
             join: Vec::new(),
+            may_found: true,
+            rejoins: false,
             data_dir: PathBuf::from("raft"),
             is_restored: false,
             backup: None,

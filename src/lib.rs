@@ -149,6 +149,7 @@ mod meters;
 pub mod metrics;
 mod persist;
 mod reads;
+mod replace;
 mod runtime;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 mod scrub;
@@ -163,7 +164,8 @@ pub use backup::BackupError;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub use builder::Builder;
 pub use error::{
-    ActivateError, Error, ExecuteError, NotExecuted, ReadError, StartError, StopReason,
+    ActivateError, Error, ExecuteError, NotExecuted, ReadError, StartError, StartErrorKind,
+    StopReason,
 };
 #[doc(hidden)]
 pub use former_names::*;

@@ -194,6 +194,15 @@ fn a_term_too_far_ahead_is_ignored() {
     assert_eq!(hand.raft.term(), Term(0));
 }
 
+/// The term of a group jumps in each restore.
+#[test]
+fn a_node_that_joins_accepts_the_term_of_a_restored_group() {
+    let saved = Saved::first_start(Membership::unknown());
+    let raft = Raft::restore(Config::new(node(4)), saved, 7, Instant(0)).expect("sound");
+    assert!(raft.accepts_term(Term(1 << 62)));
+    assert!(!raft.accepts_term(Term(u64::MAX >> 1)));
+}
+
 #[test]
 fn proposals_and_reads_without_requests_have_no_effect() {
     let mut hand = Hand::leader();

@@ -17,7 +17,6 @@ use crate::open::{CHUNK_BYTES, Recovered, WalParts, lock, newest_meta, prealloca
 use crate::options::{Identity, Options};
 use crate::sector::{SECTOR_BYTES, is_zero};
 use crate::segment::{Header, NEXT_NAME, header_bytes, publish};
-use crate::snapshots::{Snapshots, end_of};
 use crate::state::State;
 use crate::wal::Wal;
 
@@ -55,7 +54,7 @@ impl Wal {
     }
 
     /// Creates an empty log in a directory that contains none. The log is durable when this method
-    /// returns. Snapshots of another cluster are renamed to `*.damaged`; other files are left alone.
+    /// returns. Other files in the directory are left alone.
     ///
     /// # Errors
     /// See [`CreateError`].
@@ -67,6 +66,26 @@ impl Wal {
     ) -> Result<(Self, Recovered), CreateError> {
         let state = State::initial(Arc::new(membership.clone()));
         Ok(Vacant::claim(dir, identity, options)?.fill(membership, state)?)
+    }
+
+    /// Returns true if nothing was written since the log was created: no term, vote or entry.
+    pub fn is_unused(&self) -> bool {
+        self.state.batch == 0
+    }
+
+    /// Removes an [unused](Self::is_unused) log, so that another one can be created in its
+    /// directory. Only closes a log that was used.
+    ///
+    /// # Errors
+    /// Returns an error if the disk fails.
+    pub fn discard(self) -> Result<(), DiskError> {
+        if !self.is_unused() {
+            return Ok(());
+        }
+        for name in NAMES {
+            remove(&*self.disk, self.dir.join(name))?;
+        }
+        self.disk.sync_dir(&self.dir).map_err(|error| DiskError::new("sync", &self.dir, 0, error))
     }
 }
 
@@ -94,7 +113,7 @@ impl<'a> Vacant<'a> {
             let found = Copies::read(&**disk, dir)?.newest().map(|meta| meta.identity);
             return Err(CreateError::Exists { dir: dir.to_owned(), identity: found });
         }
-        remove_remains(disk, dir, identity.cluster_id)?;
+        remove_remains(&**disk, dir)?;
         Ok(Self { dir, identity, options, lock })
     }
 
@@ -163,16 +182,12 @@ pub(crate) fn holds_batches(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskErr
     Ok(false)
 }
 
-/// Removes the remains of an interrupted `create` or restore. Snapshots of another cluster would
-/// hide the new log's own, so they are set aside.
-fn remove_remains(disk: &Arc<dyn Disk>, dir: &Path, cluster_id: u64) -> Result<(), DiskError> {
+/// Removes the remains of an interrupted `create`.
+fn remove_remains(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     let names = disk.list(dir).map_err(|error| DiskError::new("list", dir, 0, error))?;
-    if names.iter().any(|name| end_of(name).is_some()) {
-        Snapshots::new(Arc::clone(disk), dir, cluster_id).set_unusable_aside()?;
-    }
     for name in names {
         if name.ends_with(".wal") || name == NEXT_NAME || NAMES.contains(&&*name) {
-            remove(&**disk, dir.join(name))?;
+            remove(disk, dir.join(name))?;
         }
     }
     disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))

@@ -4,13 +4,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kontiki_core::{Membership, NodeId};
-use kontiki_storage::{Identity, Options, Owner, Recovered, Restore, Wal, recover_once};
+use kontiki_storage::{
+    BackupError, Identity, Options, Owner, Recovered, Restore, Wal, recover_once,
+};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::Builder;
 use super::open::storage_error;
-use crate::error::StartError;
+use crate::error::{StartError, advice};
 
 /// The pause before the clock is read for the first term. The term grows by one in 100 ms, so it
 /// then passes the first terms of a group that was restored or recovered a moment ago.
@@ -47,7 +49,7 @@ impl Builder {
     /// The lost group's id is 0 unless you have [set one](Self::cluster_id), or the group was
     /// restored or recovered before; every node logs it at its start. The new group has another id,
     /// so the recovery happens once, even if the setting stays. Other nodes with this setting
-    /// refuse to start with a directory of the lost group.
+    /// refuse to start with a directory of the lost group, and never found a group.
     #[must_use]
     pub fn recover(mut self, survivor: u64, lost_cluster_id: u64) -> Self {
         self.recovery = Some(Recovery { survivor, lost_cluster_id });
@@ -67,7 +69,11 @@ impl Builder {
         let restored = spawn_blocking(move || {
             Wal::restore(&dir, identity, &founders, Restore::new(&file, now), &options)
         });
-        let (log, recovered) = restored.await.map_err(storage_error)?.map_err(storage_error)?;
+        let (log, recovered) =
+            restored.await.map_err(storage_error)?.map_err(|error| match error {
+                BackupError::Create(_) | BackupError::Disk(_) => storage_error(error),
+                _ => storage_error(format!("{error}; {}", advice::BACKUP)),
+            })?;
         tracing::info!(backup = %backup.display(), identity = %recovered.identity,
             last = ?recovered.snapshot, term = %recovered.hard_state.term, "restored a backup");
         Ok((log, recovered))
@@ -88,8 +94,8 @@ impl Builder {
             (true, Some(_)) => {}
             (true, None) => {
                 return wrong(format!(
-                    "this node is to recover its group, but {dir} contains no log; correct the \
-                     data directory, or remove the call of recover"
+                    "this node is to recover its group, but {dir} contains no log; {}",
+                    advice::NO_LOG
                 ));
             }
             (false, Some(found)) if found.cluster_id == lost_cluster_id => {

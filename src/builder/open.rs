@@ -2,95 +2,51 @@
 //! the existing log, from the group that the node joins, or from the settings of a new group.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::io::ErrorKind;
 
-use kontiki_core::{Change, Incarnation, LogStore, Member, Membership, NodeId};
-use kontiki_grpc::{ClusterId, Discovered, PeerTls, discover};
+use kontiki_core::{Change, Incarnation, LogStore, Membership, NodeId};
+use kontiki_grpc::PeerTls;
 use kontiki_storage::{
     Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
 };
 use tokio::net::TcpListener;
-use tokio::time;
 
+use super::join::Disk;
 use super::opened::PeerListener;
 use super::{Builder, Opened};
-use crate::error::StartError;
+use crate::error::{StartError, advice};
 
-/// The time within which a member of the group must answer a node that joins.
-const JOIN_PATIENCE: Duration = Duration::from_secs(10);
-/// The pause between two attempts to join.
-const JOIN_PAUSE: Duration = Duration::from_millis(250);
+/// A log, and the addresses of the members if the log does not contain them yet.
+type Begun = (Wal, Recovered, BTreeMap<NodeId, String>);
 
 pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
     let id = node_id(builder.id)?;
     let mut config = builder.config.config(id)?;
-    let tls = builder.tls.clone().map(|tls| PeerTls { node: Some(id), ..tls });
-    if let Some(tls) = &tls {
-        tls.check().map_err(|error| StartError::Settings(error.to_string()))?;
-    }
+    builder.tls_for(id)?;
     let mut options = Options::default();
     options.segment_bytes = builder.segment_bytes.unwrap_or(options.segment_bytes);
     // `Opened` checks later whether the state machine needs the snapshot.
     options.state_kept = StateKept::Elsewhere;
 
-    let exists = Wal::exists(&builder.data_dir, &options).map_err(storage_error)?;
-    if builder.is_restored && !exists {
+    let found = Wal::identity_in(&builder.data_dir, &options).map_err(storage_error)?;
+    if builder.is_restored && found.is_none() {
         return Err(StartError::Settings(format!(
-            "this node is started as restored, but {} contains no log; restore the copy there, or \
-             correct the data directory",
-            builder.data_dir.display()
+            "this node is started as restored, but {} contains no log; {}",
+            builder.data_dir.display(),
+            advice::NO_LOG
         )));
     }
-    let founders = if exists { None } else { builder.founders(id)? };
+    let founders = if found.is_some() { None } else { builder.founders(id)? };
     // Bind the known addresses first, so that a failure leaves the disk unchanged.
-    let has_tls = builder.tls.is_some();
-    let mut listeners = bind(&builder.listen, has_tls).await?;
-    let found = Wal::identity_in(&builder.data_dir, &options).map_err(storage_error)?;
-    builder.recover_log(found, id, &options).await?;
-    let begun = if exists { Some(builder.open_log(id, &options)?) } else { None };
-    let knows_members = |recovered: &Recovered| {
-        recovered.memberships.iter().any(|(_, known)| !known.members().is_empty())
-    };
-    let (mut log, recovered, others) = match begun {
-        Some((log, recovered)) if builder.join.is_empty() || knows_members(&recovered) => {
-            builder.note_founders(&recovered);
-            if listeners.is_empty() {
-                listeners = bind_known(&recovered, id, has_tls).await?;
-            }
-            (log, recovered, BTreeMap::new())
+    let mut listeners = bind(&builder.listen, builder.tls.is_some()).await?;
+    let owner = found.map(|found| found.node_id).filter(|found| builder.accepts_node(*found));
+    builder.recover_log(found, owner.unwrap_or(id), &options).await?;
+    let (mut log, recovered, others) = match found {
+        Some(_) => builder.resume(owner.unwrap_or(id), &mut listeners, &options).await?,
+        None if builder.should_found(id).await? => {
+            builder.found(id, founders, &mut listeners, &options).await?
         }
-        None if builder.join.is_empty() => {
-            let alone = || Membership::founded([(id, "")]);
-            let founders = founders.or_else(alone).ok_or_else(zero_members)?;
-            if listeners.is_empty() {
-                listeners = bind_own(&founders, id, has_tls).await?;
-            }
-            let cluster = builder.cluster_id.unwrap_or_default();
-            let (log, recovered) = match &builder.backup {
-                Some(backup) => {
-                    let identity = new_identity(id, cluster);
-                    builder.restore_log(backup, identity, founders, &options).await?
-                }
-                None => builder.create_log(id, cluster, &founders, &options)?,
-            };
-            (log, recovered, BTreeMap::new())
-        }
-        // A new member, or one that stopped before it received the membership.
-        begun => {
-            let found = builder.discover(id).await?;
-            if listeners.is_empty() {
-                listeners = bind_own(&found.membership, id, has_tls).await?;
-            }
-            let (log, recovered) = match begun {
-                Some(begun) => begun,
-                None => {
-                    builder.check_not_joined(id, &found)?;
-                    let (cluster, nobody) = (found.cluster.0, Membership::unknown());
-                    builder.create_log(id, cluster, &nobody, &options)?
-                }
-            };
-            (log, recovered, addresses(&found.membership))
-        }
+        None => builder.enter(id, None, &mut listeners, &options).await?,
     };
     // Refuse before the state machine is opened, so that nothing on this disk changes.
     if let Some(contradiction) = log.knowledge().contradiction {
@@ -102,26 +58,101 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
         log.remember(&knowledge).map_err(storage_error)?;
     }
     let incarnation = Incarnation::new(recovered.identity.incarnation);
+    config.raft.id = recovered.identity.node_id;
     config.raft.incarnation = incarnation;
     let incarnation = incarnation.ok_or_else(|| {
         storage_error("the identity file has incarnation 0, which is invalid; restore the file")
     })?;
-    let limit = builder.snapshot_bytes_per_second;
-    let (dir, seeds) = (builder.data_dir, builder.join.join(","));
     Ok(Opened {
+        tls: builder.tls_for(config.raft.id)?,
         config,
         incarnation,
         listeners,
         others,
-        seeds,
-        tls,
+        seeds: builder.seeds(),
         has_open_admin: builder.has_open_admin,
-        limit,
-        dir,
+        rejoins: builder.rejoins,
+        limit: builder.snapshot_bytes_per_second,
+        dir: builder.data_dir,
         options,
         log,
         recovered,
     })
+}
+
+/// The three ways to begin. Each binds the node's own address unless `listeners` has others.
+impl Builder {
+    /// Continues with the existing log of the node `id`.
+    async fn resume(
+        &self,
+        id: NodeId,
+        listeners: &mut Vec<PeerListener>,
+        options: &Options,
+    ) -> Result<Begun, StartError> {
+        let (log, recovered) = self.open_log(id, options)?;
+        // A node that has lost its disk founds the group again if no member answers it. The group
+        // has refused that log, and may have replaced the member since.
+        if log.is_unused() && self.is_replaced(id).await {
+            log.discard().map_err(storage_error)?;
+            return self.enter(id, None, listeners, options).await;
+        }
+        let knows_members = recovered.memberships.iter().any(|(_, it)| !it.members().is_empty());
+        if !knows_members && !self.seeds().is_empty() {
+            return self.enter(id, Some((log, recovered)), listeners, options).await;
+        }
+        self.note_founders(&recovered);
+        if listeners.is_empty() {
+            *listeners = bind_known(&recovered, id, self.tls.is_some()).await?;
+        }
+        Ok((log, recovered, BTreeMap::new()))
+    }
+
+    /// Creates the log of a founder.
+    async fn found(
+        &self,
+        id: NodeId,
+        founders: Option<Membership>,
+        listeners: &mut Vec<PeerListener>,
+        options: &Options,
+    ) -> Result<Begun, StartError> {
+        let alone = || Membership::founded([(id, "")]);
+        let founders = founders.or_else(alone).ok_or_else(zero_members)?;
+        if listeners.is_empty() {
+            *listeners = bind_own(&founders, id, self.tls.is_some()).await?;
+        }
+        let identity = new_identity(id, self.cluster_id.unwrap_or_default());
+        let (log, recovered) = match &self.backup {
+            Some(backup) => self.restore_log(backup, identity, founders, options).await?,
+            None => self.create_log(identity, &founders, options)?,
+        };
+        Ok((log, recovered, BTreeMap::new()))
+    }
+
+    /// Joins as a new member, or as one that has `begun` but not received the members.
+    async fn enter(
+        &self,
+        id: NodeId,
+        begun: Option<(Wal, Recovered)>,
+        listeners: &mut Vec<PeerListener>,
+        options: &Options,
+    ) -> Result<Begun, StartError> {
+        if self.rejoins {
+            listeners.clear(); // The node listens by itself while it waits for its replacement.
+        }
+        let disk = if begun.is_some() { Disk::Joined } else { Disk::Empty };
+        let (found, id) = self.find_place(id, disk).await?;
+        self.tls_for(id)?;
+        if listeners.is_empty() {
+            *listeners = self.bind_as(id, &found.membership).await?;
+        }
+        let (log, recovered) = match begun {
+            Some(begun) => begun,
+            None => {
+                self.create_log(new_identity(id, found.cluster.0), &Membership::unknown(), options)?
+            }
+        };
+        Ok((log, recovered, addresses(&found.membership)))
+    }
 }
 
 impl Builder {
@@ -176,65 +207,38 @@ impl Builder {
         }
     }
 
-    /// Asks the group that this node joins for its id and its members.
-    async fn discover(&self, id: NodeId) -> Result<Discovered, StartError> {
-        let addresses = self.join.join(",");
-        let settings = kontiki_grpc::Config { tls: self.tls.clone(), ..Default::default() };
-        let deadline = time::Instant::now() + JOIN_PATIENCE;
-        let found = loop {
-            match discover(&addresses, &settings).await {
-                Ok(found) if found.membership.member(id).is_some() => break found,
-                Ok(found) if time::Instant::now() >= deadline => {
-                    return Err(StartError::Join(not_a_member(id, &found)));
-                }
-                Err(error) if time::Instant::now() >= deadline => {
-                    return Err(StartError::Join(format!(
-                        "cannot join the group: {error}; pass the addresses of running members"
-                    )));
-                }
-                Ok(found) if found.membership.was_removed(id) => {
-                    return Err(StartError::Join(not_a_member(id, &found)));
-                }
-                Ok(_) | Err(_) => time::sleep(JOIN_PAUSE).await,
-            }
-        };
-        let wrong = |reason| Err(StartError::Join(reason));
-        if !self.accepts_cluster(found.cluster.0) {
-            let ClusterId(theirs) = found.cluster;
-            return wrong(format!(
-                "the group at {addresses} has cluster id {theirs:x}, not the given one; correct \
-                 the addresses or the cluster id"
-            ));
+    /// Returns the checked TLS settings of the node `id`.
+    pub(super) fn tls_for(&self, id: NodeId) -> Result<Option<PeerTls>, StartError> {
+        let tls = self.tls.clone().map(|tls| PeerTls { node: Some(id), ..tls });
+        if let Some(tls) = &tls {
+            tls.check().map_err(|error| StartError::Settings(error.to_string()))?;
         }
-        Ok(found)
+        Ok(tls)
     }
 
-    /// Refuses to join as a member that has already joined with another disk.
-    fn check_not_joined(&self, id: NodeId, found: &Discovered) -> Result<(), StartError> {
-        if !found.joined.contains(&id) {
-            return Ok(());
+    /// Binds the addresses in the settings, or else that of the member `id`.
+    pub(super) async fn bind_as(
+        &self,
+        id: NodeId,
+        group: &Membership,
+    ) -> Result<Vec<PeerListener>, StartError> {
+        match self.listen.is_empty() {
+            true => bind_own(group, id, self.tls.is_some()).await,
+            false => bind(&self.listen, self.tls.is_some()).await,
         }
-        Err(StartError::Join(format!(
-            "member {id} has already joined with another disk, and {} is empty. Its vote and its \
-             log are lost, so replace it with a new member: call `Handle::change_membership`, or \
-             run `kontiki member replace`",
-            self.data_dir.display()
-        )))
     }
 
     fn create_log(
         &self,
-        id: NodeId,
-        cluster_id: u64,
+        identity: Identity,
         members: &Membership,
         options: &Options,
     ) -> Result<(Wal, Recovered), StartError> {
-        let identity = new_identity(id, cluster_id);
         Wal::create(&self.data_dir, identity, members, options).map_err(storage_error)
     }
 
     /// Returns whether the settings allow this cluster id. Without one, they allow any.
-    fn accepts_cluster(&self, found: u64) -> bool {
+    pub(super) fn accepts_cluster(&self, found: u64) -> bool {
         self.cluster_id.is_none_or(|given| given == found || is_successor(found, given))
     }
 
@@ -258,25 +262,10 @@ fn new_identity(node_id: NodeId, cluster_id: u64) -> Identity {
     Identity { cluster_id, node_id, incarnation: rand::random_range(1..=u64::MAX) }
 }
 
-/// Returns the address of each member.
-fn addresses(membership: &Membership) -> BTreeMap<NodeId, String> {
-    let member = |member: &Member| (member.id, member.address.clone());
-    membership.members().iter().map(member).collect()
-}
-
-fn not_a_member(id: NodeId, found: &Discovered) -> String {
-    let (cluster, removed) = (found.cluster, found.membership.was_removed(id));
-    if removed {
-        format!(
-            "node {id} was removed from cluster {cluster}, and removed ids cannot be used again; \
-             add this node with another id and an empty directory"
-        )
-    } else {
-        format!(
-            "node {id} is not a member of cluster {cluster}, according to node {}; add it first",
-            found.node
-        )
-    }
+/// Returns the address of each member that has one.
+pub(super) fn addresses(membership: &Membership) -> BTreeMap<NodeId, String> {
+    let members = membership.members().iter().filter(|member| !member.address.is_empty());
+    members.map(|member| (member.id, member.address.clone())).collect()
 }
 
 fn node_id(id: u64) -> Result<NodeId, StartError> {
@@ -328,7 +317,10 @@ async fn bind(addresses: &[String], has_tls: bool) -> Result<Vec<PeerListener>, 
             return Err(StartError::Settings(reason));
         }
         let bound = TcpListener::bind(authority).await.map_err(|error| {
-            let hint = "stop the process that uses it, or choose an address of this machine";
+            let hint = match error.kind() {
+                ErrorKind::AddrInUse => advice::ADDRESS_IN_USE,
+                _ => "choose an address of this machine",
+            };
             StartError::Transport(format!("cannot listen on {address} for peers: {error}; {hint}"))
         })?;
         let is_encrypted = has_tls && scheme != Some("http");

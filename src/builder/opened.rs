@@ -44,6 +44,7 @@ pub struct Opened {
     pub(super) seeds: String,
     pub(super) tls: Option<PeerTls>,
     pub(super) has_open_admin: bool,
+    pub(super) rejoins: bool,
     pub(super) limit: Option<u64>,
     pub(super) dir: PathBuf,
     pub(super) options: Options,
@@ -154,6 +155,9 @@ impl Opened {
         let node = runtime::start_with(config, saved, parts, servers.close())?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
+        if opened.rejoins {
+            super::rejoin::watch_disks(&node, meters.clone());
+        }
         let stopped = node.stopped();
         tokio::spawn(async move {
             tokio::select! {

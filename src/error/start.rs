@@ -1,9 +1,15 @@
 //! The errors of a node's start.
 
+mod kind;
+
 use kontiki_core::{ConfigError, Contradiction, Index, RestoreError};
 use kontiki_driver::codec::CodecError;
 
-/// The reason why a node cannot start.
+pub use kind::StartErrorKind;
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) use kind::advice;
+
+/// The reason why a node cannot start. [`kind`](Self::kind) tells the causes apart.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {

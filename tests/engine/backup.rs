@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering;
 
 use kontiki::kontiki_storage::{Backup, TERM_JUMP_MIN};
 use kontiki::membership::{Change, NewMember};
-use kontiki::{BackupError, Builder, StartError};
+use kontiki::{BackupError, Builder, StartError, StopReason};
+use tokio::time::timeout;
 
 use crate::kit::journals::{Journal, note};
 use crate::kit::site::{Running, Site, stop};
-use crate::kit::{List, free_address, id};
+use crate::kit::{LIMIT, List, free_address, id};
 
 /// Writes a backup of a single node that has applied `texts`.
 async fn backup_of(texts: &[&'static str], file: &Path) {
@@ -114,6 +115,23 @@ async fn only_founders_with_the_same_backup_share_a_cluster_id() {
     assert_ne!(other_id, 7, "the old group has the given id");
     let refused = site.founder(5).cluster_id(8).open().await;
     assert!(matches!(refused, Err(StartError::Storage(_))), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_restores_of_one_backup_do_not_mix() {
+    let site = Site::new(2);
+    let file = site.path("backup");
+    backup_of(&["a"], &file).await;
+    let first = site.found(|it| it.restore(&file)).await;
+    first[0].add("only in the first").await;
+    first[1].settle(2).await;
+    stop(first).await;
+    site.lose_disk(1);
+
+    let mixed = site.found(|it| it.restore(&file)).await;
+    let reason = timeout(LIMIT, mixed[0].node.stopped()).await.expect("refused");
+    assert!(matches!(reason, StopReason::WrongDisk(_)), "{reason}");
+    assert!(mixed[0].list.contents().len() <= 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -370,7 +370,9 @@ async fn a_node_that_was_not_added_cannot_join() {
     let founder = builder(1).members([(1, &first)]).data_dir(dir.path().join("1"));
     let _one: Handle<usize> = founder.start_machine(List::default()).await.expect("starts");
     let stranger = Node::builder(2).data_dir(dir.path().join("2")).join([&first]);
-    let refused = refusal(stranger).await;
+    let refused = stranger.open().await.expect_err("refused");
+    assert_eq!(refused.kind(), kontiki::StartErrorKind::NotMember);
+    let refused = refused.to_string();
     assert!(refused.starts_with("node 2 is not a member of cluster"), "{refused}");
     assert!(!dir.path().join("2").exists(), "the data directory was created");
 }

@@ -11,4 +11,6 @@ mod members;
 mod metrics;
 mod node;
 mod reacting;
+mod rejoin;
 mod snapshots;
+mod start;

@@ -40,7 +40,7 @@ pub enum Change {
     /// Makes a voter a learner.
     Demote(NodeId),
     /// Removes a member permanently. If the same set adds voters, the member leaves when they join,
-    /// so that the number of voters does not drop in the meantime.
+    /// so that the number of voters does not drop in the meantime. It stays if those are removed.
     Remove(NodeId),
     /// Changes the address of a member.
     SetAddress(NodeId, String),
@@ -106,7 +106,8 @@ pub enum ChangeError {
     /// Another change is in progress. Retry when it has ended.
     InProgress,
     /// Voters are being replaced by new members that have not caught up yet. Until they have, or
-    /// until the replacement is [cancelled](Change::Cancel), the voters cannot be changed.
+    /// until the replacement is [cancelled](Change::Cancel), the voters cannot be changed. A new
+    /// member that has never connected does not cause this error.
     Replacing,
     /// The configuration in force is not the expected one.
     NotExpected {
@@ -190,8 +191,7 @@ impl Membership {
         if self.is_joint() {
             return Err(ChangeError::InProgress);
         }
-        let is_cancel = |change: &Change| matches!(change, Change::Cancel);
-        if self.is_replacing() && !changes.iter().all(|it| is_cancel(it) || it.keeps_voters()) {
+        if self.replacement_forbids(changes) {
             return Err(ChangeError::Replacing);
         }
         let mut after = self.clone();
@@ -203,11 +203,9 @@ impl Membership {
             }
             after.apply(change, &has_caught_up)?;
         }
-        let adds = |change: &Change| matches!(change, Change::AddVoter(_));
-        // Retiring voters wait for the learners that replace them, whatever else changes.
-        let waits = changes.iter().any(adds) || (self.is_replacing() && after.is_replacing());
-        if !waits {
-            after.enter_joint(|_| false);
+        // Retiring voters wait for the learners that replace them.
+        if !changes.iter().any(|change| matches!(change, Change::AddVoter(_))) {
+            after.retire_now(changes);
         }
         after.derive_voters();
         if after.voters.is_empty() || after.loses_all_voters() {
@@ -220,21 +218,39 @@ impl Membership {
     }
 
     /// Returns the joint configuration in which the learners that are ready are promoted, and the
-    /// voters that they replace leave. `None` if it cannot begin yet. A replacement waits for all
-    /// its learners.
+    /// voters that they replace leave. `None` if it cannot begin yet.
+    ///
+    /// A replacement waits for all its learners, except those that have never connected. The others
+    /// are promoted without them, and the retiring voters leave if as many join.
     #[must_use]
     pub fn promoted(&self, is_ready: impl Fn(NodeId) -> bool) -> Option<Self> {
-        let mut waiting = self.members.iter().filter(|member| member.awaits_promotion());
+        let waiting = || self.members.iter().filter(|member| member.awaits_promotion());
+        let ready = waiting().filter(|it| is_ready(it.id)).count();
+        let are_all_ready = ready == waiting().count();
         let may_enter = match self.is_replacing() {
-            true => waiting.all(|it| is_ready(it.id)),
-            false => waiting.any(|it| is_ready(it.id)),
+            true if are_all_ready => true,
+            true => ready > 0 && waiting().all(|it| is_ready(it.id) || self.never_came(it)),
+            false => ready > 0,
         };
         // Called after every commit while there are learners, so avoid a needless copy.
         if self.is_joint() || !may_enter {
             return None;
         }
+        let retiring = self.members.iter().filter(|member| member.is_retiring()).count();
         let mut after = self.clone();
-        after.enter_joint(is_ready);
+        for member in &mut after.members {
+            member.state = match member.state {
+                MemberState::Learner { promote: true } if is_ready(member.id) => {
+                    MemberState::Joining
+                }
+                MemberState::Voter { retiring: Some(next) }
+                    if are_all_ready || ready >= retiring =>
+                {
+                    MemberState::Leaving(next)
+                }
+                other => other,
+            };
+        }
         after.derive_voters();
         after.is_joint().then_some(after)
     }
@@ -264,8 +280,24 @@ impl Membership {
 
     /// Returns whether retiring voters wait for their replacements.
     fn is_replacing(&self) -> bool {
-        let retires = |it: &Member| matches!(it.state, MemberState::Voter { retiring: Some(_) });
-        self.members.iter().any(retires)
+        self.members.iter().any(Member::is_retiring)
+    }
+
+    /// Returns whether a member has never connected. Only a group that records disks can tell.
+    fn never_came(&self, member: &Member) -> bool {
+        member.incarnation.is_none() && self.members.iter().any(|it| it.incarnation.is_some())
+    }
+
+    /// Returns whether `changes` have to wait for a replacement whose learners are catching up.
+    fn replacement_forbids(&self, changes: &[Change]) -> bool {
+        let is_harmless = |change: &Change| *change == Change::Cancel || change.keeps_voters();
+        let is_coming = |it: &Member| {
+            let has_come = !self.never_came(it) || changes.contains(&Change::Promote(it.id));
+            it.awaits_promotion() && has_come && !changes.contains(&Change::Remove(it.id))
+        };
+        self.is_replacing()
+            && !changes.iter().all(is_harmless)
+            && self.members.iter().any(is_coming)
     }
 
     fn loses_all_voters(&self) -> bool {
@@ -278,16 +310,18 @@ impl Membership {
         !self.members.iter().any(stays)
     }
 
-    /// Enters the joint phase with the learners that are ready and the retiring voters.
-    fn enter_joint(&mut self, is_ready: impl Fn(NodeId) -> bool) {
+    /// Lets the voters leave that `changes` remove or demote. Voters that retire because of an
+    /// earlier change continue to wait, or stay if no learner is left to replace them.
+    fn retire_now(&mut self, changes: &[Change]) {
+        let is_awaiting = self.members.iter().any(Member::awaits_promotion);
         for member in &mut self.members {
-            member.state = match member.state {
-                MemberState::Learner { promote: true } if is_ready(member.id) => {
-                    MemberState::Joining
-                }
-                MemberState::Voter { retiring: Some(after) } => MemberState::Leaving(after),
-                other => other,
-            };
+            let MemberState::Voter { retiring: Some(next) } = member.state else { continue };
+            let named = [Change::Remove(member.id), Change::Demote(member.id)];
+            if named.iter().any(|change| changes.contains(change)) {
+                member.state = MemberState::Leaving(next);
+            } else if !is_awaiting {
+                member.state = MemberState::VOTER;
+            }
         }
     }
 
@@ -415,6 +449,10 @@ impl Membership {
 }
 
 impl Member {
+    fn is_retiring(&self) -> bool {
+        matches!(self.state, MemberState::Voter { retiring: Some(_) })
+    }
+
     fn awaits_promotion(&self) -> bool {
         self.state == MemberState::Learner { promote: true }
     }

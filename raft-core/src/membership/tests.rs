@@ -318,6 +318,30 @@ fn voters_cannot_change_while_others_are_being_replaced() {
 }
 
 #[test]
+fn a_member_that_never_came_blocks_nothing() {
+    let disk = |id| Change::SetIncarnation(node(id), Incarnation::new(id).expect("not zero"));
+    let voters = |joint: Membership| ids(joint.after_joint().expect("joint").voters());
+    let waiting = changed(&group(3), &[disk(1), add(4), Change::Remove(node(3))]);
+
+    let without_two = changed(&waiting, &[Change::Remove(node(2))]);
+    assert_eq!(voters(without_two.clone()), [1, 3], "3 still waits for 4");
+    let later = without_two.after_joint().and_then(|it| it.promoted(|_| true));
+    assert_eq!(voters(later.expect("4 has come")), [1, 4]);
+    assert_eq!(voters(changed(&waiting, &[Change::Remove(node(3))])), [1, 2]);
+    let withdrawn = changed(&waiting, &[Change::Remove(node(4))]);
+    assert_eq!(withdrawn.member(node(3)).map(|it| it.state), Some(MemberState::VOTER));
+
+    let five_is_ready = |group: Membership| group.promoted(|id| id == node(5)).map(voters);
+    assert_eq!(five_is_ready(changed(&waiting, &[add(5)])), Some(vec![1, 2, 5]));
+    let two_retire = changed(&waiting, &[add(5), Change::Remove(node(2))]);
+    assert_eq!(five_is_ready(two_retire.clone()), Some(vec![1, 2, 3, 5]), "too few have come");
+
+    let has_come = changed(&two_retire, &[disk(4)]);
+    assert_eq!(has_come.changed(&[add(6)], |_| true), Err(ChangeError::Replacing));
+    assert_eq!(five_is_ready(has_come), None);
+}
+
+#[test]
 fn the_number_of_members_is_limited() {
     let largest = changed(&group(1023), &[add(1024)]);
     let refused = largest.changed(&[add(1025)], |_| true);

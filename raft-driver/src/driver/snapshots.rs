@@ -1,4 +1,4 @@
-//! Decides when to build a snapshot, and which files to send or remove. Does no I/O.
+//! Decides when to build a snapshot, and which files to send or remove. Does no I/O after the start.
 //!
 //! ```text
 //!                 due, or a peer needs one
@@ -11,10 +11,12 @@
 //! when a peer or a backup needs it, and removed when no peer has needed it for a while.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::error::Error;
 use std::time::Duration;
 
 use kontiki_core::{
-    Index, Instant, LogPosition, NodeId, Raft, Saved, Snapshot, SnapshotStore, Term, Ticket, Write,
+    Index, Instant, LogPosition, NodeId, Raft, Saved, Snapshot, SnapshotSource, SnapshotStore,
+    Term, Ticket, Write,
 };
 
 use super::work::{Progress, SnapshotJob};
@@ -23,6 +25,9 @@ use super::work::{Progress, SnapshotJob};
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The time after which a file for peers is removed if no peer has needed it.
 const FILE_IDLE: Duration = Duration::from_secs(600);
+
+/// The size of the chunks in which a file is verified.
+const VERIFY_BYTES: usize = 64 << 10;
 
 /// When to take a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +49,7 @@ pub struct DurableState {
 
 impl DurableState {
     /// Finds the newest snapshot file. A missing or damaged file is an error only if the state
-    /// machine needs it.
+    /// machine needs it. If the log still has the entries, they are applied instead.
     ///
     /// # Errors
     /// Returns the reason why the required snapshot cannot be used.
@@ -54,7 +59,13 @@ impl DurableState {
         snapshots: &dyn SnapshotStore,
     ) -> Result<Self, String> {
         let (applied, base) = (saved.applied, saved.log.base().index);
-        let file = match snapshots.newest() {
+        let is_optional = durable.is_none() && base <= applied && applied < saved.snapshot.index;
+        let newest = snapshots.newest().and_then(|newest| match newest {
+            // Restoring cannot be undone, so look for damage first.
+            Some(source) if is_optional => read_all(&*source).map(|()| Some(source)),
+            newest => Ok(newest),
+        });
+        let file = match newest {
             Ok(newest) => newest.map(|source| source.snapshot().last),
             Err(error) if applied < base => return Err(format!("that is damaged ({error})")),
             Err(error) => {
@@ -76,6 +87,19 @@ impl DurableState {
         let has_file = self.file.is_some_and(|file| file.index >= last.index);
         (self.durable.is_none() && is_retained && has_file).then_some(last)
     }
+}
+
+/// Reads a snapshot to its end, which lets its store verify it.
+fn read_all(source: &dyn SnapshotSource) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let mut chunk = vec![0; VERIFY_BYTES];
+    let mut offset = 0;
+    while offset < source.len_bytes() {
+        match source.read_at(offset, &mut chunk)? {
+            0 => return Err("the end of the snapshot is missing".into()),
+            count => offset += count as u64,
+        }
+    }
+    Ok(())
 }
 
 #[derive(Debug)]

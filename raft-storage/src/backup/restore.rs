@@ -18,6 +18,7 @@ use crate::check::Crc32c;
 use crate::create::Vacant;
 use crate::open::Recovered;
 use crate::options::{Identity, Options};
+use crate::snapshots::Snapshots;
 use crate::snapshots::format::{Header, Name};
 use crate::state::State;
 use crate::successor::{first_term, successor_id};
@@ -65,6 +66,8 @@ impl Wal {
         let salt = fingerprint(&Backup::of(&source), founders, identity.cluster_id);
         let cluster_id = successor_id(identity.cluster_id, salt);
         let vacant = Vacant::claim(dir, Identity { cluster_id, ..identity }, options)?;
+        // The snapshot of an interrupted restore of another backup could hide this one.
+        Snapshots::new(Arc::clone(&options.disk), dir, cluster_id).set_unusable_aside()?;
 
         let membership = Arc::new(founders.clone());
         let mut state = State::initial(Arc::clone(&membership));

@@ -18,6 +18,8 @@ pub struct List {
     pub survives: Arc<AtomicBool>,
     /// Number of restores that will fail halfway.
     pub failing_restores: Arc<AtomicU32>,
+    /// Number of restores so far.
+    pub restores: Arc<AtomicU32>,
     /// Number of snapshots that will be refused.
     pub failing_snapshots: Arc<AtomicU32>,
 }
@@ -84,6 +86,7 @@ impl StateMachine for List {
     }
 
     fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), String> {
+        self.restores.fetch_add(1, Ordering::SeqCst);
         if take_one(&self.failing_restores) {
             *self.state.lock().map_err(|error| error.to_string())? = (vec![], Index::ZERO);
             return Err("no space left during the restore".into());

@@ -1,11 +1,14 @@
 //! Creates a new cluster from the log of one member after the others are lost.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kontiki_core::{
     Entry, HardState, Index, LogReader, LogStore, Membership, NodeId, Payload, Term,
 };
-use kontiki_storage::{OpenError, Owner, RecoverError, Wal, force_new_cluster};
+use kontiki_storage::{
+    OpenError, Owner, RecoverError, Wal, force_new_cluster, is_successor, recover_once,
+};
 use kontiki_testkit::disk::SimDisk;
 
 use crate::model::{
@@ -117,4 +120,24 @@ fn rejects_damaged_logs_and_logs_that_need_no_recovery() {
     drop(Wal::create(dir(), identity(), &unknown, &options(&joining)).expect("a new log"));
     let error = force_new_cluster(dir(), NEW, &options(&joining)).expect_err("the log is empty");
     assert!(matches!(error, RecoverError::NotJoined { .. }), "{error}");
+}
+
+#[test]
+fn a_recovery_at_every_start_happens_once_despite_power_cuts() {
+    let recover = |disk: &SimDisk| {
+        recover_once(dir(), owner(), Duration::ZERO, &options(disk)).expect("an intact log")
+    };
+    let disk = old_cluster();
+    disk.keep_history();
+    let identity = recover(&disk).expect("recovered").identity;
+    assert!(is_successor(identity.cluster_id, owner().cluster_id));
+    for (boundary, image) in disk.history().iter().enumerate() {
+        for outcome in 0..3 {
+            let disk = SimDisk::from_image(image.after_power_cut(outcome));
+            recover(&disk);
+            assert_eq!(recover(&disk), None, "{boundary}, {outcome}");
+            let (_, found) = Wal::open(dir(), identity.owner(), &options(&disk)).expect("opens");
+            assert_eq!(found.log.last(), at(5, JUMPED), "{boundary}, {outcome}");
+        }
+    }
 }

@@ -66,14 +66,28 @@ impl Plain {
         self.voters.values().any(Option::is_some)
     }
 
+    /// Returns the learners that are promoted automatically.
+    fn awaited(&self) -> impl Iterator<Item = u64> {
+        self.learners.iter().filter(|(_, promote)| **promote).map(|(id, _)| *id)
+    }
+
+    fn never_came(&self, id: u64) -> bool {
+        self.data[&id].incarnation == 0 && self.data.values().any(|data| data.incarnation != 0)
+    }
+
     pub(super) fn changed(
         &self,
         changes: &[Change],
         caught_up: impl Fn(u64) -> bool,
     ) -> Option<Self> {
         let leaves_voters_alone = |change: &Change| is_data(change) || *change == Change::Cancel;
-        let is_replacing = self.is_replacing();
-        if self.is_joint() || is_replacing && !changes.iter().all(leaves_voters_alone) {
+        let has = |make: fn(NodeId) -> Change, id| {
+            NodeId::new(id).is_some_and(|id| changes.contains(&make(id)))
+        };
+        let is_coming =
+            |id| (!self.never_came(id) || has(Change::Promote, id)) && !has(Change::Remove, id);
+        let is_blocked = self.is_replacing() && self.awaited().any(is_coming);
+        if self.is_joint() || is_blocked && !changes.iter().all(leaves_voters_alone) {
             return None;
         }
         for (at, change) in changes.iter().enumerate() {
@@ -87,8 +101,11 @@ impl Plain {
         }
         // Voters leave together with the arrival of new ones, or immediately if none are added.
         let adds = changes.iter().any(|change| matches!(change, Change::AddVoter(_)));
-        if !adds && !is_replacing {
-            after.enter(|_| false);
+        if !adds {
+            after.leave(|id| has(Change::Remove, id) || has(Change::Demote, id));
+            if after.awaited().next().is_none() {
+                after.voters.values_mut().for_each(|retiring| *retiring = None);
+            }
         }
         let stays = after.voters.values().any(Option::is_none)
             || !after.joining.is_empty()
@@ -164,23 +181,23 @@ impl Plain {
         self.removed.insert(id);
     }
 
-    fn enter(&mut self, is_ready: impl Fn(u64) -> bool) {
-        let comes = |id: &u64, promote: &mut bool| *promote && is_ready(*id);
-        self.joining.extend(self.learners.extract_if(.., comes).map(|(id, _)| id));
-        let leaves = self.voters.extract_if(.., |_, retiring| retiring.is_some());
+    /// Lets the retiring voters leave that `is_due` selects.
+    fn leave(&mut self, is_due: impl Fn(u64) -> bool) {
+        let leaves = self.voters.extract_if(.., |id, retiring| retiring.is_some() && is_due(*id));
         self.leaving.extend(leaves.filter_map(|(id, retiring)| Some((id, retiring?))));
     }
 
     pub(super) fn promoted(&self, is_ready: impl Fn(u64) -> bool) -> Option<Self> {
-        let mut waiting = self.learners.iter().filter(|(_, promote)| **promote);
-        // Voters that are being replaced stay until all their replacements are ready.
-        let may_enter = match self.is_replacing() {
-            true => waiting.all(|(id, _)| is_ready(*id)),
-            false => waiting.any(|(id, _)| is_ready(*id)),
-        };
+        let (ready, late): (Vec<u64>, Vec<u64>) = self.awaited().partition(|id| is_ready(*id));
+        // Voters that are being replaced stay until all replacements that have come are ready.
+        if self.is_joint() || self.is_replacing() && late.iter().any(|id| !self.never_came(*id)) {
+            return None;
+        }
         let mut after = self.clone();
-        after.enter(is_ready);
-        (!self.is_joint() && may_enter && after.is_joint()).then_some(after)
+        after.learners.retain(|id, _| !ready.contains(id));
+        after.joining.extend(&ready);
+        after.leave(|_| late.is_empty() || ready.len() >= self.voters.values().flatten().count());
+        after.is_joint().then_some(after)
     }
 
     pub(super) fn after_joint(&self) -> Option<Self> {
