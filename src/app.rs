@@ -97,9 +97,9 @@ impl<A: App> Node<A> {
         let service = &self.service;
         let deadline = service.link.deadline();
         let group = service.serving(deadline).await?;
-        let (needed, active) = (A::version_of(&command), group.active_version);
-        if needed > active {
-            return Err(NotExecuted::Inactive { needed, active }.into());
+        let needed = A::version_of(&command);
+        if needed > group.active_version {
+            service.check_active(needed, deadline).await?;
         }
         let prepared = Prepared::new::<A>(&command, group.phase).map_err(NotExecuted::Encode)?;
         drop(command); // Do not keep both while the call waits.

@@ -100,10 +100,15 @@ impl<A: App> Changes<A> {
                 let is_new = seen.replace(replica.changed_at()) != Some(replica.changed_at());
                 read.take_if(|_| is_new).map(|read| read(replica.state()))
             };
-            let is_unchanged = match match is_first {
-                true => service.read(look).await,
-                false => service.look_at_sound(Index::ZERO, service.link.deadline(), look).await,
-            } {
+            let looking = async {
+                match is_first {
+                    true => service.read(look).await,
+                    false => {
+                        service.look_at_sound(Index::ZERO, service.link.deadline(), look).await
+                    }
+                }
+            };
+            let is_unchanged = match looking.await {
                 Ok(Some(value)) => return Ok(value),
                 Err(error @ (ReadError::Stopped | ReadError::Diverged(_))) => return Err(error),
                 Ok(None) => true,

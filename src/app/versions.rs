@@ -8,7 +8,9 @@ use kontiki_driver::protocol::{Control, Overview, Phase};
 use tokio::time::{Instant, timeout_at};
 
 use super::Node;
+use super::service::Service;
 use crate::error::{ActivateError, ExecuteError, NotExecuted};
+use crate::reads::Consistency;
 
 /// The time that members have to report their versions, besides that for their digests.
 const REPORTS_MAX: Duration = Duration::from_secs(1);
@@ -60,5 +62,25 @@ impl<A: App> Node<A> {
         }
         service.publish().await;
         Ok(())
+    }
+}
+
+impl<A: App> Service<A> {
+    /// Fails unless this version is active, also by a call on another node that has just returned.
+    pub(super) async fn check_active(
+        &self,
+        needed: u32,
+        deadline: Instant,
+    ) -> Result<(), NotExecuted> {
+        let caught_up = async {
+            self.link.read(Consistency::Linearizable).await.ok()?;
+            Some(self.look(|replica| replica.overview().active_version).await)
+        };
+        let active = timeout_at(deadline, caught_up)
+            .await
+            .ok()
+            .flatten()
+            .ok_or_else(|| self.session.delay())?;
+        if needed > active { Err(NotExecuted::Inactive { needed, active }) } else { Ok(()) }
     }
 }

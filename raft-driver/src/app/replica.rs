@@ -18,7 +18,7 @@ use super::comparison::{Comparison, Standing};
 use super::digest::Survey;
 use super::entry::{Contents, Control};
 use super::group::{Founding, Group, Phase};
-use super::image::{Capture, Image};
+use super::image::{Capture, Image, encoding_for, verify_start};
 use super::runner::Host;
 use super::savepoint::Savepoint;
 use crate::codec::CodecError;
@@ -151,6 +151,7 @@ impl<A: App> Replica<A> {
     pub(super) fn new(state: A) -> Result<Self, CodecError> {
         const { assert!(A::VERSION > 0, "versions begin at 1") };
         let first = Survey::of(&state)?;
+        verify_start(&state, encoding_for::<A>(&first))?;
         Ok(Self {
             app: Executor {
                 savepoint: Savepoint::new(&state, first.bytes)?,

@@ -94,7 +94,7 @@ impl<A: App> Runner<A> {
     /// Creates a state machine with this first state.
     ///
     /// # Errors
-    /// The state cannot be encoded.
+    /// The state cannot be encoded, or not be decoded again.
     pub fn new(state: A) -> Result<Self, CodecError> {
         Ok(Self(View(Arc::new(RwLock::new(Replica::new(state)?)))))
     }

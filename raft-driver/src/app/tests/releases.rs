@@ -99,6 +99,7 @@ fn a_state_that_could_not_be_restored_never_becomes_a_snapshot() {
     let (mut log, mut node) = (Log::founded(Mixed::default()), node::<Mixed>());
     node.execute(&mut log, ());
     assert_says(&node.snapshot().expect_err("no encoding keeps it"), &["could not be restored"]);
+    assert!(Runner::new(Mixed(vec![Some(Value::Null)])).is_err(), "nor a first state");
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -138,6 +138,7 @@ fn a_repair_catches_up_whether_the_snapshot_is_behind_or_ahead() {
         }
         let image = Image::read(&mut Cursor::new(bytes)).expect("decodable");
         wrong.0.view().change(|replica| replica.finish_repair(index, image)).expect("repaired");
+        assert_eq!(wrong.snapshot().is_err(), is_ahead, "a snapshot must match its index");
         log.command::<Sum>(Op::Add(1000));
         wrong.follow(&log);
         assert_eq!(wrong.state(|it| it.sum), 1111, "ahead: {is_ahead}");
