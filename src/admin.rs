@@ -63,6 +63,10 @@ impl<R: Send + 'static> Operated for Admin<R> {
         Ok(index)
     }
 
+    async fn replace_member(&self, id: NodeId) -> Result<NodeId, Failure> {
+        self.node()?.replace_member(id).await.map_err(change_failure)
+    }
+
     async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, Failure> {
         use TransferLeadershipError as E;
         self.node()?.transfer_leadership(to).await.map_err(|error| match error {

@@ -20,8 +20,8 @@ use self::backup::BACKUPS_MAX;
 use crate::caller::{Caller, OPERATORS_MAX};
 use crate::proto::operator_server::Operator;
 pub use crate::proto::{
-    AppState, BackupPart, BackupRequest, InspectRequest, MemberView, NodeState, Replication,
-    TransferRequest, operator_client::OperatorClient,
+    AppState, BackupPart, BackupRequest, InspectRequest, MemberView, NodeState, ReplaceRequest,
+    Replication, TransferRequest, operator_client::OperatorClient,
 };
 use crate::shared::Shared;
 use crate::transport::GrpcTransport;
@@ -38,6 +38,9 @@ pub trait Operated: Send + Sync + 'static {
 
     /// Changes the members, and returns the index of the new configuration.
     async fn change_members(&self, set: ChangeSet) -> Result<Index, Failure>;
+
+    /// Replaces a member by a new one with the same address, and returns the new id.
+    async fn replace_member(&self, id: NodeId) -> Result<NodeId, Failure>;
 
     /// Transfers leadership, and returns the new leader.
     async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, Failure>;
@@ -182,6 +185,18 @@ impl Operator for OperatorService {
         self.check_addresses(&set)?;
         let index = node.change_members(set).await?.0;
         Ok(Response::new(proto::MembersChanged { index }))
+    }
+
+    async fn replace_member(
+        &self,
+        request: Request<ReplaceRequest>,
+    ) -> Result<Response<proto::MemberReplaced>, Status> {
+        let node = &self.admit(&request)?.node;
+        log(&request, "replace member");
+        let id = NodeId::new(request.get_ref().member);
+        let id = id.ok_or_else(|| Status::invalid_argument("0 is not a valid member id"))?;
+        let member = node.replace_member(id).await?.get();
+        Ok(Response::new(proto::MemberReplaced { member }))
     }
 
     async fn transfer_leadership(

@@ -29,6 +29,10 @@ impl Operated for Large {
         Ok(Index(1))
     }
 
+    async fn replace_member(&self, id: NodeId) -> Result<NodeId, Failure> {
+        Ok(id)
+    }
+
     async fn transfer_leadership(&self, _: Option<NodeId>) -> Result<NodeId, Failure> {
         Ok(id(1))
     }

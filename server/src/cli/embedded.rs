@@ -5,8 +5,8 @@
 
 use kontiki::kontiki_core::ChangeSet;
 use kontiki::kontiki_grpc::operator::{
-    BackupPart, BackupRequest, InspectRequest, NodeState, OperatorClient, TransferRequest,
-    change_request,
+    BackupPart, BackupRequest, InspectRequest, NodeState, OperatorClient, ReplaceRequest,
+    TransferRequest, change_request,
 };
 use kontiki_client::{Client, ClientError, Retry};
 use tonic::{Code, Streaming};
@@ -37,6 +37,15 @@ impl Group {
             OperatorClient::new(channel).change_members(request).await
         };
         self.0.call(Retry::Never, change_request(set), call).await.map(drop).map_err(failure)
+    }
+
+    /// Replaces a member by a new one with the same address. Returns the new id.
+    pub(super) async fn replace_member(&self, member: u64) -> Result<u64, Failure> {
+        let call = |channel, request| async move {
+            OperatorClient::new(channel).replace_member(request).await
+        };
+        let answer = self.0.call(Retry::Never, ReplaceRequest { member }, call).await;
+        Ok(answer.map_err(failure)?.member)
     }
 
     /// Transfers leadership to `to`, or to the most suitable member if it is zero. Returns the new

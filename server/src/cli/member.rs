@@ -108,13 +108,14 @@ pub(super) struct ReplaceArgs {
     #[arg(value_parser = node_id)]
     id: NodeId,
     /// Value of --name that the new member will be started with; in an embedded group, its id in
-    /// hexadecimal
-    name: String,
+    /// hexadecimal [default, only in an embedded group: a new member at the same address]
+    #[arg(requires = "peer_urls")]
+    name: Option<String>,
     /// Peer URLs of the new member, comma-separated; in an embedded group also HOST:PORT
-    #[arg(long, value_name = "URLS")]
-    peer_urls: PeerAddresses,
+    #[arg(long, value_name = "URLS", requires = "name")]
+    peer_urls: Option<PeerAddresses>,
     /// Replace the member even if the voters have no live quorum
-    #[arg(long)]
+    #[arg(long, requires = "name")]
     force: bool,
     #[command(flatten)]
     connect: Connect,
@@ -203,7 +204,7 @@ fn change(
 ) -> Result<(), Failure> {
     let answer = block_on(connect.client()?.change_members(request(vec![store], force)))?;
     if of_store(answer)?.is_none() {
-        embedded::change(connect, force, |_| vec![group])?;
+        embedded::change(connect, force, |_| Ok(vec![group]))?;
     }
     Ok(())
 }
@@ -215,7 +216,7 @@ fn update(UpdateArgs { id, peer_urls, connect }: &UpdateArgs) -> Result<ExitCode
             let address = NewAddress { id: id.get(), peer_urls: url_strings(&urls.0) };
             change(connect, Change::SetAddress(address), group, false)?;
         }
-        None => drop(embedded::change(connect, false, |_| vec![group])?),
+        None => drop(embedded::change(connect, false, |_| Ok(vec![group]))?),
     }
     show(format!("Member {id} updated: peer URLs {peer_urls}\n").as_bytes())
 }
@@ -256,8 +257,11 @@ fn add(args: &AddArgs) -> Result<ExitCode, Failure> {
 
 fn replace(args: &ReplaceArgs) -> Result<ExitCode, Failure> {
     let ReplaceArgs { id, name, peer_urls, force, connect } = args;
-    let Some(peer_urls) = peer_urls.for_store(Some(name), connect)? else {
-        return embedded::replace(args);
+    let (Some(name), Some(addresses)) = (name, peer_urls) else {
+        return embedded::replace_in_place(*id, connect);
+    };
+    let Some(peer_urls) = addresses.for_store(Some(name), connect)? else {
+        return embedded::replace(args, name, addresses);
     };
     let old = id.get();
     let new = NewMember { id: 0, peer_urls: url_strings(&peer_urls.0) };
@@ -268,7 +272,7 @@ fn replace(args: &ReplaceArgs) -> Result<ExitCode, Failure> {
         client.members().await
     };
     let Some(members) = of_store(block_on(replacing)?)?.map(|list| list.members) else {
-        return embedded::replace(args);
+        return embedded::replace(args, name, addresses);
     };
     let is_new = |member: &&Member| {
         let mut found = member.peer_ur_ls.clone();

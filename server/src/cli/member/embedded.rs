@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::{AddArgs, ListArgs, PeerAddresses, ReplaceArgs, node_id};
 use crate::admin::inspected;
+use crate::cli::embedded::of_store;
 use crate::cli::status::{member_json, member_table};
 use crate::cli::{Connect, Failure, block_on, show};
 
@@ -26,33 +27,64 @@ pub(super) fn add(args: &AddArgs) -> Result<ExitCode, Failure> {
     let id = new_id(&args.name)?;
     let node = change(&args.connect, false, |node| {
         let new = NewMember { id, address: spelled_as_known(&args.peer_urls, node) };
-        vec![if args.learner { Change::AddLearner(new) } else { Change::AddVoter(new) }]
+        Ok(vec![if args.learner { Change::AddLearner(new) } else { Change::AddVoter(new) }])
     })?;
     let head = format!("Member {id} added to cluster {:x}\n", node.cluster);
     show((head + &how_to_start(id, &node, None)).as_bytes())
 }
 
-pub(super) fn replace(args: &ReplaceArgs) -> Result<ExitCode, Failure> {
-    let (old, id) = (args.id, new_id(&args.name)?);
+pub(super) fn replace(
+    args: &ReplaceArgs,
+    name: &str,
+    addresses: &PeerAddresses,
+) -> Result<ExitCode, Failure> {
+    let (old, id) = (args.id, new_id(name)?);
     let node = change(&args.connect, args.force, |node| {
-        let new = NewMember { id, address: spelled_as_known(&args.peer_urls, node) };
-        vec![Change::AddVoter(new), Change::Remove(old)]
+        let address = spelled_as_known(addresses, node);
+        if node.members.iter().any(|member| member.id == old.get() && member.address == address) {
+            return Err(Failure::usage(format!(
+                "member {old} has this address; to keep it, run kontiki member replace {old} \
+                 without a new id and --peer-urls"
+            )));
+        }
+        Ok(vec![Change::AddVoter(NewMember { id, address }), Change::Remove(old)])
     })?;
     let head = format!("Member {id} added; member {old} will be removed when {id} has caught up\n");
     show((head + &how_to_start(id, &node, Some(old))).as_bytes())
+}
+
+/// Replaces a member that has lost its disk by a new one with the same address.
+pub(super) fn replace_in_place(old: NodeId, connect: &Connect) -> Result<ExitCode, Failure> {
+    if of_store(block_on(connect.client()?.status())?)?.is_some() {
+        return Err(Failure::usage(format!(
+            "the store needs the name and the URLs of the new member; run kontiki member replace \
+             {old} NAME --peer-urls URLS"
+        )));
+    }
+    let group = connect.group()?;
+    let new = block_on(async {
+        group.inspect().await?;
+        group.replace_member(old.get()).await
+    })??;
+    let text = format!(
+        "Member {new:x} added at the address of member {old}, which will be removed when {new:x} \
+         has caught up\nStart the node with its former settings, Builder::never_found and an empty \
+         data directory\n"
+    );
+    show(text.as_bytes())
 }
 
 /// Makes the changes that `decide` returns for the state of a node. Returns that state.
 pub(super) fn change(
     connect: &Connect,
     force: bool,
-    decide: impl FnOnce(&NodeState) -> Vec<Change>,
+    decide: impl FnOnce(&NodeState) -> Result<Vec<Change>, Failure>,
 ) -> Result<NodeState, Failure> {
     let group = connect.group()?;
     block_on(async {
         // This call may be retried, so it finds a working node for the change, which may not.
         let node = group.inspect().await?;
-        group.change_members(ChangeSet { changes: decide(&node), expected: None, force }).await?;
+        group.change_members(ChangeSet { changes: decide(&node)?, expected: None, force }).await?;
         Ok(node)
     })?
 }
@@ -87,7 +119,8 @@ fn spelled_as_known(addresses: &PeerAddresses, node: &NodeState) -> String {
 /// Returns the call that starts the new member.
 fn how_to_start(id: NodeId, node: &NodeState, replaced: Option<NodeId>) -> String {
     let others = node.members.iter().filter(|member| NodeId::new(member.id) != replaced);
-    let others: Vec<&str> = others.map(|member| member.address.as_str()).collect();
+    let others = others.map(|member| member.address.as_str());
+    let others: Vec<&str> = others.filter(|address| !address.is_empty()).collect();
     // The builder takes a number, which people write in decimal.
     format!("Start it with an empty data directory: Node::builder({}).join({others:?})\n", id.get())
 }

@@ -17,9 +17,10 @@ async fn assert_refused(endpoint: &str, flags: &[String], message: &str) {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("backup").display().to_string();
     // One command for each call of the service.
-    let commands: [&[&str]; 4] = [
+    let commands: [&[&str]; 5] = [
         &["status"],
         &["member", "set-priority", "1", "9"],
+        &["member", "replace", "1"],
         &["member", "move-leader"],
         &["snapshot", "save", &file],
     ];
@@ -108,5 +109,8 @@ async fn the_peer_port_of_the_store_has_no_admin_service() {
     assert_refused(&peer, &flags(&group, "operator"), "for the store, pass a client address").await;
     let add = ["member", "add", "2", "--peer-urls", &free_address(), "--endpoints", &client];
     kontiki(&add).await.failed(2, "write it as http://HOST:PORT");
+    kontiki(&["member", "replace", "2", "--endpoints", &client])
+        .await
+        .failed(2, "NAME --peer-urls");
     store.kill().await.expect("killed");
 }

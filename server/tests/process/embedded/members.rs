@@ -81,6 +81,21 @@ async fn a_member_is_replaced_and_a_replacement_is_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_lost_its_disk_is_replaced_at_its_address() {
+    let group = Group::start(3).await;
+    group.nodes[0].execute(7).await.expect("executed");
+    group.nodes[2].shutdown().await;
+    std::fs::remove_dir_all(group.data_dir(3)).expect("removed");
+    let text = run_until_accepted(&group, &["member", "replace", "3"]).await;
+    assert!(text.starts_with("Member 100000003 added at the address of member 3"), "{text}");
+
+    let node = group.founder(3).never_found().start(Sum::default()).await.expect("starts");
+    becomes(&group, 3, None).await;
+    becomes(&group, 0x1_0000_0003, Some(VOTER)).await;
+    assert_eq!(until("it serves", async || node.read(|sum| sum.0).await.ok()).await, 7);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_changes_are_refused_with_the_reason() {
     let group = Group::start(1).await;
     let (taken, free) = (format!("http://{}", group.addresses[0]), free_address());
@@ -91,6 +106,8 @@ async fn invalid_changes_are_refused_with_the_reason() {
         (&["add", "1", "--peer-urls", &free], 1, "there already is a member 1"),
         (&["add", "2", "--peer-urls", &taken], 1, "member 1 already has this address"),
         (&["add", "2", "--peer-urls", &https], 1, "https requires certificates"),
+        (&["replace", "1", "2", "--peer-urls", &taken], 2, "kontiki member replace 1 without"),
+        (&["replace", "9"], 1, "there is no member 9"),
         (&["remove", "9"], 1, "there is no member 9"),
         (&["remove", "1"], 1, "the group would have no voter"),
         (&["move-leader", "9"], 1, "there is no member 9"),
