@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::kit::journals::{Journal, note};
 use crate::kit::site::{Running, Site, stop};
-use crate::kit::{LIMIT, List, free_address, id};
+use crate::kit::{HEARTBEAT, LIMIT, List, free_address, id};
 
 /// Writes a backup of a single node that has applied `texts`.
 async fn backup_of(texts: &[&'static str], file: &Path) {
@@ -78,6 +78,15 @@ async fn a_durable_state_machine_is_backed_up_although_its_first_snapshots_fail(
     site.lose_disk(1);
     let one = Running::start_with(site.founder(1).restore(site.path("backup")), durable()).await;
     assert_eq!(one.read().await, ["a", "b"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_majority_writes_no_backup() {
+    let site = Site::new(3);
+    let one = Running::start(site.founder(1).call_timeout(HEARTBEAT)).await;
+    let refused = one.node.backup(site.path("backup")).await;
+    assert!(matches!(refused, Err(BackupError::Read(_))), "{refused:?}");
+    assert!(!site.path("backup").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
