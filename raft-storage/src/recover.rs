@@ -184,7 +184,7 @@ impl Survivor {
 
     fn set_cluster_id(&mut self, cluster_id: u64) -> Result<(), OpenError> {
         self.wal.meta.identity.cluster_id = cluster_id;
-        self.wal.meta.knowledge = Default::default(); // It describes the old cluster.
+        *self.wal.meta.knowledge = Default::default(); // It describes the old cluster.
         Ok(self.wal.write_meta()?)
     }
 }
