@@ -26,6 +26,11 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn rename(&self, source: &Path, target: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Removes a file that may be large, without delaying the syncs of other files for long. This
+    /// may take much longer than [`remove`](Self::remove), which it calls by default.
+    fn remove_slowly(&self, path: &Path) -> io::Result<()> {
+        self.remove(path)
+    }
     /// Returns the names of all files in a directory, in no particular order.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Creates a directory and its missing parents. They are durable when this method returns.

@@ -230,7 +230,7 @@ impl Directory {
             let path = self.dir.join(name.file());
             if !self.busy().contains(&path) {
                 self.disk
-                    .remove(&path)
+                    .remove_slowly(&path)
                     .map_err(|error| DiskError::new("remove", path, 0, error))?;
                 is_changed = true;
             }

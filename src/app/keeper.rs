@@ -33,7 +33,6 @@ const PART_OVERHEAD_BYTES: usize = 48;
 pub(crate) enum OldEntries {
     /// They are removed at once. Every node must then start from a snapshot, at which a release of
     /// Kontiki without versions stops; it would skip the entries that it does not know.
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc")), expect(dead_code))]
     Removed,
     /// They stay as usual, because the transport may not be able to send snapshots.
     Retained,

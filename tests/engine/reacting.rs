@@ -13,7 +13,9 @@ use crate::kit::{LIMIT, eventually, free_address};
 
 /// Blocks a thread of the node until the test lets it pass. It is open unless a test has closed it.
 #[derive(Clone, Default)]
-struct Gate(Arc<Mutex<Option<(Sender<()>, Receiver<()>)>>>);
+struct Gate(Arc<Mutex<Option<Closed>>>);
+
+type Closed = (Sender<()>, Receiver<()>);
 
 impl Gate {
     /// Returns a receiver that hears when a thread has arrived, and a sender that opens the gate

@@ -22,9 +22,10 @@ use crate::codec::{CodecError, Encoding, decode};
 use crate::sessions::Sessions;
 
 const MAGIC: [u8; 3] = [0xff, b'K', 2];
-/// The size up to which a streamed state is decoded before it is written. Decoding all of it would
-/// double the memory of the node.
-const VERIFIED_BYTES_MAX: usize = 16 << 20;
+/// The size up to which an encoded state is decoded before it is written, and the same for one that
+/// is streamed. Decoding all of a large state would take as much memory as the state itself.
+const VERIFIED_BYTES_MAX: usize = 64 << 20;
+const STREAM_VERIFIED_BYTES_MAX: usize = 4 << 20;
 
 /// The contents of a snapshot.
 pub struct Image<A> {
@@ -81,9 +82,8 @@ impl Capture {
         let (mut bytes, encoding) = self.head(state)?;
         let start = bytes.len();
         encoding.write(state, &mut bytes)?;
-        Ok(stream::checked(bytes, move |bytes| {
-            encoding.decode::<A>(&bytes[start..]).map(drop).map_err(|it| unreadable(encoding, &it))
-        }))
+        let check = move |bytes: &[u8]| verify::<A>(&bytes[start..], VERIFIED_BYTES_MAX, encoding);
+        Ok(stream::checked(bytes, check))
     }
 
     /// Returns the bytes before the state, and the encoding of the state.
@@ -102,22 +102,26 @@ impl Capture {
     }
 }
 
-/// Decodes the first [`VERIFIED_BYTES_MAX`] of a state.
+/// Encodes and decodes the first [`STREAM_VERIFIED_BYTES_MAX`] of a state.
 pub(super) fn verify_start<A: App>(state: &A, encoding: Encoding) -> Result<(), CodecError> {
-    let mut start = stream::Prefix::new(VERIFIED_BYTES_MAX);
-    if let Err(error) = encoding.write(state, &mut start)
-        && !start.is_full()
-    {
-        return Err(error);
+    let mut start = Cursor::new(vec![0; STREAM_VERIFIED_BYTES_MAX].into_boxed_slice());
+    let written = encoding.write(state, &mut start);
+    let len = start.position() as usize;
+    if len < STREAM_VERIFIED_BYTES_MAX {
+        written?;
     }
-    match encoding.read::<A>(&mut start) {
-        Err(error) if !start.was_exhausted() => Err(unreadable(encoding, &error)),
-        Ok(_) | Err(_) => Ok(()),
-    }
+    verify::<A>(&start.get_ref()[..len], STREAM_VERIFIED_BYTES_MAX, encoding)
 }
 
-fn unreadable(encoding: Encoding, error: &CodecError) -> CodecError {
-    CodecError(format!("the state could not be restored from {encoding:?}: {error}"))
+/// Decodes a state, as far as its first `bytes_max`.
+fn verify<A: App>(bytes: &[u8], bytes_max: usize, encoding: Encoding) -> Result<(), CodecError> {
+    let mut rest = &bytes[..bytes.len().min(bytes_max)];
+    match encoding.read::<A>(&mut rest) {
+        Err(error) if bytes.len() < bytes_max || !rest.is_empty() => {
+            Err(CodecError(format!("the state could not be restored from {encoding:?}: {error}")))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 impl<A: App> Image<A> {

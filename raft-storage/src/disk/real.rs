@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,6 +12,8 @@ use super::{Access, Disk, DiskFile, DiskLock};
 /// runs the node may read it.
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
+/// The bytes of a removed file that are freed at once. A sync of the log waits for them.
+const FREED_BYTES_MAX: u64 = 4 << 20;
 
 /// The file system of the operating system. Syncs with `fdatasync` and locks with `flock`, so the
 /// kernel releases a lock when its process ends.
@@ -22,6 +24,11 @@ impl Disk for RealDisk {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn DiskFile>> {
         let write = access == Access::ReadWrite;
         let file = OpenOptions::new().read(true).write(write).open(path)?;
+        // The lock keeps `remove_slowly` from truncating the file while it is read.
+        let is_being_freed = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+        if is_being_freed || file.metadata()?.nlink() == 0 {
+            return Err(io::ErrorKind::NotFound.into());
+        }
         Ok(Arc::new(RealFile(file)))
     }
 
@@ -38,6 +45,14 @@ impl Disk for RealDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
+    }
+
+    fn remove_slowly(&self, path: &Path) -> io::Result<()> {
+        let file = OpenOptions::new().write(true).open(path);
+        self.remove(path)?;
+        // Ignore errors: closing the file frees the rest.
+        let _ = file.and_then(|file| free_in_steps(&file));
+        Ok(())
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -80,6 +95,19 @@ impl Disk for RealDisk {
     }
 }
 
+/// Frees the blocks of a removed file, unless it has another name or a reader.
+fn free_in_steps(file: &File) -> io::Result<()> {
+    file.try_lock()?;
+    let metadata = file.metadata()?;
+    let mut len = metadata.len();
+    while metadata.nlink() == 0 && len > FREED_BYTES_MAX {
+        len -= FREED_BYTES_MAX;
+        file.set_len(len)?;
+        file.sync_data()?;
+    }
+    Ok(())
+}
+
 #[derive(Debug)]
 struct RealFile(File);
 
@@ -112,3 +140,27 @@ struct RealLock {
 }
 
 impl DiskLock for RealLock {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_freed_in_steps_only_if_it_has_no_reader_and_no_other_name() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (path, link) = (dir.path().join("file"), dir.path().join("link"));
+        let len = 3 * FREED_BYTES_MAX;
+        // Returns the length that is left, as seen through a handle without a lock.
+        let left_after = |prepare: &dyn Fn() -> Option<Arc<dyn DiskFile>>| {
+            let file = RealDisk.create(&path).expect("created");
+            file.set_len(len).expect("grown");
+            let _reader = prepare();
+            RealDisk.remove_slowly(&path).expect("removed");
+            assert!(!path.exists());
+            file.len().expect("open")
+        };
+        assert_eq!(left_after(&|| None), FREED_BYTES_MAX);
+        assert_eq!(left_after(&|| RealDisk.open(&path, Access::Read).ok()), len);
+        assert_eq!(left_after(&|| fs::hard_link(&path, &link).ok().and(None)), len);
+    }
+}

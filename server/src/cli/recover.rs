@@ -6,10 +6,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use kontiki::NodeId;
 use kontiki::kontiki_storage::{
-    self, Forced, RecoverError, Report, Verdict, force_new_cluster, inspect,
+    self, Forced, Options, Owner, RecoverError, Report, Verdict, force_new_cluster, inspect,
+    recover_once,
 };
 
 use super::wal::log_dir;
@@ -44,17 +47,26 @@ pub(super) fn run(args: RecoverArgs) -> Result<ExitCode, Failure> {
     }
     // The store persists its state itself, so the log needs no snapshot.
     let state_kept = kontiki_storage::StateKept::Elsewhere;
-    let options = kontiki_storage::Options { state_kept, ..Default::default() };
-    let cluster_id = rand::random_range(1..=u64::MAX);
-    let forced = force_new_cluster(&dir, cluster_id, &options).map_err(Failure::new)?;
-    let mut text = outcome(&args.data_dir, &forced);
+    let options = Options { state_kept, ..Default::default() };
     // The store keeps its log in a subdirectory.
-    if dir == args.data_dir {
-        text += &format!(
-            "If the node is embedded and sets Builder::cluster_id, change that to {cluster_id:#x}.\n"
-        );
-    }
-    show(text.as_bytes())
+    let forced = match dir == args.data_dir {
+        true => recover_embedded(&dir, &report, &options)?,
+        false => force_new_cluster(&dir, rand::random_range(1..=u64::MAX), &options)
+            .map_err(Failure::new)?,
+    };
+    show(outcome(&args.data_dir, &forced).as_bytes())
+}
+
+/// Recovers like `Builder::recover`, so that the program accepts the new cluster id.
+fn recover_embedded(dir: &Path, report: &Report, options: &Options) -> Result<Forced, Failure> {
+    let node_id = NodeId::new(report.node_id);
+    let node_id =
+        node_id.ok_or_else(|| Failure::new(RecoverError::NotJoined { dir: dir.into() }))?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let forced = recover_once(dir, Owner { cluster_id: report.cluster_id, node_id }, now, options);
+    forced
+        .map_err(Failure::new)?
+        .ok_or_else(|| Failure::new(RecoverError::Alone { dir: dir.into() }))
 }
 
 /// Describes what would change and what may be lost.

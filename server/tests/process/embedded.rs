@@ -63,12 +63,9 @@ async fn recover_makes_a_group_of_the_survivor() {
         node.shutdown().await;
     }
     let text = kontiki(&recover).await.succeeded();
-    assert!(
-        text.contains("Removed members: 2, 3") && text.contains("Builder::cluster_id"),
-        "{text}"
-    );
+    assert!(text.contains("Removed members: 2, 3"), "{text}");
 
-    let survivor = group.founder(1).start(Sum::default()).await.expect("starts");
+    let survivor = group.founder(1).cluster_id(0).start(Sum::default()).await.expect("starts");
     assert_eq!(survivor.execute(1).await, Ok(8));
     let endpoint = format!("--endpoints={}", group.addresses[0]);
     let members = kontiki(&["member", "list", &endpoint]).await.succeeded();

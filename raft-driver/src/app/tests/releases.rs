@@ -1,9 +1,9 @@
 //! Releases with different types read each other's entries and snapshots, or stop.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::marker::PhantomData;
-use std::net::IpAddr;
 
 use serde_json::{Value, json};
 
@@ -83,6 +83,11 @@ fn values_survive_as_commands_responses_and_states() {
     assert_survives((u128::MAX, i128::MIN, BTreeMap::from([((1, 'x'), ())])));
     assert_survives(vec![None, Some(None), Some(Some(0))]);
     assert_survives(Some(()));
+}
+
+#[test]
+fn a_state_beyond_the_verified_size_is_accepted() {
+    Runner::new(Last::<String> { commands: vec!["x".repeat(1 << 20); 5] }).expect("decodable");
 }
 
 #[test]
