@@ -20,7 +20,7 @@ use crate::error::NotExecuted;
 
 /// The first byte of the question. A labelled command follows. The answer is empty, or the error.
 pub(super) const PROBE: u8 = 0;
-/// The time that a member has to answer.
+/// The time that a member has to answer, unless the call timeout is short.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// The most fields that are remembered. Beyond it, commands are not shown to the members.
 const FIELDS_MAX: usize = 4096;
@@ -61,7 +61,8 @@ impl<A: App> Service<A> {
         if self.probes.is_accepted(command, starts) {
             return Ok(());
         }
-        let turn = timeout(PATIENCE, self.probes.turn.lock()).await;
+        let patience = PATIENCE.min(self.link.call_timeout / 8);
+        let turn = timeout(patience, self.probes.turn.lock()).await;
         if self.probes.is_accepted(command, starts) {
             return Ok(());
         }
@@ -70,7 +71,7 @@ impl<A: App> Service<A> {
         for node in self.peers() {
             let (link, question) = (self.link.clone(), question.clone());
             answers.spawn(async move {
-                let answer = timeout(PATIENCE, link.questions.ask_replica(node, &question)).await;
+                let answer = timeout(patience, link.questions.ask_replica(node, &question)).await;
                 let reason = answer.ok()?.ok().filter(|reason| !reason.is_empty())?;
                 Some(NotExecuted::Unreadable {
                     node,

@@ -132,7 +132,14 @@ impl Builder {
         let found = match self.ask_group().await {
             Ok(found) => found,
             Err(error) => {
-                return Ok(Err(format!("cannot join the group: {error}; {}", advice::UNREACHABLE)));
+                let hint = match self.backup {
+                    Some(_) => "remove never_found to found a group from the backup, or ",
+                    None => "",
+                };
+                return Ok(Err(format!(
+                    "cannot join the group: {error}; {hint}{}",
+                    advice::UNREACHABLE
+                )));
             }
         };
         let (cluster, group) = (found.cluster, &found.membership);
@@ -174,7 +181,7 @@ impl Builder {
         if knocking.is_none() {
             *knocking = Some(Knocking::begin(self, id, &found).await?);
         }
-        Ok(Err(reason))
+        Ok(Err(format!("the leader has not replaced this node, and needs rejoin too: {reason}")))
     }
 
     async fn ask_group(&self) -> Result<Discovered, DiscoverError> {

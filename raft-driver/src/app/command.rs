@@ -11,12 +11,16 @@ use serde::de::DeserializeOwned;
 use super::digest::{Digest, Survey};
 use super::entry::Label;
 use super::group::Phase;
+use super::image::SOME_NOTHING;
 use super::{App, Rejected};
 use crate::codec::{CodecError, Encoding, decode, encode};
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
 /// begin with the tag of their encoding.
 const PANICKED: u8 = 0xff;
+/// The shape of a command of which even its own release drops data, as with `skip_deserializing`.
+/// Other releases cannot be held to more, so it is not checked for completeness.
+const LOSSY: u32 = u32::MAX;
 
 /// An encoded command.
 #[derive(Debug)]
@@ -44,10 +48,13 @@ impl Prepared {
         }
         let Survey { digest, has_some_nothing, .. } = Survey::without_paths(command)?;
         let (encoding, command) = encode_exactly::<A, _>(command, has_some_nothing, Vec::new())?;
-        let shape = digest.used().fold(0, |shape, id| shape ^ id as u32);
-        let label = Some(Label { encoding, version: A::VERSION, shape }.encode());
-        let decoded = encoding.decode::<A::Command>(&command);
-        Ok(decoded.map(|_| Self { command: command.into(), label, digest }))
+        let mut label = Label { encoding, version: A::VERSION, shape: shape(&digest) };
+        Ok(encoding.decode(&command).map(|decoded| {
+            if check_complete::<A>(label, &command, &decoded).is_err() {
+                label.shape = LOSSY;
+            }
+            Self { command: command.into(), label: Some(label.encode()), digest }
+        }))
     }
 
     /// Returns the bytes that precede the frame of the session in the entry.
@@ -117,9 +124,10 @@ fn encode_exactly<A: App, T: Serialize + DeserializeOwned>(
     has_some_nothing: bool,
     mut bytes: Vec<u8>,
 ) -> Result<(Encoding, Vec<u8>), CodecError> {
-    let suits_bincode = || encode(value).and_then(|bytes| decode::<T>(&bytes)).is_ok();
-    let encoding =
-        if has_some_nothing && suits_bincode() { Encoding::Bincode } else { A::ENCODING };
+    let encoding = if has_some_nothing { Encoding::Bincode } else { A::ENCODING };
+    if has_some_nothing && encode(value).and_then(|bytes| decode::<T>(&bytes)).is_err() {
+        return Err(CodecError::encoding(format!("{SOME_NOTHING}, which cannot decode its type")));
+    }
     bytes.reserve(63);
     encoding.write(value, &mut bytes)?;
     Ok((encoding, bytes))
@@ -142,37 +150,41 @@ pub(super) fn check_complete<A: App>(
     bytes: &[u8],
     command: &A::Command,
 ) -> Result<(), CodecError> {
-    if label.encoding != Encoding::MessagePack || label.version < A::VERSION {
+    if label.encoding != Encoding::MessagePack || label.version < A::VERSION || label.shape == LOSSY
+    {
+        return Ok(());
+    }
+    // In the same shape, all fields with data are still there.
+    if shape(&Survey::without_paths(command)?.digest) == label.shape {
         return Ok(());
     }
     let kept = label.encoding.encode(command)?;
-    if kept == bytes {
-        return Ok(());
-    }
-    match paths_with_data(bytes)?.difference(&paths_with_data(&kept)?).next() {
+    match paths(bytes)?.difference(&paths(&kept)?).next() {
         Some(lost) => Err(CodecError(format!("the field `{}` is unknown", &lost[1..]))),
         None => Ok(()),
     }
 }
 
-/// Returns the paths of the values in MessagePack that are not empty, each after a dot.
-fn paths_with_data(mut bytes: &[u8]) -> Result<BTreeSet<String>, CodecError> {
+/// Returns a hash of the fields in which a command has data.
+fn shape(digest: &Digest) -> u32 {
+    digest.used().fold(0, |shape, id| shape ^ id as u32)
+}
+
+/// Returns the paths of all values in MessagePack but nil, each after a dot.
+fn paths(mut bytes: &[u8]) -> Result<BTreeSet<String>, CodecError> {
     let value = rmpv::decode::read_value_ref(&mut bytes).map_err(CodecError::decoding)?;
     let (mut paths, mut open) = (BTreeSet::new(), vec![(String::new(), &value)]);
     while let Some((path, value)) = open.pop() {
         match value {
+            ValueRef::Nil => continue,
             ValueRef::Array(items) => open.extend(items.iter().map(|item| (path.clone(), item))),
             ValueRef::Map(entries) => open.extend(entries.iter().map(|(key, value)| {
                 let name = if let ValueRef::String(key) = key { key.as_str() } else { None };
                 (format!("{path}.{}", name.unwrap_or("*")), value)
             })),
-            ValueRef::Nil | ValueRef::Boolean(false) | ValueRef::Binary([]) => {}
-            ValueRef::String(text) if text.as_bytes().is_empty() => {}
-            ValueRef::Integer(number) if number.as_u64() == Some(0) => {}
-            ValueRef::F32(0.0) | ValueRef::F64(0.0) => {}
-            _ if path.is_empty() => {}
-            _ => drop(paths.insert(path)),
+            _ => {}
         }
+        paths.extend(Some(path).filter(|path| !path.is_empty()));
     }
     Ok(paths)
 }

@@ -32,6 +32,10 @@ impl Digest {
         self.fields.iter().find(differs).map(|(id, _)| *id)
     }
 
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.fields.iter().map(|(id, _)| *id)
+    }
+
     /// Returns the ids of the fields that hold data.
     pub(super) fn used(&self) -> impl Iterator<Item = u64> {
         self.fields.iter().filter(|(_, sum)| *sum != 0).map(|(id, _)| *id)

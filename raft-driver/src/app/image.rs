@@ -44,6 +44,9 @@ struct Header {
     group: Group,
     /// The id and the path of each field whose data differs from the writer's first state.
     fields: Vec<(u64, String)>,
+    /// The digest of the state, which names all fields that the writer has.
+    #[serde(default)]
+    digest: Option<Digest>,
 }
 
 /// Returns the encoding that keeps all of a state.
@@ -96,7 +99,8 @@ impl Capture {
         let encoding = encoding_for::<A>(&survey);
         let changed = survey.digest.used().filter(|id| first.sum(*id) != survey.digest.sum(*id));
         let fields = changed.map(|id| (id, survey.path(id).to_owned())).collect();
-        let header = Header { version: A::VERSION, encoding, sessions, group, fields };
+        let digest = Some(survey.digest);
+        let header = Header { version: A::VERSION, encoding, sessions, group, fields, digest };
         let header = Encoding::MessagePack.encode(&header)?;
         Ok(([&MAGIC[..], &(header.len() as u64).to_le_bytes(), &header].concat(), encoding))
     }
@@ -144,7 +148,7 @@ impl<A: App> Image<A> {
         let mut len = [0; 8];
         from.read_exact(&mut len).map_err(CodecError::decoding)?;
         let header = from.by_ref().take(u64::from_le_bytes(len));
-        let Header { version, encoding, sessions, group, fields } =
+        let Header { version, encoding, sessions, group, fields, digest } =
             Encoding::MessagePack.read(header)?;
         check_version::<A>(group.active_version)?;
         let refuse = |reason: String| {
@@ -155,11 +159,23 @@ impl<A: App> Image<A> {
             ))
         };
         let state: A = encoding.read(from).map_err(|error| {
-            refuse(format!(
-                "{error}; start the release that wrote it, or give new fields a default"
-            ))
+            let advice = match (encoding, A::ENCODING) {
+                (Encoding::MessagePack, _) => ", or give new fields a default".into(),
+                (Encoding::Bincode, Encoding::Bincode) => "; bincode allows no new fields".into(),
+                (Encoding::Bincode, _) => format!(
+                    ", and take a snapshot in MessagePack; this one allows no new fields, because \
+                     that release chose bincode, or because {SOME_NOTHING}"
+                ),
+            };
+            refuse(format!("{error}; start the release that wrote it{advice}"))
         })?;
         let survey = Survey::of(&state)?;
+        // Serde has given a default to a field that a later release has removed, with its data.
+        let written = digest.filter(|_| version > A::VERSION);
+        if let Some(id) = written.and_then(|it| survey.digest.ids().find(|id| it.lacks(*id))) {
+            let path = survey.path(id);
+            return Err(refuse(format!("it has removed `{path}`; start version {version} again")));
+        }
         // A later release removes a field on purpose. An earlier one loses nothing that was
         // acknowledged if it understands all commands that have led to the state.
         let may_drop = version < A::VERSION
@@ -183,6 +199,9 @@ impl<A: App> Image<A> {
         Ok(Self { sessions, group: Group::new(Phase::Unconverted, 1, 0), state, survey })
     }
 }
+
+/// The reason why a value is written in bincode although its app prefers MessagePack.
+pub(super) const SOME_NOTHING: &str = "it contains `Some(None)` or the like, which needs bincode";
 
 /// The advice for data of format 1 that cannot be decoded.
 pub(super) const CONVERT_FIRST: &str = "this group still stores its data in bincode, which allows \

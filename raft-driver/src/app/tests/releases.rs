@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::group::{Log, Node, assert_says};
 use super::*;
-use crate::protocol::{Control, Response};
+use crate::protocol::{Control, Phase, Prepared, Response};
 
 /// Keeps the last command, and responds with it.
 #[derive(Serialize, Deserialize)]
@@ -139,10 +139,22 @@ fn a_release_stops_at_a_command_with_data_that_it_would_drop() {
     let (mut log, mut old) = (Log::founded(Last::<Old>::default()), node::<Last<Old>>());
     log.command::<Last<New, 2>>(new(None));
     old.follow(&log);
-    log.command::<Last<New, 2>>(new(Some("rent")));
+    log.command::<Last<New, 2>>(new(Some("")));
     let error = old.try_follow(&log).expect_err("the memo would be lost");
     assert_says(&error, &["`memo` is unknown", "runs version 1, and needs version 2"]);
     node::<Last<Old, 3>>().follow(&log); // It has removed the field.
+}
+
+#[test]
+fn a_command_that_drops_data_in_its_own_release_stops_no_node() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Traced {
+        #[serde(skip_deserializing, skip_serializing_if = "String::is_empty")]
+        trace: String,
+    }
+    let (mut log, mut node) = (Log::founded(Last::<Traced>::default()), node::<Last<Traced>>());
+    let response = node.execute(&mut log, Traced { trace: "abc".into() });
+    assert_eq!(response, Response::Executed(Traced { trace: String::new() }));
 }
 
 #[test]
@@ -158,6 +170,22 @@ fn a_release_restores_a_snapshot_unless_it_would_lose_acknowledged_data() {
     let error = node::<Last<Old>>().restore(&writer).expect_err("the memo would be lost");
     assert_says(&error, &["written by version 2", "would be lost"]);
     node::<Last<Old, 3>>().restore(&writer).expect("it has removed the fields");
+}
+
+#[test]
+fn a_rollback_stops_at_a_snapshot_from_which_a_later_release_has_removed_a_field() {
+    let (mut log, mut remover) = (Log::founded(Last::<New>::default()), node::<Last<Old, 2>>());
+    log.command::<Last<New>>(new(Some("rent")));
+    remover.follow(&log);
+    let error = node::<Last<New>>().restore(&remover).expect_err("the memo would be `None`");
+    assert_says(&error, &["it has removed `commands.*.", "start version 2 again"]);
+}
+
+#[test]
+fn a_command_that_no_encoding_keeps_is_refused() {
+    type Patch = Last<(Option<Option<u8>>, Value)>;
+    let prepared = Prepared::new::<Patch>(&(Some(None), json!({"a": 1})), Phase::Founded);
+    assert_says(&prepared.expect_err("it would be altered").to_string(), &["`Some(None)`"]);
 }
 
 #[test]
