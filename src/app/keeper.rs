@@ -24,6 +24,8 @@ use repair::Source;
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The time for which a node waits for the reports of others, besides the time for their digests.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The longest pause between the snapshots that the keeper asks for. It doubles with each one.
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The largest part of a first state in one entry, and the room that the entry needs besides it.
 const PART_BYTES_MAX: usize = 1 << 20;
 const PART_OVERHEAD_BYTES: usize = 48;
@@ -312,9 +314,8 @@ impl<A: App> Service<A> {
             }
             // Ignore the error: it is logged, and the entries are still not covered then.
             let _ = self.link.snapshot().await;
-            pause =
-                if covered() >= changed_at { RETRY_AFTER } else { (2 * pause).min(30 * PATIENCE) };
             sleep(pause).await;
+            pause = (2 * pause).min(SNAPSHOT_PAUSE_MAX);
         }
     }
 }

@@ -40,7 +40,8 @@ pub enum Phase {
 pub(super) struct Group {
     pub(super) phase: Phase,
     pub(super) active_version: u32,
-    /// The index at which the phase or the active version last changed.
+    /// The index of the last entry that a later release may not be able to execute: a change of the
+    /// phase or of the active version, or a command in format 1 after the conversion.
     pub(super) changed_at: u64,
     /// The version that each member has last reported.
     pub(super) versions: BTreeMap<u64, u32>,

@@ -46,8 +46,9 @@ pub struct Replica<A> {
     comparison: Comparison,
     /// The copies of the state whose digests are still to be computed, by check.
     copies: VecDeque<(Index, A)>,
-    /// The last check that is known to have a report. The state is not compared at earlier ones.
-    last_reported: Index,
+    /// The last check of each node that is known to have its report, unless it was applied. The state
+    /// is not compared at other checks before them, so that a replay takes few digests.
+    last_reported: BTreeMap<u64, Index>,
     /// The last report in the log at the start. The replay is not verified before it.
     replay_end: Index,
     backlog: Backlog,
@@ -70,7 +71,7 @@ pub struct Overview {
     pub phase: Phase,
     /// The version that the group has activated.
     pub active_version: u32,
-    /// The index at which the phase or the active version last changed, or the state was repaired.
+    /// The index up to which a snapshot should replace the log soon.
     pub changed_at: Index,
     /// The version that each member has last reported.
     pub versions: BTreeMap<u64, u32>,
@@ -170,7 +171,7 @@ impl<A: App> Replica<A> {
             founding: None,
             comparison: Comparison::default(),
             copies: VecDeque::new(),
-            last_reported: Index::ZERO,
+            last_reported: BTreeMap::new(),
             replay_end: Index::ZERO,
             backlog: Backlog::default(),
             fetched: Index::ZERO,
@@ -261,14 +262,16 @@ impl<A: App> Replica<A> {
                 Some(Control::Reject { index }) if index > reported.max(self.applied.0) => {
                     self.app.doomed.insert(Index(index));
                 }
-                Some(Control::Report { check, .. }) => {
+                Some(Control::Report { node, check, .. }) => {
+                    let last = self.last_reported.entry(node).or_default();
+                    *last = Index(check).max(*last);
                     reported = reported.max(check);
                     last_report = *at;
                 }
                 _ => {}
             }
         }
-        self.last_reported = self.last_reported.max(Index(reported));
+        self.last_reported.retain(|_, check| *check > self.applied);
         last_report
     }
 
@@ -277,7 +280,7 @@ impl<A: App> Replica<A> {
         entries: &[Entry],
         answers: &mut Vec<Answer>,
     ) -> Result<(), CodecError> {
-        let before = (self.needs_check(), self.app.rejected);
+        let before = (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.look_ahead(entries.iter());
         self.backlog.extend(entries);
         for entry in entries {
@@ -289,7 +292,7 @@ impl<A: App> Replica<A> {
             }
             self.applied = entry.index;
         }
-        self.is_news |= before != (self.needs_check(), self.app.rejected);
+        self.is_news |= before != (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.note_timers();
         Ok(())
     }

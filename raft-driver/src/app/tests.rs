@@ -141,6 +141,17 @@ fn an_unconverted_group_stops_at_a_command_that_it_cannot_decode() {
 }
 
 #[test]
+fn a_command_in_bincode_after_the_conversion_asks_for_another_snapshot() {
+    let mut machine = machine();
+    let payload = Payload::Command(protocol::Control::Convert.encode());
+    machine
+        .apply(&[Entry { index: Index(2), term: Term(1), payload }], &mut Vec::new())
+        .expect("converted");
+    assert_eq!(apply(&mut machine, &entries(3, [encoded(&Command::Append(7))])), [Ok(7)]);
+    assert_eq!(machine.view().look(|replica| replica.overview().changed_at), Index(3));
+}
+
+#[test]
 fn an_unconverted_group_writes_snapshots_of_format_1() {
     let mut machine = machine();
     apply(&mut machine, &entries(2, [encoded(&Command::Append(7))]));

@@ -21,9 +21,9 @@ use crate::sessions::Outcome;
 const EFFECTIVE: Outcome = Outcome::Ticked;
 const IGNORED: Outcome = Outcome::Forgotten;
 
-/// The most copies that wait for their digest: that of the last check in the log at the start, and
-/// the newest one.
-const COPIES_MAX: usize = 2;
+/// The most copies that wait for their digest: those of the last reports in the log at the start,
+/// and the newest one.
+const COPIES_MAX: usize = 8;
 
 /// The parts of a first state that have arrived.
 pub(super) struct FirstState {
@@ -122,7 +122,8 @@ impl<A: App> Replica<A> {
 
     /// Computes the digest of the state, or leaves a copy for the engine to do that.
     fn take_digest(&mut self, check: Index) -> Own {
-        if check < self.last_reported {
+        let reported = || self.last_reported.values();
+        if reported().any(|last| *last > check) && !reported().any(|last| *last == check) {
             return Own::Skipped;
         }
         if let Some(copy) = self.host.as_ref().and_then(|_| self.app.state.cheap_copy()) {

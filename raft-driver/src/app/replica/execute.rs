@@ -63,8 +63,11 @@ impl<A: App> Executor<A> {
         };
         let reason = match self.run(context, decode, respond)? {
             Run::Executed(response) => {
-                if let Some(label) = label {
-                    group.on_command(label);
+                match label {
+                    Some(label) => group.on_command(label),
+                    // It was in flight at the conversion, and needs a snapshot like those before it.
+                    None if group.phase == Phase::Founded => group.changed_at = context.index.0,
+                    None => {}
                 }
                 if let Some(label) = unchecked.filter(|_| self.complete_shapes.len() < SHAPES_MAX) {
                     self.complete_shapes.insert((label.version, label.shape));

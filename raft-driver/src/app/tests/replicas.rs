@@ -111,6 +111,7 @@ fn a_release_that_changes_the_past_on_all_nodes_is_noticed() {
     let (mut log, mut nodes) = group([Code::Usual; 3]);
     log.command::<Sum>(Op::Add(5));
     log.compare(&mut nodes);
+    log.compare(&mut nodes[..1]); // The others are killed before they report.
     let mut nodes = [1, 2, 3].map(|id| Node::restarted(id, sum(Code::Adds(1)), &log));
     assert_says(&nodes[0].snapshot().expect_err("replaying"), &["not complete and verified"]);
     for _ in 0..20 {

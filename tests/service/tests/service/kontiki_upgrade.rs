@@ -48,6 +48,9 @@ fn a_group_in_bincode_is_converted_once_all_members_are_upgraded() {
         for id in ALL {
             group.until(id, "status", |it| it.as_ref().is_ok_and(|it| it["base"].as_u64() > last));
         }
+        // A command in bincode may have been in flight. Do not wait for the snapshot after it.
+        let_run();
+        ALL.into_iter().for_each(|id| group.snapshot(id));
         for id in ALL {
             let_run();
             group.restart(id, "memos");
