@@ -33,8 +33,8 @@ pub enum Encoding {
     /// MessagePack with the names of fields and variants. Serde's attributes mean what they mean in
     /// JSON, so a type may get new variants, and new fields with `#[serde(default)]`.
     ///
-    /// It cannot tell `Some(None)` or `Some(())` from `None`. A value that contains one of them is
-    /// written in bincode.
+    /// MessagePack cannot tell `Some(None)` or `Some(())` from `None`. A value that contains one of
+    /// them is written in bincode.
     MessagePack,
     /// The standard format of bincode, which is smaller and faster. Fields have no names in it, so a
     /// type may grow only by new enum variants at its end. It cannot decode `flatten`, `tag`,

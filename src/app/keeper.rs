@@ -30,13 +30,13 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const PART_BYTES_MAX: usize = 1 << 20;
 const PART_OVERHEAD_BYTES: usize = 48;
 
-/// What becomes of the entries before a change of the format or the version.
+/// The treatment of the entries before a change of the format or the version.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OldEntries {
-    /// They are removed at once. Every node must then start from a snapshot, at which a release of
-    /// Kontiki without versions stops; it would skip the entries that it does not know.
+    /// The entries are removed at once. Every node must then start from a snapshot, at which a release
+    /// of Kontiki without versions stops; it would skip the entries that it does not know.
     Removed,
-    /// They stay as usual, because the transport may not be able to send snapshots.
+    /// The entries stay as usual, because the transport may not be able to send snapshots.
     Retained,
 }
 

@@ -32,7 +32,7 @@ pub(super) struct Service<A> {
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) overview: Overview,
-    /// Whether the node has caught up after its start, and was compared with the group.
+    /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
 }
 

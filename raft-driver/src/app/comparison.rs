@@ -42,7 +42,7 @@ pub enum Standing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Divergence {
     pub(super) finding: String,
-    /// What can end the difference.
+    /// The way to end the difference.
     pub remedy: Remedy,
 }
 

@@ -61,7 +61,7 @@ impl Digest {
     }
 }
 
-/// A digest, and what else was seen in its values.
+/// A digest, and other facts about its values.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Survey {
     pub(super) digest: Digest,
@@ -71,9 +71,9 @@ pub(super) struct Survey {
     pub(super) total: u64,
     /// The approximate size of the values in a compact encoding.
     pub(super) bytes: u64,
-    /// Whether a value contains `Some(None)` or the like, which MessagePack cannot represent.
+    /// True if a value contains `Some(None)` or the like, which MessagePack cannot represent.
     pub(super) has_some_nothing: bool,
-    /// Whether the order of all sequences is ignored.
+    /// True if the order of all sequences is ignored.
     is_unordered: bool,
     /// The position of the field that was used last.
     cursor: usize,

@@ -79,7 +79,7 @@ pub struct Overview {
     pub standing: Standing,
     /// The last check at which a majority agreed with this replica.
     pub confirmed: Index,
-    /// Whether the state may have changed since the last check.
+    /// True if the state may have changed since the last check.
     pub needs_check: bool,
     /// The nodes that have reported on the last check.
     pub reporters: Vec<u64>,
@@ -87,7 +87,7 @@ pub struct Overview {
     pub unreported: Option<Index>,
     /// The check of the first copy whose digest is still to be computed.
     pub undigested: Option<Index>,
-    /// Whether no digest of the replay at the start is still being computed.
+    /// True unless a digest of the replay at the start is still being computed.
     pub is_replay_verified: bool,
     /// The time that the last digest of the state took.
     pub digest_time: Duration,
@@ -185,7 +185,7 @@ impl<A: App> Replica<A> {
         })
     }
 
-    /// Returns what the engine needs to know.
+    /// Returns the facts that the engine needs.
     pub fn overview(&self) -> Overview {
         let (standing, confirmed) = self.comparison.result().clone();
         Overview {

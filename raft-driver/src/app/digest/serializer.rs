@@ -284,7 +284,7 @@ struct Parts<'a> {
     count: u64,
     /// The hash of the last key of a map.
     key: u64,
-    /// Whether a sequence is a list, or a map a struct.
+    /// True for a sequence that is a list, and for a map that is a struct.
     is_positional: bool,
 }
 
