@@ -13,6 +13,8 @@ use crate::sessions::Context;
 
 /// The least size of steps after which a new savepoint is made.
 pub(super) const BYTES_MIN: usize = 64 << 10;
+/// A small state is encoded again only after steps of eight times its size, up to this limit.
+const SMALL_STEPS_BYTES_MAX: usize = 8 << 20;
 /// A copy is renewed after steps of this fraction of the state, which bounds the memory that it
 /// keeps from being freed.
 const COPY_FRACTION: usize = 64;
@@ -54,7 +56,7 @@ impl<A: App> Savepoint<A> {
                 let encoding = encoding_for::<A>(&Survey::without_paths(state)?);
                 let bytes = encoding.encode(state)?;
                 let len = bytes.len();
-                (Saved::Encoded(encoding, bytes), len)
+                (Saved::Encoded(encoding, bytes), len.max((8 * len).min(SMALL_STEPS_BYTES_MAX)))
             }
         };
         let bytes_max = bytes_max.max(BYTES_MIN);
