@@ -58,7 +58,7 @@ const FORBIDDEN_PATHS: &[(&str, &[&str])] = &[
     ("raft-storage/src", &["tokio", "std::net", "SystemTime"]),
     ("raft-grpc/src", &["std::fs"]),
     ("src", &["prost::", "tonic::", "std::fs", "std::net"]),
-    ("tests/kit/src", &["SystemTime", "Instant::now", "std::net", "rand::random", "rand::rng"]),
+    ("testkit/src", &["SystemTime", "Instant::now", "std::net", "rand::random", "rand::rng"]),
 ];
 
 fn root() -> PathBuf {

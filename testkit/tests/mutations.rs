@@ -6,7 +6,7 @@ use kontiki_testkit::mutations;
 
 #[test]
 fn every_mutation_has_exactly_one_place_in_its_file() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     if let Err(problems) = mutations::sources(&root) {
         panic!("{problems}");
     }

@@ -12,7 +12,7 @@ use rand_pcg::Pcg64Mcg;
 const COPIES: u64 = 5;
 
 fn inputs(target: &str) -> Vec<(PathBuf, Vec<u8>)> {
-    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz");
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
     let folders = ["seeds", "regressions"].map(|kind| fuzz.join(kind).join(target));
     let files = folders.iter().filter_map(|folder| fs::read_dir(folder).ok()).flatten();
     let read = |file: std::io::Result<fs::DirEntry>| {

@@ -40,7 +40,7 @@ const fn seeds(name: &'static str, run: fn(u64), crates: Crates, most: u64) -> S
 const CORE: Crates = &["raft-core/"];
 const STORAGE: Crates = &["raft-storage/"];
 /// The simulator also runs state machines of the kit, which use the session table.
-const ALL: Crates = &["raft-core/", "raft-storage/", "raft-driver/", "tests/kit/"];
+const ALL: Crates = &["raft-core/", "raft-storage/", "raft-driver/", "testkit/"];
 
 /// The quick ones first.
 const SEARCHERS: &[Searcher] = &[

@@ -79,7 +79,7 @@ fn search_all(arguments: &Arguments) -> Result<ExitCode, String> {
 
 /// Builds the testkit from a copy of the source code with a switch for each mutation.
 fn build() -> Result<PathBuf, String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let sources = mutations::sources(&root)?;
     let (copy, target) =
         (root.join("target/mutations/source"), root.join("target/mutations/build"));
