@@ -54,7 +54,9 @@ fn value(key: u64) -> String {
 
 fn main() -> Result<(), Failure> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let [step, count, dir] = &arguments[..] {
+    if let [flag, step, count, dir] = &arguments[..]
+        && flag == "--step"
+    {
         let (count, dir) = (count.parse()?, Path::new(dir));
         let runtime = tokio::runtime::Runtime::new()?;
         match step.as_str() {
@@ -109,7 +111,7 @@ fn main() -> Result<(), Failure> {
 /// Runs a step in another process, and returns the numbers that it prints.
 fn measure(step: &str, count: u64, dir: &Path) -> Result<Vec<f64>, Failure> {
     let mut process = Process::new(std::env::current_exe()?);
-    let output = process.args([step, &count.to_string()]).arg(dir).output()?;
+    let output = process.args(["--step", step, &count.to_string()]).arg(dir).output()?;
     if !output.status.success() {
         return Err(String::from_utf8(output.stderr)?.into());
     }

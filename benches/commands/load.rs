@@ -49,11 +49,13 @@ impl<const IS_BINCODE: bool> App for Bank<IS_BINCODE> {
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
-    let arguments: Vec<String> =
-        std::env::args().skip(1).filter(|it| !it.starts_with('-')).collect();
+    // `cargo test` passes its own flags and filters, with which the default load runs.
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &arguments[..] {
-        [kind, encoding, count] if encoding == "bincode" => run::<true>(kind, count.parse()?).await,
-        [kind, _, count] => run::<false>(kind, count.parse()?).await,
+        [flag, kind, encoding, count] if flag == "--load" => match encoding.as_str() {
+            "bincode" => run::<true>(kind, count.parse()?).await,
+            _ => run::<false>(kind, count.parse()?).await,
+        },
         _ if cfg!(target_os = "linux") => run::<false>("deposit", 1000).await,
         _ => Ok(()),
     }
