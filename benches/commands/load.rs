@@ -2,7 +2,7 @@
 //! this file builds it with today's crates and with those of an earlier release.
 //!
 //! ```text
-//!   commands deposit|text|numbers default|bincode COUNT
+//!   commands --load deposit|text|numbers default|bincode COUNT
 //! ```
 
 use std::collections::BTreeMap;
