@@ -2,16 +2,14 @@
 //! sockets.
 
 mod clock;
-pub mod cluster;
 pub mod conformance;
-pub mod cuts;
 pub mod disk;
-pub mod fuzz;
 pub mod history;
-pub mod hunt;
-pub mod model;
-pub mod mutations;
-mod oracles;
-pub mod rot;
 pub mod sim;
 pub mod trace;
+mod verify;
+
+pub use verify::cluster::Dice;
+use verify::oracles;
+#[doc(hidden)]
+pub use verify::{cluster, cuts, fuzz, hunt, model, mutations, rot};

@@ -108,7 +108,7 @@ pub fn sources(root: &Path) -> Result<BTreeMap<PathBuf, String>, String> {
         source.replace_range(at..at + find.len(), &switch(find, &mutations));
     }
     if !problems.is_empty() {
-        let advice = "adapt the mutations in testkit/src/mutations.txt to the source code";
+        let advice = "adapt the mutations in testkit/src/verify/mutations.txt to the source code";
         return Err(format!("{advice}\n\n{}", problems.join("\n\n")));
     }
     sources.insert(CORE, read(root, CORE)? + &SWITCHES.replace("VARIABLE", VARIABLE));
