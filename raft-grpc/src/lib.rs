@@ -101,6 +101,7 @@ mod stats;
 mod stream;
 mod tls;
 mod transport;
+#[doc(hidden)]
 pub mod wire;
 
 /// The code generated from the files in `proto/`.

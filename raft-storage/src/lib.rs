@@ -120,6 +120,7 @@ mod checkpoint;
 mod create;
 mod disk;
 mod error;
+#[doc(hidden)]
 pub mod formats;
 mod frame;
 mod inspect;
