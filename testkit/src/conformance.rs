@@ -10,7 +10,7 @@
 //!
 //! Each module contains an example. The suites themselves use no files, sockets or clocks; the
 //! harness provides them. Checks that a harness does not support are skipped and listed in the
-//! figures. A [`Violation`] names the violated rule, the seed, and the difference between the
+//! figures. A [`Nonconformance`] names the violated rule, the seed, and the difference between the
 //! actual and the expected result.
 
 use std::fmt;
@@ -24,11 +24,13 @@ pub mod transport;
 pub mod wal;
 pub mod writes;
 
+#[doc(hidden)]
+pub use Nonconformance as Violation;
 pub use model::Model;
 
-/// A violation of a rule.
+/// The rule of a suite that an implementation violates, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation<Rule> {
+pub struct Nonconformance<Rule> {
     /// The rule.
     pub rule: Rule,
     /// The seed of the failed run, or `None` if the check uses no seed.
@@ -37,7 +39,7 @@ pub struct Violation<Rule> {
     pub found: String,
 }
 
-impl<Rule: fmt::Display> fmt::Display for Violation<Rule> {
+impl<Rule: fmt::Display> fmt::Display for Nonconformance<Rule> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rule, seed, found } = self;
         write!(f, "violated rule: {rule}\n  ")?;
@@ -48,7 +50,7 @@ impl<Rule: fmt::Display> fmt::Display for Violation<Rule> {
     }
 }
 
-impl<Rule: fmt::Display + fmt::Debug> std::error::Error for Violation<Rule> {}
+impl<Rule: fmt::Display + fmt::Debug> std::error::Error for Nonconformance<Rule> {}
 
 /// Writes to a store in the same order as a node: publishes each snapshot before the write that
 /// refers to it, and deletes old snapshots afterwards.

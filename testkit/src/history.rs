@@ -41,7 +41,9 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 pub use check::{Checked, Failure, GaveUp, STEPS_MAX, check, check_within};
-pub use explain::Violation;
+pub use explain::NotLinearizable;
+#[doc(hidden)]
+pub use explain::NotLinearizable as Violation;
 pub use list::ListAppend;
 pub use register::Register;
 

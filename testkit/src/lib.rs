@@ -3,13 +3,14 @@
 
 mod clock;
 pub mod conformance;
+mod dice;
 pub mod disk;
 pub mod history;
 pub mod sim;
 pub mod trace;
 mod verify;
 
-pub use verify::cluster::Dice;
+pub use dice::Dice;
 use verify::oracles;
 #[doc(hidden)]
 pub use verify::{cluster, cuts, fuzz, hunt, model, mutations, rot};

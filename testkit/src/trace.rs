@@ -13,7 +13,9 @@ mod description;
 pub mod diagram;
 mod read;
 
-pub use check::{Checker, Figures, Violation};
+#[doc(hidden)]
+pub use check::InvalidRecord as Violation;
+pub use check::{Checker, Figures, InvalidRecord};
 pub use description::Description;
 pub use kontiki_driver::trace::{
     EntryMark, HardStateMark, MembersMark, MessageSummary, Outcome, Persist, Position, Record,

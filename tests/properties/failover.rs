@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use kontiki_testkit::cluster::{Cluster, Conditions, Options, Wake};
+use kontiki_testkit::cluster::{Conditions, CoreCluster, Options, Wake};
 
 const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
 /// Returns groups with a leader, one for each seed.
-fn groups(nodes: u64) -> impl Iterator<Item = (u64, Cluster)> {
+fn groups(nodes: u64) -> impl Iterator<Item = (u64, CoreCluster)> {
     (0..crate::number("KONTIKI_SEEDS").unwrap_or(3)).map(move |seed| {
-        let mut cluster = Cluster::new(Options { nodes, seed, ..Options::default() });
+        let mut cluster = CoreCluster::new(Options { nodes, seed, ..Options::default() });
         cluster.run_for(Duration::from_secs(10));
         (seed, cluster)
     })
@@ -20,7 +20,7 @@ fn groups(nodes: u64) -> impl Iterator<Item = (u64, Cluster)> {
 
 /// Disturbs groups of three a hundred times, with three seconds in between. Returns the most
 /// disturbances that have caused an election in one group.
-fn elections_max(name: &str, disturb: impl Fn(&mut Cluster)) -> u64 {
+fn elections_max(name: &str, disturb: impl Fn(&mut CoreCluster)) -> u64 {
     let (mut total, mut most, mut hours) = (0, 0, 0.0);
     for (_, mut cluster) in groups(3) {
         let (mut elections, began) = (0, cluster.clock());
@@ -37,7 +37,7 @@ fn elections_max(name: &str, disturb: impl Fn(&mut Cluster)) -> u64 {
     most
 }
 
-fn pause_leader(cluster: &mut Cluster, time: Duration) {
+fn pause_leader(cluster: &mut CoreCluster, time: Duration) {
     let leader = cluster.leader().expect("a leader");
     cluster.pause(leader);
     cluster.run_for(time);
@@ -50,14 +50,14 @@ fn lost_and_late_messages_depose_no_leader() {
         let latency = (millis(1), millis(latency_ms));
         let conditions = Conditions { lost, latency, ..Conditions::default() };
         let name = format!("{} % lost, up to {latency_ms} ms late", lost / 10);
-        let worsen = |cluster: &mut Cluster| cluster.set_conditions(conditions.clone());
+        let worsen = |cluster: &mut CoreCluster| cluster.set_conditions(conditions.clone());
         assert_eq!(elections_max(&name, worsen), 0, "{name}");
     }
 }
 
 #[test]
 fn a_paused_follower_deposes_no_leader() {
-    let pause_follower = |cluster: &mut Cluster| {
+    let pause_follower = |cluster: &mut CoreCluster| {
         let follower = cluster.ids().into_iter().find(|&id| Some(id) != cluster.leader());
         let follower = follower.expect("three nodes");
         cluster.pause(follower);
@@ -69,14 +69,14 @@ fn a_paused_follower_deposes_no_leader() {
 
 #[test]
 fn short_pauses_depose_no_leader() {
-    let pause = |cluster: &mut Cluster| pause_leader(cluster, millis(350));
+    let pause = |cluster: &mut CoreCluster| pause_leader(cluster, millis(350));
     assert_eq!(elections_max("the leader pauses for 350 ms", pause), 0);
 }
 
 /// The first long pause cannot be told from a failure.
 #[test]
 fn repeated_long_pauses_depose_only_the_first_leader() {
-    let pause = |cluster: &mut Cluster| pause_leader(cluster, millis(700));
+    let pause = |cluster: &mut CoreCluster| pause_leader(cluster, millis(700));
     assert_eq!(elections_max("the leader pauses for 700 ms", pause), 1);
 }
 

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use kontiki_core::{Change, ChangeSet, NewMember, NodeId};
-use kontiki_testkit::cluster::{Cluster, Dice, Options, node};
+use kontiki_testkit::cluster::{CoreCluster, Dice, Options, node};
 
 const CHANGES: [fn() -> Vec<Change>; 5] = [
     || vec![add(4)],
@@ -34,7 +34,7 @@ enum Fate {
 
 /// Crashes the leader `steps` simulation steps after the request, and checks the group afterwards.
 fn crash_leader(changes: Vec<Change>, steps: u64, fate: Fate) {
-    let mut cluster = Cluster::new(Options { seed: steps, ..Options::default() });
+    let mut cluster = CoreCluster::new(Options { seed: steps, ..Options::default() });
     let mut dice = Dice::new(steps);
     cluster.campaign(node(1));
     cluster.run_for(Duration::from_millis(300));
@@ -60,12 +60,12 @@ fn crash_leader(changes: Vec<Change>, steps: u64, fate: Fate) {
 
 /// Returns whether the other nodes have no quorum without `crashed`, for example as two of two
 /// voters.
-fn is_needed(cluster: &Cluster, crashed: NodeId) -> bool {
+fn is_needed(cluster: &CoreCluster, crashed: NodeId) -> bool {
     cluster.leader().is_none_or(|leader| leader == crashed)
 }
 
 /// Asserts that the change is complete and that all members agree on it.
-fn assert_complete(cluster: &mut Cluster, steps: u64) {
+fn assert_complete(cluster: &mut CoreCluster, steps: u64) {
     let leader =
         cluster.leader().unwrap_or_else(|| panic!("no leader after a crash at step {steps}"));
     let raft = cluster.member(leader).raft().expect("the leader is up");

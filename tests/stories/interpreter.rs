@@ -96,7 +96,7 @@ use kontiki_core::{
     Config, Effect, Entry, HardState, Index, Lease, NodeId, Outcome, Payload, Refusal, RequestId,
     Requests, RoleKind, Term,
 };
-use kontiki_testkit::cluster::{Cluster, Conditions, DiskMode, Image, Options, Wake, node};
+use kontiki_testkit::cluster::{Conditions, CoreCluster, DiskMode, Image, Options, Wake, node};
 
 use self::format::{duration, role, term_of, transfer_error};
 use self::network::envelope;
@@ -107,7 +107,7 @@ mod operations;
 
 #[derive(Default)]
 pub struct Interpreter {
-    cluster: Option<Cluster>,
+    cluster: Option<CoreCluster>,
     /// The names of the pending requests, by node, run of the node, and request.
     names: BTreeMap<(NodeId, u64, RequestId), String>,
     roles: BTreeMap<NodeId, RoleKind>,
@@ -130,7 +130,7 @@ impl Interpreter {
         lines
     }
 
-    fn cluster(&mut self) -> &mut Cluster {
+    fn cluster(&mut self) -> &mut CoreCluster {
         self.cluster.as_mut().expect("a story must begin with `nodes`")
     }
 
@@ -229,7 +229,7 @@ impl Interpreter {
             set(&mut config, setting);
         }
         let nodes = words[0].parse().expect("a number of nodes");
-        self.cluster = Some(Cluster::new(Options { nodes, config, ..Options::default() }));
+        self.cluster = Some(CoreCluster::new(Options { nodes, config, ..Options::default() }));
     }
 
     fn config(&mut self, words: &[&str]) {

@@ -109,7 +109,7 @@ fn write_files(
     let Some(path) = &arguments.html else { return Ok(()) };
     // Oracles check each step as it happens, so a violation belongs to the last record.
     let violation = result.as_ref().err().zip(records.last());
-    let violation = violation.map(|(found, (line, record))| trace::Violation {
+    let violation = violation.map(|(found, (line, record))| trace::InvalidRecord {
         rule: "oracle",
         what: found.to_string(),
         line: *line,

@@ -68,7 +68,7 @@
 //!
 //! let figures = log_store::check(&InMemory, 0..20)?;
 //! println!("{figures}");
-//! # Ok::<(), log_store::Violation>(())
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! [`WalOnSimDisk`](crate::conformance::wal::WalOnSimDisk) is a harness that can cut the power at
@@ -81,6 +81,8 @@ use std::ops::Range;
 #[cfg(doc)]
 use kontiki_core::LogStore;
 
+use super::Nonconformance;
+
 mod fixture;
 mod harness;
 mod random;
@@ -88,8 +90,8 @@ mod rules;
 
 pub use harness::{Failure, Harness, WrongOwner};
 
-/// A violation of a [`Rule`].
-pub type Violation = super::Violation<Rule>;
+#[doc(hidden)]
+pub type Violation = Nonconformance<Rule>;
 
 /// The rules for log stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -173,7 +175,7 @@ impl fmt::Display for Figures {
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn check<H: Harness>(harness: &H, seeds: Range<u64>) -> Result<Figures, Violation> {
+pub fn check<H: Harness>(harness: &H, seeds: Range<u64>) -> Result<Figures, Nonconformance<Rule>> {
     let mut figures = Figures::default();
     rules::check(harness, &mut figures)?;
     for seed in seeds {

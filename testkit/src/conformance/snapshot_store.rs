@@ -121,7 +121,7 @@
 //!
 //! let figures = snapshot_store::check(&InMemory)?;
 //! println!("{figures}");
-//! # Ok::<(), snapshot_store::Violation>(())
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
 use std::collections::BTreeSet;
@@ -129,6 +129,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use kontiki_core::{Snapshot, SnapshotStore};
+
+use super::Nonconformance;
 
 mod fixture;
 mod rules;
@@ -182,8 +184,8 @@ pub trait Harness {
     }
 }
 
-/// A violation of a [`Rule`].
-pub type Violation = super::Violation<Rule>;
+#[doc(hidden)]
+pub type Violation = Nonconformance<Rule>;
 
 /// The rules for snapshot stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -250,7 +252,7 @@ impl fmt::Display for Figures {
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn check<H: Harness>(harness: &H) -> Result<Figures, Violation> {
+pub fn check<H: Harness>(harness: &H) -> Result<Figures, Nonconformance<Rule>> {
     let mut figures = Figures::default();
     rules::check(harness, &mut figures)?;
     Ok(figures)

@@ -88,7 +88,7 @@
 //!
 //! let figures = transport::check(&Network::default())?;
 //! println!("{figures}");
-//! # Ok::<(), transport::Violation>(())
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
 use std::collections::BTreeSet;
@@ -96,6 +96,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use kontiki_core::{Envelope, NodeId, Transport};
+
+use super::Nonconformance;
 
 mod fixture;
 mod flood;
@@ -144,8 +146,8 @@ pub struct Who {
     pub node: NodeId,
 }
 
-/// A violation of a [`Rule`].
-pub type Violation = super::Violation<Rule>;
+#[doc(hidden)]
+pub type Violation = Nonconformance<Rule>;
 
 /// The rules for transports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -216,7 +218,7 @@ impl fmt::Display for Figures {
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn check<H: Harness>(harness: &H) -> Result<Figures, Violation> {
+pub fn check<H: Harness>(harness: &H) -> Result<Figures, Nonconformance<Rule>> {
     let mut figures = Figures::default();
     rules::check(harness, &mut figures)?;
     Ok(figures)

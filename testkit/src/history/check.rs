@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Debug, Display};
 
-use super::explain::{Violation, explain};
+use super::explain::{NotLinearizable, explain};
 use super::search::{Found, search};
 use super::{Call, History, Model};
 
@@ -26,7 +26,7 @@ pub struct Checked {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The history is not linearizable.
-    Violation(Violation),
+    Violation(NotLinearizable),
     /// The search exceeded its limit without a result.
     GaveUp(GaveUp),
 }

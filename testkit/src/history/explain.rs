@@ -19,7 +19,7 @@ const TRIALS_STEPS_MAX: u64 = 2_000_000;
 
 /// A part of a history that is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
+pub struct NotLinearizable {
     /// The key.
     pub key: String,
     /// The calls whose answers contradict each other.
@@ -31,7 +31,7 @@ pub struct Violation {
     picture: String,
 }
 
-impl Display for Violation {
+impl Display for NotLinearizable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key, part, others, state, picture } = self;
         writeln!(f, "key {key}: no order of these {} calls explains their answers", part.len())?;
@@ -41,10 +41,10 @@ impl Display for Violation {
     }
 }
 
-impl std::error::Error for Violation {}
+impl std::error::Error for NotLinearizable {}
 
 /// Explains a history that is not linearizable.
-pub(super) fn explain<M: Model>(key: String, calls: Vec<Call<M>>) -> Violation {
+pub(super) fn explain<M: Model>(key: String, calls: Vec<Call<M>>) -> NotLinearizable {
     let mut part = Part { calls: calls.clone(), steps: 0 };
     part.truncate_after_first_wrong_answer();
     part.remove_answers(|call| M::is_pure(&call.input, call.output.as_ref()));
@@ -60,7 +60,7 @@ pub(super) fn explain<M: Model>(key: String, calls: Vec<Call<M>>) -> Violation {
     let mut calls = calls;
     calls.retain(|call| shown.contains(&call.id));
     calls.sort_by_key(|call| call.begin);
-    Violation {
+    NotLinearizable {
         key,
         part: calls.iter().map(|call| format!("{call:?}")).collect(),
         others: all - calls.len(),

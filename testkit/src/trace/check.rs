@@ -24,6 +24,9 @@ use super::{Line, Record, RecordKind};
 use ledger::Ledger;
 use node::Node;
 
+#[doc(hidden)]
+pub use InvalidRecord as Violation;
+
 /// The statistics of a trace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
@@ -78,9 +81,9 @@ impl fmt::Display for Figures {
     }
 }
 
-/// A violated rule.
+/// A record that violates a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
+pub struct InvalidRecord {
     /// The name of the rule.
     pub rule: &'static str,
     /// A description of the violation.
@@ -91,13 +94,13 @@ pub struct Violation {
     pub record: Box<Record>,
 }
 
-impl fmt::Display for Violation {
+impl fmt::Display for InvalidRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "rule {}: {}", self.rule, self.what)
     }
 }
 
-impl std::error::Error for Violation {}
+impl std::error::Error for InvalidRecord {}
 
 /// The result of checking a rule.
 type Verdict = Result<(), RuleViolation>;
@@ -143,11 +146,11 @@ impl Checker {
     ///
     /// # Errors
     /// Returns the first violation. The checker must not be used afterwards.
-    pub fn observe(&mut self, line: Line, record: &Record) -> Result<(), Violation> {
+    pub fn observe(&mut self, line: Line, record: &Record) -> Result<(), InvalidRecord> {
         self.count(record);
         let verdict = self.check_rules(line, record);
         self.figures.nodes = self.nodes.len() as u64;
-        verdict.map_err(|RuleViolation(rule, what)| Violation {
+        verdict.map_err(|RuleViolation(rule, what)| InvalidRecord {
             rule,
             what,
             line,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Description, Line, MessageSummary, Record, RecordKind, Role, Violation};
+use super::{Description, InvalidRecord, Line, MessageSummary, Record, RecordKind, Role};
 
 const PAGE: &str = include_str!("diagram/page.html");
 const STYLE: &str = include_str!("diagram/page.css");
@@ -24,7 +24,7 @@ pub struct Drawing<'a> {
     /// The records in the order of their time.
     pub records: &'a [(Line, Record)],
     /// The violated rule.
-    pub violation: Option<&'a Violation>,
+    pub violation: Option<&'a InvalidRecord>,
     /// The names of nodes that are not shown by number.
     pub names: BTreeMap<u64, String>,
 }

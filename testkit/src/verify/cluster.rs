@@ -10,10 +10,10 @@
 //! ```
 //!
 //! ```
-//! use kontiki_testkit::cluster::{Cluster, Options};
+//! use kontiki_testkit::cluster::{CoreCluster, Options};
 //! use std::time::Duration;
 //!
-//! let mut cluster = Cluster::new(Options::default());
+//! let mut cluster = CoreCluster::new(Options::default());
 //! cluster.run_for(Duration::from_secs(5));
 //! let leader = cluster.leader().expect("three healthy nodes have a leader");
 //! cluster.propose(leader, ["x"]);
@@ -21,7 +21,6 @@
 //! assert!(cluster.members().all(|(_, member)| member.applied().0 == 2)); // "x" and a no-op
 //! ```
 
-mod dice;
 pub mod faults;
 mod member;
 pub mod minorities;
@@ -43,8 +42,11 @@ use kontiki_core::{
 };
 use kontiki_driver::trace::{Recorder, Sink};
 
+pub use crate::Dice;
+pub use crate::conformance::writes::node;
 pub use crate::oracles::{Ending, Ledger, Oracles};
-pub use dice::Dice;
+#[doc(hidden)]
+pub use CoreCluster as Cluster;
 pub use member::{DiskMode, Member};
 pub use network::{Link, Network, Slot};
 pub use store::{Image, SnapshotFile, Store};
@@ -145,14 +147,6 @@ impl Default for Options {
     }
 }
 
-/// Returns the ID of the node with this number.
-///
-/// # Panics
-/// Panics if the number is zero.
-pub fn node(number: u64) -> NodeId {
-    NodeId::new(number).expect("nodes are numbered from one")
-}
-
 /// A scheduled operation of a node.
 #[derive(Clone, Debug)]
 enum Task {
@@ -172,9 +166,9 @@ struct Load {
     bytes_max: usize,
 }
 
-/// A simulated group of nodes with its network and its disks.
+/// A simulated group of bare cores. [`crate::sim::Cluster`] also runs the driver and the log.
 #[derive(Clone, Debug)]
-pub struct Cluster {
+pub struct CoreCluster {
     clock: Instant,
     dice: Dice,
     founders: Membership,
@@ -198,7 +192,7 @@ pub struct Cluster {
 }
 
 /// Construction and inspection.
-impl Cluster {
+impl CoreCluster {
     /// Creates a cluster and starts all its nodes.
     ///
     /// # Panics
@@ -302,7 +296,7 @@ impl Cluster {
 }
 
 /// Faults and operations.
-impl Cluster {
+impl CoreCluster {
     /// Changes the quality of the network and the disks.
     pub fn set_conditions(&mut self, conditions: Conditions) {
         self.conditions = conditions;

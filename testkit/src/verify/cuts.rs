@@ -25,6 +25,9 @@ mod run;
 
 use run::Search;
 
+#[doc(hidden)]
+pub use CorruptingCut as Violation;
+
 /// The largest number of outcomes that are all tried. If there are more, a sample is used.
 pub const OUTCOMES_MAX: u64 = 1 << 12;
 
@@ -65,7 +68,7 @@ impl fmt::Display for Figures {
 
 /// A power cut that corrupted the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
+pub struct CorruptingCut {
     /// The seed of the trace.
     pub seed: u64,
     /// The point of the power cut and its outcome.
@@ -74,7 +77,7 @@ pub struct Violation {
     pub found: String,
 }
 
-impl fmt::Display for Violation {
+impl fmt::Display for CorruptingCut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, place, found } = self;
         writeln!(f, "{place}: {found}")?;
@@ -85,13 +88,13 @@ impl fmt::Display for Violation {
     }
 }
 
-impl std::error::Error for Violation {}
+impl std::error::Error for CorruptingCut {}
 
 /// Searches the power cuts of `traces` seeds, starting at `seed`.
 ///
 /// # Errors
 /// Returns the first power cut that corrupted the log.
-pub fn hunt(seed: u64, traces: u64) -> Result<Figures, Violation> {
+pub fn hunt(seed: u64, traces: u64) -> Result<Figures, CorruptingCut> {
     let mut figures = Figures::default();
     for seed in seed..seed.saturating_add(traces) {
         let mut search = Search::new(seed);
@@ -99,7 +102,7 @@ pub fn hunt(seed: u64, traces: u64) -> Result<Figures, Violation> {
         let outcome = searched.unwrap_or_else(|panic| Err(panicked(panic.as_ref())));
         let place = search.place();
         figures.add(search.figures());
-        outcome.map_err(|found| Violation { seed, place, found })?;
+        outcome.map_err(|found| CorruptingCut { seed, place, found })?;
     }
     Ok(figures)
 }

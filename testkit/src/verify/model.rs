@@ -20,7 +20,7 @@
 //! Completeness, commits only by counting entries of the leader's own term that are durable on a
 //! majority, durable promises, entries applied in order and once, linearizable reads, one
 //! membership change at a time, exactly one correct outcome per request, and the core's own
-//! invariants. A [`Violation`] contains a shortest sequence of actions that leads to it.
+//! invariants. A [`Counterexample`] contains a shortest sequence of actions that leads to it.
 //!
 //! # Abstractions
 //!
@@ -69,7 +69,9 @@ mod text;
 
 pub use bounds::{Bounds, Disks, Opening};
 pub use configurations::{Configuration, Size, configurations};
-pub use search::{Figures, Violation};
+#[doc(hidden)]
+pub use search::Counterexample as Violation;
+pub use search::{Counterexample, Figures};
 
 /// Explores all states within `bounds`, up to `states_max` states.
 ///
@@ -84,7 +86,7 @@ pub use search::{Figures, Violation};
 ///
 /// # Errors
 /// Returns the first violation with a shortest sequence of actions that leads to it.
-pub fn check(bounds: &Bounds, states_max: u64) -> Result<Figures, Box<Violation>> {
+pub fn check(bounds: &Bounds, states_max: u64) -> Result<Figures, Box<Counterexample>> {
     search::search(bounds, states_max, |_| {})
 }
 
@@ -96,7 +98,7 @@ pub fn check_watched(
     bounds: &Bounds,
     states_max: u64,
     watch: impl FnMut(&Figures),
-) -> Result<Figures, Box<Violation>> {
+) -> Result<Figures, Box<Counterexample>> {
     search::search(bounds, states_max, watch)
 }
 
@@ -104,7 +106,7 @@ pub fn check_watched(
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn hunt(states_max: u64) -> Result<Figures, Box<Violation>> {
+pub fn hunt(states_max: u64) -> Result<Figures, Box<Counterexample>> {
     let mut all = Figures { is_exhausted: true, ..Figures::default() };
     for configuration in configurations() {
         let left = states_max.saturating_sub(all.states);

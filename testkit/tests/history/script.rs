@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use kontiki_testkit::history::{Checked, Failure, History, Model, Violation, check};
+use kontiki_testkit::history::{Checked, Failure, History, Model, NotLinearizable, check};
 
 /// The end of a call.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub(crate) fn valid<M: Model>(script: Script<M>) -> Checked {
     check(&history::<M>(&script)).unwrap_or_else(|invalid| panic!("{script:?}\n{invalid}"))
 }
 
-pub(crate) fn invalid<M: Model>(script: Script<M>) -> Violation {
+pub(crate) fn invalid<M: Model>(script: Script<M>) -> NotLinearizable {
     match check(&history::<M>(&script)) {
         Err(Failure::Violation(violation)) => violation,
         other => panic!("{script:?}\n{other:?}"),

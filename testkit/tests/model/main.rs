@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use kontiki_testkit::model::{Bounds, Disks, Opening, Violation, check, configurations};
+use kontiki_testkit::model::{Bounds, Counterexample, Disks, Opening, check, configurations};
 
 fn led() -> Bounds {
     Bounds { opening: Opening::Led, ..Bounds::default() }
@@ -15,7 +15,7 @@ fn assert_no_violation(bounds: Bounds) -> u64 {
     figures.states
 }
 
-fn find_violation(bounds: Bounds) -> Violation {
+fn find_violation(bounds: Bounds) -> Counterexample {
     let found = check(&bounds, 1_000_000);
     *found.expect_err("the checker finds a violation")
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use kontiki_testkit::trace::{
-    Checker, EntryMark, Figures, HardStateMark, Line, MembersMark, MessageSummary, Persist,
-    Position, Record, RecordKind, Role, Start, VERSION, Violation,
+    Checker, EntryMark, Figures, HardStateMark, InvalidRecord, Line, MembersMark, MessageSummary,
+    Persist, Position, Record, RecordKind, Role, Start, VERSION,
 };
 
 /// A trace under construction. Each record advances the time.
@@ -126,7 +126,7 @@ impl TraceBuilder {
         &self.records
     }
 
-    pub(crate) fn check(&self) -> Result<Figures, Violation> {
+    pub(crate) fn check(&self) -> Result<Figures, InvalidRecord> {
         let mut checker = Checker::new();
         for (record, number) in self.records.iter().zip(1..) {
             checker.observe(Line { file: 0, number }, record)?;

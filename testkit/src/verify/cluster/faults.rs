@@ -14,7 +14,7 @@ use kontiki_driver::trace::Sink;
 pub(crate) use membership::survives_damage;
 use outdated_leaders::ExtraFaults;
 
-use super::{Cluster, Conditions, Dice, DiskMode, Ending, Options, Wake, node};
+use super::{Conditions, CoreCluster, Dice, DiskMode, Ending, Options, Wake, node};
 
 /// The result of a random run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,7 +62,7 @@ fn run(seed: u64, trace: bool, sink: Option<Sink>) -> Report {
     let options = Options { sink, ..options(seed, trace, &mut dice) };
     let (nodes, config) = (options.nodes, options.config.clone());
     let has_leases = config.lease.is_some();
-    let mut cluster = Cluster::new(options);
+    let mut cluster = CoreCluster::new(options);
     set_clock_errors(&mut cluster, &config, &mut dice);
     let mixed = dice.chance(200);
     let without_pre_vote = mixed || !config.pre_vote;
@@ -133,7 +133,7 @@ fn options(seed: u64, trace: bool, dice: &mut Dice) -> Options {
 }
 
 /// Gives clocks different rates, within the error that the lease allows.
-fn set_clock_errors(cluster: &mut Cluster, config: &Config, dice: &mut Dice) {
+fn set_clock_errors(cluster: &mut CoreCluster, config: &Config, dice: &mut Dice) {
     let Some(lease) = config.lease else { return };
     let most = i64::from(lease.clock_error_ppm);
     for id in cluster.ids() {
@@ -162,7 +162,7 @@ fn conditions(dice: &mut Dice) -> Conditions {
 }
 
 struct RandomRun {
-    cluster: Cluster,
+    cluster: CoreCluster,
     dice: Dice,
     proposed: u64,
     nodes: u64,

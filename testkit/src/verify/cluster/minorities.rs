@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use kontiki_core::{Change, ChangeSet, Index, MemberState, NewMember, NodeId};
 
-use super::{Cluster, Conditions, Dice, DiskMode, Options, node};
+use super::{Conditions, CoreCluster, Dice, DiskMode, Options, node};
 
 /// The way in which voters fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum Failure {
 const NODES_MAX: u64 = 12;
 
 struct Group {
-    cluster: Cluster,
+    cluster: CoreCluster,
     dice: Dice,
     failure: Failure,
     failed: Vec<NodeId>,
@@ -43,7 +43,7 @@ pub fn survive(seed: u64, failure: Failure) {
     let sync = (soon, dice.pick(&[1, 1, 20]) * soon);
     let conditions = Conditions { sync, ..Conditions::default() };
     let nodes = dice.pick(&[3, 3, 4, 5, 5]);
-    let cluster = Cluster::new(Options { nodes, seed, conditions, ..Options::default() });
+    let cluster = CoreCluster::new(Options { nodes, seed, conditions, ..Options::default() });
     let mut group = Group { cluster, dice, failure, failed: Vec::new(), proposed: 0 };
     group.cluster.run_for(Duration::from_secs(4));
     for _ in 0..group.dice.below(12) + 4 {

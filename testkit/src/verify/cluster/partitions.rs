@@ -10,7 +10,7 @@
 
 use core::time::Duration;
 
-use super::{Cluster, Dice, Options, node};
+use super::{CoreCluster, Dice, Options, node};
 
 /// The kind of broken links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub enum Break {
 pub fn survive(seed: u64, how: Break) {
     let mut dice = Dice::new(seed);
     let nodes = dice.pick(&[3, 4, 5, 5, 7]);
-    let mut cluster = Cluster::new(Options { nodes, seed, ..Options::default() });
+    let mut cluster = CoreCluster::new(Options { nodes, seed, ..Options::default() });
     cluster.run_for(Duration::from_secs(4));
     let (leader, term) = (cluster.leader(), cluster.term());
     let majority = break_links(&mut cluster, &mut dice, nodes, how);
@@ -52,7 +52,7 @@ pub fn survive(seed: u64, how: Break) {
 }
 
 /// Breaks links permanently. Returns a majority whose links all work.
-fn break_links(cluster: &mut Cluster, dice: &mut Dice, nodes: u64, how: Break) -> Vec<u64> {
+fn break_links(cluster: &mut CoreCluster, dice: &mut Dice, nodes: u64, how: Break) -> Vec<u64> {
     let mut others: Vec<u64> = (1..=nodes).collect();
     let mut majority = Vec::new();
     while (majority.len() as u64) < nodes / 2 + 1 {

@@ -2,10 +2,10 @@
 
 use kontiki_core::{Effect, Event, NodeId, Ticket};
 
-use super::{Cluster, DiskMode, Load, Member, Task};
+use super::{CoreCluster, DiskMode, Load, Member, Task};
 use crate::oracles::{NodeView, Step};
 
-impl Cluster {
+impl CoreCluster {
     pub(super) fn member_mut(&mut self, id: NodeId) -> &mut Member {
         self.members.get_mut(&id).unwrap_or_else(|| panic!("{id:?} does not exist"))
     }

@@ -4,9 +4,9 @@ use kontiki_core::{Effect, Event, NodeId};
 use kontiki_driver::Observer;
 use kontiki_driver::trace::{Record, RecordKind, Recorder, Run};
 
-use super::Cluster;
+use super::CoreCluster;
 
-impl Cluster {
+impl CoreCluster {
     pub(super) fn record_start(&mut self, id: NodeId) {
         let Some(sink) = self.sink.clone() else { return };
         let member = &self.members[&id];

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use kontiki_core::{AdminRequest, ChangeSet, Entries, Event, NodeId, RequestId, Requests};
 
-use super::Cluster;
+use super::CoreCluster;
 
 /// Requests.
-impl Cluster {
+impl CoreCluster {
     /// Proposes payloads at a node. Returns `None` if the node is stopped.
     pub fn propose<P: Into<Bytes>>(
         &mut self,

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use kontiki_core::{Entry, Event, Index, LogPosition, NodeId, Term};
 
-use super::{Cluster, Member, SnapshotFile, Task};
+use super::{CoreCluster, Member, SnapshotFile, Task};
 
 /// The interval at which a transfer on a held link checks whether the link was released.
 const HELD_LINK_POLL: Duration = Duration::from_millis(10);
@@ -32,7 +32,7 @@ pub(super) struct Transfer {
     file: SnapshotFile,
 }
 
-impl Cluster {
+impl CoreCluster {
     /// Starts a snapshot of the applied state. Returns `false` if there is nothing new to include.
     pub fn take_snapshot(&mut self, id: NodeId) -> bool {
         let member = &self.members[&id];

@@ -4,11 +4,11 @@ use core::time::Duration;
 
 use kontiki_core::{Event, Instant, NodeId};
 
-use super::{Cluster, Slot};
+use super::{CoreCluster, Slot};
 use crate::oracles::NodeView;
 
 /// Virtual time.
-impl Cluster {
+impl CoreCluster {
     /// Handles the next event and moves the clock to its time. Returns `false` if no event is due
     /// before `limit`.
     pub fn step(&mut self, limit: Instant) -> bool {

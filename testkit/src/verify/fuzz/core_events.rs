@@ -7,7 +7,7 @@ use kontiki_core::{Change, ChangeSet, Config, Incarnation, Lease, NewMember, Nod
 
 use super::Input;
 use crate::cluster::faults::survives_damage;
-use crate::cluster::{Cluster, DiskMode, Options, Wake, node};
+use crate::cluster::{CoreCluster, DiskMode, Options, Wake, node};
 
 const EVENTS_MAX: usize = 400;
 const NODES_MAX: u64 = 7;
@@ -30,7 +30,7 @@ pub fn run(bytes: &[u8]) {
 }
 
 struct Simulation {
-    cluster: Cluster,
+    cluster: CoreCluster,
     proposed: u64,
     /// Leases are enabled, so clocks must not jump.
     has_leases: bool,
@@ -58,7 +58,7 @@ impl Simulation {
         let nodes = input.pick(&[3, 3, 3, 1, 2, 4, 5]);
         let seed = u64::from(input.byte());
         let options = Options { nodes, seed, config, snapshot_every, ..Options::default() };
-        let mut cluster = Cluster::new(options);
+        let mut cluster = CoreCluster::new(options);
         if is_chosen(7) {
             // The input completes each sync separately.
             cluster.ids().into_iter().for_each(|id| cluster.set_disk(id, DiskMode::Stalled));

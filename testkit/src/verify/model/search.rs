@@ -70,7 +70,7 @@ impl fmt::Display for Figures {
 
 /// A violated rule with a shortest sequence of actions that leads to it.
 #[derive(Clone, Debug)]
-pub struct Violation {
+pub struct Counterexample {
     /// The rule and a description of the violation.
     pub rule: String,
     /// The actions, one per line.
@@ -79,7 +79,7 @@ pub struct Violation {
     pub states: u64,
 }
 
-impl fmt::Display for Violation {
+impl fmt::Display for Counterexample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (number, line) in self.actions.iter().enumerate() {
             writeln!(f, "{:>4}  {line}", number + 1)?;
@@ -108,7 +108,7 @@ pub(super) fn search(
     bounds: &Bounds,
     states_max: u64,
     mut watch: impl FnMut(&Figures),
-) -> Result<Figures, Box<Violation>> {
+) -> Result<Figures, Box<Counterexample>> {
     let mut search = Search::new(bounds)?;
     let mut seen = Seen::new();
     let mut layer = vec![search.root];
@@ -149,7 +149,7 @@ pub(super) fn search(
 }
 
 impl<'a> Search<'a> {
-    fn new(bounds: &'a Bounds) -> Result<Self, Box<Violation>> {
+    fn new(bounds: &'a Bounds) -> Result<Self, Box<Counterexample>> {
         let mut space = Space::new(bounds);
         let root = space.root();
         let (origins, figures) = (Vec::new(), Figures::default());
@@ -169,7 +169,7 @@ impl<'a> Search<'a> {
 
     /// Elects N1 and lets all nodes learn that its first entry is committed. The packets of this
     /// phase can still arrive late or again.
-    fn open(&mut self) -> Result<(), Box<Violation>> {
+    fn open(&mut self) -> Result<(), Box<Counterexample>> {
         let mut arrived = BTreeSet::new();
         for begin in [Action::Timeout, Action::Heartbeat, Action::Heartbeat] {
             self.perform_now(0, begin)?;
@@ -187,7 +187,10 @@ impl<'a> Search<'a> {
     }
 
     /// Completes writes and delivers each packet once. Returns whether anything changed.
-    fn settle(&mut self, arrived: &mut BTreeSet<(usize, u32)>) -> Result<bool, Box<Violation>> {
+    fn settle(
+        &mut self,
+        arrived: &mut BTreeSet<(usize, u32)>,
+    ) -> Result<bool, Box<Counterexample>> {
         let mut happened = false;
         for node in 0..self.space.bounds.nodes() {
             while self.perform_now(node, Action::Persisted(1))? {
@@ -202,7 +205,7 @@ impl<'a> Search<'a> {
         Ok(happened)
     }
 
-    fn perform_now(&mut self, node: usize, action: Action) -> Result<bool, Box<Violation>> {
+    fn perform_now(&mut self, node: usize, action: Action) -> Result<bool, Box<Counterexample>> {
         match self.space.perform(&self.root, node, action) {
             Err(broken) => Err(self.violation(0, &broken)),
             Ok(None) => Ok(false),
@@ -227,7 +230,7 @@ impl<'a> Search<'a> {
         successor
     }
 
-    fn violation(&mut self, parent: u32, broken: &RuleViolation) -> Box<Violation> {
+    fn violation(&mut self, parent: u32, broken: &RuleViolation) -> Box<Counterexample> {
         let mut actions = self.opening.clone();
         let mut state = self.root;
         for ordinal in self.path_to(parent) {
@@ -236,6 +239,6 @@ impl<'a> Search<'a> {
             state = next;
         }
         actions.push(describe::last(&self.space, &state, broken.by));
-        Box::new(Violation { rule: broken.rule.clone(), actions, states: self.figures.states })
+        Box::new(Counterexample { rule: broken.rule.clone(), actions, states: self.figures.states })
     }
 }

@@ -5,7 +5,7 @@ use kontiki_core::{
 };
 
 use super::RandomRun;
-use crate::cluster::{Cluster, node};
+use crate::cluster::{CoreCluster, node};
 
 /// The largest number of nodes in a run.
 const NODES_MAX: u64 = 10;
@@ -80,7 +80,7 @@ impl RandomRun {
 
 /// Returns whether the log of a running node may be damaged. Only one log at a time may be damaged,
 /// and only if the other voters form a majority.
-pub(crate) fn survives_damage(cluster: &Cluster, id: NodeId) -> bool {
+pub(crate) fn survives_damage(cluster: &CoreCluster, id: NodeId) -> bool {
     let one_at_a_time = cluster.members().all(|(_, member)| {
         let image = member.store().durable();
         let claims = image.repair_target().is_some()

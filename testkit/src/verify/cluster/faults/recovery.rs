@@ -9,7 +9,7 @@ use kontiki_core::{Entry, NodeId};
 use super::membership::is_changing;
 use super::{RECOVERY_ELECTIONS_MAX, RECOVERY_ELECTIONS_WITHOUT_PRE_VOTE_MAX, RandomRun, Report};
 use crate::cluster::DiskMode;
-use crate::cluster::{Cluster, Conditions, Member, Wake};
+use crate::cluster::{Conditions, CoreCluster, Member, Wake};
 
 impl RandomRun {
     pub(super) fn check_recovery(mut self, election_timeout: Duration) -> Report {
@@ -104,7 +104,7 @@ impl RandomRun {
 }
 
 /// Returns the leader if it has committed an entry of the newest term known to any member.
-fn committing_leader(cluster: &Cluster) -> Option<NodeId> {
+fn committing_leader(cluster: &CoreCluster) -> Option<NodeId> {
     let leader = cluster.leader()?;
     let raft = cluster.member(leader).raft()?;
     let commit = raft.commit_index();
@@ -116,7 +116,7 @@ fn committing_leader(cluster: &Cluster) -> Option<NodeId> {
 }
 
 /// Returns whether some configuration in use has no majority of undamaged logs.
-fn may_have_no_leader(cluster: &Cluster) -> bool {
+fn may_have_no_leader(cluster: &CoreCluster) -> bool {
     let is_whole = |id: NodeId| {
         let raft = cluster.member(id).raft();
         raft.is_some_and(|raft| raft.repair_target().is_none())

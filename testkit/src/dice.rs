@@ -5,7 +5,15 @@ use core::time::Duration;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg32;
 
-/// A seeded random number generator.
+/// A seeded random number generator. A test that takes all its choices from the generator of a
+/// simulation repeats exactly for the same seed.
+///
+/// ```
+/// use kontiki_testkit::Dice;
+///
+/// let deposit = |dice: &mut Dice| (dice.pick(&["anna", "ben"]), 1 + dice.below(100));
+/// assert_eq!(deposit(&mut Dice::new(7)), deposit(&mut Dice::new(7)));
+/// ```
 #[derive(Clone, Debug)]
 pub struct Dice(Pcg32);
 
