@@ -6,6 +6,7 @@ pub mod conformance;
 mod dice;
 pub mod disk;
 pub mod history;
+mod invariants;
 pub mod sim;
 pub mod trace;
 mod verify;

@@ -84,7 +84,6 @@ mod node;
 mod perform;
 mod phases;
 mod plan;
-mod recording;
 mod reports;
 mod rewind;
 mod run;

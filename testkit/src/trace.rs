@@ -12,6 +12,7 @@ pub mod check;
 mod description;
 pub mod diagram;
 mod read;
+pub(crate) mod recording;
 
 #[doc(hidden)]
 pub use check::InvalidRecord as Violation;

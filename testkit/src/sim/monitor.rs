@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kontiki_core::{
-    AdminRequest, Effect, Event, Index, Instant, Membership, Message, NodeId, Outcome, Raft,
-    RequestId, Requests, RoleKind,
+    Effect, Event, Index, Instant, Membership, Message, NodeId, Outcome, Raft, RequestId, RoleKind,
 };
 use kontiki_driver::Observer;
 use kontiki_driver::trace::RecordKind;
 
 use super::marks::{Mark, Marks};
-use super::recording::Recording;
 use super::shadow::Shadow;
 use crate::oracles::{NodeView as _, Oracles, Step};
+use crate::trace::recording::Recording;
 
 /// The shared observer of a cluster. Clones share the same state.
 #[derive(Clone)]
@@ -97,28 +96,10 @@ impl MonitorState {
     fn on_event(&mut self, id: NodeId, raft: &Raft, event: &Event) {
         let now = self.now;
         self.recording.on_event(id, now, raft, event);
+        self.oracles.on_event(id, now, event);
         match event {
-            Event::Read { requests, lease } => {
-                self.oracles.on_read(id, now, *requests);
-                if *lease {
-                    self.leased.insert((id, requests.first));
-                }
-            }
-            Event::Propose { requests, entries } => {
-                let payloads: Vec<_> = entries
-                    .iter()
-                    .filter_map(|entry| match &entry.payload {
-                        kontiki_core::Payload::Command(bytes) => Some(bytes.clone()),
-                        _ => None,
-                    })
-                    .collect();
-                self.oracles.on_propose(id, now, *requests, &payloads);
-            }
-            Event::Admin { request, operation: AdminRequest::Change(_) } => {
-                self.oracles.on_change(id, now, Requests::one(*request));
-            }
-            Event::Admin { request, operation: AdminRequest::Transfer(_) } => {
-                self.oracles.on_transfer(id, now, Requests::one(*request));
+            Event::Read { requests, lease: true } => {
+                self.leased.insert((id, requests.first));
             }
             Event::Receive(envelope) if envelope.term < raft.term() => {
                 self.mark(Mark::OldTermMessage);
@@ -135,7 +116,7 @@ impl MonitorState {
             self.on_effect(id, raft, effect);
         }
         let shadow = &self.shadows[&id];
-        self.oracles.after(id, raft, shadow);
+        self.oracles.after(raft, shadow);
         self.mark_uncounted_majority(id, raft);
     }
 

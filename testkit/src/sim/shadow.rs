@@ -2,7 +2,7 @@
 //! acknowledged as durable. **Durability** (Raft figure 2): after a crash the disk holds all
 //! acknowledged writes, then a prefix of the others, and nothing else.
 
-use kontiki_core::{Index, Instant, NodeId, Saved, Snapshot, Ticket, Write};
+use kontiki_core::{Index, NodeId, Saved, Snapshot, Ticket, Write};
 
 use super::state_disk::StateDisk;
 use crate::clock::Clock;
@@ -125,12 +125,8 @@ impl NodeView for Shadow {
         self.run
     }
 
-    fn live(&self) -> &Image {
-        self.store.live()
-    }
-
-    fn durable(&self) -> &Image {
-        self.store.durable()
+    fn store(&self) -> &Store {
+        &self.store
     }
 
     fn lost(&self) -> Option<&Image> {
@@ -141,11 +137,7 @@ impl NodeView for Shadow {
         self.applied
     }
 
-    fn local(&self, clock: Instant) -> Instant {
-        self.clock.local(clock)
-    }
-
-    fn global(&self, local: Instant) -> Instant {
-        self.clock.global(local)
+    fn clock(&self) -> Clock {
+        self.clock
     }
 }

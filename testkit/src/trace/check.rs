@@ -1,4 +1,5 @@
 //! Checks traces against the rules of the protocol. Each group of rules has a file of its own.
+//! The invariants between nodes are checked by the same code as in the simulator.
 //!
 //! The rules do not need synchronized clocks. A node's behavior is checked against its own trace: a
 //! leader counts only replies that it has *received*, and a promise must be durable where it is
@@ -11,7 +12,6 @@
 mod applying;
 mod commits;
 mod elections;
-mod ledger;
 mod log;
 mod monotone;
 mod node;
@@ -20,8 +20,8 @@ mod promises;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{Line, Record, RecordKind};
-use ledger::Ledger;
+use super::{Line, MessageSummary, Record, RecordKind, Role};
+use crate::invariants::{Invariants, RuleViolation, Verdict, ensure};
 use node::Node;
 
 #[doc(hidden)]
@@ -102,17 +102,8 @@ impl fmt::Display for InvalidRecord {
 
 impl std::error::Error for InvalidRecord {}
 
-/// The result of checking a rule.
-type Verdict = Result<(), RuleViolation>;
-
-/// The name of a violated rule and a description.
-#[derive(Debug)]
-struct RuleViolation(&'static str, String);
-
-/// Returns an error unless `holds` is true.
-fn ensure(holds: bool, rule: &'static str, what: impl FnOnce() -> String) -> Verdict {
-    if holds { Ok(()) } else { Err(RuleViolation(rule, what())) }
-}
+/// The facts known from all traces. A checksum stands for the contents of an entry.
+type Ledger = Invariants<u32>;
 
 /// Checks records against the rules.
 #[derive(Debug, Default)]
@@ -138,8 +129,7 @@ impl Checker {
     /// entries and votes. The node must still not vote for two others in a term.
     pub fn expect_restore(&mut self, node: u64) {
         self.nodes.remove(&node);
-        // Its own candidacies have ended, and no other node may know of them.
-        self.ledger.votes.retain(|(voter, _), (candidate, _)| (*voter, *candidate) != (node, node));
+        self.ledger.on_restore(node);
     }
 
     /// Checks the next record.
@@ -184,13 +174,14 @@ impl Checker {
         let (id, what) = (record.node, &record.what);
         let Self { nodes, ledger, figures, .. } = self;
         let node = nodes.entry(id).or_insert_with(|| Node::new(id));
+        node.line = line.number;
         if what.is_event() {
             node.begin_step();
         }
         match what {
             RecordKind::Start(start) => {
                 monotone::on_start(node, start)?;
-                elections::on_start(ledger, node, start, line)?;
+                elections::on_stored(ledger, node, start.hard_state)?;
                 node.start(start);
                 commits::on_start(ledger, node)?;
             }
@@ -199,13 +190,17 @@ impl Checker {
             RecordKind::SnapshotReceived { last, .. } => node.on_leader_commit(last.1),
             RecordKind::Persisted { ticket } => {
                 node.on_persisted(*ticket);
-                elections::on_persisted(ledger, node, line)?;
+                elections::on_stored(ledger, node, node.promised)?;
             }
             RecordKind::Applied { index } => applying::on_applied(node, *index)?,
             RecordKind::Role { term, role, .. } => {
                 monotone::on_role(node, *term)?;
                 node.on_role(*term, *role);
-                figures.elections += elections::on_role(ledger, node, *term, *role, line)?;
+                if *role == Role::Leader {
+                    let is_new = !ledger.has_leader(*term);
+                    elections::on_lead(ledger, node)?;
+                    figures.elections += u64::from(is_new);
+                }
             }
             RecordKind::Members(members) => node.on_members(members),
             RecordKind::Persist(write) => {
@@ -220,8 +215,10 @@ impl Checker {
                 node.commit = *index;
             }
             RecordKind::Send { to, term, says } => {
-                figures.votes += elections::on_send(ledger, node, (*to, *term), says, line)?;
-                figures.accepts += promises::on_send(node, (*to, *term), says)?;
+                elections::on_send(ledger, node, (*to, *term), says)?;
+                figures.votes += u64::from(*says == MessageSummary::VoteReply { granted: true });
+                promises::on_send(node, (*to, *term), says)?;
+                figures.accepts += u64::from(matches!(says, MessageSummary::Accept { .. }));
             }
             RecordKind::Apply { first, last } => {
                 applying::on_apply(node, *first, *last)?;

@@ -27,7 +27,6 @@ pub mod minorities;
 mod network;
 pub mod partitions;
 mod perform;
-mod recording;
 mod requests;
 mod snapshots;
 mod store;
@@ -40,7 +39,7 @@ use kontiki_core::{
     Config, Effect, Envelope, Event, HardState, Incarnation, Index, Instant, Membership, NodeId,
     Raft, RoleKind, Term, Ticket,
 };
-use kontiki_driver::trace::{Recorder, Sink};
+use kontiki_driver::trace::{RecordKind, Sink};
 
 pub use crate::Dice;
 pub use crate::conformance::writes::node;
@@ -54,6 +53,7 @@ pub use store::{Image, SnapshotFile, Store};
 use snapshots::Transfer;
 
 use crate::oracles::NodeView as _;
+use crate::trace::recording::Recording;
 
 /// The shortest and the longest duration of an operation.
 pub type Span = (Duration, Duration);
@@ -187,8 +187,7 @@ pub struct CoreCluster {
     oracles: Oracles,
     news: Vec<(NodeId, Effect)>,
     trace: bool,
-    sink: Option<Sink>,
-    recorders: BTreeMap<NodeId, Recorder>,
+    recording: Recording,
 }
 
 /// Construction and inspection.
@@ -216,9 +215,11 @@ impl CoreCluster {
             founders: founders.clone(),
             news: Vec::new(),
             trace: options.trace,
-            sink: options.sink,
-            recorders: BTreeMap::new(),
+            recording: Recording::default(),
         };
+        if let Some(sink) = options.sink {
+            cluster.recording.begin(sink);
+        }
         for id in ids() {
             cluster.insert_node(id, &founders);
         }
@@ -316,7 +317,7 @@ impl CoreCluster {
             (member.paused, member.is_building) = (false, false);
             self.cancel_snapshots(id);
             self.oracles.on_crash(id);
-            self.record_crash(id);
+            self.recording.on_end(id, self.clock, RecordKind::Crash);
             self.log(id, || "crashes".into());
         }
     }
@@ -339,8 +340,10 @@ impl CoreCluster {
             Raft::restore(member.config.clone(), saved, seed, now).expect("the image is valid");
         member.raft = Some(raft);
         let member = &self.members[&id];
-        self.oracles.on_start(id, member.raft().expect("it runs"), member);
-        self.record_start(id);
+        let raft = member.raft().expect("the node runs");
+        self.oracles.on_start(id, raft, member);
+        self.recording.on_launch(id, member.run, member.disks);
+        self.recording.on_start(id, clock, raft);
         self.log(id, || "starts".into());
     }
 
@@ -354,7 +357,7 @@ impl CoreCluster {
 
     /// Replaces the disk of a stopped node and resets its state machine.
     pub fn replace_disk(&mut self, id: NodeId, image: Image) {
-        self.oracles.on_image(image.log());
+        self.oracles.on_image(id, image.log());
         let member = self.member_mut(id);
         assert!(member.raft.is_none(), "the node is stopped");
         member.store = Store::new(image);

@@ -1,48 +1,66 @@
-//! Oracles panic at the first step that violates a safety property. Each property has a file of its
-//! own, and all of them share the [`Ledger`]. Oracles see only cores, logs and effects, so they
-//! serve both the in-memory cluster and the simulator of whole nodes.
+//! Oracles panic at the first step that violates a safety property. They see only cores, disks and
+//! effects, so they serve both simulators.
+//!
+//! | Module | Checks | Shared with |
+//! |---|---|---|
+//! | [`ledger`] | the [invariants between nodes](crate::invariants) | the trace checker |
+//! | [`local`] | promises, applying and monotonic state of one node | the model checker |
+//! | [`configurations`] | one membership change at a time; promotions | the model checker, in part |
+//! | [`commits`] | committed entries are on the disks of a majority | |
+//! | [`bounded_requests`] | the outcomes of requests, and linearizable reads | |
+//! | [`leases`] | leases are exclusive in true time | |
+//!
+//! The last three need the disks of other nodes, request IDs or true time. A trace has none of
+//! these.
 
 mod bounded_requests;
+mod commits;
 pub(crate) mod configurations;
-mod durable_promises;
-mod election_safety;
-mod leader_completeness;
 mod leases;
 mod ledger;
-mod linearizable_reads;
-mod log_matching;
-mod monotone;
-mod one_vote;
-mod state_machine_safety;
+pub(crate) mod local;
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use kontiki_core::{Effect, Index, Instant, Membership, NodeId, Raft, Requests, Snapshot};
+use kontiki_core::{Effect, Entry, Event, Index, Instant, Membership, NodeId, Raft, Snapshot};
 
 pub use bounded_requests::Ending;
 pub use ledger::Ledger;
 
-use crate::cluster::Image;
+use crate::clock::Clock;
+use crate::cluster::{Image, Store};
+use local::Before;
 
 /// The state of a node outside its core.
 pub(crate) trait NodeView {
     /// Returns the number of starts.
     fn run(&self) -> u64;
-    /// Returns everything that was written, durable or not.
-    fn live(&self) -> &Image;
-    /// Returns the contents that survive a crash.
-    fn durable(&self) -> &Image;
+    /// Returns the disk.
+    fn store(&self) -> &Store;
+    /// Returns the node's clock.
+    fn clock(&self) -> Clock;
+    /// Returns the last entry that the state machine was told to apply.
+    fn applied(&self) -> Index;
     /// Returns the durable contents of the previous disk, if the disk was replaced.
     fn lost(&self) -> Option<&Image> {
         None
     }
-    /// Returns the last entry that the state machine was told to apply.
-    fn applied(&self) -> Index;
+    /// Returns everything that was written, durable or not.
+    fn live(&self) -> &Image {
+        self.store().live()
+    }
+    /// Returns the contents that survive a crash.
+    fn durable(&self) -> &Image {
+        self.store().durable()
+    }
     /// Converts true time to the node's time.
-    fn local(&self, clock: Instant) -> Instant;
+    fn local(&self, clock: Instant) -> Instant {
+        self.clock().local(clock)
+    }
     /// Converts the node's time to true time.
-    fn global(&self, local: Instant) -> Instant;
+    fn global(&self, local: Instant) -> Instant {
+        self.clock().global(local)
+    }
 }
 
 /// One step of a node: the effects that its core has returned, before any of them is executed.
@@ -61,48 +79,29 @@ impl<'a, M> Step<'a, M> {
     }
 }
 
-/// Returns whether `agrees` holds for a majority of the voters, and in a joint configuration for a
-/// majority of both. This does not use the core's own count, which is under test.
-fn has_quorum(membership: &Membership, agrees: impl Fn(NodeId) -> bool) -> bool {
-    let most = |voters: Vec<NodeId>| {
-        2 * voters.iter().filter(|voter| agrees(**voter)).count() > voters.len()
-    };
-    let outgoing: Vec<NodeId> = membership.outgoing().collect();
-    most(membership.voters().collect()) && (outgoing.is_empty() || most(outgoing))
-}
-
 /// All oracles. They keep their state across crashes, because a promise binds a node for ever.
 #[derive(Clone, Debug)]
 pub struct Oracles {
     ledger: Ledger,
-    election_safety: election_safety::Oracle,
-    log_matching: log_matching::Oracle,
+    /// The state of each core after its last step.
+    before: BTreeMap<NodeId, Before>,
     configurations: configurations::Oracle,
-    leader_completeness: leader_completeness::Oracle,
-    state_machine_safety: state_machine_safety::Oracle,
-    monotone: monotone::Oracle,
-    one_vote: one_vote::Oracle,
-    durable_promises: durable_promises::Oracle,
+    commits: commits::Oracle,
     bounded_requests: bounded_requests::Oracle,
-    linearizable_reads: linearizable_reads::Oracle,
     leases: leases::Oracle,
+    installed: u64,
 }
 
 impl Oracles {
     pub(crate) fn new(founders: Membership) -> Self {
         Self {
             ledger: Ledger::new(founders),
-            election_safety: Default::default(),
-            log_matching: Default::default(),
+            before: BTreeMap::new(),
             configurations: Default::default(),
-            leader_completeness: Default::default(),
-            state_machine_safety: Default::default(),
-            monotone: Default::default(),
-            one_vote: Default::default(),
-            durable_promises: Default::default(),
+            commits: Default::default(),
             bounded_requests: Default::default(),
-            linearizable_reads: Default::default(),
             leases: Default::default(),
+            installed: 0,
         }
     }
 
@@ -116,70 +115,73 @@ impl Oracles {
         &self.ledger
     }
 
+    /// Registers the request that an event contains, if any.
+    pub(crate) fn on_event(&mut self, id: NodeId, now: Instant, event: &Event) {
+        self.bounded_requests.on_event(id, now, event, self.ledger.committed());
+    }
+
     pub(crate) fn observe(&mut self, step: &Step<'_, impl NodeView>) {
-        self.log_matching.observe(&mut self.ledger, step);
+        let Step { id, raft, effects, .. } = *step;
+        let member = step.member();
+        let before = self.before.insert(id, Before::of(raft)).expect("the node has started");
+        before.check_monotonic(raft);
+        self.ledger.observe(step);
         self.configurations.observe(step);
-        self.monotone.observe(step);
-        self.election_safety.observe(step);
-        self.one_vote.observe(step);
-        self.durable_promises.observe(&self.ledger, step);
-        self.state_machine_safety.observe_commit(&mut self.ledger, step);
-        self.leader_completeness.observe(&self.ledger, step);
-        self.state_machine_safety.observe_apply(&self.ledger, step);
-        self.bounded_requests.observe(&self.ledger, step);
-        self.linearizable_reads.observe(step);
-        self.leases.observe(&self.ledger, step);
+        let ledger = &mut self.ledger;
+        local::check_promises(raft, member.durable(), effects, |at| ledger.committed_term(at));
+        self.commits.observe(ledger, step);
+        local::check_applying(id, member.durable(), member.applied(), effects, |at| {
+            let committed = ledger.committed_term(at.index);
+            assert_eq!(committed, Some(at.term), "{id:?} applies {at:?}, which is not committed");
+        });
+        self.bounded_requests.observe(ledger, step);
+        self.leases.observe(ledger, step);
+        let installs = effects.iter().filter(|effect| matches!(effect, Effect::Install { .. }));
+        self.installed += installs.count() as u64;
     }
 
     /// Checks a node after its effects were executed.
-    pub(crate) fn after(&self, id: NodeId, raft: &Raft, member: &impl NodeView) {
-        self.configurations.after(id, raft, member);
+    pub(crate) fn after(&self, raft: &Raft, member: &impl NodeView) {
+        let has_failed = raft.deadline().is_none();
+        if !has_failed {
+            configurations::check_in_use(raft, member.live());
+        }
     }
 
     /// Checks a snapshot that a node has taken.
     pub(crate) fn on_snapshot(&self, id: NodeId, snapshot: &Snapshot) {
-        self.configurations.on_snapshot(&self.ledger, id, snapshot);
+        let Snapshot { last, membership, membership_index } = snapshot;
+        assert_eq!(
+            (*membership_index, membership),
+            self.ledger.membership_at(last.index),
+            "{id:?} stores a wrong configuration in its snapshot"
+        );
+        let term = self.ledger.committed_term(last.index);
+        assert_eq!(term, Some(last.term), "{id:?} takes a snapshot with a wrong term");
     }
 
     /// Registers the entries of an initial disk image.
-    pub(crate) fn on_image(&mut self, entries: &[kontiki_core::Entry]) {
-        self.log_matching.on_image(&mut self.ledger, entries);
+    pub(crate) fn on_image(&mut self, id: NodeId, entries: &[Entry]) {
+        self.ledger.on_image(id, entries);
     }
 
     pub(crate) fn on_start(&mut self, id: NodeId, raft: &Raft, member: &impl NodeView) {
-        self.monotone.on_start(id, raft, member);
+        local::check_start(raft, member.durable());
+        self.before.insert(id, Before::of(raft));
     }
 
     /// Handles the replacement of a node's disk.
     pub(crate) fn on_new_disk(&mut self, id: NodeId) {
-        self.one_vote.on_new_disk(id);
+        self.ledger.invariants.on_new_disk(id.get());
     }
 
     /// Handles the restore of a node's disk from an old copy.
     pub(crate) fn on_restore(&mut self, id: NodeId) {
-        self.one_vote.on_restore(id);
+        self.ledger.invariants.on_restore(id.get());
     }
 
     pub(crate) fn on_crash(&mut self, id: NodeId) {
         self.bounded_requests.on_crash(id);
-        self.linearizable_reads.on_crash(id);
-    }
-
-    pub(crate) fn on_propose(&mut self, id: NodeId, now: Instant, at: Requests, what: &[Bytes]) {
-        self.bounded_requests.on_propose(id, now, at, what);
-    }
-
-    pub(crate) fn on_read(&mut self, id: NodeId, now: Instant, requests: Requests) {
-        self.bounded_requests.on_read(id, now, requests);
-        self.linearizable_reads.on_read(id, requests, self.ledger.committed());
-    }
-
-    pub(crate) fn on_change(&mut self, id: NodeId, now: Instant, requests: Requests) {
-        self.bounded_requests.on_change(id, now, requests);
-    }
-
-    pub(crate) fn on_transfer(&mut self, id: NodeId, now: Instant, requests: Requests) {
-        self.bounded_requests.on_transfer(id, now, requests);
     }
 
     /// Returns the number of lease reads.
@@ -189,7 +191,7 @@ impl Oracles {
 
     /// Returns the number of installed snapshots.
     pub fn installed(&self) -> u64 {
-        self.state_machine_safety.installed()
+        self.installed
     }
 
     /// Returns the open requests and the outcome counts.

@@ -17,6 +17,16 @@ fn rejects_different_entries_with_equal_index_and_term() {
 }
 
 #[test]
+fn rejects_equal_entries_after_different_ones() {
+    let mut trace = TraceBuilder::founded();
+    for node in [1, 2] {
+        trace.role(node, 3, Role::Follower);
+        trace.persist(node, entries(1, &[EntryMark(1, node, 5), EntryMark(2, 3, 6)]));
+    }
+    trace.assert_violation("log-matching", "in another log it follows one of term 1");
+}
+
+#[test]
 fn rejects_gaps_and_decreasing_terms() {
     let gap = |marks: &[EntryMark]| {
         let mut trace = TraceBuilder::led();

@@ -6,9 +6,8 @@
 //!   are compared when they are committed.
 //! - **snapshot-forward**: a snapshot never replaces a newer state.
 
-use super::ledger::Ledger;
 use super::node::Node;
-use super::{Verdict, ensure};
+use super::{Ledger, Verdict, ensure};
 use crate::trace::Position;
 
 const ORDER: &str = "applied-in-order";
@@ -46,8 +45,8 @@ pub(super) fn on_install(ledger: &Ledger, node: &Node, last: Position) -> Verdic
             node.id, last.1, node.applying
         )
     })?;
-    let known = ledger.committed.get(&last.1);
-    ensure(known.is_none_or(|known| known.term == last.0), "committed-once", || {
+    let known = ledger.committed_term(last.1);
+    ensure(known.is_none_or(|known| known == last.0), "committed-once", || {
         format!("N{} installs a snapshot that ends with a different entry at {}", node.id, last.1)
     })
 }

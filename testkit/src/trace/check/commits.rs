@@ -4,13 +4,10 @@
 //!   it in this term. The leader itself counts once the entry is durable.
 //! - **follower-commit**: a follower commits only what a leader has committed and its own log
 //!   contains.
-//! - **committed-once**: only one entry is committed at an index (State Machine Safety).
-//! - **leader-completeness**: leaders of later terms had the entry when they were elected.
 
-use super::ledger::{Committed, Ledger};
 use super::node::Node;
-use super::{Verdict, ensure};
-use crate::trace::Role;
+use super::{Ledger, Verdict, ensure};
+use crate::trace::{Position, Role};
 
 /// Records the entries that are committed when a node starts.
 pub(super) fn on_start(ledger: &mut Ledger, node: &Node) -> Verdict {
@@ -61,39 +58,6 @@ fn by_quorum(node: &Node, index: u64) -> Verdict {
 }
 
 fn record_commits(ledger: &mut Ledger, node: &Node, first: u64, last: u64) -> Verdict {
-    let id = node.id;
-    for index in first..=last {
-        let Some(slot) = node.log.slot(index) else { continue };
-        let new =
-            Committed { term: slot.term, checksum: slot.checksum, in_term: node.term, by: id };
-        let is_new = !ledger.committed.contains_key(&index);
-        let known = ledger.committed.entry(index).or_insert(new);
-        same(known, &new, index)?;
-        known.checksum = known.checksum.or(new.checksum);
-        known.in_term = known.in_term.min(new.in_term);
-        if is_new {
-            for (term, leader) in ledger.leaders.range(node.term + 1..) {
-                ensure(!leader.lacks(index, slot.term), "leader-completeness", || {
-                    format!(
-                        "N{id} commits index {index} of term {} in term {}, but N{} leads in term \
-                         {term} without it (line {})",
-                        slot.term, node.term, leader.id, leader.line.number
-                    )
-                })?;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Checks that two nodes have committed the same entry.
-fn same(known: &Committed, new: &Committed, index: u64) -> Verdict {
-    let is_same = known.term == new.term
-        && (known.checksum.is_none() || new.checksum.is_none() || known.checksum == new.checksum);
-    ensure(is_same, "committed-once", || {
-        format!(
-            "N{} and N{} have committed different entries at index {index}, of terms {} and {}",
-            new.by, known.by, new.term, known.term
-        )
-    })
+    let position = |index| Some(Position(node.log.slot(index)?.term, index));
+    (first..=last).filter_map(position).try_for_each(|at| ledger.on_commit(node.witness(), at))
 }

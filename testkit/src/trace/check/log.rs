@@ -1,14 +1,12 @@
 //! The log of one node, and the rules for writes to it.
 //!
-//! - **log-order**: indexes have no gaps, and terms never decrease or exceed the node's term.
-//! - **log-matching**: an index and a term identify the same entry on all nodes (Raft §5.3).
 //! - **committed-kept**: committed entries are never truncated.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::ledger::Ledger;
 use super::node::Node;
-use super::{Verdict, ensure};
+use super::{Ledger, Verdict, ensure};
+use crate::invariants::Terms;
 use crate::trace::{EntryMark, Persist, Position, Start};
 
 /// The entries after a base.
@@ -23,11 +21,10 @@ pub(super) struct Log {
     replaced: Option<(u64, Vec<(u64, u64)>)>,
 }
 
-/// An entry. The checksum is known if the entry was written in this run.
+/// The term of an entry, and the write that makes it durable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
     pub(super) term: u64,
-    pub(super) checksum: Option<u32>,
     ticket: u64,
 }
 
@@ -37,7 +34,7 @@ impl Log {
         let mut log = Self { base: start.base, ..Self::default() };
         let ends = start.terms.iter().skip(1).map(|next| next.1 - 1).chain([start.last.1]);
         for (run, end) in start.terms.iter().zip(ends) {
-            let slot = Slot { term: run.0, checksum: None, ticket: 0 };
+            let slot = Slot { term: run.0, ticket: 0 };
             log.entries.extend((run.1..=end).map(|_| slot));
         }
         log
@@ -80,15 +77,8 @@ impl Log {
         }
     }
 
-    /// Returns the first position of each term.
-    pub(super) fn terms(&self) -> Vec<Position> {
-        let mut terms: Vec<Position> = Vec::new();
-        for (slot, index) in self.entries.iter().zip(self.base.1 + 1..) {
-            if terms.last().is_none_or(|newest| newest.0 != slot.term) {
-                terms.push(Position(slot.term, index));
-            }
-        }
-        terms
+    pub(super) fn terms(&self) -> Terms {
+        Terms::new(self.base.1..=self.last().1, |index| self.term_at(index))
     }
 
     pub(super) fn on_persisted(&mut self, ticket: u64) {
@@ -99,8 +89,7 @@ impl Log {
         if let Some(last) = write.truncate {
             self.entries.truncate(last.saturating_sub(self.base.1) as usize);
         }
-        let slot =
-            |mark: &EntryMark| Slot { term: mark.1, checksum: Some(mark.2), ticket: write.ticket };
+        let slot = |mark: &EntryMark| Slot { term: mark.1, ticket: write.ticket };
         self.entries.extend(write.entries.iter().map(slot));
         if let Some(note) = write.snapshot {
             self.move_base(note.base, write.ticket);
@@ -124,38 +113,17 @@ impl Log {
 
 pub(super) fn on_persist(ledger: &mut Ledger, node: &Node, write: &Persist) -> Verdict {
     let id = node.id;
-    for EntryMark(index, term, checksum) in &write.entries {
-        let (known, by) = ledger.entry(*index, *term, *checksum, id);
-        ensure(known == *checksum, "log-matching", || {
-            format!(
-                "N{id} and N{by} have written different entries at index {index} of term {term}"
-            )
-        })?;
-    }
-    if !node.is_known {
-        return Ok(());
-    }
-    if let Some(cut) = write.truncate {
+    if let Some(cut) = write.truncate.filter(|_| node.is_known) {
         ensure(cut >= node.commit, "committed-kept", || {
             format!("N{id} truncates its log after {cut}, but has committed up to {}", node.commit)
         })?;
     }
     let last = write.truncate.map_or(node.log.last().1, |cut| cut.min(node.log.last().1));
-    let mut before = Position(node.log.term_at(last).unwrap_or(0), last);
-    for EntryMark(index, term, _) in &write.entries {
-        let Position(newest, end) = before;
-        ensure(*index == end + 1, "log-order", || {
-            format!("N{id} appends index {index} after index {end}")
-        })?;
-        let is_ordered = *term >= newest && *term <= node.term;
-        ensure(is_ordered, "log-order", || {
-            format!(
-                "N{id} appends an entry of term {term} after one of term {newest} in its own \
-                 term {}",
-                node.term
-            )
-        })?;
-        before = Position(*term, *index);
+    let mut previous = Position(node.log.term_at(last).unwrap_or(0), last);
+    for EntryMark(index, term, checksum) in &write.entries {
+        let position = Position(*term, *index);
+        ledger.on_append(node.witness(), node.is_known.then_some(previous), position, checksum)?;
+        previous = position;
     }
     Ok(())
 }

@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::log::Log;
+use crate::invariants::Witness;
 use crate::trace::{HardStateMark, MembersMark, MessageSummary, Persist, Position, Role, Start};
 
 /// The state of a node.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) id: u64,
+    /// The line of the newest record.
+    pub(super) line: usize,
     /// The trace is complete since the start of the run.
     pub(super) is_known: bool,
     /// The trace contains a start of the node.
@@ -44,6 +47,7 @@ impl Node {
     pub(super) fn new(id: u64) -> Self {
         Self {
             id,
+            line: 0,
             is_known: false,
             has_history: false,
             disk: None,
@@ -65,6 +69,10 @@ impl Node {
         }
     }
 
+    pub(super) fn witness(&self) -> Witness {
+        Witness { id: self.id, term: self.term, line: Some(self.line) }
+    }
+
     pub(super) fn begin_step(&mut self) {
         self.members_before = None;
     }
@@ -77,6 +85,7 @@ impl Node {
     pub(super) fn start(&mut self, start: &Start) {
         let found = start.hard_state;
         *self = Self {
+            line: self.line,
             is_known: true,
             has_history: true,
             disk: start.disk,

@@ -5,19 +5,14 @@
 //! - **acknowledged-held**: acknowledged entries are in the log.
 
 use super::node::Node;
-use super::{RuleViolation, ensure};
+use super::{Verdict, ensure};
 use crate::trace::MessageSummary;
 
 const DURABLE: &str = "durable-promise";
 
-/// Returns the number of acknowledgements.
-pub(super) fn on_send(
-    node: &mut Node,
-    (to, term): (u64, u64),
-    says: &MessageSummary,
-) -> Result<u64, RuleViolation> {
+pub(super) fn on_send(node: &mut Node, (to, term): (u64, u64), says: &MessageSummary) -> Verdict {
     if !node.is_known {
-        return Ok(u64::from(matches!(says, MessageSummary::Accept { .. })));
+        return Ok(());
     }
     let (id, promised) = (node.id, node.promised);
     match *says {
@@ -25,8 +20,7 @@ pub(super) fn on_send(
             let is_durable = promised.term == term && promised.vote == Some(to);
             ensure(is_durable || promised.term > term, DURABLE, || {
                 format!("N{id} votes for N{to} in term {term} before the vote is durable")
-            })?;
-            Ok(0)
+            })
         }
         MessageSummary::Vote { last, .. } => {
             let is_durable = promised.term == term && promised.vote == Some(id);
@@ -35,8 +29,7 @@ pub(super) fn on_send(
             })?;
             ensure(node.log.is_durable(last.1), DURABLE, || {
                 format!("N{id} requests votes with a log up to {} that is not durable", last.1)
-            })?;
-            Ok(0)
+            })
         }
         MessageSummary::Accept { matched } => {
             let last = node.log.last().1;
@@ -49,8 +42,8 @@ pub(super) fn on_send(
             let (in_term, before) = node.acknowledged;
             let most = if in_term == term { before.max(matched) } else { matched };
             node.acknowledged = (term, most);
-            Ok(1)
+            Ok(())
         }
-        _ => Ok(0), // Not a promise.
+        _ => Ok(()), // Not a promise.
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use kontiki_core::{Config, Entry, Event, Index, Instant, Raft, RequestId, Ticket};
 
-use super::store::{Image, Store};
+use super::store::Store;
 use crate::clock::Clock;
 use crate::oracles::NodeView;
 
@@ -120,23 +120,15 @@ impl NodeView for Member {
         self.run
     }
 
-    fn live(&self) -> &Image {
-        self.store.live()
-    }
-
-    fn durable(&self) -> &Image {
-        self.store.durable()
+    fn store(&self) -> &Store {
+        &self.store
     }
 
     fn applied(&self) -> Index {
         Index(self.machine.len() as u64)
     }
 
-    fn local(&self, clock: Instant) -> Instant {
-        self.clock.local(clock)
-    }
-
-    fn global(&self, local: Instant) -> Instant {
-        self.clock.global(local)
+    fn clock(&self) -> Clock {
+        self.clock
     }
 }

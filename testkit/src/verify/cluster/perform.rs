@@ -23,22 +23,17 @@ impl CoreCluster {
             member.backlog.push_back(event);
             return;
         }
-        if member.raft.is_none() {
-            return;
-        }
+        let now = member.local(self.clock);
+        let Some(raft) = &mut member.raft else { return };
         if self.trace {
             eprintln!("{:>10.3} ms {id:?} <- {event:?}", self.clock.0 as f64 / 1e6);
         }
-        self.record_event(id, &event);
-        let clock = self.clock;
-        let member = self.member_mut(id);
-        let now = member.local(clock);
-        let Some(raft) = &mut member.raft else { return };
+        self.recording.on_event(id, self.clock, raft, &event);
         let mut effects = Vec::new();
         let applied = if let Event::Applied(index) = event { Some(index) } else { None };
         raft.handle(now, event, &mut effects);
-        self.record_effects(id, &effects);
-        let (members, effects) = (&self.members, effects);
+        self.recording.on_effects(id, self.clock, raft, &effects);
+        let members = &self.members;
         let raft = members[&id].raft().expect("the node runs");
         let step = Step { id, now: self.clock, raft, members, effects: &effects };
         self.oracles.observe(&step);
@@ -48,7 +43,7 @@ impl CoreCluster {
         }
         let member = &self.members[&id];
         if let Some(raft) = member.raft() {
-            self.oracles.after(id, raft, member);
+            self.oracles.after(raft, member);
         }
         if let Some(applied) = applied {
             self.after_apply(id, applied);

@@ -13,52 +13,49 @@ impl CoreCluster {
         id: NodeId,
         payloads: impl IntoIterator<Item = P>,
     ) -> Option<Requests> {
-        let payloads: Vec<Bytes> = payloads.into_iter().map(Into::into).collect();
-        let requests = self.number(id, payloads.len() as u64)?;
-        self.oracles.on_propose(id, self.clock, requests, &payloads);
-        self.handle_event(id, Event::Propose { requests, entries: Entries::proposal(payloads) });
-        Some(requests)
+        let entries = Entries::proposal(payloads.into_iter().map(Into::into));
+        self.request(id, entries.len() as u64, |requests| Event::Propose { requests, entries })
     }
 
     /// Requests a linearizable read. Returns `None` if the node is stopped.
     pub fn read(&mut self, id: NodeId) -> Option<Requests> {
-        let requests = self.number(id, 1)?;
-        self.oracles.on_read(id, self.clock, requests);
-        self.handle_event(id, Event::Read { requests, lease: false });
-        Some(requests)
+        self.request(id, 1, |requests| Event::Read { requests, lease: false })
     }
 
     /// Requests a lease read. Returns `None` if the node is stopped.
     pub fn lease_read(&mut self, id: NodeId) -> Option<Requests> {
-        let requests = self.number(id, 1)?;
-        self.oracles.on_read(id, self.clock, requests);
-        self.handle_event(id, Event::Read { requests, lease: true });
-        Some(requests)
+        self.request(id, 1, |requests| Event::Read { requests, lease: true })
     }
 
     /// Requests a membership change. Returns `None` if the node is stopped.
     pub fn change(&mut self, id: NodeId, set: ChangeSet) -> Option<RequestId> {
-        let requests = self.number(id, 1)?;
-        self.oracles.on_change(id, self.clock, requests);
-        let request = requests.first;
-        self.handle_event(id, Event::Admin { request, operation: AdminRequest::Change(set) });
-        Some(request)
+        self.administer(id, AdminRequest::Change(set))
     }
 
     /// Requests a leadership transfer. Returns `None` if the node is stopped.
     pub fn transfer(&mut self, id: NodeId, to: Option<NodeId>) -> Option<RequestId> {
-        let requests = self.number(id, 1)?;
-        self.oracles.on_transfer(id, self.clock, requests);
-        let request = requests.first;
-        self.handle_event(id, Event::Admin { request, operation: AdminRequest::Transfer(to) });
-        Some(request)
+        self.administer(id, AdminRequest::Transfer(to))
     }
 
-    fn number(&mut self, id: NodeId, count: u64) -> Option<Requests> {
+    fn administer(&mut self, id: NodeId, operation: AdminRequest) -> Option<RequestId> {
+        let event = |requests: Requests| Event::Admin { request: requests.first, operation };
+        Some(self.request(id, 1, event)?.first)
+    }
+
+    fn request(
+        &mut self,
+        id: NodeId,
+        count: u64,
+        event: impl FnOnce(Requests) -> Event,
+    ) -> Option<Requests> {
         let member = self.member_mut(id);
         member.raft.as_ref()?;
-        let first = RequestId(member.next_request);
+        let requests = Requests { first: RequestId(member.next_request), count };
         member.next_request += count;
-        Some(Requests { first, count })
+        let event = event(requests);
+        // The request is open from now on, also if the node is paused.
+        self.oracles.on_event(id, self.clock, &event);
+        self.handle_event(id, event);
+        Some(requests)
     }
 }

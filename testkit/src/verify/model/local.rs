@@ -13,6 +13,7 @@ use super::bounds::{Bounds, Disks, HEARTBEAT, LONG};
 use super::rules::{self, Facts};
 use super::text::Text;
 use crate::cluster::{Image, SnapshotFile, Store, node};
+use crate::oracles::local::Before;
 
 /// A node with its disk and its state machine.
 #[derive(Clone, Debug)]
@@ -268,7 +269,7 @@ impl Outcome {
     /// Calls the core and executes all effects that follow from it.
     fn call(&mut self, bounds: &Bounds, call: impl FnOnce(&mut Raft, Instant, &mut Vec<Effect>)) {
         let (mut events, mut effects) = (VecDeque::new(), Vec::new());
-        let mut before = rules::Before::of(&self.local);
+        let mut before = Before::of(&self.local.raft);
         call(&mut self.local.raft, self.local.clock, &mut effects);
         loop {
             rules::observe(&before, &mut self.local, &effects, &mut self.facts);
@@ -276,7 +277,7 @@ impl Outcome {
                 self.perform(bounds, effect, &mut events);
             }
             let Some(event) = events.pop_front() else { return };
-            before = rules::Before::of(&self.local);
+            before = Before::of(&self.local.raft);
             self.local.raft.handle(self.local.clock, event, &mut effects);
         }
     }

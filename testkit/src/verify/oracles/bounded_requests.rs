@@ -1,11 +1,16 @@
 //! **Every request ends exactly once and with the correct outcome** (thesis §6.3). A committed
 //! proposal is at the reported index. A refused or superseded proposal is never executed. No
 //! proposal is executed twice. Tests use [`Oracle::open`] to check that all requests have ended.
+//!
+//! **Reads are linearizable** (Raft §8, thesis §6.4): a read sees all entries that were committed
+//! on any node before the read was requested.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kontiki_core::{Effect, Index, Instant, NodeId, Outcome, Payload, RequestId, Requests};
+use kontiki_core::{
+    AdminRequest, Effect, Event, Index, Instant, NodeId, Outcome, Payload, RequestId, Requests,
+};
 
 use super::{Ledger, NodeView, Step};
 
@@ -45,15 +50,16 @@ pub struct Oracle {
 /// An open request, and when it was made.
 #[derive(Clone, Debug)]
 struct Open {
-    what: RecordKind,
+    what: Request,
     since: Instant,
 }
 
 /// The kind of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum RecordKind {
+enum Request {
     Propose(Bytes),
-    Read,
+    /// A read, which must see all entries up to this index.
+    Read(Index),
     Change,
     Transfer,
 }
@@ -63,30 +69,29 @@ impl Oracle {
         self.may_repeat = true;
     }
 
-    pub(super) fn on_propose(&mut self, id: NodeId, now: Instant, at: Requests, what: &[Bytes]) {
-        assert_eq!(at.count, what.len() as u64, "one request ID for each payload");
-        for (payload, request) in what.iter().zip(at.first.0..) {
-            let open = Open { what: RecordKind::Propose(payload.clone()), since: now };
-            self.open.insert((id, RequestId(request)), open);
-        }
-    }
-
-    pub(super) fn on_read(&mut self, id: NodeId, now: Instant, requests: Requests) {
-        self.ask(id, now, requests, &RecordKind::Read);
-    }
-
-    pub(super) fn on_change(&mut self, id: NodeId, now: Instant, requests: Requests) {
-        self.ask(id, now, requests, &RecordKind::Change);
-    }
-
-    pub(super) fn on_transfer(&mut self, id: NodeId, now: Instant, requests: Requests) {
-        self.ask(id, now, requests, &RecordKind::Transfer);
-    }
-
-    fn ask(&mut self, id: NodeId, now: Instant, requests: Requests, what: &RecordKind) {
-        for request in requests.first.0..requests.end().0 {
-            let open = Open { what: what.clone(), since: now };
-            self.open.insert((id, RequestId(request)), open);
+    pub(super) fn on_event(&mut self, id: NodeId, since: Instant, event: &Event, committed: Index) {
+        let mut open =
+            |number, what| self.open.insert((id, RequestId(number)), Open { what, since });
+        match event {
+            Event::Propose { requests, entries } => {
+                assert_eq!(requests.count, entries.len() as u64, "one request ID for each entry");
+                for (entry, number) in entries.iter().zip(requests.first.0..) {
+                    let Payload::Command(payload) = &entry.payload else {
+                        panic!("{id:?} is asked to propose {entry:?}, which is not a command");
+                    };
+                    open(number, Request::Propose(payload.clone()));
+                }
+            }
+            Event::Read { requests, .. } => {
+                for number in requests.first.0..requests.end().0 {
+                    open(number, Request::Read(committed));
+                }
+            }
+            Event::Admin { request, operation } => {
+                let is_change = matches!(operation, AdminRequest::Change(_));
+                open(request.0, if is_change { Request::Change } else { Request::Transfer });
+            }
+            _ => {}
         }
     }
 
@@ -121,30 +126,28 @@ impl Oracle {
                 Effect::Resolve { requests, outcome: Outcome::Unknown } => {
                     self.ending.unknown += requests.count;
                     let closed = self.close(step, requests);
-                    let may_be_unknown = |what: &RecordKind| *what != RecordKind::Read;
-                    assert!(
-                        closed.iter().all(may_be_unknown),
-                        "reads cannot have an unknown outcome"
-                    );
+                    let has_read = closed.iter().any(|what| matches!(what, Request::Read(_)));
+                    assert!(!has_read, "reads cannot have an unknown outcome");
                 }
                 Effect::Refuse { requests, .. } => {
                     self.ending.refused += requests.count;
                     self.forbid(step, requests);
                 }
-                Effect::ReadReady { requests, .. } => {
+                Effect::ReadReady { requests, index, .. } => {
                     self.ending.read += requests.count;
-                    let closed = self.close(step, requests);
-                    let is_read = |what: &RecordKind| *what == RecordKind::Read;
-                    assert!(closed.iter().all(is_read), "ReadReady answers only reads");
+                    for what in self.close(step, requests) {
+                        let Request::Read(floor) = what else { panic!("{what:?} ends as a read") };
+                        assert!(
+                            index >= floor,
+                            "a stale read at {:?}: {index:?}, but {floor:?} was committed before",
+                            step.id
+                        );
+                    }
                 }
                 Effect::Transferred { request, .. } => {
                     self.ending.transferred += 1;
                     let closed = self.close(step, Requests::one(request));
-                    assert_eq!(
-                        closed,
-                        [RecordKind::Transfer],
-                        "Transferred answers only transfers"
-                    );
+                    assert_eq!(closed, [Request::Transfer], "Transferred answers only transfers");
                 }
                 _ => {}
             }
@@ -155,12 +158,12 @@ impl Oracle {
         &mut self,
         ledger: &Ledger,
         step: &Step<'_, impl NodeView>,
-        what: RecordKind,
+        what: Request,
         index: Index,
     ) {
         let committed = ledger.committed_payload(index);
         match what {
-            RecordKind::Propose(payload) => {
+            Request::Propose(payload) => {
                 self.ending.committed += 1;
                 assert_eq!(
                     committed,
@@ -169,7 +172,7 @@ impl Oracle {
                     step.id
                 );
             }
-            RecordKind::Change => {
+            Request::Change => {
                 self.ending.changed += 1;
                 let Some(Payload::Membership(membership)) = committed else {
                     panic!("{:?} reports a membership change at {index}", step.id);
@@ -180,13 +183,13 @@ impl Oracle {
                     step.id
                 );
             }
-            RecordKind::Read | RecordKind::Transfer => {
+            Request::Read(_) | Request::Transfer => {
                 panic!("only proposals and changes can be committed")
             }
         }
     }
 
-    fn close(&mut self, step: &Step<'_, impl NodeView>, requests: Requests) -> Vec<RecordKind> {
+    fn close(&mut self, step: &Step<'_, impl NodeView>, requests: Requests) -> Vec<Request> {
         assert!(requests.count > 0, "{:?} resolves an empty range of requests", step.id);
         let numbers = requests.first.0..requests.end().0;
         let close = |number| {
@@ -198,7 +201,7 @@ impl Oracle {
 
     fn forbid(&mut self, step: &Step<'_, impl NodeView>, requests: Requests) {
         for what in self.close(step, requests) {
-            let RecordKind::Propose(payload) = what else { continue };
+            let Request::Propose(payload) = what else { continue };
             if self.may_repeat {
                 continue;
             }

@@ -6,14 +6,13 @@
 
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use kontiki_core::{
     Effect, Entry, Index, Instant, MemberState, Membership, NodeId, Payload, Raft, RoleKind,
-    Snapshot,
 };
 
-use super::{Ledger, NodeView, Step};
+use super::{NodeView, Step};
+use crate::cluster::Image;
 
 /// The longest time after a learner has lost its log in which a leader may still promote it. A
 /// leader trusts an acknowledgement for one election timeout, which is a second here, by a clock
@@ -35,36 +34,15 @@ struct Learner {
 
 impl Oracle {
     pub(super) fn observe(&mut self, step: &Step<'_, impl NodeView>) {
-        let (raft, log) = (step.raft, step.member().live());
         for (id, learner) in &mut self.learners {
             let log = step.members.get(id).map(|member| member.durable());
             if log.is_some_and(|log| log.last_index() >= learner.added) {
                 learner.held_at = Some(step.now);
             }
         }
-        for effect in step.effects {
-            let Effect::Persist(write) = effect else { continue };
-            let kept = write.truncate.unwrap_or(log.last_index());
-            let (mut before, known) = log.membership_at(kept);
-            let mut known = Arc::clone(known);
-            for entry in write.entries.iter() {
-                let Payload::Membership(membership) = &entry.payload else { continue };
-                assert!(
-                    follows(&known, membership),
-                    "{:?} appends {membership:?} after {known:?}",
-                    step.id
-                );
-                if raft.role() == RoleKind::Leader {
-                    assert!(
-                        may_follow(raft, before, reverts_joint(&known, membership)),
-                        "{:?} starts two membership changes at once",
-                        step.id
-                    );
-                    self.observe_learners(step, entry, &known, membership);
-                }
-                (before, known) = (entry.index, Arc::clone(membership));
-            }
-        }
+        check_changes(step.raft, step.member().live(), step.effects, |entry, before, after| {
+            self.observe_learners(step, entry, before, after);
+        });
     }
 
     fn observe_learners(
@@ -95,43 +73,43 @@ impl Oracle {
             }
         }
     }
+}
 
-    /// Checks that a node uses the newest configuration in its log.
-    pub(super) fn after(&self, id: NodeId, raft: &Raft, member: &impl NodeView) {
-        if raft.deadline().is_none() {
-            return; // The storage has failed.
+/// Checks the configurations that a step appends to `log`. Calls `on_lead` with each one that the
+/// node appends as the leader, and with the one before it.
+pub(crate) fn check_changes(
+    raft: &Raft,
+    log: &Image,
+    effects: &[Effect],
+    mut on_lead: impl FnMut(&Entry, &Membership, &Membership),
+) {
+    let id = raft.id();
+    for effect in effects {
+        let Effect::Persist(write) = effect else { continue };
+        let mut newest = None;
+        for entry in write.entries.iter() {
+            let Payload::Membership(after) = &entry.payload else { continue };
+            let kept = write.truncate.unwrap_or(log.last_index());
+            let (index, before) = newest.unwrap_or_else(|| log.membership_at(kept));
+            assert!(follows(before, after), "{id:?} appends {after:?} after {before:?}");
+            if raft.role() == RoleKind::Leader {
+                let is_allowed = may_follow(raft, index, reverts_joint(before, after));
+                assert!(is_allowed, "{id:?} starts two membership changes at once");
+                on_lead(entry, before, after);
+            }
+            newest = Some((entry.index, after));
         }
-        let (index, membership) = member.live().membership();
-        assert_eq!(
-            raft.membership_index(),
-            index,
-            "{id:?} uses another configuration than its log contains"
-        );
-        assert_eq!(
-            raft.membership(),
-            membership,
-            "{id:?} uses another configuration than its log contains"
-        );
-    }
-
-    /// Checks that a snapshot contains the configuration at its end.
-    pub(super) fn on_snapshot(&self, ledger: &Ledger, id: NodeId, snapshot: &Snapshot) {
-        let (index, membership) = ledger.membership_at(snapshot.last.index);
-        assert_eq!(
-            snapshot.membership_index, index,
-            "{id:?} stores an outdated configuration in its snapshot"
-        );
-        assert_eq!(
-            &snapshot.membership, membership,
-            "{id:?} stores a wrong configuration in its snapshot"
-        );
-        let term = ledger.committed_term(snapshot.last.index);
-        assert_eq!(term, Some(snapshot.last.term), "{id:?} takes a snapshot with a wrong term");
     }
 }
 
+/// Checks that a node uses the newest configuration in its log.
+pub(crate) fn check_in_use(raft: &Raft, log: &Image) {
+    let (id, used) = (raft.id(), (raft.membership_index(), raft.membership()));
+    assert_eq!(used, log.membership(), "{id:?} uses another configuration than its log contains");
+}
+
 /// Returns whether a leader may append a configuration now, after the one at `before`.
-pub(crate) fn may_follow(raft: &Raft, before: Index, reverts_joint: bool) -> bool {
+fn may_follow(raft: &Raft, before: Index, reverts_joint: bool) -> bool {
     let commit = raft.commit_index();
     let term_of = |index| raft.term_at(index) == Some(raft.term());
     if reverts_joint {
@@ -142,7 +120,7 @@ pub(crate) fn may_follow(raft: &Raft, before: Index, reverts_joint: bool) -> boo
 }
 
 /// Returns whether `after` reverts the joint phase of `before` to its old voters.
-pub(crate) fn reverts_joint(before: &Membership, after: &Membership) -> bool {
+fn reverts_joint(before: &Membership, after: &Membership) -> bool {
     before.is_joint() && !after.is_joint() && before.outgoing().eq(after.voters())
 }
 
@@ -152,8 +130,6 @@ fn follows(before: &Membership, after: &Membership) -> bool {
     if reverts_joint(before, after) {
         return true; // Learners that were removed together with voters return too.
     }
-    let voters = |of: &Membership| of.voters().collect::<Vec<_>>();
-    let outgoing = |of: &Membership| of.outgoing().collect::<Vec<_>>();
     let gone = |id: &NodeId| before.was_removed(*id);
     let comes_back = after.members().iter().any(|member| gone(&member.id));
     let forgets = before.removed().iter().any(|id| !after.was_removed(*id));
@@ -164,16 +140,8 @@ fn follows(before: &Membership, after: &Membership) -> bool {
         return true; // A joining node receives its first configuration.
     }
     match (before.is_joint(), after.is_joint()) {
-        (false, false) => voters(before) == voters(after),
-        (false, true) => outgoing(after) == voters(before),
-        (true, false) => voters(before) == voters(after),
+        (_, false) => before.voters().eq(after.voters()),
+        (false, true) => before.voters().eq(after.outgoing()),
         (true, true) => false,
     }
-}
-
-/// Returns the configuration at `index` from a list of committed ones.
-pub(super) fn at(known: &[(Index, Arc<Membership>)], index: Index) -> (Index, &Arc<Membership>) {
-    let after = known.partition_point(|(start, _)| *start <= index);
-    let (start, membership) = &known[after - 1];
-    (*start, membership)
 }

@@ -1,17 +1,20 @@
-//! The global history of a cluster, which no single node knows.
+//! The global history of a cluster, which no single node knows. It reports the steps of the cores
+//! to the [`Invariants`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kontiki_core::{Entry, Index, LogPosition, Membership, Payload, Term};
+use kontiki_core::{
+    Effect, Entry, Index, LogPosition, Membership, Message, NodeId, Payload, Raft, RoleKind, Term,
+};
+use kontiki_driver::trace::Position;
 
-use super::configurations;
+use super::{NodeView, Step};
+use crate::invariants::{Invariants, RuleViolation, Terms, Verdict, Witness};
 
 /// All entries that were ever written or committed.
 #[derive(Clone, Debug)]
 pub struct Ledger {
-    /// Every entry that was ever in a log, and the term of the entry before it.
-    entries: BTreeMap<LogPosition, (Payload, Term)>,
+    pub(super) invariants: Invariants<Payload>,
     /// For each committed index, from 1 on: the term of the entry, and the term in which it was
     /// committed.
     committed: Vec<(Term, Term)>,
@@ -22,12 +25,14 @@ pub struct Ledger {
 impl Ledger {
     pub(super) fn new(founders: Membership) -> Self {
         let memberships = vec![(Index::ZERO, Arc::new(founders))];
-        Self { entries: BTreeMap::new(), committed: Vec::new(), memberships }
+        Self { invariants: Invariants::default(), committed: Vec::new(), memberships }
     }
 
     /// Returns the committed configuration that applies at `index`, and its own index.
     pub fn membership_at(&self, index: Index) -> (Index, &Arc<Membership>) {
-        configurations::at(&self.memberships, index)
+        let after = self.memberships.partition_point(|(start, _)| *start <= index);
+        let (start, membership) = &self.memberships[after - 1];
+        (*start, membership)
     }
 
     /// Returns the last index that was committed on any node.
@@ -56,29 +61,77 @@ impl Ledger {
 
     /// Returns the payload of the entry at `position`, from any log.
     pub fn payload(&self, position: LogPosition) -> Option<&Payload> {
-        self.entries.get(&position).map(|(payload, _)| payload)
+        self.invariants.content(plain(position))
     }
 
-    pub(super) fn write(&mut self, entry: &Entry, before: Term) {
-        let Some((payload, known_before)) = self.entries.get(&entry.position()) else {
-            self.entries.insert(entry.position(), (entry.payload.clone(), before));
-            return;
-        };
-        let at = entry.position();
-        assert_eq!(payload, &entry.payload, "Log Matching: two different entries at {at:?}");
-        assert_eq!(*known_before, before, "Log Matching: two different terms before {at:?}");
-    }
-
-    pub(super) fn commit(&mut self, index: Index, term: Term, within: Term) {
-        if let Some(known) = self.committed_term(index) {
-            assert_eq!(known, term, "State Machine Safety: {index:?} is committed in two terms");
-        } else {
-            assert_eq!(index, self.committed().next(), "entries are committed without gaps");
-            self.committed.push((term, within));
-            let payload = self.payload(LogPosition { term, index });
-            if let Some(Payload::Membership(membership)) = payload {
-                self.memberships.push((index, Arc::clone(membership)));
+    /// Records the writes, the votes and the leadership of a step.
+    pub(super) fn observe(&mut self, step: &Step<'_, impl NodeView>) {
+        let raft = step.raft;
+        let node = witness(step.id, raft.term());
+        if raft.role() == RoleKind::Leader {
+            let indexes = raft.base().index.0..=raft.last().index.0;
+            let term_at = |index| Some(raft.term_at(Index(index))?.0);
+            enforce(self.invariants.on_lead(node, || Some(Terms::new(indexes, term_at))));
+            enforce(self.invariants.on_vote(node, node.id));
+        }
+        for effect in step.effects {
+            match effect {
+                Effect::Persist(write) if !write.entries.is_empty() => {
+                    let log = step.member().live();
+                    let index = write.truncate.unwrap_or(log.last_index());
+                    let term = log.term_at(index).expect("a log has no gaps");
+                    self.append(node, LogPosition { term, index }, &write.entries);
+                }
+                Effect::Send(envelope) => {
+                    let candidate = match envelope.message {
+                        Message::VoteReply { granted: true } => envelope.to.get(),
+                        Message::Vote { .. } => node.id,
+                        _ => continue,
+                    };
+                    enforce(self.invariants.on_vote(witness(step.id, envelope.term), candidate));
+                }
+                _ => {}
             }
         }
+    }
+
+    /// Records a log that a test has made up. Its entries may have any term.
+    pub(super) fn on_image(&mut self, id: NodeId, entries: &[Entry]) {
+        self.append(witness(id, Term(u64::MAX)), LogPosition::ZERO, entries);
+    }
+
+    fn append(&mut self, node: Witness, mut previous: LogPosition, entries: &[Entry]) {
+        for entry in entries {
+            let at = plain(entry.position());
+            enforce(self.invariants.on_append(node, Some(plain(previous)), at, &entry.payload));
+            previous = entry.position();
+        }
+    }
+
+    pub(super) fn commit(&mut self, raft: &Raft, at: LogPosition) {
+        // A restarted node may know of a commit without the term in which it happened.
+        let within = self.committed_in(at.index).unwrap_or(raft.term());
+        enforce(self.invariants.on_commit(witness(raft.id(), within), plain(at)));
+        if at.index > self.committed() {
+            assert_eq!(at.index, self.committed().next(), "entries are committed without gaps");
+            self.committed.push((at.term, within));
+            if let Some(Payload::Membership(membership)) = self.payload(at) {
+                self.memberships.push((at.index, Arc::clone(membership)));
+            }
+        }
+    }
+}
+
+fn witness(id: NodeId, term: Term) -> Witness {
+    Witness { id: id.get(), term: term.0, line: None }
+}
+
+fn plain(position: LogPosition) -> Position {
+    Position(position.term.0, position.index.0)
+}
+
+fn enforce(verdict: Verdict) {
+    if let Err(RuleViolation(rule, what)) = verdict {
+        panic!("{rule}: {what}");
     }
 }

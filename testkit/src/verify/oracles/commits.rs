@@ -1,30 +1,21 @@
-//! **State Machine Safety** (Raft §5.4.3, figure 3): if a node has applied an entry at an index,
-//! no other node ever applies a different entry there.
-//!
-//! This is checked at commit time already. Applied entries must also be durable on the node and
-//! applied once and in order. Entries that a leader commits must be durable on a majority (Raft
-//! §5.3, §5.4.2).
+//! **A leader commits only an entry of its own term that is durable on a majority** (Raft §5.3,
+//! §5.4.2). This looks at the disks of the voters, not at their acknowledgements.
 
 use std::collections::BTreeMap;
 
-use kontiki_core::{Effect, Index, LogPosition, NodeId, Raft, RoleKind};
+use kontiki_core::{Index, LogPosition, Membership, NodeId, Raft, RoleKind};
 
-use super::{Ledger, NodeView, Step, has_quorum};
+use super::{Ledger, NodeView, Step};
 use crate::cluster::Image;
 
 #[derive(Clone, Debug, Default)]
 pub struct Oracle {
     /// The commit index last seen on each node, and in which run.
     seen: BTreeMap<NodeId, (u64, Index)>,
-    installed: u64,
 }
 
 impl Oracle {
-    pub(super) fn installed(&self) -> u64 {
-        self.installed
-    }
-
-    pub(super) fn observe_commit(&mut self, ledger: &mut Ledger, step: &Step<'_, impl NodeView>) {
+    pub(super) fn observe(&mut self, ledger: &mut Ledger, step: &Step<'_, impl NodeView>) {
         let (raft, run) = (step.raft, step.member().run());
         let (commit, mut from) = (raft.commit_index(), Index::ZERO);
         if let Some(&(known, seen)) = self.seen.get(&step.id)
@@ -56,7 +47,7 @@ impl Oracle {
         }
         for index in (from.0 + 1..=commit.0).map(Index) {
             match raft.term_at(index) {
-                Some(term) => ledger.commit(index, term, raft.term()),
+                Some(term) => ledger.commit(raft, LogPosition { term, index }),
                 None => {
                     let covered = index < raft.base().index && index <= ledger.committed();
                     assert!(covered, "{:?} lacks {index:?}, which is committed", step.id);
@@ -64,41 +55,16 @@ impl Oracle {
             }
         }
     }
+}
 
-    pub(super) fn observe_apply(&mut self, ledger: &Ledger, step: &Step<'_, impl NodeView>) {
-        let member = step.member();
-        let mut next = member.applied().next();
-        for effect in step.effects {
-            if let &Effect::Install { last } = effect {
-                let durable = member.durable().snapshot().last;
-                assert_eq!(
-                    durable, last,
-                    "{:?} installs a snapshot that its log does not refer to",
-                    step.id
-                );
-                assert!(
-                    last.index >= next,
-                    "{:?} does not apply entries once and in order",
-                    step.id
-                );
-                next = last.index.next();
-                self.installed += 1;
-            }
-            let &Effect::Apply { first, last } = effect else { continue };
-            assert_eq!(first, next, "{:?} does not apply entries once and in order", step.id);
-            assert!(first <= last, "{:?} applies an empty range", step.id);
-            for index in (first.0..=last.0).map(Index) {
-                let durable = member.durable().term_at(index);
-                assert_eq!(
-                    durable,
-                    ledger.committed_term(index),
-                    "{:?} applies {index:?} before it is durable or committed",
-                    step.id
-                );
-            }
-            next = last.next();
-        }
-    }
+/// Returns whether `agrees` holds for a majority of the voters, and in a joint configuration for a
+/// majority of both. This does not use the core's own count, which is under test.
+fn has_quorum(membership: &Membership, agrees: impl Fn(NodeId) -> bool) -> bool {
+    let most = |voters: Vec<NodeId>| {
+        2 * voters.iter().filter(|voter| agrees(**voter)).count() > voters.len()
+    };
+    let outgoing: Vec<NodeId> = membership.outgoing().collect();
+    most(membership.voters().collect()) && (outgoing.is_empty() || most(outgoing))
 }
 
 /// Returns whether a member holds the entry at `index` durably. A damaged log counts if it held the
