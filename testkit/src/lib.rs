@@ -1,5 +1,13 @@
-//! Deterministic tests for Raft clusters. Nothing here uses the wall clock, OS randomness or
-//! sockets.
+//! Deterministic tests for services on Kontiki, and for parts that replace ours. Simulations use no
+//! wall clock, OS randomness or sockets, so one seed gives one run.
+//!
+//! | To | Use |
+//! |---|---|
+//! | run your state machine in a cluster under random faults | [`sim`] |
+//! | check your own log, snapshot store or transport | [`conformance`] |
+//! | check that the calls of clients are linearizable | [`history`] |
+//! | check or draw the trace of a cluster | [`trace`] |
+//! | cut the power of a disk, or damage it | [`disk`] |
 
 mod clock;
 pub mod conformance;

@@ -1,5 +1,6 @@
 //! The tools that verify Kontiki itself. They are public for this repository's tests and for the
-//! command line, and hidden from the documentation because users need none of them.
+//! command line, and hidden from the documentation because users need none of them. The
+//! crate root re-exports them at the paths that releases have promised.
 //!
 //! | Module | Purpose |
 //! |---|---|
