@@ -8,3 +8,6 @@ pub(crate) mod mutations;
 pub(crate) mod replay;
 pub(crate) mod run;
 pub(crate) mod storm;
+
+/// The exit code of a command, or the reason why it cannot do its work.
+type Outcome = Result<std::process::ExitCode, String>;

@@ -17,6 +17,26 @@ use std::fmt;
 
 use kontiki_core::{LogStore, Write};
 
+/// Defines the rules of a suite. The text of a rule is its message and the start of its
+/// documentation.
+macro_rules! rules {
+    ($(#[$about:meta])* pub enum Rule { $($(#[$more:meta])* $name:ident: $text:literal,)* }) => {
+        $(#[$about])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Rule {
+            $(#[doc = concat!(" Requires that ", $text, ".")] $(#[$more])* $name,)*
+        }
+
+        impl fmt::Display for Rule {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(match self {
+                    $(Self::$name => $text,)*
+                })
+            }
+        }
+    };
+}
+
 pub mod log_store;
 mod model;
 pub mod snapshot_store;

@@ -28,14 +28,19 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match Arguments::parse().command {
-        Command::Check(arguments) => commands::check::run(&arguments),
-        Command::Cuts(arguments) => commands::cuts::run(&arguments),
-        Command::Diagram(arguments) => commands::diagram::run(&arguments),
-        Command::Model(arguments) => commands::model::run(&arguments),
-        Command::Mutations(arguments) => commands::mutations::run(&arguments),
-        Command::Replay(arguments) => commands::replay::run(&arguments),
-        Command::Run(arguments) => commands::run::run(&arguments),
-        Command::Storm(arguments) => commands::storm::run(&arguments),
-    }
+    // The second value is the exit code of a command that cannot do its work.
+    let (outcome, on_error) = match Arguments::parse().command {
+        Command::Check(arguments) => (commands::check::run(&arguments), 2),
+        Command::Cuts(arguments) => return commands::cuts::run(&arguments),
+        Command::Diagram(arguments) => (commands::diagram::run(&arguments), 1),
+        Command::Model(arguments) => (commands::model::run(&arguments), 2),
+        Command::Mutations(arguments) => (commands::mutations::run(&arguments), 1),
+        Command::Replay(arguments) => (commands::replay::run(&arguments), 2),
+        Command::Run(arguments) => return commands::run::run(&arguments),
+        Command::Storm(arguments) => (commands::storm::run(&arguments), 1),
+    };
+    outcome.unwrap_or_else(|reason| {
+        eprintln!("{reason}");
+        ExitCode::from(on_error)
+    })
 }

@@ -8,11 +8,9 @@
 //!   KONTIKI_SEEDS=100000 cargo test --release --test properties storm
 //! ```
 
-use std::panic::catch_unwind;
-
 use kontiki_testkit::cluster::faults::{Report, storm};
 
-use crate::number;
+use crate::{number, run_seeds};
 
 #[test]
 fn a_cluster_survives_a_storm_of_faults() {
@@ -21,36 +19,7 @@ fn a_cluster_survives_a_storm_of_faults() {
         return;
     }
     let default = if cfg!(debug_assertions) { 250 } else { 5000 };
-    let (first, seeds) =
-        (number("KONTIKI_FIRST").unwrap_or(0), number("KONTIKI_SEEDS").unwrap_or(default));
-    let threads = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
-    let reports = std::thread::scope(|scope| {
-        let worker = |thread| {
-            let mine = (first + thread..first + seeds).step_by(threads as usize);
-            scope.spawn(move || mine.map(survive).collect::<Vec<_>>())
-        };
-        let workers: Vec<_> = (0..threads).map(worker).collect();
-        let reports =
-            workers.into_iter().map(|worker| worker.join().expect("the worker does not panic"));
-        reports.flatten().collect::<Vec<_>>()
-    });
-    let failed: Vec<u64> =
-        reports.iter().filter_map(|report| report.as_ref().err()).copied().collect();
-    let reports: Vec<_> = reports.into_iter().flatten().collect();
-    summarize(&reports);
-    assert!(
-        failed.is_empty(),
-        "{} of {seeds} seeds failed; replay one with\n  KONTIKI_SEED={} cargo test --test properties storm",
-        failed.len(),
-        failed[0]
-    );
-}
-
-fn survive(seed: u64) -> Result<Report, u64> {
-    catch_unwind(|| storm(seed, false)).map_err(|_| {
-        eprintln!("replay with: KONTIKI_SEED={seed} cargo test --test properties storm");
-        seed
-    })
+    summarize(&run_seeds("storm", default, |seed| storm(seed, false)));
 }
 
 /// Prints how often each event occurred, and fails if one of them never did in a large test.

@@ -6,7 +6,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use kontiki_testkit::trace::diagram::{Drawing, page};
-use kontiki_testkit::trace::{Checker, Line, Record, merge};
+use kontiki_testkit::trace::{Checker, Line, Record};
+
+use super::check::{NOTHING, locate, open};
 
 /// Nodes with a larger ID are shown by the name of their file.
 const NUMBER_MAX: u64 = 9_999;
@@ -23,27 +25,11 @@ pub(crate) struct Arguments {
     out: PathBuf,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> ExitCode {
-    match draw(arguments) {
-        Ok(summary) => {
-            println!("{summary}");
-            ExitCode::SUCCESS
-        }
-        Err(reason) => {
-            eprintln!("{reason}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn draw(arguments: &Arguments) -> Result<String, String> {
-    let files = super::check::open(&arguments.files)?;
-    let records: Vec<(Line, Record)> = merge(files).collect::<Result<_, _>>().map_err(|error| {
-        let file = arguments.files[error.line.file].display();
-        format!("{file}:{}: {}", error.line.number, error.reason)
-    })?;
+pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
+    let records: Result<Vec<(Line, Record)>, _> = open(&arguments.files)?.collect();
+    let records = records.map_err(|error| locate(&arguments.files, &error))?;
     if records.is_empty() {
-        return Err(super::check::NOTHING.to_owned());
+        return Err(NOTHING.to_owned());
     }
     let mut checker = Checker::new();
     let violation = records.iter().find_map(|(line, record)| checker.observe(*line, record).err());
@@ -57,7 +43,8 @@ fn draw(arguments: &Arguments) -> Result<String, String> {
     std::fs::write(&arguments.out, page(&drawing))
         .map_err(|error| format!("cannot write {}: {error}", arguments.out.display()))?;
     let violation = violation.map_or(String::new(), |found| format!("\n{found}"));
-    Ok(format!("{} records in {}{violation}", records.len(), arguments.out.display()))
+    println!("{} records in {}{violation}", records.len(), arguments.out.display());
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Returns names for nodes with long IDs, taken from the file that contains only that node.

@@ -30,31 +30,28 @@ pub(crate) struct Arguments {
     progress: bool,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
     let mut chosen = model::configurations();
     if let Some(name) =
         arguments.config.iter().find(|name| chosen.iter().all(|it| it.name != **name))
     {
         let names: Vec<&str> = chosen.iter().map(|it| it.name).collect();
-        eprintln!("unknown search {name}, expected one of {}", names.join(", "));
-        return ExitCode::from(2);
+        return Err(format!("unknown search {name}, expected one of {}", names.join(", ")));
     }
     chosen.retain(|it| match arguments.config.as_slice() {
         [] => arguments.all || it.size == Size::Small,
         names => names.iter().any(|name| name == it.name),
     });
-    let hook = panic::take_hook();
     panic::set_hook(Box::new(|_| {})); // Violations are printed below.
     let mut all = Figures { is_exhausted: true, ..Figures::default() };
     for configuration in chosen {
         match check(configuration, arguments) {
             Some(figures) => all = all.and(figures),
-            None => return ExitCode::FAILURE,
+            None => return Ok(ExitCode::FAILURE),
         }
     }
-    panic::set_hook(hook);
     println!("total: {all}\nno rule is violated");
-    ExitCode::SUCCESS
+    Ok(ExitCode::SUCCESS)
 }
 
 fn check(mut configuration: Configuration, arguments: &Arguments) -> Option<Figures> {

@@ -40,18 +40,11 @@ pub(crate) struct Arguments {
     smoke: bool,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
     // The build with the switches is called once for each mutation, with the same arguments.
     if let Ok(name) = env::var(VARIABLE) {
-        return search::run(&name, arguments);
+        return Ok(search::run(&name, arguments));
     }
-    search_all(arguments).unwrap_or_else(|problem| {
-        eprintln!("{problem}");
-        ExitCode::FAILURE
-    })
-}
-
-fn search_all(arguments: &Arguments) -> Result<ExitCode, String> {
     let all = mutations::all();
     let names: BTreeSet<&str> = all.iter().map(|mutation| mutation.name).collect();
     let mut names: Vec<&str> = names.into_iter().chain([NONE]).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::mpsc;
 
 use clap::Args;
 use kontiki_testkit::sim::{self, Faults, Plan, Report, Violation};
@@ -39,23 +39,14 @@ pub(crate) struct Arguments {
     show_plan: bool,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> ExitCode {
-    let plan = match read_plan(arguments) {
-        Ok(plan) => plan,
-        Err(reason) => {
-            eprintln!("{reason}");
-            return ExitCode::from(2);
-        }
-    };
+pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
+    let plan = read_plan(arguments)?;
     if arguments.show_plan {
         println!("{plan}");
     }
     let (result, timeline, records) = replay(arguments, &plan);
     timeline.iter().for_each(|line| println!("{line}"));
-    if let Err(reason) = write_files(arguments, &plan, &result, &records) {
-        eprintln!("{reason}");
-        return ExitCode::from(2);
-    }
+    write_files(arguments, &plan, &result, &records)?;
     match result {
         Ok(report) => {
             println!(
@@ -67,11 +58,11 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
                 report.client_summary,
                 report.digest
             );
-            ExitCode::SUCCESS
+            Ok(ExitCode::SUCCESS)
         }
         Err(violation) => {
             println!("rule violated {violation}");
-            ExitCode::FAILURE
+            Ok(ExitCode::FAILURE)
         }
     }
 }
@@ -83,15 +74,11 @@ fn replay(arguments: &Arguments, plan: &Plan) -> (Replayed, Vec<String>, Vec<(Li
         let (result, timeline) = sim::run_with_timeline(plan);
         return (result, timeline, Vec::new());
     }
-    let records: Arc<Mutex<Vec<Record>>> = Arc::default();
-    let into = Arc::clone(&records);
-    let sink = Sink::new(move |record| {
-        into.lock().unwrap_or_else(PoisonError::into_inner).push(record);
-    });
+    let (sender, records) = mpsc::channel();
+    let sink = Sink::new(move |record| drop(sender.send(record)));
     let (result, timeline) = sim::run_recorded(plan, sink);
     let lines = (1..).map(|number| Line { file: 0, number });
-    let records = std::mem::take(&mut *records.lock().unwrap_or_else(PoisonError::into_inner));
-    (result, timeline, lines.zip(records).collect())
+    (result, timeline, lines.zip(records.try_iter()).collect())
 }
 
 fn write_files(

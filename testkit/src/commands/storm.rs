@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
     trace: Option<PathBuf>,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
     if let Some(path) = &arguments.trace {
         return record(arguments.first, path);
     }
@@ -38,23 +38,19 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
                 "seed {seed} violates a rule; replay it with: cargo run --release -p \
                  kontiki-testkit -- storm --first {seed} --seeds 1"
             );
-            return ExitCode::FAILURE;
+            return Ok(ExitCode::FAILURE);
         };
         committed += report.committed.0;
         reads += report.ending.read;
     }
     println!("{} runs: {committed} entries committed, {reads} reads", arguments.seeds);
-    ExitCode::SUCCESS
+    Ok(ExitCode::SUCCESS)
 }
 
-fn record(seed: u64, path: &Path) -> ExitCode {
-    let file = match File::create(path) {
-        Ok(file) => Mutex::new(BufWriter::new(file)),
-        Err(error) => {
-            eprintln!("cannot write {}: {error}", path.display());
-            return ExitCode::FAILURE;
-        }
-    };
+fn record(seed: u64, path: &Path) -> super::Outcome {
+    let file = File::create(path);
+    let file = file.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    let file = Mutex::new(BufWriter::new(file));
     let sink = Sink::new(move |record| {
         let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(error) = file.write_all(to_lines([&record]).as_bytes()) {
@@ -64,11 +60,11 @@ fn record(seed: u64, path: &Path) -> ExitCode {
     match panic::catch_unwind(AssertUnwindSafe(|| faults::recorded_storm(seed, sink))) {
         Ok(report) => {
             println!("seed {seed}: {} entries committed", report.committed);
-            ExitCode::SUCCESS
+            Ok(ExitCode::SUCCESS)
         }
         Err(_) => {
             println!("seed {seed} violates a rule; the trace ends there");
-            ExitCode::FAILURE
+            Ok(ExitCode::FAILURE)
         }
     }
 }

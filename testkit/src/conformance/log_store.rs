@@ -93,60 +93,28 @@ pub use harness::{Failure, Harness, WrongOwner};
 #[doc(hidden)]
 pub type Violation = Nonconformance<Rule>;
 
-/// The rules for log stores.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rule {
-    /// A new store contains only the founding members.
-    FirstStart,
-    /// Entries are stored unchanged, whatever their kind and size.
-    AsWritten,
-    /// The writes of one call take effect in order.
-    Order,
-    /// Truncated entries never return.
-    Truncation,
-    /// The newest hard state is recovered, whether or not it was written with entries.
-    HardState,
-    /// The membership is recovered and matches the log.
-    Members,
-    /// A read returns exactly the requested entries.
-    Reading,
-    /// A read before the base returns no entries and no error.
-    BeforeBase,
-    /// A snapshot mark moves the base and replaces a conflicting log.
-    Marks,
-    /// Acknowledged writes survive a crash.
-    Durable,
-    /// A write is recovered completely or not at all, and nothing else appears.
-    Atomic,
-    /// A second recovery gives the same result as the first.
-    RecoveredTwice,
-    /// A closed store keeps its contents.
-    Closed,
-    /// After a failed write, all later writes fail.
-    Poisoned,
-    /// Only its owner can open a store.
-    Identity,
-}
-
-impl fmt::Display for Rule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::FirstStart => "a new store contains only the founding members",
-            Self::AsWritten => "entries are stored unchanged",
-            Self::Order => "the writes of one call take effect in order",
-            Self::Truncation => "truncated entries never return",
-            Self::HardState => "the newest hard state is recovered",
-            Self::Members => "the membership is recovered and matches the log",
-            Self::Reading => "a read returns exactly the requested entries",
-            Self::BeforeBase => "a read before the base returns no entries and no error",
-            Self::Marks => "a snapshot mark moves the base of the log",
-            Self::Durable => "acknowledged writes survive a crash",
-            Self::Atomic => "a write is recovered completely or not at all",
-            Self::RecoveredTwice => "a second recovery gives the same result as the first",
-            Self::Closed => "a closed store keeps its contents",
-            Self::Poisoned => "after a failed write, all later writes fail",
-            Self::Identity => "only its owner can open a store",
-        })
+rules! {
+    /// The rules for log stores.
+    pub enum Rule {
+        FirstStart: "a new store contains only the founding members",
+        /// This holds for entries of any kind and size.
+        AsWritten: "entries are stored unchanged",
+        Order: "the writes of one call take effect in order",
+        Truncation: "truncated entries never return",
+        /// This holds whether or not it was written with entries.
+        HardState: "the newest hard state is recovered",
+        Members: "the membership is recovered and matches the log",
+        Reading: "a read returns exactly the requested entries",
+        BeforeBase: "a read before the base returns no entries and no error",
+        /// It also replaces a conflicting log.
+        Marks: "a snapshot mark moves the base of the log",
+        Durable: "acknowledged writes survive a crash",
+        /// Nothing else may appear.
+        Atomic: "a write is recovered completely or not at all",
+        RecoveredTwice: "a second recovery gives the same result as the first",
+        Closed: "a closed store keeps its contents",
+        Poisoned: "after a failed write, all later writes fail",
+        Identity: "only its owner can open a store",
     }
 }
 

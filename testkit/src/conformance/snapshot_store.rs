@@ -187,46 +187,24 @@ pub trait Harness {
 #[doc(hidden)]
 pub type Violation = Nonconformance<Rule>;
 
-/// The rules for snapshot stores.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rule {
-    /// A new store has no snapshot.
-    Empty,
-    /// A snapshot is stored unchanged and can be read in pieces of any size.
-    Whole,
-    /// The store returns the newest published snapshot.
-    Newest,
-    /// The store never returns an unpublished snapshot.
-    Unpublished,
-    /// A published snapshot survives a crash. During publication, a crash leaves the old or the new
-    /// one.
-    Durable,
-    /// A transfer resumes where it stopped or earlier, and ends with the offered snapshot.
-    Resumed,
-    /// A new transfer replaces an unfinished one.
-    Replaced,
-    /// Data that does not match its offer is not published and can be sent again.
-    Mismatch,
-    /// Deleting old snapshots keeps the newest one and removes outdated unfinished transfers.
-    Retain,
-    /// The store never returns damaged data.
-    Damaged,
-}
-
-impl fmt::Display for Rule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Empty => "a new store has no snapshot",
-            Self::Whole => "a snapshot is stored unchanged",
-            Self::Newest => "the store returns the newest published snapshot",
-            Self::Unpublished => "the store never returns an unpublished snapshot",
-            Self::Durable => "a published snapshot survives a crash",
-            Self::Resumed => "a transfer resumes and ends with the offered snapshot",
-            Self::Replaced => "a new transfer replaces an unfinished one",
-            Self::Mismatch => "data that does not match its offer is not published",
-            Self::Retain => "deleting old snapshots keeps the newest one",
-            Self::Damaged => "the store never returns damaged data",
-        })
+rules! {
+    /// The rules for snapshot stores.
+    pub enum Rule {
+        Empty: "a new store has no snapshot",
+        /// It can be read in pieces of any size.
+        Whole: "a snapshot is stored unchanged",
+        Newest: "the store returns the newest published snapshot",
+        Unpublished: "the store never returns an unpublished snapshot",
+        /// During publication, a crash leaves the old or the new one.
+        Durable: "a published snapshot survives a crash",
+        /// It resumes where it stopped or earlier.
+        Resumed: "a transfer resumes and ends with the offered snapshot",
+        Replaced: "a new transfer replaces an unfinished one",
+        /// The data can be sent again.
+        Mismatch: "data that does not match its offer is not published",
+        /// It also removes outdated unfinished transfers.
+        Retain: "deleting old snapshots keeps the newest one",
+        Damaged: "the store never returns damaged data",
     }
 }
 

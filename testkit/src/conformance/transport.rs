@@ -149,50 +149,20 @@ pub struct Who {
 #[doc(hidden)]
 pub type Violation = Nonconformance<Rule>;
 
-/// The rules for transports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rule {
-    /// Messages arrive if the peer is reachable and the buffers have space.
-    Arrives,
-    /// Every kind of message arrives unchanged.
-    AsSent,
-    /// Messages on one lane arrive in order.
-    Order,
-    /// Messages arrive only at their receiver.
-    Receiver,
-    /// A large append arrives, either complete or in equivalent parts.
-    Large,
-    /// `send` takes or drops all messages that it is given.
-    TakesAll,
-    /// `send` never blocks.
-    NeverBlocks,
-    /// Buffers for unreachable peers are bounded.
-    Bounded,
-    /// A restarted node can send and receive again.
-    Reconnects,
-    /// Messages never pass between clusters.
-    Cluster,
-    /// Messages are never delivered to a wrong node at the receiver's address.
-    WrongNode,
-}
-
-impl fmt::Display for Rule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Arrives => "messages arrive if the peer is reachable and the buffers have space",
-            Self::AsSent => "every kind of message arrives unchanged",
-            Self::Order => "messages on one lane arrive in order",
-            Self::Receiver => "messages arrive only at their receiver",
-            Self::Large => "a large append arrives, either complete or in equivalent parts",
-            Self::TakesAll => "send takes or drops all messages that it is given",
-            Self::NeverBlocks => "send never blocks",
-            Self::Bounded => "buffers for unreachable peers are bounded",
-            Self::Reconnects => "a restarted node can send and receive again",
-            Self::Cluster => "messages never pass between clusters",
-            Self::WrongNode => {
-                "messages are never delivered to a wrong node at the receiver's address"
-            }
-        })
+rules! {
+    /// The rules for transports.
+    pub enum Rule {
+        Arrives: "messages arrive if the peer is reachable and the buffers have space",
+        AsSent: "every kind of message arrives unchanged",
+        Order: "messages on one lane arrive in order",
+        Receiver: "messages arrive only at their receiver",
+        Large: "a large append arrives, either complete or in equivalent parts",
+        TakesAll: "send takes or drops all messages that it is given",
+        NeverBlocks: "send never blocks",
+        Bounded: "buffers for unreachable peers are bounded",
+        Reconnects: "a restarted node can send and receive again",
+        Cluster: "messages never pass between clusters",
+        WrongNode: "messages are never delivered to a wrong node at the receiver's address",
     }
 }
 

@@ -153,14 +153,11 @@ impl snapshot_store::Harness for WalOnSimDisk {
 
     fn open(&self, disk: &SimDisk) -> Result<Wal, String> {
         let options = Self::options(disk);
-        let exists = Wal::exists(Self::dir(), &options).map_err(|error| error.to_string())?;
-        let opened = match exists {
-            true => Wal::open(Self::dir(), Self::identity().owner(), &options)
-                .map_err(|error| error.to_string()),
-            false => Wal::create(Self::dir(), Self::identity(), &founders(), &options)
-                .map_err(|error| error.to_string()),
-        };
-        Ok(opened?.0)
+        if !Wal::exists(Self::dir(), &options).map_err(|error| error.to_string())? {
+            return log_store::Harness::open(self, disk).map(|(wal, _)| wal);
+        }
+        let opened = Wal::open(Self::dir(), Self::identity().owner(), &options);
+        opened.map(|(wal, _)| wal).map_err(|error| error.to_string())
     }
 
     fn snapshots(&self, wal: &Wal) -> Arc<dyn SnapshotStore> {

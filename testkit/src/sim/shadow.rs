@@ -91,12 +91,7 @@ impl Shadow {
         if (is.term, is.vote.or(was.vote)) < (was.term, was.vote) {
             return Err(format!("durability: {id:?} forgot its vote: had {was:?}, has {is:?}"));
         }
-        let had = durable
-            .repair_target()
-            .map_or(durable.last(), |repair_target| repair_target.last.max(durable.last()));
-        let has = found
-            .repair_target()
-            .map_or(found.last(), |repair_target| repair_target.last.max(found.last()));
+        let (had, has) = (durable.known_end(), found.known_end());
         if has < had {
             return Err(format!("durability: {id:?} had {had:?}, but knows only of {has:?}"));
         }

@@ -20,7 +20,7 @@ mod promises;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{Line, MessageSummary, Record, RecordKind, Role};
+use super::{Line, MessageSummary, Record, RecordKind};
 use crate::invariants::{Invariants, RuleViolation, Verdict, ensure};
 use node::Node;
 
@@ -196,7 +196,7 @@ impl Checker {
             RecordKind::Role { term, role, .. } => {
                 monotone::on_role(node, *term)?;
                 node.on_role(*term, *role);
-                if *role == Role::Leader {
+                if node.is_leader {
                     let is_new = !ledger.has_leader(*term);
                     elections::on_lead(ledger, node)?;
                     figures.elections += u64::from(is_new);

@@ -19,10 +19,10 @@
 //! their contents, every file length and every file name.
 
 use std::fmt;
-use std::panic::{self, AssertUnwindSafe};
 
 mod run;
 
+use super::hunt::catch;
 use run::Search;
 
 #[doc(hidden)]
@@ -97,32 +97,10 @@ impl std::error::Error for CorruptingCut {}
 pub fn hunt(seed: u64, traces: u64) -> Result<Figures, CorruptingCut> {
     let mut figures = Figures::default();
     for seed in seed..seed.saturating_add(traces) {
-        let mut search = Search::new(seed);
-        let searched = panic::catch_unwind(AssertUnwindSafe(|| search.all()));
-        let outcome = searched.unwrap_or_else(|panic| Err(panicked(panic.as_ref())));
-        let place = search.place();
-        figures.add(search.figures());
-        outcome.map_err(|found| CorruptingCut { seed, place, found })?;
+        let mut search = Search::new(seed, &mut figures);
+        let searched = catch(|| search.all());
+        let outcome = searched.unwrap_or_else(|words| Err(format!("the log panicked: {words}")));
+        outcome.map_err(|found| CorruptingCut { seed, place: search.place(), found })?;
     }
     Ok(figures)
-}
-
-/// Converts a panic of the log to an error message.
-fn panicked(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("the log panicked: {}", text.unwrap_or("no message"))
-}
-
-impl Figures {
-    fn add(&mut self, other: &Self) {
-        self.traces += other.traces;
-        self.calls += other.calls;
-        self.moments += other.moments;
-        self.cuts += other.cuts;
-        self.exhaustive_cuts += other.exhaustive_cuts;
-        self.recovery_cuts += other.recovery_cuts;
-        self.exhaustive_moments += other.exhaustive_moments;
-        self.sampled_moments += other.sampled_moments;
-    }
 }

@@ -34,11 +34,8 @@ pub fn hunt(harness: Harness, seeds_max: u64, jobs: u64) -> Option<Found> {
             if seed > first.load(Ordering::SeqCst) {
                 return;
             }
-            let Err(cause) = panic::catch_unwind(AssertUnwindSafe(|| (harness.run)(seed))) else {
-                continue;
-            };
+            let Err(words) = catch(|| (harness.run)(seed)) else { continue };
             first.fetch_min(seed, Ordering::SeqCst);
-            let words = words(&*cause);
             found.lock().expect("nobody panics here").push(Found { seed, words });
             return;
         }
@@ -53,7 +50,12 @@ pub fn hunt(harness: Harness, seeds_max: u64, jobs: u64) -> Option<Found> {
     found.into_iter().min_by_key(|found| found.seed)
 }
 
-/// What a panic says.
+/// Runs a check, and converts its panic to an error.
+pub(crate) fn catch<T>(check: impl FnOnce() -> T) -> Result<T, String> {
+    panic::catch_unwind(AssertUnwindSafe(check)).map_err(|cause| words(&*cause))
+}
+
+/// Returns the message of a panic.
 pub fn words(cause: &(dyn Any + Send)) -> String {
     let text = cause.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| cause.downcast_ref::<&str>().copied());

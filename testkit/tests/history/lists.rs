@@ -35,23 +35,10 @@ fn accepts_sequential_calls() {
 #[test]
 fn readers_agree_on_the_order_of_concurrent_appends() {
     let both = |reads: [&[u64]; 2]| {
+        let length = |number| (1..).zip(reads[0]).find(|it| *it.1 == number).map_or(0, |it| it.0);
         vec![
-            (
-                10,
-                Append(1),
-                Ok(
-                    20,
-                    Appended(reads[0].iter().position(|it| *it == 1).map_or(0, |at| at as u64 + 1)),
-                ),
-            ),
-            (
-                10,
-                Append(2),
-                Ok(
-                    20,
-                    Appended(reads[0].iter().position(|it| *it == 2).map_or(0, |at| at as u64 + 1)),
-                ),
-            ),
+            (10, Append(1), Ok(20, Appended(length(1)))),
+            (10, Append(2), Ok(20, Appended(length(2)))),
             (30, Read, shows(40, reads[0])),
             (30, Read, shows(40, reads[1])),
         ]

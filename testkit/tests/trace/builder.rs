@@ -127,11 +127,7 @@ impl TraceBuilder {
     }
 
     pub(crate) fn check(&self) -> Result<Figures, InvalidRecord> {
-        let mut checker = Checker::new();
-        for (record, number) in self.records.iter().zip(1..) {
-            checker.observe(Line { file: 0, number }, record)?;
-        }
-        Ok(checker.figures())
+        check(&self.records)
     }
 
     /// Asserts that the last record is the first one to violate a rule.
@@ -144,6 +140,14 @@ impl TraceBuilder {
     pub(crate) fn assert_valid(&self) -> Figures {
         self.check().unwrap_or_else(|found| panic!("{found}\n{:?}", found.record))
     }
+}
+
+pub(crate) fn check(records: &[Record]) -> Result<Figures, InvalidRecord> {
+    let mut checker = Checker::new();
+    for (record, number) in records.iter().zip(1..) {
+        checker.observe(Line { file: 0, number }, record)?;
+    }
+    Ok(checker.figures())
 }
 
 pub(crate) fn checksum(term: u64) -> u32 {

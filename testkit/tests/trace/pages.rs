@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kontiki_testkit::trace::diagram::{Drawing, page};
-use kontiki_testkit::trace::{Checker, Line, MessageSummary, Position, Record, RecordKind};
+use kontiki_testkit::trace::{Line, MessageSummary, Position, Record, RecordKind};
 use serde_json::Value;
 
 use crate::builder::{TraceBuilder, empty};
@@ -16,8 +16,7 @@ fn numbered(records: &[Record]) -> Vec<(Line, Record)> {
 /// Returns the data that the page contains.
 fn drawn(trace: &TraceBuilder) -> Value {
     let records = numbered(trace.records());
-    let mut checker = Checker::new();
-    let violation = records.iter().find_map(|(line, record)| checker.observe(*line, record).err());
+    let violation = trace.check().err();
     let names = BTreeMap::from([(3, "the third".to_owned())]);
     let drawing =
         Drawing { title: "a <title>", records: &records, violation: violation.as_ref(), names };

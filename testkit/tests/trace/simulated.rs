@@ -1,30 +1,24 @@
 //! The trace checker accepts the traces of simulated clusters, and rejects modified ones.
 
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc;
 
 use kontiki_testkit::cluster::faults;
 use kontiki_testkit::sim;
-use kontiki_testkit::trace::{Checker, Figures, Line, Record, RecordKind, Sink};
+use kontiki_testkit::trace::{Figures, Record, RecordKind, Sink};
+
+use crate::builder::check;
 
 const SEEDS: u64 = 12;
 
-fn random_run(seed: u64) -> Vec<Record> {
-    let records: Arc<Mutex<Vec<Record>>> = Arc::default();
-    let into = Arc::clone(&records);
-    faults::recorded_storm(
-        seed,
-        Sink::new(move |record| into.lock().expect("no thread has panicked").push(record)),
-    );
-    std::mem::take(&mut *records.lock().expect("no thread has panicked"))
+/// Returns the records that a run gives to its sink.
+fn recorded(run: impl FnOnce(Sink)) -> Vec<Record> {
+    let (sender, records) = mpsc::channel();
+    run(Sink::new(move |record| drop(sender.send(record))));
+    records.try_iter().collect()
 }
 
-fn check(records: &[Record]) -> Result<Figures, String> {
-    let mut checker = Checker::new();
-    for (record, number) in records.iter().zip(1..) {
-        let verdict = checker.observe(Line { file: 0, number }, record);
-        verdict.map_err(|found| format!("line {number}: {found}"))?;
-    }
-    Ok(checker.figures())
+fn random_run(seed: u64) -> Vec<Record> {
+    recorded(|sink| _ = faults::recorded_storm(seed, sink))
 }
 
 #[test]
@@ -32,7 +26,7 @@ fn accepts_traces_of_simulated_cores() {
     let mut all = Figures::default();
     for seed in 1..=SEEDS {
         let figures =
-            check(&random_run(seed)).unwrap_or_else(|found| panic!("seed {seed}: {found}"));
+            check(&random_run(seed)).unwrap_or_else(|found| panic!("seed {seed}: {found:?}"));
         all.elections += figures.elections;
         all.accepts += figures.accepts;
         all.votes += figures.votes;
@@ -47,14 +41,11 @@ fn accepts_traces_of_simulated_cores() {
 #[test]
 fn accepts_traces_of_simulated_nodes() {
     for seed in [4, 10, 14] {
-        let records: Arc<Mutex<Vec<Record>>> = Arc::default();
-        let into = Arc::clone(&records);
-        let sink =
-            Sink::new(move |record| into.lock().expect("no thread has panicked").push(record));
-        let (result, _) = sim::run_recorded(&sim::plan(seed, &sim::Faults::all(), None), sink);
-        result.unwrap_or_else(|found| panic!("seed {seed}: {found}"));
-        let records = std::mem::take(&mut *records.lock().expect("no thread has panicked"));
-        let figures = check(&records).unwrap_or_else(|found| panic!("seed {seed}: {found}"));
+        let records = recorded(|sink| {
+            let (result, _) = sim::run_recorded(&sim::plan(seed, &sim::Faults::all(), None), sink);
+            result.unwrap_or_else(|found| panic!("seed {seed}: {found}"));
+        });
+        let figures = check(&records).unwrap_or_else(|found| panic!("seed {seed}: {found:?}"));
         assert!(figures.accepts > 50 && figures.committed > 50, "seed {seed}: {figures:?}");
     }
 }
@@ -66,7 +57,7 @@ fn rejects_traces_with_missing_records() {
     let records = random_run(1);
     let without = |unwanted: fn(&RecordKind) -> bool| {
         let kept = records.iter().filter(|record| !unwanted(&record.what)).cloned();
-        check(&kept.collect::<Vec<_>>()).expect_err("records are missing")
+        check(&kept.collect::<Vec<_>>()).expect_err("records are missing").to_string()
     };
     let found = without(|what| matches!(what, RecordKind::Persisted { .. }));
     assert!(found.contains("durable-promise"), "{found}");

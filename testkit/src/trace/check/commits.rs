@@ -7,7 +7,7 @@
 
 use super::node::Node;
 use super::{Ledger, Verdict, ensure};
-use crate::trace::{Position, Role};
+use crate::trace::Position;
 
 /// Records the entries that are committed when a node starts.
 pub(super) fn on_start(ledger: &mut Ledger, node: &Node) -> Verdict {
@@ -22,7 +22,7 @@ pub(super) fn on_commit(ledger: &mut Ledger, node: &Node, index: u64) -> Verdict
     ensure(index <= last, "follower-commit", || {
         format!("N{id} commits up to {index}, but its log ends at {last}")
     })?;
-    if node.role == Role::Leader {
+    if node.is_leader {
         by_quorum(node, index)?;
     } else {
         ensure(index <= node.leader_commit, "follower-commit", || {

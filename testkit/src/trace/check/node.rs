@@ -7,7 +7,7 @@ use crate::invariants::Witness;
 use crate::trace::{HardStateMark, MembersMark, MessageSummary, Persist, Position, Role, Start};
 
 /// The state of a node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Node {
     pub(super) id: u64,
     /// The line of the newest record.
@@ -18,7 +18,7 @@ pub(super) struct Node {
     pub(super) has_history: bool,
     pub(super) disk: Option<u64>,
     pub(super) term: u64,
-    pub(super) role: Role,
+    pub(super) is_leader: bool,
     pub(super) commit: u64,
     /// The last entry given to the state machine.
     pub(super) applying: u64,
@@ -45,28 +45,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(id: u64) -> Self {
-        Self {
-            id,
-            line: 0,
-            is_known: false,
-            has_history: false,
-            disk: None,
-            term: 0,
-            role: Role::Follower,
-            commit: 0,
-            applying: 0,
-            log: Log::default(),
-            written: HardStateMark::default(),
-            promised: HardStateMark::default(),
-            writing: VecDeque::new(),
-            members: MembersMark::default(),
-            members_before: None,
-            leader_commit: 0,
-            vote_requests: BTreeMap::new(),
-            votes: BTreeSet::new(),
-            matched: BTreeMap::new(),
-            acknowledged: (0, 0),
-        }
+        Self { id, ..Self::default() }
     }
 
     pub(super) fn witness(&self) -> Witness {
@@ -107,7 +86,7 @@ impl Node {
             self.matched.clear();
             self.term = term;
         }
-        self.role = role;
+        self.is_leader = role == Role::Leader;
     }
 
     pub(super) fn on_receive(&mut self, from: u64, term: u64, says: &MessageSummary) {

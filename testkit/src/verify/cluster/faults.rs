@@ -225,7 +225,7 @@ impl RandomRun {
             500..560 => self.repeat(),
             560..620 => self.crash(id),
             620..700 => self.cluster.restart(id),
-            700..730 => self.isolate(id),
+            700..730 => self.separate(&[id], &self.cluster.ids()),
             730..760 => self.split(),
             760..870 => self.change_link(id),
             870..890 if self.keeps_nodes_down => self.cluster.network().heal_all(),
@@ -289,18 +289,16 @@ impl RandomRun {
         }
     }
 
-    fn isolate(&mut self, id: NodeId) {
-        for other in self.cluster.ids() {
-            self.cluster.network().cut((id, other));
-            self.cluster.network().cut((other, id));
-        }
-    }
-
     fn split(&mut self) {
         let (left, right): (Vec<_>, Vec<_>) =
             self.cluster.ids().into_iter().partition(|_| self.dice.chance(500));
-        for &one in &left {
-            for &other in &right {
+        self.separate(&left, &right);
+    }
+
+    /// Cuts the links between two sets of nodes in both directions.
+    fn separate(&mut self, left: &[NodeId], right: &[NodeId]) {
+        for &one in left {
+            for &other in right {
                 self.cluster.network().cut((one, other));
                 self.cluster.network().cut((other, one));
             }

@@ -72,6 +72,11 @@ impl Image {
         self.repair_target.filter(|repair_target| repair_target.last > self.last())
     }
 
+    /// Returns the end of the log, including the entries that it is known to have lost.
+    pub(crate) fn known_end(&self) -> LogPosition {
+        self.repair_target().map_or(self.last(), |repair_target| repair_target.last)
+    }
+
     /// Removes the repair target if the log has reached it.
     pub(crate) fn settled(mut self) -> Self {
         self.repair_target = self.repair_target();
@@ -168,9 +173,7 @@ impl Image {
 
     /// Damages the log after `last`. The node knows how many entries it has lost.
     pub(super) fn damage(&mut self, last: Index) {
-        let known = self
-            .repair_target()
-            .map_or(self.last(), |repair_target| repair_target.last.max(self.last()));
+        let known = self.known_end();
         // The record of a snapshot follows the entries that it covers.
         let last = last.max(self.snapshot.last.index);
         self.log.retain(|entry| entry.index <= last);

@@ -60,8 +60,7 @@ impl CoreCluster {
     /// the clock.
     pub fn settle(&mut self) {
         for _ in 0..100_000 {
-            let task = self.scheduled.keys().next().copied();
-            if let Some(slot) = task.filter(|slot| slot.0 <= self.clock) {
+            if let Some(slot) = self.due_task() {
                 self.run_task(slot);
             } else if let Some(slot) = self.network.next() {
                 self.deliver_slot(slot);
@@ -74,13 +73,13 @@ impl CoreCluster {
 
     /// Completes the disk and state machine operations that are due now.
     pub fn settle_disks(&mut self) {
-        let due = |cluster: &Self| {
-            let task = cluster.scheduled.keys().next().copied();
-            task.filter(|slot| slot.0 <= cluster.clock)
-        };
-        while let Some(slot) = due(self) {
+        while let Some(slot) = self.due_task() {
             self.run_task(slot);
         }
+    }
+
+    fn due_task(&self) -> Option<Slot> {
+        self.scheduled.keys().next().copied().filter(|slot| slot.0 <= self.clock)
     }
 
     /// Delivers the message in this slot, even if its link is held.

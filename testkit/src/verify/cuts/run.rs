@@ -57,21 +57,25 @@ impl Trace {
 }
 
 /// The search for one seed.
-pub(super) struct Search {
+pub(super) struct Search<'a> {
     seed: u64,
-    figures: Figures,
+    figures: &'a mut Figures,
+    /// The number of cuts of earlier seeds.
+    cuts_before: u64,
     random: Pcg64Mcg,
     place: String,
 }
 
-impl Search {
-    pub(super) fn new(seed: u64) -> Self {
+impl<'a> Search<'a> {
+    pub(super) fn new(seed: u64, figures: &'a mut Figures) -> Self {
         let random = Pcg64Mcg::seed_from_u64(seed);
-        Self { seed, figures: Figures::default(), random, place: "before any cut".to_owned() }
-    }
-
-    pub(super) fn figures(&self) -> &Figures {
-        &self.figures
+        Self {
+            seed,
+            cuts_before: figures.cuts,
+            figures,
+            random,
+            place: "before any cut".to_owned(),
+        }
     }
 
     /// Returns a description of the current power cut.
@@ -163,7 +167,7 @@ impl Search {
             return Err("a second recovery gives a different result".to_owned());
         }
         // Select a different point of the recovery each time.
-        let inner = self.figures.cuts as usize % (operations + 1);
+        let inner = (self.figures.cuts - self.cuts_before) as usize % (operations + 1);
         let seed = self.random.random();
         let image = disk.image_before(inner).expect("history is enabled");
         self.figures.cuts += 1;

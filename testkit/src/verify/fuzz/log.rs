@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use kontiki_core::Entry;
-use kontiki_storage::{Wal, inspect_on};
+use kontiki_storage::inspect_on;
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 
 use super::{Input, follower};
+use crate::conformance::log_store::Harness;
 use crate::conformance::wal::WalOnSimDisk;
-use crate::conformance::{Model, persist, writes};
+use crate::conformance::{Model, persist};
 use crate::disk::SimDisk;
 
 const STEPS_MAX: u64 = 48;
@@ -34,9 +35,7 @@ impl Log {
         let is_closed = input.flag();
 
         let (disk, mut model) = (SimDisk::new(), Model::default());
-        let (dir, options) = (WalOnSimDisk::dir(), WalOnSimDisk::options(&disk));
-        let made = Wal::create(dir, WalOnSimDisk::identity(), &writes::founders(), &options);
-        let (mut wal, _) = made.expect("a healthy disk");
+        let (mut wal, _) = WalOnSimDisk.open(&disk).expect("a healthy disk");
         let (mut past, mut written) = (vec![model.clone()], Vec::new());
         for _ in 0..steps {
             let writes = follower::next(&model, &mut random);
@@ -51,7 +50,7 @@ impl Log {
             true => wal.close().expect("a healthy disk"),
             false => drop(wal),
         }
-        let report = inspect_on(&disk, dir).expect("a log");
+        let report = inspect_on(&disk, WalOnSimDisk::dir()).expect("a log");
         // Each call writes one batch.
         let unknown = report.last_batch.saturating_sub(report.synced_batch) as usize;
         Self { files: disk.files(), known: past.len() - 1 - unknown, past, written }

@@ -6,6 +6,7 @@ mod plain;
 use kontiki_core::{Change, Incarnation, Membership, NewMember, NodeId};
 
 use super::Input;
+use crate::cluster::node;
 use plain::Plain;
 
 const STEPS_MAX: usize = 64;
@@ -97,8 +98,4 @@ fn change(input: &mut Input<'_>) -> Change {
 
 fn address(input: &mut Input<'_>) -> String {
     input.pick(&ADDRESSES).to_owned()
-}
-
-fn node(id: u64) -> NodeId {
-    NodeId::new(id).expect("not zero")
 }

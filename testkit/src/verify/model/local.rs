@@ -208,20 +208,12 @@ impl Local {
             }
             Action::Snapshot => step.take_snapshot(bounds),
             Action::Change(number) => {
-                let request = step.open_request(Open::Change).first;
                 let changes = bounds.changes[usize::from(number)].clone();
                 let set = ChangeSet { changes, expected: None, force: false };
-                step.handle_event(
-                    bounds,
-                    Event::Admin { request, operation: AdminRequest::Change(set) },
-                );
+                step.administer(bounds, Open::Change, AdminRequest::Change(set));
             }
             Action::Transfer(to) => {
-                let request = step.open_request(Open::Transfer).first;
-                step.handle_event(
-                    bounds,
-                    Event::Admin { request, operation: AdminRequest::Transfer(Some(to)) },
-                );
+                step.administer(bounds, Open::Transfer, AdminRequest::Transfer(Some(to)));
             }
         }
         if step.local.store.pending().len() == 0
@@ -240,6 +232,11 @@ impl Outcome {
         let request = RequestId(self.local.requests);
         self.local.open.insert(request, open);
         Requests::one(request)
+    }
+
+    fn administer(&mut self, bounds: &Bounds, open: Open, operation: AdminRequest) {
+        let request = self.open_request(open).first;
+        self.handle_event(bounds, Event::Admin { request, operation });
     }
 
     fn receive(&mut self, bounds: &Bounds, packet: &Packet) {

@@ -16,7 +16,7 @@ use super::network::{Network, Receiver};
 use super::record::{self, Record};
 use super::rules::Facts;
 use super::text::Text;
-use work::catch_violation;
+use crate::hunt::catch;
 
 /// The largest number of nodes in a group.
 pub(super) const NODES_MAX: usize = 5;
@@ -312,12 +312,12 @@ impl<'a> Space<'a> {
             let locals: Vec<&Local> =
                 (0..self.bounds.nodes()).map(|at| self.local_at(next, at)).collect();
             let known = before.committed();
-            catch_violation(|| record::check_group(&locals, node, noted, known))?;
+            catch(|| record::check_group(&locals, node, noted, known))?;
         }
         if let Some(&known) = self.recorded.get(&key) {
             return Ok(known);
         }
-        let after = catch_violation(|| before.after(noted))?;
+        let after = catch(|| before.after(noted))?;
         let number = self.records.number(after, self.names.all(), &mut self.text);
         self.recorded.insert(key, number);
         Ok(number)

@@ -105,10 +105,7 @@ impl RandomRun {
             old.into_iter().for_each(|old| self.cluster.deliver(old));
         }
         self.cluster.run_for(STEP);
-        for other in others {
-            self.cluster.network().cut((leader, other));
-            self.cluster.network().cut((other, leader));
-        }
+        self.separate(&[leader], &others);
         self.cluster.campaign(next);
         self.send_requests_during(leader, ISOLATION);
         self.cluster.network().heal_all();

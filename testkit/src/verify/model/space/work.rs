@@ -1,11 +1,10 @@
 //! Computes the steps of a node. This is the only place where the core runs, and it runs once for
 //! each node state and action.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use kontiki_core::Index;
 
 use super::{NodeSlot, Space, Step, Steps, VIOLATION};
+use crate::hunt::catch;
 use crate::model::action::Action;
 use crate::model::local::{Local, Timing};
 use crate::model::rules::Facts;
@@ -81,8 +80,7 @@ impl Space<'_> {
         } else {
             None
         };
-        let outcome = match catch_violation(|| before.after(self.bounds, (action, timing), packet))
-        {
+        let outcome = match catch(|| before.after(self.bounds, (action, timing), packet)) {
             Ok(outcome) => outcome,
             Err(rule) => {
                 let local = self.rules.len() as u32;
@@ -132,13 +130,4 @@ impl Space<'_> {
         }
         number
     }
-}
-
-/// Runs a check and converts its panic to an error.
-pub(super) fn catch_violation<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        text.unwrap_or_else(|| "the check panicked without a message".to_owned())
-    })
 }
