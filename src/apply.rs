@@ -7,10 +7,11 @@ use std::thread;
 use kontiki_core::LogReader;
 use kontiki_driver::{Answer, Applier, StateMachine, Task};
 
+use crate::clock::Hold;
 use crate::completion::{Completion, Reports};
 
 /// The queue of tasks.
-pub(crate) type Tasks<W> = mpsc::Sender<Task<W>>;
+pub(crate) type Tasks<W> = mpsc::Sender<(Task<W>, Hold)>;
 
 /// Starts the thread. It ends when the sender is dropped, or at the first error.
 pub(crate) fn start<W, S, L>(
@@ -22,9 +23,9 @@ where
     S: StateMachine,
     L: LogReader,
 {
-    let (sender, receiver) = mpsc::channel::<Task<W>>();
+    let (sender, receiver) = mpsc::channel();
     let thread = thread::Builder::new().name("kontiki-apply".into()).spawn(move || {
-        while let Ok(task) = receiver.recv() {
+        while let Ok((task, _hold)) = receiver.recv() {
             let done = applier.perform(task);
             let failed = done.is_err();
             if reports.send(Completion::Task(done)).is_err() || failed {

@@ -1,6 +1,12 @@
 //! The node's clock. It is monotonic, and continues while the machine is suspended: a lease must
 //! expire during that time, because the other voters keep running.
+//!
+//! A node that starts while tokio's time is paused, which only a test can do, follows that time
+//! instead. Tokio advances it whenever the runtime is idle, so work on the node's own threads takes
+//! a [`Hold`].
 
+use std::convert::Infallible;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use kontiki_core::Instant;
@@ -8,18 +14,45 @@ use tokio::time;
 
 /// Measures the time since the start of the node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock {
-    origin: Duration,
+pub(crate) enum Clock {
+    Boot { origin: Duration },
+    Paused { origin: time::Instant },
+}
+
+/// Keeps tokio's paused time from advancing until it is dropped. It does nothing in real time.
+pub(crate) struct Hold {
+    _release: Option<mpsc::Sender<Infallible>>,
 }
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        Self { origin: since_boot() }
+        // Tokio's time is paused if it stands still while the standard clock ticks.
+        let origin = time::Instant::now();
+        let real = std::time::Instant::now();
+        while real.elapsed().is_zero() {}
+        match time::Instant::now() == origin {
+            true => Self::Paused { origin },
+            false => Self::Boot { origin: since_boot() },
+        }
     }
 
     pub(crate) fn now(&self) -> Instant {
-        let elapsed = since_boot().saturating_sub(self.origin);
+        let elapsed = match self {
+            Self::Boot { origin } => since_boot().saturating_sub(*origin),
+            Self::Paused { origin } => origin.elapsed(),
+        };
         Instant(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    /// Returns a hold for a job on another thread. Drop it after the job has reported its result.
+    pub(crate) fn hold(&self) -> Hold {
+        let release = matches!(self, Self::Paused { .. }).then(|| {
+            let (release, released) = mpsc::channel();
+            // Tokio does not advance the time while a blocking task runs.
+            tokio::task::spawn_blocking(move || released.recv());
+            release
+        });
+        Hold { _release: release }
     }
 
     /// Returns the tokio time that corresponds to `at`. Tokio's clock stops while the machine is
@@ -48,9 +81,10 @@ fn since_boot() -> Duration {
 mod tests {
     use super::*;
 
-    #[test]
-    fn advances_and_converts_to_tokio_time() {
+    #[tokio::test]
+    async fn advances_and_converts_to_tokio_time() {
         let clock = Clock::start();
+        assert!(matches!(clock, Clock::Boot { .. }), "a lease must expire during a suspension");
         let first = clock.now();
         assert!(first < Instant(1_000_000_000), "the clock starts at zero");
         std::thread::sleep(Duration::from_millis(5));

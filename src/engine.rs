@@ -234,7 +234,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
                     Err(task) => {
                         self.queued += 1;
                         // Ignore the error: the apply thread has reported why it ended.
-                        let _ = self.tasks.send(task);
+                        let _ = self.tasks.send((task, self.clock.hold()));
                     }
                 }
             }

@@ -5,10 +5,11 @@ use std::thread;
 
 use kontiki_core::{Knowledge, LogStore, Ticket, Write};
 
+use crate::clock::Hold;
 use crate::completion::{Completion, Reports};
 
 /// The queue of the storage thread.
-pub(crate) type Writes = mpsc::Sender<Job>;
+pub(crate) type Writes = mpsc::Sender<(Job, Hold)>;
 
 pub(crate) enum Job {
     Write(Vec<Write>),
@@ -24,9 +25,11 @@ pub(crate) fn start<S: LogStore, A: Send + 'static>(
     let (sender, receiver) = mpsc::channel();
     let thread = thread::Builder::new().name("kontiki-log".into()).spawn(move || {
         let mut writes: Vec<Write> = Vec::new();
+        let mut holds = Vec::new();
         while let Ok(first) = receiver.recv() {
             let mut knowledge = None;
-            for job in [first].into_iter().chain(receiver.try_iter()) {
+            for (job, hold) in [first].into_iter().chain(receiver.try_iter()) {
+                holds.push(hold);
                 match job {
                     Job::Write(more) => writes.extend(more),
                     Job::Remember(newest) => knowledge = Some(newest),
@@ -44,6 +47,7 @@ pub(crate) fn start<S: LogStore, A: Send + 'static>(
                 // Ignore the error: the driver has stopped.
                 let _ = reports.send(Completion::Persisted(ticket));
             }
+            holds.clear();
         }
         if let Err(error) = store.close() {
             tracing::error!(%error, "the log was not closed cleanly");

@@ -10,6 +10,7 @@ use std::thread::{self, JoinHandle};
 use kontiki_core::{Snapshot, SnapshotStore};
 use kontiki_driver::{build_snapshot, describe};
 
+use crate::clock::Hold;
 use crate::completion::{Completion, Reports};
 
 /// Writes one snapshot at a time. Dropping it cancels the snapshot and waits for the thread.
@@ -27,6 +28,7 @@ impl SnapshotBuilder {
         snapshot: Snapshot,
         state: Box<dyn Read + Send>,
         reports: Reports<A>,
+        hold: Hold,
     ) {
         let given_up = Arc::clone(&self.given_up);
         let (about, reporter) = (snapshot.clone(), reports.clone());
@@ -39,6 +41,7 @@ impl SnapshotBuilder {
             let result = built.unwrap_or_else(|panic| Err(describe(&*panic)));
             // Ignore the error: the driver has stopped.
             let _ = reporter.send(Completion::Built { snapshot, result });
+            drop(hold);
         });
         match thread {
             Ok(thread) => self.thread = Some(thread),

@@ -119,6 +119,10 @@ impl Host for TokioHost {
     }
 
     fn now(&self) -> Duration {
-        Duration::from_nanos(self.clock.now().0)
+        match self.clock {
+            Clock::Boot { .. } => Duration::from_nanos(self.clock.now().0),
+            // The replica measures its own work, which takes no paused time.
+            Clock::Paused { .. } => Duration::ZERO,
+        }
     }
 }

@@ -102,7 +102,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         let snapshot = self.driver.captured(now, index);
         if let (Some(snapshot), Ok(captured)) = (snapshot, captured) {
             let (store, reports) = (Arc::clone(&self.snapshots), self.reports.clone());
-            self.builder.start(store, snapshot, captured.state, reports);
+            self.builder.start(store, snapshot, captured.state, reports, self.clock.hold());
         }
     }
 

@@ -18,8 +18,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
             self.transport.send(&mut work.sends);
         }
         if !work.writes.is_empty() {
+            let job = Job::Write(std::mem::take(&mut work.writes));
             // Ignore the error: the storage thread has reported why it ended.
-            let _ = self.writes.send(Job::Write(std::mem::take(&mut work.writes)));
+            let _ = self.writes.send((job, self.clock.hold()));
         }
         self.remember();
         if let Some(questions) = self.driver.take_questions() {

@@ -43,6 +43,6 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
                 acknowledged, as after a restore; it does not campaign until it has them again");
         }
         // Ignore the error: the storage thread has reported why it ended.
-        let _ = self.writes.send(Job::Remember(knowledge));
+        let _ = self.writes.send((Job::Remember(knowledge), self.clock.hold()));
     }
 }
