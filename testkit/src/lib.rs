@@ -4,6 +4,7 @@
 //! | To | Use |
 //! |---|---|
 //! | run your state machine in a cluster under random faults | [`sim`] |
+//! | test code that uses a `Node`, on real nodes in memory | [`nodes`] |
 //! | check your own log, snapshot store or transport | [`conformance`] |
 //! | check that the calls of clients are linearizable | [`history`] |
 //! | check or draw the trace of a cluster | [`trace`] |
@@ -15,6 +16,8 @@ mod dice;
 pub mod disk;
 pub mod history;
 mod invariants;
+#[cfg(feature = "nodes")]
+pub mod nodes;
 pub mod sim;
 pub mod trace;
 mod verify;

@@ -18,7 +18,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "kontiki",
         &["kontiki-core", "kontiki-driver", "kontiki-storage", "kontiki-grpc", "kontiki-tls"],
     ),
-    ("kontiki-testkit", &["kontiki-core", "kontiki-driver", "kontiki-storage"]),
+    ("kontiki-testkit", &["kontiki", "kontiki-core", "kontiki-driver", "kontiki-storage"]),
     ("kontiki-benchkit", &["kontiki-core"]),
     ("kontiki-bench", &["kontiki-client", "kontiki-server"]),
     ("kontiki-client", &["kontiki-tls"]),
@@ -46,7 +46,7 @@ const FORBIDDEN_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki-core", &["tokio", "prost", "tonic", "getrandom", "tracing"]),
     ("kontiki-driver", &["tokio", "prost", "tonic", "rand"]),
     ("kontiki-storage", &["tokio", "prost", "tonic"]),
-    ("kontiki-testkit", &["tokio", "tonic", "getrandom"]),
+    ("kontiki-testkit", &["tonic", "getrandom"]),
     ("kontiki", &["prost", "tonic"]),
     ("kontiki-client", &["clap", "rusqlite"]),
 ];
