@@ -5,10 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki::machine::ProposeError;
 use kontiki::{ExecuteError, Node, NotExecuted, Rejected, StopReason};
+use kontiki_testkit::nodes::Nodes;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::kit::journals::{Command, ELECTION, Journal, Journals, advance_clock, note};
-use crate::kit::{LIMIT, eventually, free_address, id};
+use crate::kit::journals::{
+    Command, ELECTION, Journal, Journals, advance_clock, journals, note, notes,
+};
+use crate::kit::{LIMIT, eventually};
 
 /// The duration of the test with disconnected nodes.
 const DISTURBANCE: Duration = Duration::from_secs(4);
@@ -17,11 +20,13 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Disconnects one node after the other for a while, so that responses are lost.
 async fn disturb(group: &Journals) {
-    for node in group.nodes.iter().cycle() {
+    for node in group.iter().cycle() {
         sleep(ELECTION / 2).await;
-        group.network.cut(node.status().id);
+        // A call takes no paused time, so only a change of the log shows that one is in flight.
+        node.applied().changed().await;
+        group.isolate(node.status().id);
         sleep(3 * ELECTION).await;
-        group.network.heal();
+        group.heal();
     }
 }
 
@@ -32,14 +37,15 @@ async fn call(node: Node<Journal>, caller: usize) -> Vec<(String, usize)> {
         let text = format!("{caller}-{}", places.len());
         let (place, _) = node.execute(note(&text)).await.expect("executed eventually");
         places.push((text, place));
+        sleep(Duration::from_millis(50)).await;
     }
     places
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn every_command_is_executed_exactly_once_while_nodes_are_disconnected() {
-    let group = Journals::new(3);
-    let callers = group.nodes.iter().cycle().take(6).cloned().enumerate();
+    let group = journals(3);
+    let callers = group.iter().cycle().take(6).cloned().enumerate();
     let calls: Vec<_> = callers.map(|(caller, node)| tokio::spawn(call(node, caller))).collect();
     let all = async {
         let mut places = Vec::new();
@@ -52,21 +58,21 @@ async fn every_command_is_executed_exactly_once_while_nodes_are_disconnected() {
         places = timeout(3 * LIMIT, all) => places.expect("answered in time"),
         () = disturb(&group) => unreachable!("it never returns"),
     };
-    group.network.heal();
-    let notes = group.notes().await;
+    group.heal();
+    let notes = notes(&group).await;
     assert_eq!(notes.len(), places.len(), "a command was lost or repeated");
     for (text, place) in places {
         assert_eq!(notes[place - 1], text, "the response belongs to another command");
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn commands_survive_a_killed_leader_and_the_clock_is_monotonic() {
-    let mut group = Journals::new(3);
+    let mut group = journals(3);
     let mut last = Duration::ZERO;
     for round in 0..3 {
-        let leader = group.leader().await.status().id;
-        let other = group.nodes.iter().rfind(|node| node.status().id != leader);
+        let leader = group.leader().await;
+        let other = group.iter().rfind(|node| node.status().id != leader);
         let other = other.expect("a follower").clone();
         advance_clock(&other, last + DAY).await;
         last += DAY;
@@ -81,20 +87,17 @@ async fn commands_survive_a_killed_leader_and_the_clock_is_monotonic() {
             })
             .collect();
         tokio::task::yield_now().await;
-        group.network.cut(leader);
-        group.nodes[leader.get() as usize - 1].shutdown().await;
-        group.network.heal();
+        group.crash(leader).await;
         for call in calls {
             let (_, time) = call.await.expect("no panic").expect("executed by the new leader");
             assert!(time >= last, "{time:?} is before {last:?}");
         }
-        group.restart(leader);
-        let restarted = &group.nodes[leader.get() as usize - 1];
-        let (_, time) = restarted.execute(note("again")).await.expect("executed");
+        group.restart(leader).await.expect("restarts");
+        let (_, time) = group[leader].execute(note("again")).await.expect("executed");
         assert!(time >= last, "{time:?} is before {last:?} after the restart");
         last = time;
     }
-    let mut notes = group.notes().await;
+    let mut notes = notes(&group).await;
     notes.sort();
     let expected = (0..3).flat_map(|round| (0..10).map(move |number| format!("{round}-{number}")));
     let others = ["again", "again", "again", "open", "open", "open"].map(str::to_owned);
@@ -102,26 +105,26 @@ async fn commands_survive_a_killed_leader_and_the_clock_is_monotonic() {
     assert_eq!(notes, expected, "each command once");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_expired_session_is_reopened() {
-    let group = Journals::new(1);
-    let node = &group.nodes[0];
+    let group = journals(1);
+    let node = &group[1];
     for (place, time) in [(1, DAY), (2, DAY * 2), (3, DAY * 3)] {
         let executed = node.execute(note("x")).await.expect("executed");
         assert_eq!(executed.0, place);
         advance_clock(node, time).await;
     }
-    assert_eq!(group.notes().await.len(), 3);
+    assert_eq!(notes(&group).await.len(), 3);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_command_is_unknown_if_its_session_expires_after_an_unknown_attempt() {
-    let group = Journals::new(3);
-    let old = group.leader().await;
+    let group = journals(3);
+    let old = &group[group.leader().await];
     old.execute(note("before")).await.expect("executed");
 
     // The first attempt reaches the log of a leader without a quorum.
-    group.network.cut(old.status().id);
+    group.isolate(old.status().id);
     let last = old.status().last;
     let caller = old.clone();
     let executed = tokio::spawn(async move { caller.execute(note("x")).await });
@@ -130,35 +133,33 @@ async fn a_command_is_unknown_if_its_session_expires_after_an_unknown_attempt() 
     assert_eq!(behind, Err(ProposeError::Unknown), "the earlier attempt has ended, too");
 
     // The other nodes elect a leader, and the session expires.
-    let other = group.nodes.iter().find(|node| node.status().id != old.status().id);
+    let other = group.iter().find(|node| node.status().id != old.status().id);
     advance_clock(other.expect("two other nodes"), DAY).await;
-    group.network.heal();
+    group.heal();
     let executed = timeout(LIMIT, executed).await.expect("ends").expect("no panic");
     assert_eq!(executed, Err(ExecuteError::Unknown));
     old.execute(note("after")).await.expect("executed in a new session");
-    assert_eq!(group.notes().await, ["before", "after"]);
+    assert_eq!(notes(&group).await, ["before", "after"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn calls_wait_when_a_session_has_too_many_in_flight() {
-    let group = Journals::new(1);
+    let group = journals(1);
     let calls = (0..3000).map(|number| {
-        let node = group.nodes[0].clone();
+        let node = group[1].clone();
         tokio::spawn(async move { node.execute(note(number.to_string())).await })
     });
     for call in calls.collect::<Vec<_>>() {
         call.await.expect("no panic").expect("executed");
     }
-    assert_eq!(group.notes().await.len(), 3000);
+    assert_eq!(notes(&group).await.len(), 3000);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_that_waits_behind_others_reports_overload() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let builder = impatient(Node::builder(1)).data_dir(dir.path());
-    let node = builder.start(Journal::default()).await.expect("starts");
-    let open = async { while node.execute(note("open")).await.is_err() {} };
-    timeout(LIMIT, open).await.expect("a session is opened");
+    let group = journals(1);
+    let node = &group[1];
+    node.execute(note("open")).await.expect("a session is opened");
 
     // These calls fill the session, and stay in flight because they are not polled again.
     let mut calls: Vec<_> = (0..1024).map(|_| Box::pin(node.execute(note("early")))).collect();
@@ -173,39 +174,31 @@ async fn a_call_that_waits_behind_others_reports_overload() {
     assert_eq!(second, Err(NotExecuted::Overloaded.into()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn calls_that_wait_without_a_leader_do_not_report_overload() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let builder = impatient(Node::builder(1)).data_dir(dir.path());
-    let builder = builder.members([(1, free_address()), (2, free_address())]);
-    let node = builder.start(Journal::default()).await.expect("starts");
+    let group = Nodes::start(2, Journal::default);
+    group.isolate(1);
+    let node = &group[1];
     let (first, second) = tokio::join!(node.execute(note("x")), node.execute(note("x")));
     assert_eq!(first, Err(NotExecuted::Unavailable.into()));
     assert_eq!(second, Err(NotExecuted::Unavailable.into()));
 }
 
-/// Lets calls time out after a second.
-fn impatient(builder: kontiki::Builder) -> kontiki::Builder {
-    builder.heartbeat_interval(ELECTION / 10).election_timeout(ELECTION).call_timeout(5 * ELECTION)
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_stops_with_its_last_handle_and_then_rejects_calls() {
-    let mut group = Journals::new(1);
-    let node = group.nodes.remove(0);
+    let node = journals(1)[1].clone();
     node.execute(note("x")).await.expect("executed");
     let stopped = node.stopped();
     drop(node);
     assert_eq!(timeout(LIMIT, stopped).await, Ok(StopReason::Shutdown));
 
-    group.nodes.push(Journals::new(1).nodes.remove(0));
-    let node = &group.nodes[0];
+    let node = journals(1)[1].clone();
     node.shutdown().await;
     let refused = node.execute(note("x")).await;
     assert_eq!(refused, Err(ExecuteError::NotExecuted(NotExecuted::Stopped)));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn invalid_commands_neither_stop_a_group_nor_make_its_nodes_diverge() {
     // When the nodes restart, either all commands are in the log, or a snapshot covers some of
     // them.
@@ -214,31 +207,22 @@ async fn invalid_commands_neither_stop_a_group_nor_make_its_nodes_diverge() {
     }
 }
 
-/// Runs three nodes with the real log and the real transport.
 async fn execute_invalid_commands(snapshot_entries: u64) {
-    let dir = tempfile::tempdir().expect("a directory");
-    let members: Vec<_> = (1..=3).map(|id| (id, free_address())).collect();
-    let start = async |number: u64| {
-        let builder = Node::builder(number).members(members.clone());
-        let builder = builder.data_dir(dir.path().join(number.to_string()));
-        let builder = builder.snapshot_entries(snapshot_entries).log_retention_bytes(0);
-        builder.start(Journal::default()).await.expect("starts")
-    };
-    let mut nodes = vec![start(1).await, start(2).await, start(3).await];
-    for (node, place) in nodes.iter().zip(1..) {
+    let builder = Nodes::builder(3).configure(move |config| {
+        config.snapshot_entries = snapshot_entries;
+        config.raft.log_retention_bytes = 0;
+    });
+    let mut group = builder.start(Journal::default);
+    for (node, place) in group.iter().zip(1..) {
         let executed = node.execute(note("x")).await.expect("executed");
         assert_eq!(executed.0, place);
         let rejected = node.execute(Command::Spoil).await;
         assert_eq!(rejected, Err(NotExecuted::Rejected(Rejected::Panicked).into()));
         node.propose(Bytes::from_static(b"\x7fjunk")).await.expect("committed");
     }
-    for (node, number) in nodes.iter_mut().zip(1..) {
-        node.shutdown().await;
-        *node = start(number).await;
+    for number in 1..=3 {
+        group.restart(number).await.expect("restarts");
     }
-    for node in &nodes {
-        assert_eq!(node.read(|journal| journal.notes.len()).await, Ok(3));
-    }
-    assert_eq!(nodes[0].execute(note("x")).await.expect("executed").0, 4);
-    assert_eq!(nodes[0].status().id, id(1));
+    assert_eq!(notes(&group).await.len(), 3);
+    assert_eq!(group[1].execute(note("x")).await.expect("executed").0, 4);
 }

@@ -5,13 +5,11 @@ use std::io::{Cursor, Read};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use kontiki::machine::{Config, Entry, Handle, Parts, StateMachine, start};
-use kontiki::membership::Membership;
+use kontiki::machine::{Entry, Handle, StateMachine};
 use kontiki::sessions::{Answer, Outcome, Session, Sessions};
-use kontiki::{Index, codec, kontiki_core};
+use kontiki::{Index, codec};
 use kontiki_driver::sessions::{Frame, Request};
-
-use crate::kit::{LIMIT, MemoryLog, MemorySnapshots, Network, id};
+use kontiki_testkit::nodes::Nodes;
 
 /// The state after one transaction.
 #[derive(Clone, Default)]
@@ -83,23 +81,12 @@ impl StateMachine for Machine {
     }
 }
 
-fn start_on(log: &MemoryLog, database: &Database) -> Handle<Answer> {
-    let (machine, snapshots) = (Machine::open(database), MemorySnapshots::default());
-    let (link, inbox) = Arc::<Network>::default().connect(id(1), snapshots.clone());
-    let saved = log.saved(machine.applied());
-    let (store, snapshots, transport) = (log.clone(), Arc::new(snapshots), Arc::new(link));
-    let mut config = Config::new(kontiki_core::Config::new(id(1)));
-    config.call_timeout = LIMIT;
-    start(config, saved, Parts { store, snapshots, transport, inbox, machine }).expect("starts")
-}
-
 fn response(place: usize) -> Bytes {
     codec::encode(&place).expect("encoded")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_command_is_not_executed_again_after_a_restart() {
-    let log = MemoryLog::founded(Membership::new([id(1)]).expect("not empty"));
     let database = Database::default();
     let ask = async |node: &Handle<Answer>, request| {
         let frame = Frame { clock_ms: 0, request };
@@ -110,30 +97,32 @@ async fn a_repeated_command_is_not_executed_again_after_a_restart() {
         Request::Execute { session, number, answered: 1, command }
     };
 
-    let node = start_on(&log, &database);
-    let Outcome::Opened(session) = ask(&node, Request::Open { lifetime_ms: 60_000 }).await else {
+    let shared = Arc::clone(&database);
+    let mut nodes = Nodes::builder(1).start_machine(move |_| Machine::open(&shared));
+    let Outcome::Opened(session) = ask(&nodes[1], Request::Open { lifetime_ms: 60_000 }).await
+    else {
         panic!("no session")
     };
     for (number, text) in [(1, "a"), (2, "b"), (3, "c")] {
-        let executed = ask(&node, execute(session, number, text)).await;
+        let executed = ask(&nodes[1], execute(session, number, text)).await;
         assert_eq!(executed, Outcome::Executed(response(number as usize)));
     }
-    node.shutdown().await;
+    nodes.stop(1).await;
 
     // A crash may lose any number of transactions. The log applies their entries again.
     let versions = database.lock().expect("not poisoned").clone();
     for kept in 0..=versions.len() {
         *database.lock().expect("not poisoned") = versions[..kept].to_vec();
-        let node = start_on(&log, &database);
+        nodes.restart(1).await.expect("restarts");
         for (number, text) in [(1, "a"), (2, "b"), (3, "c")] {
-            let again = ask(&node, execute(session, number, text)).await;
+            let again = ask(&nodes[1], execute(session, number, text)).await;
             assert_eq!(again, Outcome::Executed(response(number as usize)), "{kept} kept");
         }
         assert_eq!(newest(&database).notes, ["a", "b", "c"], "{kept} kept");
-        node.shutdown().await;
+        nodes.stop(1).await;
     }
 
     // The session of a new process does not confuse its commands with earlier ones.
-    let node = start_on(&log, &database);
-    assert_eq!(Session::new(&node).execute("a").await, Ok(response(4)));
+    nodes.restart(1).await.expect("restarts");
+    assert_eq!(Session::new(&nodes[1]).execute("a").await, Ok(response(4)));
 }

@@ -1,26 +1,21 @@
-//! Groups of real nodes with logs in memory and a network of channels, so that tests can make disks
-//! and links fail. Timers use real time.
+//! The states, the settings and the checks that the tests share.
 
 pub mod journals;
 mod list;
-mod log;
-mod network;
 pub mod site;
-mod snapshots;
 
-use std::sync::Arc;
+use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki::machine::{Config, Handle, Parts, StateMachine, start};
-use kontiki::membership::Membership;
+use kontiki::machine::{Config, Handle};
 use kontiki::{Index, NodeId};
+use kontiki_testkit::disk::{Fault, Operation};
+use kontiki_testkit::nodes::Nodes;
 
 pub use list::List;
-pub use log::MemoryLog;
-pub use network::Network;
-pub use snapshots::MemorySnapshots;
 
 /// Heartbeat interval and election timeout. They are long enough for a busy machine.
 pub const HEARTBEAT: Duration = Duration::from_millis(50);
@@ -60,13 +55,19 @@ pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     assert!(tokio::time::timeout(LIMIT, wait).await.is_ok(), "timed out: {what}");
 }
 
+/// Proposes `count` commands to `node`, one after the other. Returns the last index.
+pub async fn propose_many(node: &Handle<usize>, count: usize) -> Index {
+    let mut last = Index::ZERO;
+    for _ in 0..count {
+        last = node.propose(command("x")).await.expect("committed").index;
+    }
+    last
+}
+
+/// Nodes in memory, and their lists. A list survives its node.
 pub struct Group {
-    pub nodes: Vec<Handle<usize>>,
-    pub lists: Vec<List>,
-    pub logs: Vec<MemoryLog>,
-    pub snapshots: Vec<MemorySnapshots>,
-    pub network: Arc<Network>,
-    tune: Box<dyn Fn(&mut Config) + Send + Sync>,
+    nodes: Nodes<Handle<usize>>,
+    lists: [List; 4],
 }
 
 impl Group {
@@ -75,126 +76,70 @@ impl Group {
     }
 
     pub fn with(size: u64, tune: impl Fn(&mut Config) + Send + Sync + 'static) -> Self {
-        let mut group = Self {
-            nodes: vec![],
-            lists: vec![],
-            logs: vec![],
-            snapshots: vec![],
-            network: Arc::default(),
-            tune: Box::new(tune),
-        };
-        for _ in 1..=size {
-            let membership = Membership::new((1..=size).map(id)).expect("not empty");
-            group.add(membership);
-        }
-        if size > 1 {
-            group.network.appoint(id(1), id(2));
-        }
-        group
-    }
-
-    /// Adds a node that does not know the membership yet.
-    pub fn join(&mut self) -> NodeId {
-        self.add(Membership::unknown())
-    }
-
-    fn add(&mut self, membership: Membership) -> NodeId {
-        let new = id(self.nodes.len() as u64 + 1);
-        self.lists.push(List::default());
-        self.logs.push(MemoryLog::founded(membership));
-        self.snapshots.push(MemorySnapshots::default());
-        let node = self.start(new).expect("starts");
-        self.nodes.push(node);
-        new
-    }
-
-    /// Starts a node from its log and its state machine.
-    fn start(&self, number: NodeId) -> Result<Handle<usize>, kontiki::StartError> {
-        let at = number.get() as usize - 1;
-        let mut config = Config::new(kontiki_core::Config::new(number));
-        (config.raft.heartbeat_interval, config.raft.election_timeout) = (HEARTBEAT, ELECTION);
-        (self.tune)(&mut config);
-        let (link, inbox) = self.network.connect(number, self.snapshots[at].clone());
-        let machine = self.lists[at].clone();
-        let saved = self.logs[at].saved(machine.applied());
-        let parts = Parts {
-            store: self.logs[at].clone(),
-            snapshots: Arc::new(self.snapshots[at].clone()),
-            transport: Arc::new(link),
-            inbox,
-            machine,
-        };
-        start(config, saved, parts)
-    }
-
-    /// Restarts a node with another state machine.
-    pub async fn restart(&mut self, number: NodeId, list: List) -> Result<(), kontiki::StartError> {
-        let at = number.get() as usize - 1;
-        self.nodes[at].shutdown().await;
-        self.lists[at] = list;
-        self.nodes[at] = self.start(number)?;
-        Ok(())
-    }
-
-    pub fn node(&self, id: NodeId) -> &Handle<usize> {
-        &self.nodes[id.get() as usize - 1]
+        let lists: [List; 4] = Default::default();
+        let shared = lists.clone();
+        let builder = Nodes::builder(size).configure(|config| {
+            config.raft.heartbeat_interval = HEARTBEAT;
+            config.raft.election_timeout = ELECTION;
+        });
+        let open = move |id: NodeId| shared[id.get() as usize - 1].clone();
+        Self { nodes: builder.configure(tune).start_machine(open), lists }
     }
 
     pub fn list(&self, id: NodeId) -> &List {
         &self.lists[id.get() as usize - 1]
     }
 
-    /// Returns all nodes except the leader.
-    pub async fn followers(&self) -> Vec<NodeId> {
-        let leader = self.leader().await.status().id;
-        let ids = self.nodes.iter().map(|node| node.status().id);
-        ids.filter(|id| *id != leader).collect()
-    }
-
-    /// Waits for a leader, and returns it.
     pub async fn leader(&self) -> &Handle<usize> {
-        self.leader_but(None).await
+        &self[self.nodes.leader().await]
     }
 
-    /// Waits for a leader other than `other`.
-    pub async fn leader_but(&self, other: Option<NodeId>) -> &Handle<usize> {
-        let seek = async {
-            loop {
-                let leads = |node: &&Handle<usize>| {
-                    let status = node.status();
-                    status.leadership.is_leader() && Some(status.id) != other
-                };
-                if let Some(leader) = self.nodes.iter().find(leads) {
-                    return leader;
-                }
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
-        };
-        tokio::time::timeout(LIMIT, seek).await.expect("a leader in time")
+    /// Waits for a leader other than `old`.
+    pub async fn successor(&self, old: NodeId) -> &Handle<usize> {
+        let leads =
+            |node: &Handle<usize>| node.fencing_token().is_some() && node.status().id != old;
+        eventually("another leader", || self.iter().any(leads)).await;
+        self.leader().await
+    }
+
+    pub async fn followers(&self) -> Vec<NodeId> {
+        let leader = self.nodes.leader().await;
+        self.iter().map(|node| node.status().id).filter(|id| *id != leader).collect()
     }
 
     /// Waits until all nodes have applied the same `length` commands.
     pub async fn all_apply(&self, length: usize) {
-        let wait = async {
-            while self.lists.iter().any(|list| list.contents().len() < length) {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
-        };
-        if tokio::time::timeout(LIMIT, wait).await.is_err() {
-            panic!("timed out waiting for {length} applied commands: {:#?}", self.nodes);
-        }
-        for list in &self.lists {
+        for (_, list) in self.iter().zip(&self.lists) {
+            eventually("all commands are applied", || list.contents().len() >= length).await;
             assert_eq!(list.contents(), self.lists[0].contents(), "the states differ");
             assert_eq!(list.contents().len(), length, "a command was repeated");
         }
     }
 
-    /// Proposes `count` commands to `node`, one after the other. Returns the last index.
-    pub async fn propose_many(&self, node: &Handle<usize>, count: usize) -> Index {
-        let mut last = Index::ZERO;
-        for _ in 0..count {
-            last = node.propose(command("x")).await.expect("committed").index;
-        }
-        last
+    /// Makes the next write of a node fail.
+    pub fn break_disk(&self, id: NodeId) {
+        self.disk(id).inject(Operation::Write, 1, Fault::Error(Fault::IO));
+    }
+
+    /// Blocks the next sync of a node until the result is dropped.
+    pub fn stall_disk(&self, id: NodeId) -> mpsc::Sender<()> {
+        let (release, released) = mpsc::channel();
+        let released = Mutex::new(released);
+        let stall = move || _ = released.lock().expect("not poisoned").recv();
+        self.disk(id).inject(Operation::Sync, 1, Fault::Stall(Arc::new(stall)));
+        release
+    }
+}
+
+impl Deref for Group {
+    type Target = Nodes<Handle<usize>>;
+    fn deref(&self) -> &Self::Target {
+        &self.nodes
+    }
+}
+
+impl DerefMut for Group {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.nodes
     }
 }

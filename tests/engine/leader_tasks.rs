@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::kit::{Group, LIMIT, command};
+use crate::kit::{Group, LIMIT, command, propose_many};
 
 #[derive(Debug, PartialEq)]
 enum Event {
@@ -61,19 +61,18 @@ impl Task {
 
 async fn transfer(group: &Group, to: NodeId) {
     // The member has caught up once it has applied a command of its own.
-    group.node(to).propose(command("x")).await.expect("committed");
-    let transferred =
-        async { while group.node(to).transfer_leadership(Some(to)).await != Ok(to) {} };
+    group[to].propose(command("x")).await.expect("committed");
+    let transferred = async { while group[to].transfer_leadership(Some(to)).await != Ok(to) {} };
     timeout(LIMIT, transferred).await.expect("transferred in time");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_task_of_the_leader_moves_with_the_leadership() {
     let group = Group::new(3);
     let first = group.leader().await;
     let second = group.followers().await[0];
     let mut on_first = Task::spawn(first, std::future::pending);
-    let mut on_second = Task::spawn(group.node(second), std::future::pending);
+    let mut on_second = Task::spawn(&group[second], std::future::pending);
     let first_token = on_first.started().await;
     assert_eq!(Some(first_token), first.fencing_token());
 
@@ -86,47 +85,47 @@ async fn the_task_of_the_leader_moves_with_the_leadership() {
     assert_eq!(on_second.next().await, Some(Event::Dropped));
     assert!(on_first.started().await > second_token);
 
-    group.network.cut(first.status().id);
+    group.isolate(first.status().id);
     assert_eq!(on_first.next().await, Some(Event::Dropped), "an isolated leader steps down");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_task_that_returns_runs_once_in_a_leadership() {
     let group = Group::new(1);
-    let mut task = Task::spawn(&group.nodes[0], || async {});
+    let mut task = Task::spawn(&group[1], || async {});
     task.started().await;
     assert_eq!(task.next().await, Some(Event::Dropped));
-    group.propose_many(&group.nodes[0], 3).await;
+    propose_many(&group[1], 3).await;
     assert!(!task.running.is_finished());
-    group.nodes[0].shutdown().await;
+    group[1].shutdown().await;
     assert_eq!(task.next().await, None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_task_ends_with_the_node_and_does_not_keep_it_running() {
     let group = Group::new(1);
-    let mut task = Task::spawn(&group.nodes[0], std::future::pending);
+    let mut task = Task::spawn(&group[1], std::future::pending);
     task.started().await;
     drop(group);
     assert_eq!(task.next().await, Some(Event::Dropped));
     assert_eq!(task.running.await.expect("no panic"), StopReason::Shutdown);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_sees_the_state_of_the_applied_index() {
     let group = Group::new(3);
     let leader = group.leader().await;
     let follower = group.followers().await[0];
-    let mut applied = group.node(follower).applied();
-    let last = group.propose_many(leader, 3).await;
+    let mut applied = group[follower].applied();
+    let last = propose_many(leader, 3).await;
     assert_eq!(timeout(LIMIT, applied.at_least(last)).await, Ok(Some(last)));
     assert_eq!(group.list(follower).contents().len(), 3);
 
-    let mut fresh = group.node(follower).applied();
+    let mut fresh = group[follower].applied();
     assert_eq!(fresh.current(), last);
-    let (changed, next) = tokio::join!(biased; fresh.changed(), group.propose_many(leader, 1));
+    let (changed, next) = tokio::join!(biased; fresh.changed(), propose_many(leader, 1));
     assert_eq!(changed, Some(next), "earlier entries are no change");
 
-    group.node(follower).shutdown().await;
+    group[follower].shutdown().await;
     assert_eq!(applied.at_least(Index(u64::MAX)).await, None);
 }

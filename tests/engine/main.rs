@@ -1,9 +1,11 @@
-//! Tests of the engine with real nodes, threads and timers.
+//! Tests of the engine with real nodes and threads. Time is paused, except in tests of ports, of
+//! files, and of threads that block or race.
 
 mod apps;
 mod backup;
 mod builder;
 mod durable;
+mod in_memory;
 mod kit;
 mod leader_tasks;
 mod leadership;

@@ -6,7 +6,7 @@ use kontiki::membership::{
 use kontiki::{Index, NodeId, StopReason};
 use tokio::time::timeout;
 
-use crate::kit::{Group, LIMIT, command, eventually, id};
+use crate::kit::{ELECTION, Group, LIMIT, command, eventually, id, propose_many};
 
 fn new_member(id: NodeId) -> NewMember {
     NewMember { id, address: String::new() }
@@ -17,19 +17,19 @@ fn votes(group: &Group, id: NodeId) -> bool {
         let members = node.status().members.membership;
         members.member(id).is_some_and(|member| member.state == MemberState::VOTER)
     };
-    group.nodes.iter().all(votes)
+    group.iter().all(votes)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_new_voter_starts_as_a_learner_and_is_promoted() {
     let mut group = Group::with(3, |config| {
         config.snapshot_entries = 50;
         config.raft.log_retention_bytes = 700;
     });
     let leader = group.leader().await.clone();
-    group.propose_many(&leader, 200).await;
+    propose_many(&leader, 200).await;
     eventually("the log is truncated", || leader.status().base.0 > 100).await;
-    let new = group.join();
+    let new = group.join(4);
     let mut watch = leader.membership();
     let index = leader.change_membership(Change::AddVoter(new_member(new)).into()).await;
     let index = index.expect("added, as a learner at first");
@@ -52,12 +52,12 @@ async fn a_new_voter_starts_as_a_learner_and_is_promoted() {
     assert_eq!(leader.status().members, four, "the membership is unchanged");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn any_node_changes_the_members_or_returns_the_reason() {
     let group = Group::new(3);
     let leader = group.leader().await;
     leader.propose(command("x")).await.expect("an entry of its own term is committed");
-    let follower = group.node(group.followers().await[0]);
+    let follower = &group[group.followers().await[0]];
     for (change, reason) in [
         (Change::Remove(id(9)), ChangeError::UnknownMember(id(9))),
         (Change::AddVoter(new_member(id(1))), ChangeError::DuplicateMember(id(1))),
@@ -75,26 +75,29 @@ async fn any_node_changes_the_members_or_returns_the_reason() {
     assert_eq!((members.index, member.metadata.as_str()), (index, "zone=a"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_change_waits_for_the_end_of_an_election() {
     let group = Group::new(3);
     let lost = group.leader().await.status().id;
-    let follower = group.node(group.followers().await[0]);
-    group.network.cut(lost);
+    let follower = &group[group.followers().await[0]];
+    group.isolate(lost);
     let prefer = Change::SetPriority(follower.status().id, 1);
     let index =
         follower.change_membership(prefer.into()).await.expect("changed by the next leader");
     assert!(index > Index(2), "{index} is not after the first entry of the next leader");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_removed_member_stops_and_the_others_continue() {
     let group = Group::new(4);
     let leader = group.leader().await.clone();
     leader.propose(command("a")).await.expect("committed");
     let gone = group.followers().await[0];
+    group.isolate(gone); // It misses the entry, so the transport has to tell it.
     leader.change_membership(Change::Remove(gone).into()).await.expect("removed");
-    let reason = timeout(LIMIT, group.node(gone).stopped()).await.expect("it learns of it");
+    tokio::time::sleep(ELECTION * 10).await;
+    group.heal();
+    let reason = timeout(LIMIT, group[gone].stopped()).await.expect("it learns of it");
     assert_eq!(reason, StopReason::Removed);
     leader.propose(command("b")).await.expect("committed");
 
@@ -104,7 +107,7 @@ async fn a_removed_member_stops_and_the_others_continue() {
     removed.expect("ends").expect("removed");
     let reason = timeout(LIMIT, leader.stopped()).await.expect("stops");
     assert_eq!(reason, StopReason::Removed);
-    let next = group.leader_but(Some(own)).await;
+    let next = group.successor(own).await;
     next.propose(command("c")).await.expect("committed by the remaining two");
     assert_eq!(next.status().members.membership.voters().len(), 2);
 }

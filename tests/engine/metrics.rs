@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kontiki::{App, Context, Node};
 use serde::{Deserialize, Serialize};
 
-use crate::kit::{ELECTION, Group, HEARTBEAT, eventually, free_address};
+use crate::kit::{ELECTION, Group, HEARTBEAT, eventually, free_address, propose_many};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Sum(u64);
@@ -26,18 +26,18 @@ fn value(page: &str, series: &str) -> f64 {
     found.unwrap_or_else(|| panic!("no {series} in\n{page}")).parse().expect("a number")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn metrics_show_roles_commits_and_the_lag_of_a_member() {
     let group = Group::new(3);
     let leader = group.leader().await;
     let [near, far] = group.followers().await[..] else { panic!("not two followers") };
-    group.propose_many(leader, 1).await;
+    propose_many(leader, 1).await;
     let lag = |peer| format!("kontiki_peer_lag_entries{{peer=\"{peer}\"}}");
     eventually("no member lags", || value(&leader.metrics(), &lag(far)) == 0.0).await;
     let commits = value(&leader.metrics(), "kontiki_commit_duration_seconds_count");
 
-    group.network.cut(far);
-    let last = group.propose_many(leader, 5).await;
+    group.isolate(far);
+    let last = propose_many(leader, 5).await;
     eventually("the status is current", || leader.status().applied == last).await;
     let page = leader.metrics();
     assert_eq!((value(&page, &lag(near)), value(&page, &lag(far))), (0.0, 5.0));
@@ -47,7 +47,7 @@ async fn metrics_show_roles_commits_and_the_lag_of_a_member() {
     assert_eq!(value(&page, "kontiki_role{role=\"follower\"}"), 0.0);
     assert!(value(&page, "kontiki_leader_changes_total") >= 1.0);
 
-    let page = group.node(near).metrics();
+    let page = group[near].metrics();
     assert_eq!(value(&page, "kontiki_role{role=\"follower\"}"), 1.0);
     assert_eq!((value(&page, "kontiki_is_leader"), value(&page, "kontiki_has_leader")), (0.0, 1.0));
     assert!(!page.contains("kontiki_peer_lag") && !page.contains("kontiki_app_"), "{page}");

@@ -7,19 +7,21 @@ use kontiki::machine::{AskError, ProposeError, QUESTION_BYTES_MAX, Refused};
 use kontiki::{Consistency, Index, Node, ReadError, StopReason};
 use tokio::time::timeout;
 
-use crate::kit::{ELECTION, Group, HEARTBEAT, LIMIT, List, command, free_address, id};
+use crate::kit::{
+    ELECTION, Group, HEARTBEAT, LIMIT, List, command, free_address, id, propose_many,
+};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn any_node_accepts_commands_and_linearizable_reads() {
     let group = Group::new(3);
     group.leader().await;
-    for node in &group.nodes {
+    for node in group.iter() {
         node.leader().await.expect("running");
     }
-    for (position, node) in group.nodes.iter().enumerate() {
+    for (position, node) in group.iter().enumerate() {
         let applied = node.propose(command("x")).await.expect("committed");
         assert_eq!(applied.response, position + 1, "the response belongs to another command");
-        for (reader, list) in group.nodes.iter().zip(&group.lists) {
+        for (reader, list) in group.iter().zip((1..).map(|number| group.list(id(number)))) {
             let permit = reader.read(Consistency::Linearizable).await.expect("a leader");
             assert!(permit.index >= applied.index, "the read misses an acknowledged command");
             assert!(list.contents().len() > position, "the state misses an acknowledged command");
@@ -44,7 +46,7 @@ async fn concurrent_callers_get_their_own_responses() {
         let (bytes, applied) = call.await.expect("no panic");
         assert!(places.insert(applied.response, bytes).is_none(), "two equal responses");
     }
-    let list = group.lists[leader.status().id.get() as usize - 1].contents();
+    let list = group.list(leader.status().id).contents();
     for (place, bytes) in places {
         assert_eq!(list[place - 1], bytes, "the response belongs to another command");
     }
@@ -69,14 +71,14 @@ async fn quick_commands_do_not_overtake_slow_ones() {
     group.all_apply(4000).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_disconnected_leader_steps_down_and_reports_unknown_outcomes() {
     let group = Group::new(3);
     let old = group.leader().await.clone();
     old.propose(command("before")).await.expect("committed");
     let (old_id, old_token) = (old.status().id, old.fencing_token().expect("leads"));
 
-    group.network.cut(old_id);
+    group.isolate(old_id);
     let mut watch = old.leadership();
     let read = tokio::spawn({
         let old = old.clone();
@@ -91,29 +93,29 @@ async fn a_disconnected_leader_steps_down_and_reports_unknown_outcomes() {
     );
     assert_eq!(old.fencing_token(), None);
 
-    let new = group.leader_but(Some(old_id)).await;
+    let new = group.successor(old_id).await;
     assert!(new.fencing_token().expect("leads") > old_token, "tokens grow");
     let after = new.propose(command("after")).await.expect("committed by the others").index;
     assert!(!read.is_finished(), "no leader can confirm the read");
-    group.network.heal();
+    group.heal();
     let permit = read.await.expect("no panic").expect("the new leader confirms it");
     assert!(permit.index >= after);
     group.all_apply(2).await;
-    assert_eq!(group.lists[0].contents(), ["before", "after"], "the unknown command is lost");
+    assert_eq!(group.list(id(1)).contents(), ["before", "after"], "the unknown command is lost");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_proposal_waits_for_a_reachable_leader() {
     let group = Group::new(3);
     let old = group.leader().await;
     old.propose(command("before")).await.expect("committed");
     let old_id = old.status().id;
-    let follower = group.nodes.iter().find(|node| node.status().id != old_id).expect("a follower");
+    let follower = group.iter().find(|node| node.status().id != old_id).expect("a follower");
     follower.leader().await.expect("running");
-    group.network.cut(old_id);
+    group.isolate(old_id);
     follower.propose(command("delayed")).await.expect("committed by the next leader");
     assert_ne!(follower.status().leadership.leader, Some(old_id));
-    group.network.heal();
+    group.heal();
     group.all_apply(2).await;
 }
 
@@ -124,29 +126,18 @@ async fn a_call_times_out_while_the_disk_hangs() {
         config.raft.disk_stall_timeout = LIMIT;
     });
     let node = group.leader().await;
-    let stall = std::sync::Arc::clone(&group.logs[0].stall);
-    let (hangs, is_hanging) = std::sync::mpsc::channel();
-    let (release, released) = std::sync::mpsc::channel::<()>();
-    let disk = std::thread::spawn(move || {
-        let held = stall.lock();
-        hangs.send(()).expect("the test is waiting");
-        let _ = released.recv();
-        drop(held);
-    });
-    is_hanging.recv().expect("the disk hangs");
+    let _stall = group.stall_disk(id(1));
     let outcome = timeout(LIMIT, node.propose(command("x"))).await.expect("ends");
     assert_eq!(outcome, Err(ProposeError::Unknown), "it may still be written");
-    release.send(()).expect("the disk thread is waiting");
-    disk.join().expect("no panic");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_failed_disk_stops_the_node_and_the_others_continue() {
     let group = Group::new(3);
     let old = group.leader().await.clone();
     let old_id = old.status().id;
     old.propose(command("kept")).await.expect("committed");
-    group.logs[old_id.get() as usize - 1].break_disk();
+    group.break_disk(old_id);
 
     let outcome = timeout(LIMIT, old.propose(command("lost?"))).await.expect("ends");
     assert!(
@@ -154,17 +145,17 @@ async fn a_failed_disk_stops_the_node_and_the_others_continue() {
         "never acknowledged: {outcome:?}"
     );
     let reason = timeout(LIMIT, old.stopped()).await.expect("stops");
-    assert_eq!(reason, StopReason::Storage("the disk is broken".into()));
+    assert!(matches!(&reason, StopReason::Storage(it) if it.contains("os error 5")), "{reason}");
     let stale = Consistency::Stale { at_least: Index::ZERO };
     assert_eq!(old.propose(command("late")).await, Err(ProposeError::Stopped));
     assert_eq!(old.read(stale).await.err(), Some(ReadError::Stopped));
     assert_eq!(old.shutdown().await, reason, "a shutdown returns the original reason");
 
-    let new = group.leader_but(Some(old_id)).await;
+    let new = group.successor(old_id).await;
     new.propose(command("after")).await.expect("committed by the others");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_state_machine_that_fails_or_panics_stops_its_node() {
     for (text, reason) in
         [("fail", "no space left"), ("panic", "it panicked: requested by the test")]
@@ -178,11 +169,11 @@ async fn a_state_machine_that_fails_or_panics_stops_its_node() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_shutdown_ends_pending_calls_and_dropping_the_last_handle_stops_the_node() {
     let group = Group::new(3);
     let node = group.leader().await.clone();
-    group.network.cut(node.status().id);
+    group.isolate(node.status().id);
     let waiting = tokio::spawn({
         let node = node.clone();
         async move { node.propose(command("waits")).await }
@@ -200,7 +191,7 @@ async fn a_shutdown_ends_pending_calls_and_dropping_the_last_handle_stops_the_no
     assert_eq!(timeout(LIMIT, stopped).await, Ok(StopReason::Shutdown));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rejects_commands_that_are_too_large() {
     let group = Group::with(3, |config| config.raft.entry_bytes_max = 10);
     let node = group.leader().await;
@@ -210,30 +201,30 @@ async fn rejects_commands_that_are_too_large() {
     group.all_apply(1).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_far_behind_catches_up_from_the_log_on_disk() {
     // Almost no entry stays in memory, so replication and apply must read from disk.
     let group = Group::with(3, |config| config.raft.recent_bytes_max = 1);
     let leader = group.leader().await;
-    let behind = (1..=3).map(id).find(|&id| id != leader.status().id).expect("two others");
-    group.network.cut(behind);
-    for _ in 0..3000 {
-        leader.propose(command("x")).await.expect("committed by two nodes");
-    }
-    group.network.heal();
+    let behind = group.followers().await[0];
+    group.isolate(behind);
+    let calls = (0..3000).map(|_| leader.clone());
+    let calls = calls.map(|leader| async move { propose_many(&leader, 1).await });
+    calls.collect::<tokio::task::JoinSet<_>>().join_all().await;
+    group.heal();
     group.all_apply(3000).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_reconnected_follower_does_not_disrupt_the_leader() {
     let group = Group::new(3);
     let leader = group.leader().await;
     leader.propose(command("a")).await.expect("committed");
     let term = leader.status().leadership.term;
-    let away = (1..=3).map(id).find(|&id| id != leader.status().id).expect("two others");
-    group.network.cut(away);
+    let away = group.followers().await[0];
+    group.isolate(away);
     tokio::time::sleep(ELECTION * 3).await; // It campaigns after two election timeouts at most.
-    group.network.heal();
+    group.heal();
     leader.propose(command("b")).await.expect("committed");
     group.all_apply(2).await;
     assert_eq!(leader.status().leadership.term, term, "no election");

@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kontiki::{App, Consistency, Context, Index, Node, NotExecuted, ReadError, Rejected, Timers};
+use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::timeout;
 
-use crate::kit::{LIMIT, eventually, free_address};
+use crate::kit::{LIMIT, eventually};
 
 /// Blocks a thread of the node until the test lets it pass. It is open unless a test has closed it.
 #[derive(Clone, Default)]
@@ -96,28 +97,23 @@ fn items(shop: &Shop) -> usize {
     shop.stock.values().map(HashSet::len).sum()
 }
 
-async fn alone(dir: &tempfile::TempDir, shop: Shop) -> Node<Shop> {
-    let node = Node::builder(1).data_dir(dir.path()).call_timeout(LIMIT).start(shop).await;
-    let node = node.expect("starts");
-    eventually("the first snapshot", || node.status().base > Index::ZERO).await;
-    node
+/// Starts a node on real time, which passes while its threads are blocked.
+async fn alone(shop: &Shop) -> Nodes<Node<Shop>> {
+    let shop = shop.clone();
+    let nodes =
+        Nodes::builder(1).configure(|it| it.call_timeout = LIMIT).start(move || shop.clone());
+    eventually("the first snapshot", || nodes[1].status().snapshot > Index::ZERO).await;
+    nodes
 }
 
-async fn three(dir: &tempfile::TempDir) -> Vec<Node<Shop>> {
-    let members = [1, 2, 3].map(|id| (id, free_address()));
-    let mut nodes = Vec::new();
-    for id in 1..=3 {
-        let builder = Node::builder(id).members(members.clone()).call_timeout(LIMIT);
-        let builder = builder.data_dir(dir.path().join(id.to_string())).segment_bytes(1 << 20);
-        nodes.push(builder.snapshot_entries(50).start(Shop::default()).await.expect("starts"));
-    }
-    nodes
+fn three() -> Nodes<Node<Shop>> {
+    Nodes::builder(3).configure(|config| config.snapshot_entries = 50).start(Shop::default)
 }
 
 #[tokio::test]
 async fn readers_do_not_block_the_runtime_while_a_command_is_applied() {
-    let (dir, shop) = (tempfile::tempdir().expect("a directory"), Shop::default());
-    let node = alone(&dir, shop.clone()).await;
+    let shop = Shop::default();
+    let node = alone(&shop).await[1].clone();
     let (arrived, opener) = shop.in_apply.close();
     let writer = node.clone();
     let write = tokio::spawn(async move { writer.execute(Command::Stock(1)).await });
@@ -140,8 +136,9 @@ async fn readers_do_not_block_the_runtime_while_a_command_is_applied() {
 
 #[tokio::test]
 async fn commands_continue_while_a_cheap_copy_is_encoded() {
-    let (dir, shop) = (tempfile::tempdir().expect("a directory"), Shop::default());
-    let node = alone(&dir, shop.clone()).await;
+    let shop = Shop::default();
+    let mut nodes = alone(&shop).await;
+    let node = nodes[1].clone();
     node.execute(Command::Stock(1)).await.expect("executed");
     let (arrived, opener) = shop.in_encoder.close();
     let taker = node.clone();
@@ -153,52 +150,47 @@ async fn commands_continue_while_a_cheap_copy_is_encoded() {
     assert_eq!(node.read(items).await, Ok(2));
     drop(opener);
     snapshot.await.expect("no panic").expect("written");
-    node.shutdown().await;
-    assert_eq!(alone(&dir, Shop::default()).await.read(items).await, Ok(2));
+    nodes.restart(1).await.expect("restarts");
+    assert_eq!(nodes[1].read(items).await, Ok(2));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_follows_its_state_and_hash_maps_raise_no_alarm() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let nodes = three(&dir).await;
-    let mut changes = nodes[1].changes();
+    let nodes = three();
+    let mut changes = nodes[2].changes();
     assert_eq!(changes.next(items).await, Ok(0));
     let early = timeout(Duration::from_millis(300), changes.next(items)).await;
     assert!(early.is_err(), "no command was executed");
-    nodes[0].execute(Command::Stock(0)).await.expect("executed");
+    nodes[1].execute(Command::Stock(0)).await.expect("executed");
     assert_eq!(changes.next(items).await, Ok(1));
 
     let writes = async {
         for item in 1..200 {
-            nodes[item % 3].execute(Command::Stock(item as u64)).await.expect("executed");
+            nodes[item % 3 + 1].execute(Command::Stock(item)).await.expect("executed");
         }
     };
-    let (waited, ()) = tokio::join!(nodes[2].wait_for(|shop| items(shop) == 200), writes);
+    let (waited, ()) = tokio::join!(nodes[3].wait_for(|shop| items(shop) == 200), writes);
     assert_eq!(waited, Ok(()));
-    nodes[1].shutdown().await; // After a last comparison.
-    for node in &nodes {
+    nodes[2].shutdown().await; // After a last comparison.
+    for node in nodes.iter() {
         let app = node.status().app.expect("an app");
         assert_eq!((app.divergence, app.repairs), (None, 0));
         assert!(app.state_bytes > 0, "the states were compared");
     }
-    assert_eq!(nodes[1].wait_for(|_| false).await, Err(ReadError::Stopped));
+    assert_eq!(nodes[2].wait_for(|_| false).await, Err(ReadError::Stopped));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn timers_fire_once_and_not_early_although_their_leader_has_stopped() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut nodes = three(&dir).await;
+    let nodes = three();
     let (delay, mut due) = (Duration::from_millis(500), Vec::new());
     for _ in 0..5 {
-        due.push(nodes[0].execute(Command::RingIn(delay)).await.expect("executed") + delay);
+        due.push(nodes[1].execute(Command::RingIn(delay)).await.expect("executed") + delay);
     }
-    let leader = nodes[0].leader().await.expect("a leader");
-    nodes.remove(leader.get() as usize - 1).shutdown().await;
-    timeout(LIMIT, nodes[0].wait_for(|shop| shop.timers.is_empty()))
-        .await
-        .expect("in time")
-        .expect("runs");
-    let rung = nodes[1].read(|shop| shop.rung.clone()).await.expect("runs");
+    nodes.stop(nodes.leader().await).await;
+    let next = &nodes[nodes.leader().await];
+    assert_eq!(timeout(LIMIT, next.wait_for(|shop| shop.timers.is_empty())).await, Ok(Ok(())));
+    let rung = next.read(|shop| shop.rung.clone()).await.expect("runs");
     assert_eq!(rung.len(), 5);
     assert!(rung.iter().zip(&due).all(|(rung, due)| rung >= due), "{rung:?} before {due:?}");
 }

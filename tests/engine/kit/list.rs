@@ -1,14 +1,12 @@
 //! A state machine that remembers every command.
 
-use std::io::{Cursor, Read};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::io::{self, Cursor, Read};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kontiki::machine::{Entry, Payload, StateMachine};
 use kontiki::{Index, codec};
-
-use super::snapshots::take_one;
 
 /// The applied commands and the last index. It rejects entries that arrive out of order.
 #[derive(Clone, Default)]
@@ -22,11 +20,18 @@ pub struct List {
     pub restores: Arc<AtomicU32>,
     /// Number of snapshots that will be refused.
     pub failing_snapshots: Arc<AtomicU32>,
+    /// The size of the largest read of a snapshot.
+    pub largest_read: Arc<AtomicUsize>,
 }
 
 impl List {
     pub fn contents(&self) -> Vec<Bytes> {
         self.state.lock().expect("not poisoned").0.clone()
+    }
+
+    /// Loses the state, like a process that kept it in memory.
+    pub fn clear(&self) {
+        *self.state.lock().expect("not poisoned") = Default::default();
     }
 
     /// Returns the state as a new process would find it.
@@ -82,7 +87,8 @@ impl StateMachine for List {
         }
         let list = self.state.lock().map_err(|error| error.to_string())?;
         let bytes = codec::encode(&list.0.iter().map(|it| it.to_vec()).collect::<Vec<_>>());
-        Ok(Box::new(Cursor::new(bytes.map_err(|error| error.to_string())?)))
+        let bytes = Cursor::new(bytes.map_err(|error| error.to_string())?);
+        Ok(Box::new(Measured(bytes, Arc::clone(&self.largest_read))))
     }
 
     fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), String> {
@@ -98,4 +104,18 @@ impl StateMachine for List {
         *self.state.lock().map_err(|error| error.to_string())? = (list, applied);
         Ok(())
     }
+}
+
+/// A reader that records the size of its largest read.
+struct Measured(Cursor<Bytes>, Arc<AtomicUsize>);
+
+impl Read for Measured {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.0.read(into).inspect(|count| _ = self.1.fetch_max(*count, Ordering::SeqCst))
+    }
+}
+
+/// Decrements the counter. Returns `false` if it was zero.
+fn take_one(counter: &AtomicU32) -> bool {
+    counter.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_ok()
 }
