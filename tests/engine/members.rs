@@ -89,7 +89,7 @@ async fn a_change_waits_for_the_end_of_an_election() {
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_member_stops_and_the_others_continue() {
-    let group = Group::new(4);
+    let mut group = Group::new(4);
     let leader = group.leader().await.clone();
     leader.propose(command("a")).await.expect("committed");
     let gone = group.followers().await[0];
@@ -99,6 +99,8 @@ async fn a_removed_member_stops_and_the_others_continue() {
     group.heal();
     let reason = timeout(LIMIT, group[gone].stopped()).await.expect("it learns of it");
     assert_eq!(reason, StopReason::Removed);
+    group.restart(gone).await.expect("starts");
+    assert_eq!(timeout(LIMIT, group[gone].stopped()).await, Ok(StopReason::Removed));
     leader.propose(command("b")).await.expect("committed");
 
     // The leader can remove itself. It transfers the leadership.

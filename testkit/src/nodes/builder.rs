@@ -135,12 +135,14 @@ impl Startup {
         network: &Arc<Network>,
     ) -> Result<Self, StartError> {
         let dir = Path::new("/raft");
-        let mut options = Options::default();
-        options.disk = Arc::new(disk.clone());
-        options.segment_bytes = SEGMENT_BYTES;
-        options.preparation = Preparation::Inline;
-        // The engine checks whether the state machine needs the snapshot.
-        options.state_kept = StateKept::Elsewhere;
+        let options = Options {
+            disk: Arc::new(disk.clone()),
+            segment_bytes: SEGMENT_BYTES,
+            preparation: Preparation::Inline,
+            // The engine checks whether the state machine needs the snapshot.
+            state_kept: StateKept::Elsewhere,
+            ..Options::default()
+        };
         let identity = Identity { cluster_id: 0, node_id: config.raft.id, incarnation: 1 };
         let (log, recovered) = match Wal::identity_in(dir, &options).map_err(storage_error)? {
             Some(_) => Wal::open(dir, identity.owner(), &options).map_err(storage_error)?,

@@ -72,6 +72,12 @@ impl Network {
         let mut state = lock(&self.0);
         state.cut.clear();
         state.isolated.clear();
+        // A real transport reconnects by itself, even if its node sends nothing.
+        for (id, endpoint) in &state.endpoints {
+            for (_, peer) in state.endpoints.iter().filter(|(peer, _)| *peer != id) {
+                endpoint.on_contact(*id, peer);
+            }
+        }
     }
 
     /// Disconnects a node, and stops it without a shutdown.
@@ -125,6 +131,13 @@ impl Network {
 }
 
 impl Endpoint {
+    /// Stops this node, `id`, if `peer` knows of its removal.
+    fn on_contact(&self, id: NodeId, peer: &Self) {
+        if lock(&peer.removed).contains(&id) {
+            self.notify(Notice::Removed);
+        }
+    }
+
     fn notify(&self, notice: Notice) {
         // Ignore the error: the node has stopped.
         let _ = self.notices.try_send(notice);
@@ -147,9 +160,7 @@ impl Transport for Link {
                 Lane::Bulk => &peer.bulk,
             };
             let _ = lane.try_send(vec![envelope]);
-            if lock(&peer.removed).contains(&self.id) {
-                self.own.notify(Notice::Removed);
-            }
+            self.own.on_contact(self.id, &peer);
         }
     }
 
@@ -173,6 +184,9 @@ impl Peers for Link {
     }
 
     fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
+        if let Some(peer) = self.network.route(self.id, peer) {
+            self.own.on_contact(self.id, &peer);
+        }
         let network = Arc::clone(&self.network);
         let id = self.id;
         Box::pin(async move {
