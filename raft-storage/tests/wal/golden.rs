@@ -94,7 +94,7 @@ fn writes_the_same_bytes_as_before() {
     }
 }
 
-/// Writes the files of the current format: `WAL_GOLDEN=dir cargo test -p kontiki-testkit --test wal`.
+/// Writes the files of the current format: `WAL_GOLDEN=dir cargo test -p kontiki-storage --test wal`.
 #[test]
 fn write_golden_files_when_asked_to() {
     let Some(target) = std::env::var_os("WAL_GOLDEN") else { return };
