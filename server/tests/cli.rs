@@ -2,41 +2,22 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
 
+use kontiki_harness::{Ran, command, free_address, run_to_end};
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::revocation_list::CertificateRevocationList;
 
 /// Runs `kontiki` in `dir`. Only the given `KONTIKI_…` and `ETCD_…` variables are set.
-fn kontiki(dir: &Path, args: &[&str], variables: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki"));
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy();
-        if text.starts_with("KONTIKI_") || text.starts_with("ETCD_") {
-            command.env_remove(name);
-        }
-    }
-    command
-        .args(args)
-        .envs(variables.iter().copied())
-        .current_dir(dir)
-        .stdin(Stdio::null())
-        .output()
-        .expect("the binary runs")
-}
-
-fn stdout(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
+fn kontiki(dir: &Path, args: &[&str], variables: &[(&str, &str)]) -> Ran {
+    let mut command = command(env!("CARGO_BIN_EXE_kontiki"));
+    run_to_end(command.args(args).envs(variables.iter().copied()).current_dir(dir))
 }
 
 /// Checks that the command fails with this exit code and message, and prints nothing else.
+#[track_caller]
 fn assert_fails(dir: &Path, args: &[&str], variables: &[(&str, &str)], code: i32, expected: &str) {
-    let output = kontiki(dir, args, variables);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{args:?}: {stderr}");
-    assert!(stderr.contains(expected), "{args:?}\n  gives   {stderr}\n  not     {expected}");
-    assert_eq!(stdout(&output), "", "{args:?}");
+    assert_eq!(kontiki(dir, args, variables).failed(code, expected).stdout, "", "{args:?}");
 }
 
 fn directory() -> tempfile::TempDir {
@@ -58,9 +39,7 @@ fn flags_take_precedence_over_the_environment_and_the_file() {
         ("KONTIKI_LISTEN_CLIENT_URLS", "http://127.0.0.1:1,http://127.0.0.1:2"),
     ];
     let args = ["serve", "--print-config", "--name", "of-flag"];
-    let output = kontiki(dir.path(), &args, &variables);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let shown = stdout(&output);
+    let shown = kontiki(dir.path(), &args, &variables).succeeded();
     for line in [
         "name = \"of-flag\"",
         "data-dir = \"of-flag.kontiki\"",
@@ -127,7 +106,7 @@ fn serve_rejects_the_data_directory_of_etcd() {
     assert_fails(dir.path(), &serve, &[], 2, "kontiki import");
     // An empty directory is accepted.
     std::fs::remove_dir_all(dir.path().join("default.etcd/member")).expect("removed");
-    assert!(kontiki(dir.path(), &serve, &[]).status.success());
+    succeed(dir.path(), &serve);
 }
 
 #[test]
@@ -135,8 +114,7 @@ fn serve_logs_its_version_first() {
     let dir = directory();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let client = format!("--listen-client-urls=http://{}", taken.local_addr().expect("bound"));
-    let output = kontiki(dir.path(), &["serve", "--max-wals=1", &client], &[]);
-    let stderr = String::from_utf8_lossy(&output.stderr);
+    let stderr = kontiki(dir.path(), &["serve", "--max-wals=1", &client], &[]).stderr;
     let first = stderr.lines().next().unwrap_or_default();
     assert!(first.contains(&format!("version=\"{}\"", env!("CARGO_PKG_VERSION"))), "{stderr}");
 }
@@ -158,8 +136,8 @@ fn accepts_the_settings_of_etcd() {
         "--print-config",
     ];
     let output = kontiki(dir.path(), &args, &variables);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let shown = stdout(&output);
+    let warnings = output.stderr.clone();
+    let shown = output.succeeded();
     for line in [
         "name = \"of-etcd\"",
         "snapshot-count = 77",
@@ -170,7 +148,6 @@ fn accepts_the_settings_of_etcd() {
     ] {
         assert!(shown.lines().any(|shown| shown == line), "no line {line} in\n{shown}");
     }
-    let warnings = String::from_utf8_lossy(&output.stderr);
     for warning in ["warning: ETCD_PROXY is ignored", "warning: max-wals is ignored"] {
         assert!(warnings.contains(warning), "{warnings}");
     }
@@ -210,9 +187,7 @@ fn cluster_rejects_flags_that_contradict_its_directory() {
 #[test]
 fn client_commands_report_errors() {
     let dir = directory();
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let endpoint = listener.local_addr().expect("bound").to_string();
-    drop(listener);
+    let endpoint = free_address();
     let variables = [("KONTIKI_ENDPOINTS", endpoint.as_str())];
     for args in [
         &["put", "key", "value"][..],
@@ -256,10 +231,7 @@ fn client_commands_report_errors() {
 #[ignore = "slow"]
 fn a_node_that_reaches_no_member_creates_no_log() {
     let dir = directory();
-    let [client, own, other] = [(), (), ()].map(|()| {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-        format!("http://{}", listener.local_addr().expect("bound"))
-    });
+    let [client, own, other] = [(); 3].map(|()| format!("http://{}", free_address()));
     let cluster = format!("--initial-cluster=n1={own},n2={other}");
     let args = [
         "serve",
@@ -270,11 +242,9 @@ fn a_node_that_reaches_no_member_creates_no_log() {
         &format!("--listen-peer-urls={own}"),
         &cluster,
     ];
-    let output = kontiki(dir.path(), &args, &[]);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains(&format!("no member of the cluster answers: {other}")), "{stderr}");
-    assert!(stderr.contains("list running members in --initial-cluster"), "{stderr}");
+    kontiki(dir.path(), &args, &[])
+        .failed(1, &format!("no member of the cluster answers: {other}"))
+        .failed(1, "list running members in --initial-cluster");
     assert!(!dir.path().join("n1.kontiki/raft").exists(), "a log was created");
 }
 
@@ -288,12 +258,11 @@ fn restores_an_etcd_for_members_with_tls() {
     std::fs::create_dir(dir.path().join(".restoring-made")).expect("created");
     std::fs::write(dir.path().join(".restoring-made/store"), "part").expect("written");
     let output = kontiki(dir.path(), &["import", "backup", "--from-file", sample], &[]);
-    assert!(String::from_utf8_lossy(&output.stdout).contains("users: 2, roles: 1"), "{output:?}");
+    assert!(output.stdout.contains("users: 2, roles: 1"), "{output:?}");
     let url = "--initial-advertise-peer-urls=https://a:1";
     let restore = ["snapshot", "restore", "backup", "--data-dir=made", url];
-    let output = kontiki(dir.path(), &restore, &[]);
-    assert!(output.status.success(), "{output:?}");
-    assert!(!stdout(&output).contains("raised"), "{output:?}");
+    let output = succeed(dir.path(), &restore);
+    assert!(!output.contains("raised"), "{output}");
     assert_eq!(std::fs::read_dir(dir.path()).expect("read").count(), 2, "a part is left");
 }
 
@@ -344,10 +313,7 @@ fn recover_requires_explicit_flags_and_a_log() {
 
 /// Runs a command that must succeed, and returns its output.
 fn succeed(dir: &Path, args: &[&str]) -> String {
-    let output = kontiki(dir, args, &[]);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{args:?}: {stderr}");
-    stdout(&output)
+    kontiki(dir, args, &[]).succeeded()
 }
 
 #[test]
@@ -470,13 +436,12 @@ fn accepts_the_file_key_of_the_first_release_with_a_warning() {
     let args = ["serve", "--config-file=old.toml", "--print-config"];
     write("snapshot-catchup-entries = 5000\nname = 'old'\n");
     let output = kontiki(dir.path(), &args, &[]);
-    let warnings = String::from_utf8_lossy(&output.stderr);
     assert_eq!(
-        warnings,
+        output.stderr,
         "warning: snapshot-catchup-entries is ignored: log retention depends on age and size; see \
          --log-retention\n"
     );
-    assert!(stdout(&output).contains("name = \"old\""), "{}", stdout(&output));
+    assert!(output.stdout.contains("name = \"old\""), "{output:?}");
 
     write("snapshot-catchup-entries = 'many'\n");
     assert_fails(dir.path(), &args, &[], 2, "1 | snapshot-catchup-entries = 'many'");
@@ -492,9 +457,8 @@ fn bench_and_torture_run_their_programs_or_say_how_to_get_them() {
     std::fs::hard_link(env!("CARGO_BIN_EXE_kontiki"), &binary).expect("linked");
     std::fs::create_dir(&path).expect("created");
     let run = |args: &[&str]| {
-        let output = Command::new(&binary).args(args).env("PATH", &path).output().expect("runs");
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        (output.status.code(), stdout(&output), stderr)
+        let ran = run_to_end(command(&binary).args(args).env("PATH", &path));
+        (ran.code, ran.stdout, ran.stderr)
     };
     for (command, package) in [("bench", "benches/store"), ("torture", "tests/torture")] {
         let (code, _, stderr) = run(&[command]);

@@ -19,21 +19,27 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &["kontiki-core", "kontiki-driver", "kontiki-storage", "kontiki-grpc", "kontiki-tls"],
     ),
     ("kontiki-testkit", &["kontiki", "kontiki-core", "kontiki-driver", "kontiki-storage"]),
+    ("kontiki-harness", &[]),
     ("kontiki-benchkit", &["kontiki-core"]),
     ("kontiki-bench", &["kontiki-client", "kontiki-server"]),
     ("kontiki-client", &["kontiki-tls"]),
     ("kontiki-server", &["kontiki", "kontiki-client", "kontiki-tls"]),
-    ("kontiki-torture", &["kontiki-client", "kontiki-server", "kontiki-testkit"]),
+    (
+        "kontiki-torture",
+        &["kontiki-client", "kontiki-harness", "kontiki-server", "kontiki-testkit"],
+    ),
     ("kontiki-examples", &[]),
     ("kontiki-service-tests", &["kontiki"]),
     ("kv", &["kontiki"]),
 ];
 
-/// Additional workspace crates that a crate's tests and benchmarks may depend on.
+/// Additional workspace crates that a crate's tests and benchmarks may depend on. All may use
+/// `kontiki-harness`.
 const TEST_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki", &["kontiki-testkit", "kontiki-benchkit"]),
+    ("kontiki-storage", &["kontiki-testkit"]),
     ("kontiki-grpc", &["kontiki-testkit"]),
-    ("kontiki-client", &["kontiki-client"]),
+    ("kontiki-client", &["kontiki-client", "kontiki-server", "kontiki-torture"]),
     ("kontiki-server", &["kontiki-testkit"]),
     (
         "kontiki-examples",
@@ -88,7 +94,8 @@ fn crates_depend_only_on_lower_layers() {
         for dependency in &package.dependencies {
             let target = dependency.name.as_str();
             let is_test_dependency = dependency.kind == DependencyKind::Development
-                && for_tests.get(name).is_some_and(|targets| targets.contains(&target));
+                && (target == "kontiki-harness"
+                    || for_tests.get(name).is_some_and(|targets| targets.contains(&target)));
             if workspace.contains(target) && !allowed.contains(&target) && !is_test_dependency {
                 wrong.push(format!("{name} must not depend on {target}"));
             }

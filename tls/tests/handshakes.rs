@@ -4,28 +4,15 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use kontiki_harness::certificates::rcgen::date_time_ymd;
+use kontiki_harness::certificates::{Issuer, set_names};
 use kontiki_tls::{
     Acceptor, Authority, ClientTls, Connector, Identity, PeerCertificate, Pem, Protocol, ServerTls,
-};
-use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationList,
-    CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa, KeyIdMethod, KeyPair,
-    KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
 /// Longer than the interval at which files are checked.
 const UNTIL_RELOADED: Duration = Duration::from_millis(1100);
-
-type Issuer = CertifiedIssuer<'static, KeyPair>;
-
-fn issuer(name: &str) -> Issuer {
-    let mut params = CertificateParams::new(Vec::new()).expect("valid names");
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("signed")
-}
 
 /// Writes a certificate for `name`, with `serial` as its serial number.
 fn write(dir: &Path, issuer: &Issuer, name: &str, serial: u64) -> Identity {
@@ -34,15 +21,14 @@ fn write(dir: &Path, issuer: &Issuer, name: &str, serial: u64) -> Identity {
 
 /// Writes a certificate that is valid until this year.
 fn write_until(year: i32, dir: &Path, issuer: &Issuer, name: &str, serial: u64) -> Identity {
-    let mut params = CertificateParams::new(vec![name.to_owned()]).expect("a valid name");
-    params.serial_number = Some(SerialNumber::from(serial));
-    params.not_after = date_time_ymd(year, 1, 1);
-    params.distinguished_name.push(DnType::CommonName, format!("CN of {name}"));
-    let key = KeyPair::generate().expect("a key");
-    let certificate = params.signed_by(&key, issuer).expect("signed");
+    let [certificate, key] = issuer.issue(|params| {
+        set_names(params, &format!("CN of {name}"), &[name]);
+        params.serial_number = Some(serial.into());
+        params.not_after = date_time_ymd(year, 1, 1);
+    });
     let (path, key_path) = (dir.join(format!("{name}.crt")), dir.join(format!("{name}.key")));
-    fs::write(&path, certificate.pem()).expect("written");
-    fs::write(&key_path, key.serialize_pem()).expect("written");
+    fs::write(&path, certificate).expect("written");
+    fs::write(&key_path, key).expect("written");
     Identity { certificate: Pem::file(path), key: Pem::file(key_path) }
 }
 
@@ -64,7 +50,7 @@ fn connector(issuer: &Issuer, identity: Option<Identity>) -> Connector {
 #[tokio::test]
 async fn names_are_read_from_the_certificate() {
     let dir = tempfile::tempdir().expect("a directory");
-    let issuer = issuer("ours");
+    let issuer = Issuer::new("ours");
     let user = Some(write(dir.path(), &issuer, "user", 2));
     let acceptor = acceptor(write(dir.path(), &issuer, "node", 1), Some(authority(&issuer)));
     let (client, server) = duplex(1 << 14);
@@ -103,7 +89,7 @@ async fn connect(acceptor: &Acceptor, connector: &Connector) -> Result<(), Strin
 #[tokio::test]
 async fn both_sides_check_the_other_certificate() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (ours, theirs) = (issuer("ours"), issuer("theirs"));
+    let (ours, theirs) = (Issuer::new("ours"), Issuer::new("theirs"));
     let node = write(dir.path(), &ours, "node", 1);
     let user = write(dir.path(), &ours, "user", 2);
     let stranger = write(dir.path(), &theirs, "stranger", 3);
@@ -130,7 +116,7 @@ async fn both_sides_check_the_other_certificate() {
 #[tokio::test]
 async fn changed_files_are_used_and_invalid_ones_are_not() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (old, new) = (issuer("old"), issuer("new"));
+    let (old, new) = (Issuer::new("old"), Issuer::new("new"));
     let node = write(dir.path(), &old, "node", 1);
     let acceptor = acceptor(node, None);
     let (trusts_old, trusts_new) = (connector(&old, None), connector(&new, None));
@@ -146,32 +132,13 @@ async fn changed_files_are_used_and_invalid_ones_are_not() {
     connect(&acceptor, &trusts_new).await.expect("the last valid certificate");
 }
 
-/// Returns a list that revokes the certificates with these serial numbers.
-fn revoke(issuer: &Issuer, serials: &[u64]) -> CertificateRevocationList {
-    let revoked = serials.iter().map(|&serial| RevokedCertParams {
-        serial_number: SerialNumber::from(serial),
-        revocation_time: date_time_ymd(2024, 1, 1),
-        reason_code: None,
-        invalidity_date: None,
-    });
-    let params = CertificateRevocationListParams {
-        this_update: date_time_ymd(2024, 1, 1),
-        next_update: date_time_ymd(2124, 1, 1),
-        crl_number: SerialNumber::from(1),
-        issuing_distribution_point: None,
-        revoked_certs: revoked.collect(),
-        key_identifier_method: KeyIdMethod::Sha256,
-    };
-    params.signed_by(issuer).expect("signed")
-}
-
 #[tokio::test]
 async fn revoked_certificates_are_refused_once_the_list_has_changed() {
     let dir = tempfile::tempdir().expect("a directory");
-    let issuer = issuer("ours");
+    let issuer = Issuer::new("ours");
     let file = dir.path().join("crl.pem");
     // One list in each of the two formats.
-    fs::write(&file, revoke(&issuer, &[7]).der()).expect("written");
+    fs::write(&file, issuer.revocations(&[7]).der()).expect("written");
     let revocations = Some(Pem::file(&file));
     let node = write(dir.path(), &issuer, "node", 1);
     let user = write(dir.path(), &issuer, "user", 2);
@@ -179,7 +146,7 @@ async fn revoked_certificates_are_refused_once_the_list_has_changed() {
     let connector = connector(&issuer, Some(user));
     connect(&acceptor, &connector).await.expect("not revoked");
 
-    fs::write(&file, revoke(&issuer, &[7, 2]).pem().expect("encoded")).expect("written");
+    fs::write(&file, issuer.revoke(&[7, 2])).expect("written");
     tokio::time::sleep(UNTIL_RELOADED).await;
     let error = connect(&acceptor, &connector).await.expect_err("revoked");
     assert!(error.contains("Revoked"), "{error}");
@@ -190,7 +157,7 @@ async fn revoked_certificates_are_refused_once_the_list_has_changed() {
 #[tokio::test]
 async fn a_list_applies_to_the_certificates_of_its_own_key() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (old, new) = (issuer("same name"), issuer("same name"));
+    let (old, new) = (Issuer::new("same name"), Issuer::new("same name"));
     let other = tempfile::tempdir().expect("a directory");
     let certificates = [
         ("old 2", write(dir.path(), &old, "node", 2)),
@@ -205,11 +172,11 @@ async fn a_list_applies_to_the_certificates_of_its_own_key() {
         (vec![&new, &old], vec![(&new, 3), (&old, 2)], vec!["old 2", "new 3"]),
         (vec![&old, &new], vec![(&old, 3), (&new, 2)], vec!["new 2"]),
     ] {
-        let pem = |(issuer, serial): &(&Issuer, u64)| revoke(issuer, &[*serial]).pem();
-        let lists: Result<String, _> = lists.iter().map(pem).collect();
+        let lists: String =
+            lists.iter().map(|(issuer, serial)| issuer.revoke(&[*serial])).collect();
         let trusted = Authority {
             certificates: Pem::text(authorities.iter().map(|it| it.pem()).collect::<String>()),
-            revocations: Some(Pem::text(lists.expect("encoded"))),
+            revocations: Some(Pem::text(lists)),
         };
         let server = acceptor(node.clone(), Some(trusted.clone()));
         for (name, identity) in &certificates {
@@ -242,7 +209,7 @@ async fn a_list_applies_to_the_certificates_of_its_own_key() {
 #[test]
 fn invalid_settings_name_the_file() {
     let dir = tempfile::tempdir().expect("a directory");
-    let issuer = issuer("ours");
+    let issuer = Issuer::new("ours");
     let (node, other) = (write(dir.path(), &issuer, "node", 1), write(dir.path(), &issuer, "o", 2));
     let missing = Identity { certificate: Pem::file(dir.path().join("none")), ..node.clone() };
     let swapped = Identity { certificate: node.key.clone(), key: node.key.clone() };

@@ -1,17 +1,22 @@
 //! Tests of the `kontiki-bench` command, with small loads.
 
-use std::process::{Command, Output, Stdio};
 use std::sync::Mutex;
 
+use kontiki_harness::{Ran, command};
 use serde_json::Value;
 
-fn bench(args: &[&str]) -> Output {
+fn bench(args: &[&str]) -> Ran {
     // A benchmark in a debug build needs the machine for itself.
     static MACHINE: Mutex<()> = Mutex::new(());
     let _machine = MACHINE.lock();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki-bench"));
-    command.args(args).env_remove("KONTIKI_ENDPOINTS").stdin(Stdio::null());
-    command.output().expect("the binary runs")
+    let output = command(env!("CARGO_BIN_EXE_kontiki-bench")).args(args).output();
+    output.expect("the binary runs").into()
+}
+
+/// Runs a benchmark of Kontiki alone, and returns its result.
+fn measure(command: &[&str], sizes: &[&str]) -> Value {
+    let ran = bench(&[command, &["--systems=kontiki", "--json"], sizes].concat());
+    serde_json::from_str::<Value>(&ran.succeeded()).expect("it is JSON")[0].take()
 }
 
 /// Leases cannot be renewed without a leader. None may expire in the meantime.
@@ -20,11 +25,7 @@ fn bench(args: &[&str]) -> Output {
 fn no_session_is_lost_when_the_leader_is_killed() {
     // The TTL leaves time for an election on a busy machine.
     let small = ["--sessions=40", "--ttl=12", "--clients=3", "--steady=5", "--after=20"];
-    let output = bench(&[&["sessions", "--systems=kontiki", "--json"], &small[..]].concat());
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{stderr}");
-    let results: Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
-    let result = &results[0];
+    let result = measure(&["sessions"], &small);
     for (count, expected) in [("sessions", 40), ("lost", 0), ("keys_gone", 0)] {
         assert_eq!(result[count], expected, "{result:#}");
     }
@@ -47,12 +48,7 @@ fn a_single_node_is_measured_without_a_new_member() {
 }
 
 fn check_maintenance(command: &[&str], expected_phases: usize) {
-    let small = ["--gigabytes=0.02", "--duration=1", "--systems=kontiki", "--json"];
-    let output = bench(&[command, &small[..]].concat());
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{stderr}");
-    let results: Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
-    let result = &results[0];
+    let result = measure(command, &["--gigabytes=0.02", "--duration=1"]);
     assert_eq!(result["keys"], 4000, "{result:#}");
     let phases = result["phases"].as_array().expect("a list");
     assert_eq!(phases.len(), expected_phases, "{result:#}");
@@ -66,15 +62,13 @@ fn check_maintenance(command: &[&str], expected_phases: usize) {
 #[ignore = "slow"]
 fn the_comparison_measures_each_outage_of_the_leader() {
     let small = ["--duration=0.2", "--warmup=0.1", "--key-space=10", "--outages=1"];
-    let output = bench(&[&["compare", "--systems=kontiki", "--json"], &small[..]].concat());
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let results: Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
-    let gaps = results[0]["gaps"].as_array().expect("a list");
+    let result = measure(&["compare"], &small);
+    let gaps = result["gaps"].as_array().expect("a list");
     let outages: Vec<_> = gaps.iter().map(|gap| &gap["outage"]).collect();
     assert_eq!(outages, ["killed", "terminated", "frozen"]);
     // Followers wait half a second for a silent leader, so no writer can see a much shorter gap.
     for writers in ["fixed_rate_ms", "sequential_ms"] {
-        assert!(gaps[2][writers].as_f64() > Some(300.0), "{results:#}");
+        assert!(gaps[2][writers].as_f64() > Some(300.0), "{result:#}");
     }
 }
 
@@ -90,9 +84,6 @@ fn rejects_invalid_arguments_with_a_reason() {
         (&["scale", "--gigabytes=900000"], "this needs 5400003.2 GB of disk space"),
         (&["get", "--endpoints=nowhere"], "the port is missing"),
     ] {
-        let output = bench(args);
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{args:?}: {stderr}");
-        assert!(stderr.contains(expected), "{args:?}: {stderr}");
+        bench(args).failed(2, expected);
     }
 }

@@ -1,14 +1,15 @@
 //! Failover and retries: the rules in the crate documentation.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kontiki_client::ClientError;
 use kontiki_client::proto::etcdserverpb::{Compare, PutRequest, RangeRequest, TxnRequest};
+use kontiki_harness::proxy::Proxy;
 use tonic::{Code, Status};
 
 use crate::fake::{Answer, Fake, RENEWAL_DELAY};
-use crate::proxy::{Proxy, silent_port};
-use crate::{Closed, PATIENCE, client, url};
+use crate::{Closed, PATIENCE, client, silent_port, url};
 
 fn create_if_absent() -> TxnRequest {
     TxnRequest::when([Compare::create_revision("key", 0)]).then(PutRequest::new("key", "mine"))
@@ -24,13 +25,13 @@ fn unavailable() -> Answer {
 async fn a_transaction_with_a_lost_response_is_unknown_and_not_resent() {
     let (fake, port) = Fake::start(Answer::Never).await;
     let (other, other_port) = Fake::start(Answer::Good).await;
-    let proxy = Proxy::to(port).await;
-    fake.answer(Answer::Disconnect(proxy.disconnector()));
-    let client = client(&[proxy.port, other_port], PATIENCE);
+    let proxy = Arc::new(Proxy::to(port).await);
+    fake.answer(Answer::Disconnect(Arc::clone(&proxy)));
+    let client = client(&[proxy.port(), other_port], PATIENCE);
 
     let error = client.txn(create_if_absent()).await.expect_err("the response is lost");
     assert!(
-        matches!(&error, ClientError::Unknown { endpoint, .. } if *endpoint == url(proxy.port)),
+        matches!(&error, ClientError::Unknown { endpoint, .. } if *endpoint == url(proxy.port())),
         "{error}"
     );
     assert!(!error.was_not_executed());
@@ -45,10 +46,10 @@ async fn a_transaction_with_a_lost_response_is_unknown_and_not_resent() {
 async fn a_read_with_a_lost_response_is_sent_to_the_next_endpoint() {
     let (fake, port) = Fake::start(Answer::Never).await;
     let (other, other_port) = Fake::start(Answer::Good).await;
-    let proxy = Proxy::to(port).await;
-    fake.answer(Answer::Disconnect(proxy.disconnector()));
+    let proxy = Arc::new(Proxy::to(port).await);
+    fake.answer(Answer::Disconnect(Arc::clone(&proxy)));
 
-    client(&[proxy.port, other_port], PATIENCE).get("key").await.expect("a response");
+    client(&[proxy.port(), other_port], PATIENCE).get("key").await.expect("a response");
     assert_eq!((fake.seen(), other.seen()), ((1, 0), (1, 0)));
 }
 
@@ -66,10 +67,9 @@ async fn a_connection_that_closed_between_calls_neither_repeats_nor_loses_writes
     let (first, first_port) = Fake::start(Answer::Good).await;
     let (second, second_port) = Fake::start(Answer::Good).await;
     let proxy = Proxy::to(first_port).await;
-    let client = client(&[proxy.port, second_port], PATIENCE);
+    let client = client(&[proxy.port(), second_port], PATIENCE);
     client.put(PutRequest::new("key", "1")).await.expect("written");
-    proxy.disconnect();
-    drop(proxy); // The port refuses connections from now on.
+    drop(proxy); // The connection closes, and the port refuses new ones.
 
     // The client may notice the closed connection before or after it sends the first request.
     let mut unknown = 0;

@@ -17,7 +17,8 @@ use kontiki_client::proto::etcdserverpb::{
     PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
     WatchRequest, WatchResponse,
 };
-use tokio::sync::{mpsc, watch};
+use kontiki_harness::proxy::Proxy;
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Pending, StreamExt};
 use tonic::transport::Server;
@@ -32,7 +33,7 @@ pub(crate) enum Answer {
     Late(Duration),
     Refuse(Status),
     /// Closes all connections of a proxy instead of answering.
-    Disconnect(Arc<watch::Sender<u64>>),
+    Disconnect(Arc<Proxy>),
     Never,
 }
 
@@ -101,8 +102,8 @@ impl Fake {
                 Ok(Response::new(T::default()))
             }
             Answer::Refuse(status) => Err(status),
-            Answer::Disconnect(disconnector) => {
-                disconnector.send_modify(|count| *count += 1);
+            Answer::Disconnect(proxy) => {
+                proxy.disconnect();
                 std::future::pending().await
             }
             Answer::Never => std::future::pending().await,

@@ -9,6 +9,7 @@ use kontiki_client::proto::etcdserverpb::{
     PutRequest, WatchCreateRequest,
 };
 use kontiki_client::{Client, ClientError, Options, Timeouts, User};
+use kontiki_harness::until;
 
 use crate::etcd::Etcd;
 use crate::{PATIENCE, url};
@@ -56,11 +57,9 @@ async fn logs_in_again_when_the_token_is_refused() {
     for client in [&writer, &watcher] {
         client.get("key").await.expect("logged in");
     }
-    etcd.kill(0).await;
-    etcd.run(0);
-    while client(port, "secret").get("key").await.is_err() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    etcd.nodes[0].kill();
+    etcd.nodes[0].start();
+    until("etcd serves again", async || client(port, "secret").get("key").await.ok()).await;
     // This call needs no token. It replaces the broken connection.
     writer.status().await.expect("connected again");
     writer.put(PutRequest::new("key", "2")).await.expect("written once, with a new token");

@@ -1,14 +1,13 @@
-//! Tests of the client against faulty servers, and against etcd if it is installed.
+//! Tests of the client against faulty servers, and against etcd if it is installed or
+//! `KONTIKI_ETCD` names it.
 //!
 //! - `fake`: a server in this process that counts requests;
-//! - `proxy`: a proxy that delays, stops and closes connections, and a port that never answers;
 //! - `etcd`: a real etcd cluster.
 
 mod etcd;
 mod failures;
 mod fake;
 mod login;
-mod proxy;
 mod silence;
 mod verbs;
 mod watches;
@@ -16,7 +15,7 @@ mod watches;
 use std::time::Duration;
 
 use kontiki_client::{Client, ClientUrl, HttpUrl, Timeouts};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpListener, TcpSocket};
 
 /// Time limit for anything that must happen. Generous, for slow machines.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -43,4 +42,17 @@ impl Closed {
         let port = socket.local_addr().expect("the socket is bound").port();
         Self { port, _socket: socket }
     }
+}
+
+/// Returns a port that accepts connections and never answers.
+async fn silent_port() -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let port = listener.local_addr().expect("bound").port();
+    tokio::spawn(async move {
+        let mut connections = Vec::new();
+        while let Ok((connection, _)) = listener.accept().await {
+            connections.push(connection);
+        }
+    });
+    port
 }

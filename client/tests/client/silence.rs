@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use kontiki_client::ClientError;
 use kontiki_client::proto::etcdserverpb::{PutRequest, WatchCreateRequest};
+use kontiki_harness::proxy::Proxy;
 use tonic::Status;
 use tonic::transport::Server;
 
 use crate::fake::{Answer, Fake};
-use crate::proxy::Proxy;
 use crate::watches::{created, events, next};
 use crate::{PATIENCE, client, url};
 
@@ -25,13 +25,13 @@ async fn calls_and_watches_leave_a_server_that_has_fallen_silent() {
     let (first, first_port) = Fake::start(Answer::Good).await;
     let (second, second_port) = Fake::start(Answer::Good).await;
     let proxy = Proxy::to(first_port).await;
-    let client = client(&[proxy.port, second_port], PATIENCE);
+    let client = client(&[proxy.port(), second_port], PATIENCE);
     let script = first.expect_watch();
     script.try_send(Ok(created(4))).expect("capacity");
     let mut watcher = client.watch(WatchCreateRequest::key("key")).await.expect("open");
     client.get("key").await.expect("a response");
 
-    proxy.stop();
+    proxy.hold();
     let script = second.expect_watch();
     script.try_send(Ok(created(5))).expect("capacity");
     script.try_send(Ok(events(&[5]))).expect("capacity");
@@ -40,7 +40,7 @@ async fn calls_and_watches_leave_a_server_that_has_fallen_silent() {
     read.expect("the second server answers");
     let error = write.expect_err("the write may have been executed");
     assert!(
-        matches!(&error, ClientError::Unknown { endpoint, .. } if *endpoint == url(proxy.port)),
+        matches!(&error, ClientError::Unknown { endpoint, .. } if *endpoint == url(proxy.port())),
         "{error}"
     );
     assert!(error.to_string().contains("the server does not answer"), "{error}");
@@ -81,7 +81,7 @@ async fn a_distant_server_is_not_left() {
     let (_other, other_port) = Fake::start(Answer::Good).await;
     let proxy = Proxy::to(port).await;
     proxy.slow_down(Duration::from_millis(400));
-    let client = client(&[proxy.port, other_port], PATIENCE);
+    let client = client(&[proxy.port(), other_port], PATIENCE);
     client.put(put()).await.expect("written");
     assert_eq!(fake.seen(), (0, 1));
 }
@@ -93,7 +93,7 @@ async fn a_server_behind_a_slow_line_is_not_left() {
     let (_other, other_port) = Fake::start(Answer::Good).await;
     let proxy = Proxy::to(port).await;
     proxy.slow_down(Duration::from_millis(100));
-    let client = client(&[proxy.port, other_port], PATIENCE);
+    let client = client(&[proxy.port(), other_port], PATIENCE);
     client.put(PutRequest::new("key", vec![0; 1 << 20])).await.expect("written");
     assert_eq!(fake.seen(), (0, 1));
 }
@@ -104,7 +104,7 @@ async fn a_server_that_becomes_busy_is_not_left() {
     let (fake, port) = Fake::start(Answer::Good).await;
     let (_other, other_port) = Fake::start(Answer::Good).await;
     let proxy = Proxy::to(port).await;
-    let client = client(&[proxy.port, other_port], PATIENCE);
+    let client = client(&[proxy.port(), other_port], PATIENCE);
     let round_trips_ms = [0, 150, 300, 400, 500, 600];
     for round_trip_ms in round_trips_ms {
         proxy.slow_down(Duration::from_millis(round_trip_ms));
@@ -117,7 +117,7 @@ async fn a_server_that_becomes_busy_is_not_left() {
 async fn the_only_server_is_not_left() {
     let (_fake, port) = Fake::start(Answer::Good).await;
     let proxy = Proxy::to(port).await;
-    let client = client(&[proxy.port], PATIENCE);
+    let client = client(&[proxy.port()], PATIENCE);
     client.put(put()).await.expect("written");
     proxy.slow_down(Duration::from_secs(2));
     client.put(put()).await.expect("the answer arrives at last");

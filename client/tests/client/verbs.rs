@@ -120,7 +120,7 @@ async fn members_and_leader_transfer_against_etcd() {
     }
     assert!(transferred, "no endpoint is the leader's");
 
-    etcd.kill(0).await;
+    etcd.nodes[0].kill();
     let statuses = client.with_command_timeout(Duration::from_secs(10)).statuses().await;
     let answered: Vec<bool> = statuses.iter().map(|(_, status)| status.is_ok()).collect();
     assert_eq!(answered, [false, true, true]);

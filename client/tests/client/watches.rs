@@ -8,11 +8,11 @@ use kontiki_client::proto::etcdserverpb::{
 };
 use kontiki_client::proto::mvccpb::{Event, KeyValue};
 use kontiki_client::{ClientError, WatchError, Watcher};
+use kontiki_harness::proxy::Proxy;
 use tonic::Status;
 
 use crate::etcd::Etcd;
 use crate::fake::{Answer, Fake};
-use crate::proxy::Proxy;
 use crate::{PATIENCE, client};
 
 fn header(revision: i64) -> Option<ResponseHeader> {
@@ -160,9 +160,14 @@ async fn a_watch_neither_misses_nor_repeats_events_when_connections_break() {
     const WRITES: usize = 1500;
     let Some(etcd) = Etcd::start(1).await else { return };
     let proxy = Proxy::to(etcd.ports[0]).await;
-    let watching = client(&[proxy.port], PATIENCE);
+    let watching = client(&[proxy.port()], PATIENCE);
     let mut watcher = watching.watch(WatchCreateRequest::prefix("w/")).await.expect("open");
-    let disconnects = proxy.disconnect_every(Duration::from_millis(130));
+    let disconnects = tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_millis(130)).await;
+            proxy.disconnect();
+        }
+    });
     let writer = tokio::spawn(write(client(&etcd.ports, PATIENCE), WRITES));
     let mut seen = Vec::new();
     while seen.len() < WRITES {
@@ -182,14 +187,14 @@ async fn a_watch_survives_the_failure_of_each_member() {
     let (mut seen, mut written) = (Vec::new(), Vec::new());
     for node in 0..3 {
         // The watch uses the first endpoint, then the next: always the member that is killed.
-        etcd.kill(node).await;
+        etcd.nodes[node].kill();
         etcd.wait_until_writable().await;
         let alive = [etcd.ports[(node + 1) % 3]];
         written.extend(write(client(&alive, PATIENCE), 20).await);
         while seen.len() < written.len() {
             seen.extend(next(&mut watcher).await.expect("events"));
         }
-        etcd.run(node);
+        etcd.nodes[node].start();
         etcd.wait_until_writable().await;
     }
     assert_eq!(seen, written);

@@ -1,18 +1,17 @@
 //! Tests a network that drops all packets silently, simulated by a proxy.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::proxy::Proxy;
 use crate::common::{Node, append, heartbeat, identity, listen, receive};
 use kontiki_grpc::{Config, PeerStats};
+use kontiki_harness::proxy::Proxy;
 
-async fn through_proxy(config: Config) -> (Node, Node, Arc<Proxy>) {
+async fn through_proxy(config: Config) -> (Node, Node, Proxy) {
     let ((own, own_address), (listener, address)) = (listen().await, listen().await);
-    let (proxy, front) = Proxy::start(address).await;
+    let proxy = Proxy::start(address).await;
     let b = Node::start(identity(2), config.clone(), &[(1, own_address)]);
     b.serve(listener);
-    let a = Node::start(identity(1), config, &[(2, front)]);
+    let a = Node::start(identity(1), config, &[(2, proxy.address())]);
     a.serve(own);
     a.until(2, "connection", |peer| peer.connected).await;
     (a, b, proxy)

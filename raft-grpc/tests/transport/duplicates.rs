@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::common::proxy::Proxy;
 use crate::common::{Node, Serving, heartbeat, id, identity, listen, listen_at, receive};
 use kontiki_grpc::{Config, PeerEvent, Refused};
+use kontiki_harness::proxy::Proxy;
 use tokio::net::TcpListener;
 
 /// Returns a configuration in which only the handshake can detect a dead process, because the
@@ -89,8 +89,8 @@ async fn accepts_a_restarted_node() {
 async fn accepts_a_restarted_node_whose_old_streams_look_open() {
     let (mut host, address, own) = host().await;
     let own_address = own.local_addr().expect("bound");
-    let (proxy, front) = Proxy::start(address).await;
-    let before = Node::start(identity(1), config(), &[(2, front)]);
+    let proxy = Proxy::start(address).await;
+    let before = Node::start(identity(1), config(), &[(2, proxy.address())]);
     let serving = before.serve(own);
     before.until(2, "connection", |peer| peer.connected).await;
     proxy.silence_all();

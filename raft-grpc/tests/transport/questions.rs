@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use kontiki_grpc::{Config, QuestionError};
+use kontiki_harness::certificates::Issuer;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::common::certificates::{Issuer, uri};
+use crate::common::certificates::{NodeIssuer, uri};
 use crate::common::{Node, Serving, TIMEOUT, id, identity, listen, listen_at, pair};
 
 /// Lets a node answer with the id of the sender and the question.

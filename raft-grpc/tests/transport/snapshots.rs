@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::common::proxy::Proxy;
 use crate::common::store::{Source, Store, snapshot};
 use crate::common::{Node, Serving, TIMEOUT, heartbeat, id, identity, listen, listen_at, receive};
 use kontiki_core::{NodeId, Snapshot, Term};
 use kontiki_grpc::{Config, PeerEvent, SnapshotSendError as Failed, SnapshotSending};
+use kontiki_harness::proxy::Proxy;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
@@ -127,12 +127,12 @@ async fn a_blocked_disk_does_not_delay_heartbeats() {
 async fn a_transfer_resumes_after_a_broken_connection() {
     let store = Store::slow(Duration::from_millis(3));
     let ((listener, address), (own, own_address)) = (listen().await, listen().await);
-    let (proxy, front) = Proxy::start(address).await;
+    let proxy = Proxy::start(address).await;
     let config = Config::for_timing(Duration::from_millis(80), Duration::from_millis(800));
     let shared = Arc::new(store.clone());
     let follower = Node::with_store(identity(2), config.clone(), &[(1, own_address)], shared);
     follower.serve(listener);
-    let leader = Node::start(identity(1), config, &[(2, front)]);
+    let leader = Node::start(identity(1), config, &[(2, proxy.address())]);
     leader.serve(own);
     let len = 60 * CHUNK;
     let sending = send(&leader, Source::new(90, len));

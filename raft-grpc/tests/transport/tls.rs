@@ -3,16 +3,18 @@
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::certificates::{Issuer, address, common_name, uri};
+use crate::common::certificates::{NodeIssuer, address, uri};
 use crate::common::store::{Source, Store, snapshot};
 use crate::common::{Node, TIMEOUT, heartbeat, host, id, identity, listen, listen_on, receive};
 use kontiki_core::{Index, Membership, Term};
 use kontiki_grpc::kontiki_tls::{Authority, ClientTls, Connector, Pem};
 use kontiki_grpc::{AllowedNames, Config, DiscoverError, Identity, PeerStats, PeerTls, discover};
-use rcgen::{SanType, date_time_ymd};
+use kontiki_harness::certificates::rcgen::{SanType, date_time_ymd};
+use kontiki_harness::certificates::{Issuer, set_names};
+use kontiki_harness::proxy::Proxy;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -155,7 +157,7 @@ async fn names_can_be_restricted_further() {
     let named = |node, name| {
         issuer.config(issuer.issue(|params| {
             params.subject_alt_names = vec![uri(node)];
-            common_name(params, name);
+            set_names(params, name, &[]);
         }))
     };
     let (one, mut two) = (named(1, "one"), named(2, "two"));
@@ -231,30 +233,11 @@ async fn a_replayed_handshake_opens_no_stream() {
     let issuer = Issuer::new("ours");
     let (own, own_address) = listen().await;
     let (called, address) = called(issuer.config(issuer.node(2)), own_address).await;
-    let (listener, tapped) = listen().await;
-    let recording = Arc::new(Mutex::new(Vec::new()));
-    let tap = Arc::clone(&recording);
-    tokio::spawn(async move {
-        while let Ok((near, _)) = listener.accept().await {
-            let far = TcpStream::connect(address).await.expect("the server listens");
-            let ((mut near_in, mut near_out), (mut far_in, mut far_out)) =
-                (near.into_split(), far.into_split());
-            tokio::spawn(async move { tokio::io::copy(&mut far_in, &mut near_out).await });
-            let (tap, at) = (Arc::clone(&tap), tap.lock().expect("unlocked").len());
-            tap.lock().expect("unlocked").push(Vec::new());
-            tokio::spawn(async move {
-                let mut buffer = vec![0; 64 << 10];
-                while let Ok(count @ 1..) = near_in.read(&mut buffer).await {
-                    tap.lock().expect("unlocked")[at].extend_from_slice(&buffer[..count]);
-                    far_out.write_all(&buffer[..count]).await.expect("forwarded");
-                }
-            });
-        }
-    });
-    let caller = Node::start(identity(1), issuer.config(issuer.node(1)), &[(2, tapped)]);
+    let tap = Proxy::start(address).await;
+    let caller = Node::start(identity(1), issuer.config(issuer.node(1)), &[(2, tap.address())]);
     caller.serve(own);
     caller.until(2, "connection", |peer| peer.connected).await;
-    let recorded = recording.lock().expect("unlocked").clone();
+    let recorded = tap.requests();
     caller.transport.shutdown();
     called.until(1, "end of the streams", |peer| !peer.control.reading).await;
 

@@ -5,7 +5,9 @@
 
 use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+
+use kontiki_harness::command;
 
 use crate::pair::{Pair, Side};
 use crate::text::difference;
@@ -163,15 +165,10 @@ pub fn compare(etcdctl: &Path, pair: &Pair) {
 
 /// Returns the output and the exit code of a command.
 fn run(etcdctl: &Path, side: &Side, (arguments, input): Step) -> String {
-    let mut command = Command::new(etcdctl);
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("ETCDCTL_") {
-            command.env_remove(name);
-        }
-    }
+    let mut command = command(etcdctl);
     command
         .env("ETCDCTL_API", "3")
-        .args(["--endpoints", &side.server.place.client])
+        .args(["--endpoints", &side.server.endpoint()])
         // A trailing space produces an empty last argument.
         .args(with_ids(etcdctl, side, arguments).split(' '))
         .stdin(Stdio::piped())
@@ -195,8 +192,8 @@ fn with_ids(etcdctl: &Path, side: &Side, arguments: &str) -> String {
     if !arguments.contains("NEWEST") {
         return arguments;
     }
-    let mut list = Command::new(etcdctl);
-    list.env("ETCDCTL_API", "3").args(["--endpoints", &side.server.place.client, "member", "list"]);
+    let mut list = command(etcdctl);
+    list.env("ETCDCTL_API", "3").args(["--endpoints", &side.server.endpoint(), "member", "list"]);
     let list = list.output().expect("etcdctl runs").stdout;
     let list = String::from_utf8_lossy(&list).into_owned();
     let newest = list.lines().find(|line| line.contains("unstarted")).expect("a member was added");
@@ -205,11 +202,11 @@ fn with_ids(etcdctl: &Path, side: &Side, arguments: &str) -> String {
 
 /// Replaces all values that differ between the servers.
 fn normalize(text: &str, side: &Side) -> String {
-    let (ids, place) = (side.ids, &side.server.place);
+    let (ids, serve) = (side.ids, &side.server.node.serve);
     let mut text = text.to_owned();
     for (own, name) in [
-        (place.client.clone(), "CLIENT"),
-        (place.peer.clone(), "PEER"),
+        (serve.endpoint(), "CLIENT"),
+        (format!("{}:{}", serve.host, serve.peer_port), "PEER"),
         (format!("{:x}", ids.member), "MEMBER"),
         // Use numbers, so that JSON stays valid.
         (ids.member.to_string(), "1"),

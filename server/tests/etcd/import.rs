@@ -1,8 +1,6 @@
 //! `kontiki import` and `kontiki snapshot restore`: a copy of etcd continues where etcd is.
 
-use std::ffi::OsString;
-use std::process::Command;
-
+use kontiki_harness::{Serve, command, run_to_end};
 use kontiki_server::proto::etcdserverpb::{AuthStatusRequest, PutRequest};
 
 use crate::call::Metadata;
@@ -11,7 +9,7 @@ use crate::cases::random;
 use crate::lease_call::LeaseCall::{Grant, Leases, TimeToLive};
 use crate::pair::Pair;
 use crate::requests::put;
-use crate::server::{Place, Server, kontiki};
+use crate::server::{Server, kontiki};
 
 /// Longer than any test.
 const LONG: i64 = 100_000;
@@ -27,7 +25,7 @@ pub async fn compare(mut pair: Pair) {
     auth::enable(&mut pair).await;
     let newest = pair.revision;
     let etcd = pair.into_etcd();
-    let copy = Server::start("kontiki", |place| copy(&etcd.place, place)).await;
+    let copy = Server::start("kontiki", kontiki(), |serve| copy(&etcd, serve)).await;
 
     // The old password works.
     let mut pair = Pair::with_user(etcd, copy, Some(("root", SECRET))).await;
@@ -46,31 +44,18 @@ pub async fn compare(mut pair: Pair) {
     pair.assert_equal();
 }
 
-/// Imports an etcd, and returns the command that starts the copy at `place`.
-fn copy(etcd: &Place, place: &Place) -> Command {
-    let file = place.data.with_extension("backup").into_os_string();
-    let mut import = vec!["import".into(), file.clone()];
-    import.push(format!("--endpoints={}", etcd.client).into());
-    import.push(format!("--user=root:{SECRET}").into());
-    let text = run(&import);
+/// Imports an etcd, and restores the copy in the data directory of `serve`.
+fn copy(etcd: &Server, serve: &Serve) {
+    let file = serve.data_dir.with_extension("backup");
+    let mut import = command(serve.program.path());
+    import.arg("import").arg(&file).arg(format!("--endpoints={}", etcd.endpoint()));
+    import.arg(format!("--user=root:{SECRET}"));
+    let text = run_to_end(&mut import).succeeded();
     assert!(text.contains("The hash of the copy is that of etcd."), "{text}");
     // A second import replaces the file.
-    run(&import);
-    let peer = format!("http://{}", place.peer);
-    let mut restore = vec!["snapshot".into(), "restore".into(), file, "--data-dir".into()];
-    restore.push(place.data.clone().into());
-    restore.push("--name=node".into());
-    restore.push(format!("--initial-cluster=node={peer}").into());
-    restore.push(format!("--initial-advertise-peer-urls={peer}").into());
-    run(&restore);
-    kontiki(place)
-}
-
-/// Runs a command of `kontiki`, and returns its output.
-fn run(args: &[OsString]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_kontiki")).args(args).output();
-    let output = output.expect("the binary runs");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{args:?}: {errors}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    run_to_end(&mut import).succeeded();
+    let mut restore = command(serve.program.path());
+    restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&serve.data_dir);
+    restore.args(["--name", &serve.name, "--initial-cluster", &serve.members]);
+    run_to_end(restore.args(["--initial-advertise-peer-urls", &serve.peer_url()])).succeeded();
 }

@@ -28,12 +28,6 @@ mod web;
 use pair::Pair;
 use server::{Etcd, Server};
 
-/// Runs a future to completion on this thread.
-fn block_on(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(test);
-}
-
 /// Starts both servers with empty data. Prints a message and returns `None` if there is no etcd.
 async fn start() -> Option<(Etcd, Pair)> {
     let etcd = match Etcd::find() {
@@ -43,38 +37,32 @@ async fn start() -> Option<(Etcd, Pair)> {
             return None;
         }
     };
-    let theirs = Server::start("etcd", |at| etcd.command(at)).await;
-    let ours = Server::start("kontiki", server::kontiki).await;
+    let theirs = Server::start("etcd", etcd.program(), |_| {}).await;
+    let ours = Server::start("kontiki", server::kontiki(), |_| {}).await;
     let pair = Pair::new(theirs, ours).await;
     Some((etcd, pair))
 }
 
-#[test]
+#[tokio::test]
 #[ignore = "slow"]
-fn responses_match_those_of_etcd() {
-    block_on(async {
-        let Some((_, mut pair)) = start().await else { return };
-        cases::run(&mut pair).await;
-        pair.finish();
-    });
+async fn responses_match_those_of_etcd() {
+    let Some((_, mut pair)) = start().await else { return };
+    cases::run(&mut pair).await;
+    pair.finish();
 }
 
-#[test]
-fn an_imported_copy_continues_like_etcd() {
-    block_on(async {
-        let Some((_, pair)) = start().await else { return };
-        import::compare(pair).await;
-    });
+#[tokio::test]
+async fn an_imported_copy_continues_like_etcd() {
+    let Some((_, pair)) = start().await else { return };
+    import::compare(pair).await;
 }
 
-#[test]
-fn permissions_match_those_of_etcd() {
-    block_on(async {
-        let Some((_, mut pair)) = start().await else { return };
-        cases::auth::enable(&mut pair).await;
-        cases::auth::run(&mut pair).await;
-        pair.assert_equal();
-    });
+#[tokio::test]
+async fn permissions_match_those_of_etcd() {
+    let Some((_, mut pair)) = start().await else { return };
+    cases::auth::enable(&mut pair).await;
+    cases::auth::run(&mut pair).await;
+    pair.assert_equal();
 }
 
 #[test]
@@ -92,10 +80,8 @@ fn the_tests_of_settings_know_every_flag_of_etcd() {
     }
 }
 
-#[test]
-fn etcdctl_output_matches() {
-    block_on(async {
-        let Some((etcd, pair)) = start().await else { return };
-        etcdctl::compare(&etcd.etcdctl(), &pair);
-    });
+#[tokio::test]
+async fn etcdctl_output_matches() {
+    let Some((etcd, pair)) = start().await else { return };
+    etcdctl::compare(&etcd.etcdctl(), &pair);
 }

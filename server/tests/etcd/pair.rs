@@ -87,7 +87,7 @@ impl Side {
     }
 
     async fn ask_web(&self, web: &Web) -> String {
-        web.ask(&self.server.place.client, self.ids).await
+        web.ask(&self.server.endpoint(), self.ids).await
     }
 }
 

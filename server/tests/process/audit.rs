@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio_stream::{StreamExt, once, pending};
 use tonic::Code;
 
-use crate::kit::{Cluster, run_to_end, text as text_of, until, web};
+use crate::kit::{Cluster, run_to_end, until, web};
 use crate::users::{Session, code, enable, next};
 
 /// Waits until a log has `count` lines, and returns them without their varying fields.
@@ -133,8 +133,7 @@ async fn logs_changes_and_refusals_and_reads_on_request() {
     // Logs, stores and traces have the hashes of passwords, but no passwords.
     let find = |text: &str| {
         let mut grep = Command::new("grep");
-        let found = run_to_end(grep.args(["-r", "-l", "-a", "-F", text]).arg(cluster.dir()));
-        text_of(&found.stdout)
+        run_to_end(grep.args(["-r", "-l", "-a", "-F", text]).arg(cluster.dir())).stdout
     };
     assert!(find("$argon2id$").contains("raft"), "the log has the hashes");
     assert_eq!(find("'s password"), "");

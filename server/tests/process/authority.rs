@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::kit::{Cluster, command, run_to_end, until};
+use crate::kit::{Cluster, Ran, command, run_to_end, until};
 use crate::rolling::caught_up;
 
 /// The files of each node for connections to others, with their flags.
@@ -17,8 +17,7 @@ const FILES: [(&str, &str); 4] = [
 
 /// Runs `kontiki cert` with the files in `dir/certs`.
 fn cert(dir: &Path, args: &[&str]) {
-    let output = run_to_end(command().arg("cert").args(args).current_dir(dir));
-    assert!(output.status.success(), "{output:?}");
+    run_to_end(command().arg("cert").args(args).current_dir(dir)).succeeded();
 }
 
 /// Returns a new cluster whose nodes read [`FILES`] in `NAME.certs`, and its `--initial-cluster`.
@@ -120,7 +119,7 @@ fn a_node_does_not_start_with_a_certificate_for_another_id() {
     cert(cluster.dir(), &["ca"]);
     cert(cluster.dir(), &["node", &members]);
     install_all(&cluster);
-    let (code, error) = cluster.nodes[0].serve.run_to_failure();
+    let Ran { code, stderr: error, .. } = cluster.nodes[0].serve.run_to_failure();
     assert_eq!(code, Some(2), "{error}");
     assert!(error.contains("node.crt is invalid: it is for urn:kontiki:node:"), "{error}");
     assert!(!cluster.nodes[0].serve.data_dir.join("raft").exists(), "{error}");

@@ -2,30 +2,17 @@
 //! operator.
 
 use std::path::Path;
-use std::process::Output;
 
 use crate::files::change;
-use crate::kit::{
-    Acknowledged, Client, Cluster, Load, Node, Serve, command, lost_or_duplicated, run_to_end,
-    until,
-};
+use crate::kit::{Acknowledged, Client, Cluster, Load, Serve, kontiki, lost_or_duplicated, until};
 
 const WRITERS: usize = 3;
 
-fn kontiki(args: &[&str]) -> Output {
-    run_to_end(command().args(args))
-}
-
-fn stdout(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
 /// Runs a command, checks its exit code, and returns its output.
 fn run_with_code(args: &[&str], code: i32) -> String {
-    let output = kontiki(args);
-    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{args:?}: {stderr}");
-    stdout(&output) + &stderr
+    let ran = kontiki(args);
+    assert_eq!(ran.code, Some(code), "{args:?}: {}", ran.stderr);
+    ran.stdout + &ran.stderr
 }
 
 /// ```text
@@ -170,10 +157,7 @@ async fn recovers_a_new_cluster_from_one_of_three_nodes() {
     // The removed members return, and are rejected because their cluster id differs.
     cluster.nodes[1].start();
     cluster.nodes[2].start();
-    until("they are refused", async || {
-        cluster.nodes[0].log().contains("of another cluster").then_some(())
-    })
-    .await;
+    cluster.nodes[0].wait_for_log("of another cluster").await;
     client.put_with_retry("alone", "1").await;
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
@@ -185,8 +169,7 @@ async fn recovers_a_new_cluster_from_one_of_three_nodes() {
     let url = serve.peer_url();
     let endpoint = format!("--endpoints={}", cluster.endpoint(0));
     run_with_code(&["member", "add", "n4", &format!("--peer-urls={url}"), &endpoint], 0);
-    let mut node = Node::new(serve);
-    node.start();
+    let node = serve.start();
     until("the new one votes", async || {
         let members = cluster.client(0).inspect().await.ok()?.members;
         (members.len() == 2 && members.iter().all(|it| it.state == "voter")).then_some(())

@@ -1,34 +1,24 @@
 //! The client commands against a running cluster, and `kontiki wal` on the log of a stopped node.
 
-use std::process::Output;
-
 use crate::files::{change, segment};
-use crate::kit::{Client, Cluster, command, run_to_end, until};
+use crate::kit::{Client, Cluster, kontiki, until};
 use crate::refusals::{single_node, start_with_key};
 
-fn kontiki(args: &[&str]) -> Output {
-    run_to_end(command().args(args))
-}
-
 /// Checks that a command succeeds with this output.
+#[track_caller]
 fn assert_prints(args: &[&str], expected: &str) {
-    let output = kontiki(args);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(0), "{args:?}: {stderr}");
-    assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{args:?}");
+    assert_eq!(kontiki(args).succeeded(), expected, "{args:?}");
 }
 
+#[track_caller]
 fn assert_fails(args: &[&str], expected: &str) {
-    let output = kontiki(args);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{args:?}: {stderr}");
-    assert!(stderr.starts_with("error: ") && stderr.contains(expected), "{args:?}: {stderr}");
-    assert_eq!(output.stdout, b"", "{args:?}");
+    let ran = kontiki(args);
+    ran.failed(1, expected);
+    assert!(ran.stderr.starts_with("error: ") && ran.stdout.is_empty(), "{ran:?}");
 }
 
 fn json(args: &[&str]) -> serde_json::Value {
-    let output = kontiki(args);
-    serde_json::from_slice(&output.stdout).expect("JSON")
+    serde_json::from_str(&kontiki(args).stdout).expect("JSON")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -64,10 +54,8 @@ async fn writes_reads_and_deletes_keys_through_any_node() {
     assert_prints(&["get", "large", "--keys-only", &list], "large\n\n");
     assert_prints(&["put", "after", "1", &list], "OK\n");
 
-    let output = kontiki(&["status", &list]);
-    assert_eq!(output.status.code(), Some(1), "one of them does not answer");
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(stderr.contains(&format!("127.0.0.1:{}", ports[0])), "{stderr}");
+    // One of the nodes does not answer.
+    kontiki(&["status", &list]).failed(1, &endpoint(&ports[0]));
     let statuses = json(&["status", "--json", &list]);
     let statuses = statuses.as_array().expect("a list");
     assert_eq!(statuses.len(), 2, "{statuses:?}");
@@ -99,18 +87,17 @@ async fn wal_commands_detect_torn_and_corrupt_logs() {
     client.put_with_retry("last", vec![b'x'; 2000]).await;
     let path = node.serve.data_dir.display().to_string();
     // The log can be inspected while the node runs.
-    assert!(kontiki(&["wal", "inspect", &path]).status.code() <= Some(1));
+    assert!(kontiki(&["wal", "inspect", &path]).code <= Some(1));
     node.kill();
 
     let verdict = |code: i32, name: &str| {
         let output = kontiki(&["wal", "verify", &path]);
-        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{stdout}");
+        assert_eq!(output.code, Some(code), "{output:?}");
         let report = json(&["wal", "verify", "--json", &path]);
         assert_eq!(report["verdict"], name, "{report}");
         let report = json(&["wal", "inspect", "--json", &path]);
         assert_eq!(report["verdict"]["verdict"], name, "{report}");
-        (stdout, report)
+        (output.stdout, report)
     };
     let (_, report) = verdict(0, "clean");
     let whole = report["log"]["last_index"].as_u64().expect("a number");
@@ -134,5 +121,5 @@ async fn wal_commands_detect_torn_and_corrupt_logs() {
     verdict(0, "clean");
     node.start();
     crate::refusals::assert_kept(&node).await;
-    assert_eq!(kontiki(&["wal", "verify", "/nowhere"]).status.code(), Some(3));
+    assert_eq!(kontiki(&["wal", "verify", "/nowhere"]).code, Some(3));
 }

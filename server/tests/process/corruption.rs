@@ -4,7 +4,7 @@ use fjall::{Database, KeyspaceCreateOptions};
 use kontiki_server::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use kontiki_server::proto::kontiki::member_change::Change;
 
-use crate::kit::{Client, Cluster, Load, Node, command, run_to_end, until, web};
+use crate::kit::{Client, Cluster, Load, Node, Ran, kontiki, until, web};
 
 const WRITERS: usize = 3;
 const REPLACEMENT: u64 = 77;
@@ -79,15 +79,12 @@ async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
     let metric = format!("alarms{{alarm_type=\"CORRUPT\",server_id=\"{:x}\"}} 1", ids[0]);
     assert!(page.contains(&metric), "{page}");
     let endpoints = format!("--endpoints={}", cluster.endpoints().join(","));
-    let output = run_to_end(command().args(["status", &endpoints]));
-    let message = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{message}");
-    assert!(message.contains(&format!("member n1 ({:x}) is corrupt", ids[0])), "{message}");
+    kontiki(&["status", &endpoints]).failed(1, &format!("member n1 ({:x}) is corrupt", ids[0]));
 
     cluster.nodes[0].stop();
     let mut checked = cluster.nodes[0].serve.clone();
     checked.extra_args.push("--experimental-initial-corrupt-check".to_owned());
-    let (code, message) = checked.run_to_failure();
+    let Ran { code, stderr: message, .. } = checked.run_to_failure();
     assert_eq!(code, Some(4), "{message}");
     assert!(message.contains("the data of this node is corrupt"), "{message}");
 

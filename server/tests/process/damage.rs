@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::files::{change, segment};
-use crate::kit::{Cluster, ELECTION_MS, Load, Node, lost_or_duplicated, until};
+use crate::kit::{Cluster, ELECTION_MS, Load, Node, until};
 
 const WRITERS: usize = 3;
 const SECTOR: usize = 512;
@@ -34,10 +34,7 @@ async fn other_members_repair_a_damaged_node() {
         let leader = cluster.leader().await;
         let victim = if what == Damage::LeadersLog { leader } else { (leader + 1) % 3 };
         if what == Damage::Store {
-            until("the log has been compacted", async || {
-                (cluster.client(victim).inspect().await.ok()?.base > 0).then_some(())
-            })
-            .await;
+            cluster.until(victim, "the log has been compacted", |it| it.base > 0).await;
         }
         let node = &mut cluster.nodes[victim];
         node.kill();
@@ -57,22 +54,19 @@ async fn other_members_repair_a_damaged_node() {
         node.start();
         cluster.leader().await;
         load.wait_for_writes(20).await;
-        until("the log is repaired", async || {
-            cluster.client(victim).inspect().await.ok()?.repair_target.is_none().then_some(())
-        })
-        .await;
+        cluster.until(victim, "the log is repaired", |it| it.repair_target.is_none()).await;
         let message = cluster.nodes[victim].log().split_off(before);
         assert!(message.contains("is damaged at byte"), "{what:?}: {message}");
         let is_rebuilt = message.contains("rebuilding the store");
         assert_eq!(is_rebuilt, what == Damage::Store, "{what:?}: {message}");
     }
     let acknowledged = load.stop().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());
+    cluster.assert_stored(&acknowledged).await;
     // All nodes keep the data after a restart.
     cluster.kill_all();
     cluster.start_all();
     cluster.leader().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());
+    cluster.assert_stored(&acknowledged).await;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

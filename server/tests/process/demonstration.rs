@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kontiki_server::proto::kontiki::member_change::Change;
 
 use crate::damage::damage_log;
-use crate::kit::{Cluster, Load, lost_or_duplicated, seed, until};
+use crate::kit::{Cluster, Load, lost_or_duplicated, seed};
 use crate::linearizability::{Clients, assert_linearizable};
 use crate::rolling::caught_up;
 
@@ -69,10 +69,7 @@ async fn survives_replacement_restarts_kills_and_damage_under_load() {
     damage_log(&cluster.nodes[victim]);
     cluster.nodes[victim].start();
     caught_up(&cluster, victim).await;
-    until("the log is whole again", async || {
-        cluster.client(victim).inspect().await.ok()?.repair_target.is_none().then_some(())
-    })
-    .await;
+    cluster.until(victim, "the log is whole again", |it| it.repair_target.is_none()).await;
     assert!(cluster.nodes[victim].log().contains("is damaged at byte"), "nothing was damaged");
     run.record("a follower's log damaged").await;
 

@@ -9,7 +9,7 @@ use rustix::fs::FallocateFlags;
 
 use crate::files::bytes_below;
 use crate::kit::namespace::{Disk, run_in_namespaces};
-use crate::kit::{Cluster, ELECTION_MS, Load, lost_or_duplicated, until};
+use crate::kit::{Cluster, ELECTION_MS, Load};
 
 const WRITERS: usize = 3;
 /// The size of the disk, enough for the log segments and the store.
@@ -26,24 +26,10 @@ async fn on_disk(
     let disk = make(&mount)?;
     // The data directory is the mount point, so the log file of the node is on another disk.
     cluster.nodes[0].serve.data_dir.clone_from(&mount);
-    for node in &mut cluster.nodes {
-        node.serve.extra_args = flags.iter().map(|&flag| flag.to_owned()).collect();
-    }
-    cluster.start_all();
-    cluster.leader().await;
+    cluster.launch(flags).await;
     // The disk comes last, so that it is dropped and thawed first: a process that waits for a frozen
     // disk cannot be killed.
     Ok((cluster, disk))
-}
-
-/// Transfers leadership to the node `at`.
-async fn make_leader(cluster: &Cluster, at: usize) {
-    let id = cluster.id(at).await;
-    until("the node becomes the leader", async || {
-        let _ = cluster.client(at).transfer(Some(id)).await;
-        (cluster.leader().await == at).then_some(())
-    })
-    .await;
 }
 
 /// ```text
@@ -59,7 +45,7 @@ fn a_node_with_a_full_disk_exits_and_recovers() {
         let (mut cluster, _disk) = on_disk(make, &["--snapshot-count=100000000"]).await?;
         let mount = cluster.dir().join("disk");
         for leads in [true, false] {
-            make_leader(&cluster, usize::from(!leads)).await;
+            cluster.make_leader(usize::from(!leads)).await;
             let load = Load::start(&format!("leads {leads}"), &cluster.endpoints(), WRITERS);
             load.wait_for_writes(20).await;
             let began = Instant::now();
@@ -79,9 +65,7 @@ fn a_node_with_a_full_disk_exits_and_recovers() {
             std::fs::remove_file(ballast).expect("removed");
             cluster.nodes[0].start();
             cluster.leader().await;
-            let acknowledged = load.stop().await;
-            let stored = cluster.converged().await;
-            assert_eq!(lost_or_duplicated(&acknowledged, &stored), Vec::<String>::new());
+            cluster.assert_stored(&load.stop().await).await;
         }
         Ok(())
     });
@@ -157,7 +141,7 @@ fn a_node_with_a_stalled_disk_gives_up_leadership_and_recovers() {
             let make = |at: &Path| Disk::freezable(at, SIZE);
             let (cluster, mut disk) = on_disk(make, &[&stall]).await?;
             for leads in [true, false] {
-                make_leader(&cluster, usize::from(!leads)).await;
+                cluster.make_leader(usize::from(!leads)).await;
                 let load = Load::start(&format!("leads {leads}"), &cluster.endpoints(), WRITERS);
                 load.wait_for_writes(20).await;
                 let began = Instant::now();
@@ -175,9 +159,7 @@ fn a_node_with_a_stalled_disk_gives_up_leadership_and_recovers() {
 
                 disk.thaw();
                 cluster.leader().await;
-                let acknowledged = load.stop().await;
-                let stored = cluster.converged().await;
-                assert_eq!(lost_or_duplicated(&acknowledged, &stored), Vec::<String>::new());
+                cluster.assert_stored(&load.stop().await).await;
             }
             Ok(())
         },

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use crate::kit::{
-    Client, ClientError, Cluster, ELECTION_MS, Load, lost_or_duplicated, rounds, text, until,
-    with_deadline,
+    Client, ClientError, Cluster, ELECTION_MS, Load, rounds, text, until, with_deadline,
 };
 
 const WRITERS: usize = 4;
@@ -61,12 +60,8 @@ async fn killing_the_leader_loses_no_acknowledged_write() {
         load.wait_for_writes(50).await;
 
         let acknowledged = load.stop().await;
-        let stored = cluster.converged().await;
-        assert_eq!(
-            lost_or_duplicated(&acknowledged, &stored),
-            Vec::<String>::new(),
-            "round {round}"
-        );
+        println!("round {round}");
+        cluster.assert_stored(&acknowledged).await;
     }
     gaps.sort();
     let bound = Duration::from_millis(2 * ELECTION_MS);
@@ -86,8 +81,7 @@ async fn killing_a_follower_does_not_interrupt_writes() {
     load.wait_for_writes(200).await;
     cluster.nodes[follower].start();
     load.wait_for_writes(20).await;
-    let acknowledged = load.stop().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());
+    cluster.assert_stored(&load.stop().await).await;
 }
 
 /// Kills all nodes at once. The first reads after the restart see all acknowledged writes. The
@@ -112,12 +106,8 @@ async fn reads_see_all_writes_after_all_nodes_were_killed() {
             });
         }
         readers.join_all().await;
-        let stored = cluster.converged().await;
-        assert_eq!(
-            lost_or_duplicated(&acknowledged, &stored),
-            Vec::<String>::new(),
-            "round {round}"
-        );
+        println!("round {round}");
+        cluster.assert_stored(&acknowledged).await;
     }
 }
 

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use rand::{Rng, RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use tokio::time::sleep;
 
-use crate::kit::{Client, Node, command, rounds, run_to_end, seed, until};
+use crate::kit::{Client, Node, command, kontiki, rounds, run_to_end, seed, until};
 use crate::refusals::{assert_kept, assert_refused, single_node, start_with_key};
 
 /// Reads all files of a log directory. `next.tmp` is a preallocated segment, not part of the log.
@@ -109,10 +110,7 @@ async fn a_single_node_with_a_damaged_log_serves_nothing() {
     }
     let data_dir = format!("--data-dir={}", node.serve.data_dir.display());
     let forced = ["recover", "--force-new-cluster", &data_dir, "--accept-that-data-may-be-lost"];
-    let output = run_to_end(command().args(forced));
-    let message = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{message}");
-    assert!(message.contains("is damaged") && message.contains("another member"), "{message}");
+    kontiki(&forced).failed(1, "is damaged").failed(1, "another member");
 
     restore(&raft, &whole);
     node.start();
@@ -130,13 +128,7 @@ async fn rejects_recovery_of_the_only_member() {
     let data_dir = format!("--data-dir={}", node.serve.data_dir.display());
     for more in [&[][..], &["--accept-that-data-may-be-lost"]] {
         let forced = [&["recover", "--force-new-cluster", &data_dir], more].concat();
-        let output = run_to_end(command().args(forced));
-        let message = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{message}");
-        assert!(
-            message.contains("the only member") && message.contains("start the node"),
-            "{message}"
-        );
+        kontiki(&forced).failed(1, "the only member").failed(1, "start the node");
         assert!(image(&raft) == before, "the log was changed");
     }
     node.start();
@@ -157,8 +149,7 @@ async fn only_the_user_of_the_node_can_access_its_files() {
         ["snapshot", "save", &path("backup"), &endpoint],
         ["snapshot", "restore", &path("backup"), &restored],
     ] {
-        let output = run_to_end(command().args(args));
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        kontiki(&args).succeeded();
     }
     assert_eq!(node.stop(), Some(0));
 
@@ -303,6 +294,10 @@ pub(crate) async fn write_until_flushed(node: &Node) {
         Pcg64Mcg::seed_from_u64(number).fill_bytes(&mut value);
         client.put_with_retry("more", value).await;
     }
+}
+
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
+    run_to_end(Command::new("cp").arg("-a").args([from, to])).succeeded();
 }
 
 pub(crate) fn bytes_below(path: &Path) -> u64 {

@@ -28,7 +28,7 @@ use tokio::time::timeout;
 use crate::kit::attacker::{
     ASK, Answer, CONFIRM, Connection, Hello, INTRODUCE, Offer, SHIP, TALK, VERSION, batch, refuse,
 };
-use crate::kit::{Cluster, DEADLINE, Load, lost_or_duplicated, rounds, text};
+use crate::kit::{Cluster, DEADLINE, Load, rounds, text};
 
 /// A long election timeout, so that a busy machine does not depose the leader.
 const ELECTION: &str = "--election-timeout=4000";
@@ -279,9 +279,7 @@ async fn an_attacker_on_the_peer_ports_cannot_harm_the_cluster() {
     assert_closed(silent).await;
     drop(connections);
 
-    let acknowledged = load.stop().await;
-    let stored = cluster.converged().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &stored), Vec::<String>::new());
+    let stored = cluster.assert_stored(&load.stop().await).await;
     assert!(
         stored.iter().all(|kv| text(&kv.key).starts_with("load/")),
         "another client has written"

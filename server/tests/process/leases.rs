@@ -207,8 +207,7 @@ async fn a_renewal_that_reaches_no_leader_fails_and_is_logged() {
     let answer = with_deadline("an answer", answers.expect("a stream").get_mut().message()).await;
     assert_eq!(answer.expect_err("there is no leader").code(), Code::Unavailable);
     let warning = "the leader does not answer for leases";
-    until("a warning", async || cluster.nodes[follower].log().contains(warning).then_some(()))
-        .await;
+    cluster.nodes[follower].wait_for_log(warning).await;
 }
 
 /// Followers of an older release forward renewals to this call.

@@ -2,8 +2,8 @@
 //! given invalid files and requests. Behaviour that needs no processes is tested elsewhere.
 //!
 //! ```text
-//! kit/           helpers: nodes, clusters of three nodes, clients, a write load, and Linux
-//!                namespaces for network partitions and full disks
+//! kit/           helpers on top of `kontiki-harness`: clusters of three nodes, clients, a write
+//!                load, and Linux namespaces for network partitions and full disks
 //! attacks        denial of service by clients
 //! demonstration  one run with a replaced member, restarts, a killed leader and a damaged log
 //! ```

@@ -4,10 +4,7 @@ use std::time::{Duration, Instant};
 
 use kontiki_server::proto::kontiki::member_change::Change;
 
-use crate::kit::{
-    Client, ClientError, Cluster, Load, Node, Serve, add_voter, lost_or_duplicated, ports,
-    set_address, until,
-};
+use crate::kit::{Client, ClientError, Cluster, Load, Serve, add_voter, ports, set_address, until};
 use crate::refusals::assert_refused;
 
 const WRITERS: usize = 3;
@@ -47,9 +44,7 @@ async fn adds_a_member_and_removes_the_leader_under_load() {
     expected.retain(|member| *member != id);
     cluster.voters(other, &expected).await;
 
-    let acknowledged = load.stop().await;
-    let stored = cluster.converged().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &stored), Vec::<String>::new());
+    cluster.assert_stored(&load.stop().await).await;
     // The remaining three members tolerate a failure.
     let leader = (0..4).find(|at| *at != leader && *at != other).expect("four nodes");
     cluster.nodes[leader].kill();
@@ -76,8 +71,7 @@ async fn replaces_a_dead_member() {
     println!("replaced after {:?}; gap {:?}", began.elapsed(), load.longest_gap(began));
     load.wait_for_writes(50).await;
 
-    let acknowledged = load.stop().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());
+    cluster.assert_stored(&load.stop().await).await;
     // The new member counts towards the majority.
     cluster.nodes[leader].kill();
     cluster.client(3).put_with_retry("after", "1").await;
@@ -146,8 +140,7 @@ async fn membership_changes_survive_kills() {
         assert_eq!(code, Some(3), "{}", cluster.nodes[3].last_lines(5));
         cluster.nodes.pop();
     }
-    let acknowledged = load.stop().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());
+    cluster.assert_stored(&load.stop().await).await;
 }
 
 /// The node reports that it was removed. Its id cannot be added again.
@@ -194,8 +187,7 @@ async fn members_move_to_other_addresses() {
         cluster.leader().await;
     }
     load.wait_for_writes(20).await;
-    let acknowledged = load.stop().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());
+    cluster.assert_stored(&load.stop().await).await;
     let urls: Vec<_> = cluster.nodes.iter().map(|node| node.serve.peer_url()).collect();
     let members = cluster.client(0).inspect().await.expect("a response").members;
     for member in members {
@@ -236,8 +228,7 @@ async fn rejects_joins_with_wrong_settings() {
     assert!(!joiner.data_dir.join("raft").exists(), "a log was made");
 
     // With the URLs that were added, the node joins.
-    let mut node = Node::new(joiner);
-    node.start();
+    let node = joiner.start();
     let [a, b, c] = cluster.ids().await;
     cluster.voters(leader, &[a, b, c, FOURTH]).await;
     assert_eq!(

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use crate::kit::namespace::{Network, run_in_namespaces};
-use crate::kit::{Cluster, Load, lost_or_duplicated, until};
+use crate::kit::{Cluster, Load};
 use crate::pauses::{Readers, increment};
 
 const WRITERS: usize = 3;
@@ -17,11 +17,9 @@ async fn start_in_namespaces(flags: &[&str]) -> Result<(Network, Cluster), Strin
     for (at, node) in cluster.nodes.iter_mut().enumerate() {
         node.serve.host = Network::host(at);
         node.serve.inside = Some(network.holder(at));
-        node.serve.extra_args = flags.iter().map(|&flag| flag.to_owned()).collect();
     }
     cluster.set_initial_cluster();
-    cluster.start_all();
-    cluster.leader().await;
+    cluster.launch(flags).await;
     Ok((network, cluster))
 }
 
@@ -64,10 +62,7 @@ async fn cut_off_leaders(flags: &[&str]) -> Result<(), String> {
         for _ in 0..5 {
             increment(&mut client, &acknowledged).await;
         }
-        until("the old leader steps down", async || {
-            (cluster.client(old).inspect().await.ok()?.role != "leader").then_some(())
-        })
-        .await;
+        cluster.until(old, "the old leader steps down", |it| it.role != "leader").await;
         let deposed_after = began.elapsed();
         for other in others {
             network.heal(old, other);
@@ -108,10 +103,7 @@ fn a_member_that_cannot_reach_the_leader_does_not_depose_it() {
             load.wait_for_writes(20).await;
             network.cut(leader, other);
             network.cut(other, leader);
-            until("the other member loses its leader", async || {
-                (cluster.client(other).inspect().await.ok()?.leader == 0).then_some(())
-            })
-            .await;
+            cluster.until(other, "the other member loses its leader", |it| it.leader == 0).await;
             let term = cluster.client(leader).inspect().await.expect("a response").term;
             let began = Instant::now();
             tokio::time::sleep(Duration::from_secs(9)).await;
@@ -128,11 +120,7 @@ fn a_member_that_cannot_reach_the_leader_does_not_depose_it() {
             network.heal(leader, other);
             network.heal(other, leader);
             assert_eq!(cluster.leader().await, leader);
-            let acknowledged = load.stop().await;
-            assert_eq!(
-                lost_or_duplicated(&acknowledged, &cluster.converged().await),
-                Vec::<String>::new()
-            );
+            cluster.assert_stored(&load.stop().await).await;
             Ok(())
         },
     );
@@ -167,11 +155,7 @@ fn a_machine_rejoins_quickly_after_a_power_loss() {
                 "{back:?}: the other members waited for a dead connection"
             );
         }
-        let acknowledged = load.stop().await;
-        assert_eq!(
-            lost_or_duplicated(&acknowledged, &cluster.converged().await),
-            Vec::<String>::new()
-        );
+        cluster.assert_stored(&load.stop().await).await;
         Ok(())
     });
 }

@@ -9,7 +9,7 @@ use kontiki_server::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, RangeRequest,
 };
 
-use crate::kit::{Client, ClientError, Cluster, command, run_to_end, until, with_deadline};
+use crate::kit::{Client, ClientError, Cluster, kontiki, until, with_deadline};
 
 const QUOTA_BYTES: usize = 4 << 20;
 const VALUE_BYTES: usize = 64 << 10;
@@ -190,8 +190,7 @@ async fn a_node_without_a_quorum_can_be_defragmented_and_backed_up() {
     cluster.client(0).defragment().await;
     let file = cluster.dir().join("backup").display().to_string();
     let endpoint = format!("--endpoints={}", cluster.endpoint(0));
-    let saved = run_to_end(command().args(["snapshot", "save", &file, &endpoint]));
-    assert!(saved.status.success(), "{}", String::from_utf8_lossy(&saved.stderr));
+    kontiki(&["snapshot", "save", &file, &endpoint]).succeeded();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

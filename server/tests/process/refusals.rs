@@ -7,30 +7,17 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::files::write_until_flushed;
-use crate::kit::{Client, Cluster, ELECTION_MS, Node, Serve, ports, text, until};
+use crate::files::{copy_dir, write_until_flushed};
+use crate::kit::{Client, Cluster, ELECTION_MS, Node, Ran, Serve, ports, program, text, until};
 
 /// Returns the flags of a single-node cluster.
 pub(crate) fn single_node(dir: &TempDir, name: &str) -> Serve {
-    let ports = ports(2);
-    Serve {
-        name: name.to_owned(),
-        client_port: ports[0],
-        peer_port: ports[1],
-        data_dir: dir.path().join(name),
-        members: String::new(),
-        token: "alone".to_owned(),
-        extra_args: Vec::new(),
-        host: "127.0.0.1".to_owned(),
-        inside: None,
-        open_files: None,
-    }
+    Serve { token: "alone".to_owned(), ..Serve::new(program(), dir.path(), name) }
 }
 
 /// Starts a single node and writes the key `kept`.
 pub(crate) async fn start_with_key(serve: Serve) -> Node {
-    let mut node = Node::new(serve);
-    node.start();
+    let node = serve.start();
     let mut client = Client::new(node.serve.client_port);
     client.put_with_retry("kept", "value").await;
     node
@@ -45,7 +32,7 @@ pub(crate) async fn assert_kept(node: &Node) {
 /// Checks that the node exits with this code, and that its last line contains all parts of
 /// `expected`.
 pub(crate) fn assert_refused(serve: &Serve, code: i32, expected: &[&str]) {
-    let (found, stderr) = serve.run_to_failure();
+    let Ran { code: found, stderr, .. } = serve.run_to_failure();
     assert_eq!(found, Some(code), "{stderr}");
     let last = stderr.lines().last().unwrap_or_default();
     assert!(last.starts_with("error: "), "{stderr}");
@@ -147,22 +134,12 @@ async fn nodes_of_different_clusters_reject_each_other() {
     let data_dir = fresh.path().join("foreign");
     let token = "another".to_owned();
     let serve = Serve { data_dir, token, ..cluster.nodes[replaced].serve.clone() };
-    let mut foreign_node = Node::new(serve);
-    foreign_node.start();
-    until("our leader reports the other cluster", async || {
-        cluster.nodes[leader].log().contains("of another cluster").then_some(())
-    })
-    .await;
-    until("the new node reports the other cluster", async || {
-        foreign_node.log().contains("of another cluster").then_some(())
-    })
-    .await;
+    let foreign_node = serve.start();
+    cluster.nodes[leader].wait_for_log("of another cluster").await;
+    foreign_node.wait_for_log("of another cluster").await;
     let data_dir = foreign_node.serve.data_dir.display();
     let advice = format!("delete {data_dir} and start with --initial-cluster-state=existing");
-    until("the new node names the way out", async || {
-        foreign_node.log().contains(&advice).then_some(())
-    })
-    .await;
+    foreign_node.wait_for_log(&advice).await;
     client.put_with_retry("cluster", "2").await;
     let foreign_data = Client::new(foreign_node.serve.client_port).dump_local().await;
     assert!(foreign_data.expect("a local response").1.is_empty(), "it received our data");
@@ -268,7 +245,7 @@ async fn detects_a_copy_of_a_running_node() {
     client.put_with_retry("key", "1").await;
     cluster.nodes[twin_of].stop();
     let copy = cluster.dir().join("copy");
-    copy_directory(&cluster.nodes[twin_of].serve.data_dir, &copy);
+    copy_dir(&cluster.nodes[twin_of].serve.data_dir, &copy);
     cluster.nodes[twin_of].start();
     cluster.leader().await;
 
@@ -279,8 +256,7 @@ async fn detects_a_copy_of_a_running_node() {
         peer_port: ports[1],
         ..cluster.nodes[twin_of].serve.clone()
     };
-    let mut twin = Node::new(serve);
-    twin.start();
+    let mut twin = serve.start();
     until("a node reports the second process", async || {
         let logs = cluster.nodes.iter().map(Node::log).chain([twin.log()]);
         logs.into_iter().any(|log| log.contains("two processes run as this member")).then_some(())
@@ -293,17 +269,4 @@ async fn detects_a_copy_of_a_running_node() {
 
 fn wipe(node: &Node) {
     std::fs::remove_dir_all(&node.serve.data_dir).expect("removed");
-}
-
-fn copy_directory(from: &Path, to: &Path) {
-    std::fs::create_dir(to).expect("created");
-    for entry in std::fs::read_dir(from).expect("a directory") {
-        let path = entry.expect("read").path();
-        let target = to.join(path.file_name().expect("a name"));
-        if path.is_dir() {
-            copy_directory(&path, &target);
-        } else {
-            std::fs::copy(&path, &target).expect("copied");
-        }
-    }
 }

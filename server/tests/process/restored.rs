@@ -1,9 +1,8 @@
 //! Members that are put back from an old copy of their directory, while another member is stale.
 
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
+use crate::files::copy_dir;
 use crate::kit::{Cluster, ELECTION_MS, until};
 use crate::refusals::{assert_refused, single_node};
 
@@ -72,10 +71,6 @@ impl Scene {
         }
         self.cluster.converged().await;
     }
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::kit::{Cluster, Load, lost_or_duplicated, seed, until};
+use crate::kit::{Cluster, Load, seed, until};
 use crate::linearizability::{Clients, assert_linearizable};
 
 const WRITERS: usize = 4;
@@ -47,8 +47,7 @@ async fn a_rolling_restart_needs_no_election_timeout() {
 
     let acknowledged = load.stop().await;
     let count = acknowledged.len();
-    let stored = cluster.converged().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &stored), Vec::<String>::new());
+    cluster.assert_stored(&acknowledged).await;
     println!("{count} writes; gaps (leader?) {gaps:?}; after kill -9 {killed:?}");
     for (_, gap) in gaps {
         assert!(gap < ELECTION / 2, "{gap:?}: a client waited for an election timeout");
@@ -62,10 +61,7 @@ pub(crate) async fn caught_up(cluster: &Cluster, at: usize) {
     let leader = cluster.leader_among(&running).await;
     let goal = cluster.client(leader).inspect().await.map(|leader| leader.committed);
     let goal = goal.expect("the leader answers");
-    until("the restarted node catches up", async || {
-        (cluster.client(at).inspect().await.ok()?.applied >= goal).then_some(())
-    })
-    .await;
+    cluster.until(at, "the restarted node catches up", |it| it.applied >= goal).await;
 }
 
 /// Each transfer must reach the requested member.
@@ -90,7 +86,7 @@ async fn transfers_leadership_under_load() {
     }
     let acknowledged = load.stop().await;
     println!("{} writes; gaps during transfers {gaps:?}", acknowledged.len());
-    assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());
+    cluster.assert_stored(&acknowledged).await;
 }
 
 /// A leader must give up its lease before it transfers leadership.

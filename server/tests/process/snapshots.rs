@@ -3,9 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use kontiki_server::proto::kontiki::InspectResponse;
-
-use crate::kit::{Cluster, Load, lost_or_duplicated, rounds, until};
+use crate::kit::{Cluster, Load, rounds, until};
 
 const WRITERS: usize = 3;
 const FOURTH: u64 = 4444;
@@ -17,18 +15,10 @@ const FREQUENT: [&str; 2] = ["--snapshot-count=100", "--log-retention-bytes=5000
 async fn compact(cluster: &Cluster, load: &Load, at: usize, index: u64) {
     loop {
         load.wait_for_writes(50).await;
-        let base = until("a node reports the start of its log", async || {
-            Some(cluster.client(at).inspect().await.ok()?.base)
-        })
-        .await;
-        if base > index {
+        if cluster.inspect(at).await.base > index {
             return;
         }
     }
-}
-
-async fn inspect(cluster: &Cluster, at: usize) -> InspectResponse {
-    until("a node answers", async || cluster.client(at).inspect().await.ok()).await
 }
 
 /// ```text
@@ -44,19 +34,16 @@ async fn sends_snapshots_to_new_and_lagging_members() {
     load.wait_for_writes(20).await;
     let leader = cluster.leader().await;
     let away = (leader + 1) % 3;
-    let left_at = inspect(&cluster, away).await.last;
+    let left_at = cluster.inspect(away).await.last;
     cluster.nodes[away].kill();
     compact(&cluster, &load, leader, left_at).await;
 
     let began = Instant::now();
     cluster.nodes[away].start();
-    let goal = inspect(&cluster, leader).await.committed;
-    until("the lagging node catches up", async || {
-        (cluster.client(away).inspect().await.ok()?.applied >= goal).then_some(())
-    })
-    .await;
+    let goal = cluster.inspect(leader).await.committed;
+    cluster.until(away, "the lagging node catches up", |it| it.applied >= goal).await;
     println!("the lagging node caught up after {:?}", began.elapsed());
-    let base = inspect(&cluster, away).await.base;
+    let base = cluster.inspect(away).await.base;
     assert!(base > left_at, "its log starts at {base}, before {left_at}");
 
     let began = Instant::now();
@@ -65,11 +52,10 @@ async fn sends_snapshots_to_new_and_lagging_members() {
     cluster.join(leader, serve, FOURTH, &[]).await;
     cluster.voters(leader, &[a, b, c, FOURTH]).await;
     println!("a new one votes after {:?}", began.elapsed());
-    assert!(inspect(&cluster, 3).await.base > 0, "the new member received no snapshot");
+    assert!(cluster.inspect(3).await.base > 0, "the new member received no snapshot");
     load.wait_for_writes(20).await;
 
-    let acknowledged = load.stop().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());
+    cluster.assert_stored(&load.stop().await).await;
     cluster.same_hash().await;
 }
 
@@ -87,7 +73,7 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() {
     load.wait_for_writes(20).await;
     let leader = cluster.leader().await;
     let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (left_at, id) = (inspect(&cluster, away).await.last, cluster.id(away).await);
+    let (left_at, id) = (cluster.inspect(away).await.last, cluster.id(away).await);
     cluster.nodes[away].kill();
     for sender in [leader, other] {
         compact(&cluster, &load, sender, left_at).await;
@@ -102,9 +88,8 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() {
     println!("the receiver died after {sent} bytes, the sender after {resumed}");
     cluster.nodes[leader].kill();
     cluster.leader_among(&[away, other]).await;
-    let stored = cluster.converged().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &stored), Vec::<String>::new());
-    assert!(inspect(&cluster, away).await.base > left_at, "it received no snapshot");
+    cluster.assert_stored(&acknowledged).await;
+    assert!(cluster.inspect(away).await.base > left_at, "it received no snapshot");
     cluster.nodes[leader].start();
     cluster.leader().await;
     cluster.same_hash().await;
@@ -136,7 +121,7 @@ async fn a_large_snapshot_causes_no_election() {
     load.wait_for_writes((rounds(1) * STATE_BYTES / VALUE_BYTES) as u64).await;
     let state = load.stop().await;
     let leader = cluster.leader().await;
-    let term = inspect(&cluster, leader).await.term;
+    let term = cluster.inspect(leader).await.term;
 
     let load = Load::start("meanwhile", &cluster.endpoints(), WRITERS);
     load.wait_for_writes(20).await;
@@ -146,11 +131,11 @@ async fn a_large_snapshot_causes_no_election() {
     cluster.join(leader, serve, FOURTH, &[]).await;
     cluster.voters(leader, &[a, b, c, FOURTH]).await;
     let (took, gap) = (began.elapsed(), load.longest_gap(began));
-    let after = inspect(&cluster, leader).await.term;
+    let after = cluster.inspect(leader).await.term;
     let peaks: Vec<_> = cluster.nodes.iter().map(|node| node.peak_kib()).collect();
     let mut acknowledged = load.stop().await;
     acknowledged.extend(state);
-    assert_eq!(lost_or_duplicated(&acknowledged, &cluster.converged().await), Vec::<String>::new());
+    cluster.assert_stored(&acknowledged).await;
     assert_eq!(after, term, "there was an election");
     println!("sent after {took:?}; longest time without a write {gap:?}; peaks {peaks:?} KiB");
     for peak in peaks.into_iter().flatten() {

@@ -2,39 +2,39 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{ExitStatus, Stdio};
 
+use kontiki_harness::Process;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::files::{change, make_newer, segment};
 use crate::kit::{
-    Client, ELECTION_MS, HEARTBEAT_MS, base_port, command, run_to_end, until, with_deadline,
+    Client, ELECTION_MS, HEARTBEAT_MS, base_port, command, eventually, run_to_end, until,
 };
 
 /// A `kontiki cluster` process with its output. Dropping it kills the process, which stops its
 /// nodes.
 struct Supervisor {
-    child: Child,
+    process: Process,
     output: PathBuf,
 }
 
 impl Supervisor {
     fn start(dir: &Path, data_dir: &str, more: &[&str]) -> Self {
         let output = dir.join("output");
-        let file = || File::options().create(true).append(true).open(&output);
-        let child = command()
-            .args(["cluster", "--data-dir", data_dir, "--restart-after=0.2"])
-            .arg(format!("--heartbeat-interval={HEARTBEAT_MS}"))
-            .arg(format!("--election-timeout={ELECTION_MS}"))
-            .args(more)
-            .current_dir(dir)
-            .stdin(Stdio::null())
-            .stdout(file().expect("can be written"))
-            .stderr(file().expect("can be written"))
-            .spawn()
-            .expect("the binary runs");
-        Self { child, output }
+        let mut cluster = command();
+        cluster.args(["cluster", "--data-dir", data_dir, "--restart-after=0.2"]);
+        cluster.arg(format!("--heartbeat-interval={HEARTBEAT_MS}"));
+        cluster.arg(format!("--election-timeout={ELECTION_MS}")).args(more).current_dir(dir);
+        Self { process: Process::spawn_logging(&mut cluster, &output), output }
+    }
+
+    /// Starts a supervisor, and waits until its cluster is ready.
+    async fn ready(dir: &Path, data_dir: &str, more: &[&str]) -> Self {
+        let supervisor = Self::start(dir, data_dir, more);
+        supervisor.wait_for_line("ready after ", "press Ctrl-C to stop").await;
+        supervisor
     }
 
     fn output(&self) -> String {
@@ -62,24 +62,19 @@ impl Supervisor {
         (node, Pid::from_raw(pid.parse().expect("a number")).expect("not zero"))
     }
 
-    fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("a child can be signalled");
+    /// Sends a signal, and returns the exit status and the output.
+    fn end(self, signal: Signal) -> (ExitStatus, String) {
+        self.process.signal(signal);
+        self.wait_for_exit()
     }
 
-    async fn wait_for_exit(mut self) -> (ExitStatus, String) {
-        let waiting = tokio::task::spawn_blocking(move || {
-            let status = self.child.wait().expect("a child can be waited for");
-            (status, self.output())
-        });
-        with_deadline("the supervisor ends", waiting).await.expect("no panic")
+    fn wait_for_exit(mut self) -> (ExitStatus, String) {
+        (self.process.wait().expect("the supervisor ends"), self.output())
     }
 }
 
 impl Drop for Supervisor {
     fn drop(&mut self) {
-        // It fails only when the supervisor has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if std::thread::panicking() {
             println!("--- output of the supervisor:\n{}", self.output());
         }
@@ -89,13 +84,8 @@ impl Drop for Supervisor {
 /// Waits until no node of this cluster listens any more.
 async fn wait_until_stopped(base_port: u16) {
     let ports = [0, 1, 20_000, 20_001, 30_000, 30_001].map(|offset| base_port + offset);
-    until("all nodes have stopped", async || {
-        ports
-            .iter()
-            .all(|port| std::net::TcpStream::connect(("127.0.0.1", *port)).is_err())
-            .then_some(())
-    })
-    .await;
+    let is_closed = |port: &u16| std::net::TcpStream::connect(("127.0.0.1", *port)).is_err();
+    eventually("all nodes have stopped", async || ports.iter().all(is_closed)).await;
 }
 
 fn directory() -> TempDir {
@@ -126,8 +116,7 @@ async fn restarts_a_killed_leader_and_continues_the_cluster_in_a_later_run() {
     let mut back = Client::new(ports[leader - 1]);
     assert_eq!(back.get_with_retry("without").await.as_deref(), Some("2"));
 
-    supervisor.signal(Signal::INT);
-    let (status, message) = supervisor.wait_for_exit().await;
+    let (status, message) = supervisor.end(Signal::INT);
     assert_eq!(status.code(), Some(0), "{message}");
     assert!(message.ends_with("stopping\nstopped\n"), "{message}");
     wait_until_stopped(base).await;
@@ -135,14 +124,12 @@ async fn restarts_a_killed_leader_and_continues_the_cluster_in_a_later_run() {
     // Start from another directory, without the flags that `cluster.toml` contains.
     let elsewhere = directory();
     let data_dir = dir.path().join("data").display().to_string();
-    let again = Supervisor::start(elsewhere.path(), &data_dir, &[]);
-    again.wait_for_line("ready after ", "press Ctrl-C to stop").await;
+    let again = Supervisor::ready(elsewhere.path(), &data_dir, &[]).await;
     for (port, (key, value)) in ports.iter().zip([("before", "1"), ("without", "2")]) {
         let read = Client::new(*port).get_with_retry(key).await;
         assert_eq!(read.as_deref(), Some(value), "{key}");
     }
-    again.signal(Signal::TERM);
-    let (status, message) = again.wait_for_exit().await;
+    let (status, message) = again.end(Signal::TERM);
     assert_eq!(status.code(), Some(0), "{message}");
     wait_until_stopped(base).await;
 }
@@ -151,15 +138,12 @@ async fn restarts_a_killed_leader_and_continues_the_cluster_in_a_later_run() {
 async fn nodes_do_not_outlive_their_supervisor() {
     let (dir, base) = (directory(), base_port());
     let port = format!("--base-port={base}");
-    let supervisor = Supervisor::start(dir.path(), "data", &[&port]);
-    supervisor.wait_for_line("ready after ", "press Ctrl-C to stop").await;
+    let supervisor = Supervisor::ready(dir.path(), "data", &[&port]).await;
     Client::new(base).put_with_retry("key", "1").await;
-    supervisor.signal(Signal::KILL);
-    supervisor.wait_for_exit().await;
+    supervisor.end(Signal::KILL);
     wait_until_stopped(base).await;
 
-    let again = Supervisor::start(dir.path(), "data", &[]);
-    again.wait_for_line("ready after ", "press Ctrl-C to stop").await;
+    let _again = Supervisor::ready(dir.path(), "data", &[]).await;
     assert_eq!(Client::new(base).get_with_retry("key").await.as_deref(), Some("1"));
 }
 
@@ -167,46 +151,35 @@ async fn nodes_do_not_outlive_their_supervisor() {
 async fn a_secured_cluster_accepts_only_its_certificates() {
     let (dir, base) = (directory(), base_port());
     let port = format!("--base-port={base}");
-    let supervisor = Supervisor::start(dir.path(), "data", &["--tls", &port]);
-    supervisor.wait_for_line("ready after ", "press Ctrl-C to stop").await;
+    let supervisor = Supervisor::ready(dir.path(), "data", &["--tls", &port]).await;
     let printed = supervisor.wait_for_line("  kontiki get greeting ", "greeting ").await;
     let run = |args: &[&str], flags: &str| {
         run_to_end(command().args(args).args(flags.split(' ')).current_dir(dir.path()))
     };
-    let written = run(&["put", "greeting", "hello"], &printed);
-    assert!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
+    run(&["put", "greeting", "hello"], &printed).succeeded();
     let anonymous = printed.split(" --cert=").next().expect("the flags before it");
-    let refused = run(&["get", "greeting"], anonymous);
-    let error = String::from_utf8_lossy(&refused.stderr);
+    let error = run(&["get", "greeting"], anonymous).stderr;
     assert!(error.contains("CertificateRequired"), "{error}");
-    supervisor.signal(Signal::INT);
-    supervisor.wait_for_exit().await;
+    supervisor.end(Signal::INT);
 
     let _again = Supervisor::start(dir.path(), "data", &[]);
-    let is_there = async || {
-        let read = run(&["get", "greeting"], &printed).stdout;
-        String::from_utf8_lossy(&read).contains("hello").then_some(())
-    };
-    until("the cluster continues with its certificates", is_there).await;
+    let is_there = async || run(&["get", "greeting"], &printed).stdout.contains("hello");
+    eventually("the cluster continues with its certificates", is_there).await;
 }
 
 /// In `kontiki cluster | tee log`, Ctrl-C ends `tee` first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_supervisor_survives_a_closed_output_pipe() {
     let (dir, base) = (directory(), base_port());
-    let mut child = command()
-        .args(["cluster", "--nodes=1", "--data-dir=data"])
-        .arg(format!("--base-port={base}"))
-        .current_dir(dir.path())
-        .stdout(Stdio::piped())
-        .stderr(File::create(dir.path().join("output")).expect("can be written"))
-        .spawn()
-        .expect("the binary runs");
-    drop(child.stdout.take());
-    let supervisor = Supervisor { child, output: dir.path().join("output") };
+    let output = dir.path().join("output");
+    let mut cluster = command();
+    cluster.args(["cluster", "--nodes=1", "--data-dir=data", &format!("--base-port={base}")]);
+    cluster.stdout(Stdio::piped()).stderr(File::create(&output).expect("can be written"));
+    let mut process = Process::spawn(cluster.current_dir(dir.path()));
+    drop(process.child.stdout.take());
+    let supervisor = Supervisor { process, output };
     Client::new(base).put_with_retry("key", "1").await;
-    supervisor.signal(Signal::INT);
-    let (status, message) = supervisor.wait_for_exit().await;
+    let (status, message) = supervisor.end(Signal::INT);
     assert_eq!((status.code(), message.as_str()), (Some(0), ""));
     let log = std::fs::read_to_string(dir.path().join("data/node1.log")).expect("can be read");
     assert!(log.trim_end().ends_with("stopped"), "{log}");
@@ -218,15 +191,12 @@ async fn the_supervisor_survives_a_closed_output_pipe() {
 async fn rejects_conflicting_flags_and_ports_before_starting_nodes() {
     let (dir, base) = (directory(), base_port());
     let port = format!("--base-port={base}");
-    let supervisor = Supervisor::start(dir.path(), "data", &["--nodes=1", &port]);
-    supervisor.wait_for_line("ready after ", "press Ctrl-C to stop").await;
+    let _supervisor = Supervisor::ready(dir.path(), "data", &["--nodes=1", &port]).await;
 
     let assert_fails = |args: &[&str], code, expected: &str| {
-        let output = run_to_end(command().arg("cluster").args(args).current_dir(dir.path()));
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{stderr}");
-        assert!(stderr.starts_with("error: ") && stderr.contains(expected), "{stderr}");
-        assert_eq!(output.stdout, b"", "{args:?}");
+        let ran = run_to_end(command().arg("cluster").args(args).current_dir(dir.path()));
+        ran.failed(code, expected);
+        assert!(ran.stderr.starts_with("error: ") && ran.stdout.is_empty(), "{ran:?}");
     };
     let taken = format!("cannot bind port {base} for the clients of node1");
     assert_fails(&["--data-dir=data"], 1, &taken);
@@ -244,15 +214,13 @@ async fn rejects_conflicting_flags_and_ports_before_starting_nodes() {
 async fn reports_why_a_node_cannot_start() {
     let (dir, base) = (directory(), base_port());
     let port = format!("--base-port={base}");
-    let supervisor = Supervisor::start(dir.path(), "data", &["--nodes=1", &port]);
-    supervisor.wait_for_line("ready after ", "press Ctrl-C to stop").await;
-    supervisor.signal(Signal::INT);
-    supervisor.wait_for_exit().await;
+    let supervisor = Supervisor::ready(dir.path(), "data", &["--nodes=1", &port]).await;
+    supervisor.end(Signal::INT);
 
     let raft = dir.path().join("data/node1/raft");
     change(&segment(&raft), |bytes| make_newer(bytes));
     let again = Supervisor::start(dir.path(), "data", &[]);
-    let (status, message) = again.wait_for_exit().await;
+    let (status, message) = again.wait_for_exit();
     assert_eq!(status.code(), Some(1), "{message}");
     assert!(message.contains("error: node1: exited with code 1 before the cluster was ready"));
     assert!(message.contains("has format 999"), "{message}");

@@ -89,8 +89,7 @@ async fn start(dir: &TempDir, urls: &str, flags: Vec<String>, client: &Client) -
     let mut serve = single_node(dir, "node");
     serve.extra_args = flags;
     serve.extra_args.push(format!("--listen-client-urls={urls}"));
-    let mut node = Node::new(serve);
-    node.start();
+    let node = serve.start();
     until("the node answers", async || client.get("key").await.ok()).await;
     node
 }
@@ -111,8 +110,7 @@ async fn serves_every_protocol_with_mutual_tls() {
     let run = |args: &[&str], flags: &[(&str, &String)]| {
         let flags = flags.iter().map(|(flag, value)| format!("{flag}={value}"));
         let output = run_to_end(command().args(args).args(flags));
-        let [stdout, stderr] = [output.stdout, output.stderr].map(|it| crate::kit::text(&it));
-        (output.status.success(), stdout, stderr)
+        (output.code == Some(0), output.stdout, output.stderr)
     };
     let endpoint = format!("--endpoints=127.0.0.1:{port}");
     let (ok, out, error) = run(&["put", "key", "value", &endpoint], &secured);
@@ -249,8 +247,7 @@ async fn stalled_handshakes_do_not_keep_others_out() {
     serve.open_files = Some(320);
     serve.extra_args = certificates.flags();
     serve.extra_args.push(format!("--listen-client-urls={https}"));
-    let mut node = Node::new(serve);
-    node.start();
+    let _node = serve.start();
     until("the node answers", async || own.get("key").await.ok()).await;
 
     let mut stalled = Vec::new();
@@ -297,8 +294,7 @@ async fn a_certificate_names_the_user_until_it_is_revoked() {
     let certificates = dir.path().join("certs");
     let cert = |args: &[&str]| {
         let dir = format!("--dir={}", certificates.display());
-        let output = run_to_end(command().arg("cert").args(args).arg(dir));
-        assert!(output.status.success(), "{output:?}");
+        run_to_end(command().arg("cert").args(args).arg(dir)).succeeded();
     };
     cert(&["ca"]);
     cert(&["node", "node=https://127.0.0.1:2380"]);

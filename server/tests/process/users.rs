@@ -24,7 +24,7 @@ use tokio_stream::{StreamExt, once, pending};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::kit::{Cluster, DEADLINE, command, run_to_end, text, until, web, with_deadline};
+use crate::kit::{Cluster, DEADLINE, command, run_to_end, until, web, with_deadline};
 
 /// A connection to one node, with the token of a user.
 #[derive(Clone)]
@@ -276,9 +276,7 @@ async fn a_user_with_limits_does_not_get_more_on_a_node() {
     let kontiki = |args: &[&str]| {
         let endpoint = format!("--endpoints={}", cluster.endpoint(0));
         let flags = [&endpoint, "--user=root:root's password"];
-        let output = run_to_end(command().arg("user").args(args).args(flags));
-        assert!(output.status.success(), "{output:?}");
-        text(&output.stdout)
+        run_to_end(command().arg("user").args(args).args(flags)).succeeded()
     };
     kontiki(&["limit", "--default", "--requests=1"]);
     assert_eq!(
@@ -329,7 +327,7 @@ async fn the_command_line_takes_passwords_like_etcdctl() {
         stdin.write_all(input.as_bytes()).and_then(|()| stdin.rewind()).expect("written");
         let endpoint = format!("--endpoints={}", cluster.endpoint(0));
         let output = run_to_end(command().args(args).arg(endpoint).stdin(stdin));
-        (text(&output.stdout), text(&output.stderr))
+        (output.stdout, output.stderr)
     };
     let done = |out: &str| (out.to_owned(), String::new());
     assert_eq!(kontiki(&["user", "add", "dan:dan's"], ""), done("User dan created\n"));

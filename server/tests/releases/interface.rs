@@ -83,9 +83,7 @@ fn configuration_files_keep_their_meaning() {
     for release in Release::keeping("data") {
         let mut print = kit::command();
         print.args(["serve", "--print-config", "--config-file"]).arg(release.file("settings.toml"));
-        let output = print.output().expect("the binary runs");
-        assert!(output.status.success(), "{}", kit::text(&output.stderr));
-        let printed = kit::text(&output.stdout);
+        let printed = kit::run_to_end(&mut print).succeeded();
         let mut lost = release.lines("settings.toml");
         // A setting that is no longer experimental is printed under its new name.
         let is_kept = |line: &str| {

@@ -77,20 +77,12 @@ impl Release {
 
 /// Starts today's binary as a single node on `dir/node`, and waits until it is healthy.
 pub(crate) async fn serve(dir: &Path) -> Node {
-    let ports = kit::ports(2);
-    let mut node = Node::new(Serve {
-        name: "recorded".to_owned(),
-        client_port: ports[0],
-        peer_port: ports[1],
-        data_dir: dir.join("node"),
-        ..kit::Cluster::plan("etcd-cluster").nodes[0].serve.clone()
-    });
-    node.serve.members.clear();
-    node.start();
+    let serve = Serve::new(kit::program(), dir, "node");
+    let node = Serve { name: "recorded".to_owned(), ..serve }.start();
     until("the node is healthy", async || {
         let log = node.log();
         assert!(!log.contains("error: "), "the node does not start:\n{log}");
-        web::get(ports[0], "/health").ok().filter(|(status, _)| *status == 200)
+        web::get(node.serve.client_port, "/health").ok().filter(|(status, _)| *status == 200)
     })
     .await;
     node

@@ -92,8 +92,7 @@ async fn backups_are_restored_with_all_their_content() {
         restore.current_dir(dir.path()).args(["snapshot", "restore", "backup.db"]);
         restore.args(["--name=recorded", "--data-dir=node", "--bump-revision=0", "--keep-history"]);
         restore.arg(format!("--initial-advertise-peer-urls=http://127.0.0.1:{}", kit::ports(1)[0]));
-        let output = run_to_end(&mut restore);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        run_to_end(&mut restore).succeeded();
         check_directory(dir.path(), Content::all_of(&release)).await;
     }
 }

@@ -9,7 +9,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::kit::{self, Cluster, Load, lost_or_duplicated, run_to_end, until};
+use kontiki_harness::command;
+
+use crate::kit::{self, Cluster, Load, run_to_end, until};
 use crate::release::Release;
 
 /// The lease that is renewed through each node.
@@ -34,7 +36,7 @@ async fn upgrade(old: &Path) {
         node.serve.extra_args = flags.map(str::to_owned).into();
         node.start_with(command(old));
     }
-    let ids = cluster.ids().await;
+    cluster.leader().await;
     for lease in LEASES {
         cluster.client(0).grant_with_retry(lease, TTL).await;
     }
@@ -46,7 +48,7 @@ async fn upgrade(old: &Path) {
         let restarted = if upgraded == 0 { vec![0, 2] } else { vec![upgraded] };
         // An old node catches up once from a new leader, and new nodes from both kinds.
         for at in restarted {
-            lead(&cluster, if at == 0 { 1 } else { 0 }, &ids).await;
+            cluster.make_leader(if at == 0 { 1 } else { 0 }).await;
             assert_eq!(cluster.nodes[at].stop(), Some(0));
             wait_for_truncation(&cluster, at).await;
             let received = snapshots_received(&cluster, at);
@@ -60,7 +62,7 @@ async fn upgrade(old: &Path) {
         }
         for leader in 0..3 {
             println!("{} new nodes, n{} leads", upgraded + 1, leader + 1);
-            lead(&cluster, leader, &ids).await;
+            cluster.make_leader(leader).await;
             load.wait_for_writes(20).await;
             for via in 0..3 {
                 renew(&cluster, via, leader).await;
@@ -73,33 +75,12 @@ async fn upgrade(old: &Path) {
         check_status(&cluster, kit::command).await;
     }
 
-    let acknowledged = load.stop().await;
-    let stored = cluster.converged().await;
-    assert_eq!(lost_or_duplicated(&acknowledged, &stored), [""; 0]);
+    let stored = cluster.assert_stored(&load.stop().await).await;
     assert!(
         stored.iter().any(|kv| kv.key == "leased" && kv.lease == LEASES[0]),
         "the lease is lost"
     );
     cluster.same_hash().await;
-}
-
-/// Returns a command for another binary, with the environment of today's.
-fn command(binary: &Path) -> Command {
-    let mut command = Command::new(binary);
-    for (name, _) in kit::command().get_envs() {
-        command.env_remove(name);
-    }
-    command
-}
-
-/// Makes the node `at` the leader. The request goes through another node.
-async fn lead(cluster: &Cluster, at: usize, ids: &[u64; 3]) {
-    until(&format!("n{} leads", at + 1), async || {
-        // The attempt may fail because the node leads already.
-        let _ = cluster.client((at + 1) % 3).transfer(Some(ids[at])).await;
-        (cluster.leader().await == at).then_some(())
-    })
-    .await;
 }
 
 /// Waits until the node `at` has applied everything that is committed now.
@@ -111,11 +92,10 @@ async fn catch_up(cluster: &Cluster, at: usize) {
 /// their logs only after their stores have flushed.
 async fn wait_for_truncation(cluster: &Cluster, stopped: usize) {
     let others = [(stopped + 1) % 3, (stopped + 2) % 3];
-    let status = async |at| cluster.client(at).inspect().await.ok();
     let leader = cluster.leader_among(&others).await;
-    let last = until("the leader reports its log", async || status(leader).await).await.last;
+    let last = cluster.inspect(leader).await.last;
     for at in others {
-        until("the log is truncated", async || status(at).await.filter(|it| it.base > last)).await;
+        cluster.until(at, "the log is truncated", |it| it.base > last).await;
     }
 }
 
@@ -139,7 +119,7 @@ async fn renew(cluster: &Cluster, via: usize, leader: usize) {
 async fn check_status(cluster: &Cluster, binary: impl Fn() -> Command) {
     let endpoints = format!("--endpoints={}", cluster.endpoints().join(","));
     until("kontiki status succeeds", async || {
-        run_to_end(binary().args(["status", &endpoints])).status.success().then_some(())
+        run_to_end(binary().args(["status", &endpoints])).code.filter(|code| *code == 0)
     })
     .await;
 }

@@ -19,14 +19,8 @@ mod nodes;
 mod store;
 mod workload;
 
-use std::process::{Child, ExitStatus};
-use std::time::{Duration, Instant};
-
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
-
-/// A process that has not done what is expected after this time hangs.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The kind of a correct outcome, or a description of a wrong one.
 type Verdict = Result<&'static str, String>;
@@ -50,28 +44,6 @@ fn search(name: &str, usual_rounds: u64, mut case: impl FnMut(&mut Pcg64Mcg) -> 
     }
     println!("{name}: {counts:?}");
     assert_eq!(counts.get("wrong"), None, "the seeds are listed above");
-}
-
-/// Calls `ask` until it returns a value, or returns `None` after [`DEADLINE`].
-fn until<T>(mut ask: impl FnMut() -> Option<T>) -> Option<T> {
-    let began = Instant::now();
-    while began.elapsed() < DEADLINE {
-        if let Some(answer) = ask() {
-            return Some(answer);
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    None
-}
-
-/// Waits for the end of a process. Kills it and returns `None` if it hangs.
-fn wait(child: &mut Child) -> Option<ExitStatus> {
-    let status = until(|| child.try_wait().expect("a child can be waited for"));
-    if status.is_none() {
-        child.kill().expect("a child can be killed");
-        child.wait().expect("a child can be waited for");
-    }
-    status
 }
 
 /// Creates a directory, in memory if possible: the searches do not depend on the disk.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use kontiki_harness::poll;
 use rand::RngExt;
 use rustix::io::Errno;
 use serde_json::json;
@@ -10,7 +11,7 @@ use serde_json::json;
 use crate::calls::{Fault, Trace};
 use crate::files::{Damage, Image, Kind};
 use crate::node::{Data, Node};
-use crate::{Verdict, check_message, directory, search, until};
+use crate::{Verdict, check_message, directory, search};
 
 /// With these flags, the log soon begins after the first entry.
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--log-retention-bytes=100"];
@@ -24,7 +25,7 @@ fn failed_calls() {
     let (disk, file) = (node.dir.clone(), dir.path().join("trace"));
     node.start_with(|child| Trace::record(child, &disk, &file));
     write(&mut node, "key", &mut Data::new()).expect("no fault");
-    node.stop().expect("no fault");
+    node.stop();
     let trace = Trace::read(&file);
     search("nodes::failed_calls", 5, |random| {
         let fault = Fault::random(random, &trace);
@@ -39,7 +40,7 @@ fn damaged_files() {
     let images = ["old", "new"].map(|prefix| {
         node.start();
         write(&mut node, prefix, &mut data).expect("no fault");
-        node.stop().expect("no fault");
+        node.stop();
         Image::of(&node.dir)
     });
     search("nodes::damaged_files", 12, |random| {
@@ -56,7 +57,7 @@ fn damaged_members() {
     let dir = directory();
     let (mut nodes, mut data) = cluster(dir.path(), &SHORT_LOG);
     let older = nodes.each_mut().map(|node| {
-        node.stop().expect("no fault");
+        node.stop();
         let image = Image::of(&node.dir.join("store"));
         node.start();
         [image]
@@ -84,7 +85,7 @@ fn a_member_serves_nothing_until_it_has_rebuilt_its_store() {
     for flags in [&[][..], &SHORT_LOG] {
         let dir = directory();
         let ([mut victim, mut second, mut third], data) = cluster(dir.path(), flags);
-        [&mut victim, &mut second, &mut third].into_iter().for_each(Node::kill);
+        [&mut victim, &mut second, &mut third].into_iter().for_each(|node| node.kill());
         damage_tables(&victim.dir.join("store"));
         if !flags.is_empty() {
             start_passive(&mut second);
@@ -110,7 +111,7 @@ fn a_member_serves_nothing_until_it_has_rebuilt_its_store() {
         third.start();
         assert_eq!(victim.retry(Node::read_local), Ok(Some(data)));
         assert!(victim.dir.join("store.damaged").is_dir());
-        until(|| (!victim.dir.join("store.rebuilding").exists()).then_some(())).expect("durable");
+        poll(|| (!victim.dir.join("store.rebuilding").exists()).then_some(())).expect("durable");
     }
 }
 
@@ -122,7 +123,7 @@ fn members_keep_their_logs_if_all_stores_are_damaged() {
         // Each node truncates its log when it applies entries after a flush.
         write(node, "more", &mut data).expect("no fault");
     }
-    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter_mut().for_each(|node| node.kill());
     let copies = nodes.each_ref().map(|node| Image::of(&node.dir.join("store")));
     for node in &mut nodes {
         damage_tables(&node.dir.join("store"));
@@ -135,11 +136,11 @@ fn members_keep_their_logs_if_all_stores_are_damaged() {
         node.start();
     }
     for node in &mut nodes {
-        until(|| node.log().contains("waiting for another member").then_some(()))
+        poll(|| node.log().contains("waiting for another member").then_some(()))
             .unwrap_or_else(|| panic!("{}", node.log()));
     }
     for node in &mut nodes {
-        assert_eq!(node.stop().map(|status| status.code()), Ok(Some(0)), "{}", node.log());
+        assert_eq!(node.stop(), Some(0), "{}", node.log());
     }
     for (node, copy) in nodes.iter_mut().zip(copies) {
         copy.write(&node.dir.join("store"));
@@ -157,14 +158,14 @@ fn a_running_founder_rebuilds_its_store_from_members_that_joined() {
     let (mut founder, mut data) = (single(dir.path()), Data::new());
     founder.start();
     write(&mut founder, "key", &mut data).expect("no fault");
-    let mut members = founder.as_member();
+    let mut members = founder.serve.as_member();
     let mut others = ["second", "third"].map(|name| {
         let mut node = Node::new(dir.path(), name);
-        let added = json!({ "peerURLs": [node.peer_url()] });
+        let added = json!({ "peerURLs": [node.serve.peer_url()] });
         founder.retry(|founder| founder.call("cluster/member/add", &added)).expect("added");
-        members = format!("{members},{}", node.as_member());
-        node.flags.push(format!("--initial-cluster={members}"));
-        node.flags.push("--initial-cluster-state=existing".to_owned());
+        members = format!("{members},{}", node.serve.as_member());
+        node.serve.members.clone_from(&members);
+        node.serve.extra_args.push("--initial-cluster-state=existing".to_owned());
         node.start();
         assert_eq!(node.retry(Node::read).expect("it serves").as_ref(), Some(&data));
         node
@@ -173,7 +174,7 @@ fn a_running_founder_rebuilds_its_store_from_members_that_joined() {
         // A snapshot that was written for another member would replace the store.
         write(&mut founder, &is_interrupted.to_string(), &mut data).expect("no fault");
         if is_interrupted {
-            others.iter_mut().for_each(Node::kill);
+            others.iter_mut().for_each(|node| node.kill());
             founder.kill();
         }
         damage_tables(&founder.dir.join("store"));
@@ -183,7 +184,7 @@ fn a_running_founder_rebuilds_its_store_from_members_that_joined() {
         } else {
             assert_eq!(founder.defragment(), None, "a merge reads the damaged files");
         }
-        until(|| founder.log().contains("repaired the log").then_some(()))
+        poll(|| founder.log().contains("repaired the log").then_some(()))
             .unwrap_or_else(|| panic!("{}", founder.log()));
         if is_interrupted {
             founder.start();
@@ -204,7 +205,7 @@ fn a_member_keeps_its_store_after_errors_of_the_disk() {
     let fault = Fault { at: 1, count: u32::MAX, error: Some(Errno::IO), thread: None };
     node.start_with(|child| fault.inject(child, &tables));
     assert_eq!(node.retry(Node::read), Ok(None));
-    check_message(&node.last_line(), &tables.display().to_string()).expect("the file is named");
+    check_message(&node.last_lines(1), &tables.display().to_string()).expect("the file is named");
     node.start();
     assert_eq!(node.retry(Node::read), Ok(Some(data)));
     assert!(!node.dir.join("store.damaged").exists());
@@ -217,20 +218,20 @@ fn a_failed_merge_stops_the_node() {
     // Create the store first. That ends with a merge which is cancelled, and could take the fault.
     node.start();
     node.retry(|node| node.put("key", "value")).expect("no fault");
-    node.stop().expect("no fault");
+    node.stop();
     let disk = node.dir.clone();
     let fault = Fault { at: 1, count: 1, error: Some(Errno::NOSPC), thread: Some("merger") };
     node.start_with(|child| fault.inject(child, &disk));
     // Each compaction causes a flush.
     let mut revision = 2;
-    until(|| {
+    poll(|| {
         revision += node.put("key", "value").map_or(0, |()| 1);
         node.call("kv/compaction", &json!({ "revision": revision, "physical": true }));
-        (!node.is_running()).then_some(())
+        node.has_exited().then_some(())
     })
     .expect("the node exits");
-    assert_eq!(node.stop().expect("it has exited").code(), Some(1));
-    check_message(&node.last_line(), "No space left").expect("the cause is named");
+    assert_eq!(node.stop(), Some(1));
+    check_message(&node.last_lines(1), "No space left").expect("the cause is named");
 }
 
 #[test]
@@ -244,24 +245,24 @@ fn a_new_data_directory_is_synced_in_its_parents() {
 }
 
 fn start_passive(node: &mut Node) {
-    node.flags.push(PASSIVE.to_owned());
+    node.serve.extra_args.push(PASSIVE.to_owned());
     node.start();
-    node.flags.pop();
+    node.serve.extra_args.pop();
 }
 
 fn single(dir: &Path) -> Node {
     let mut node = Node::new(dir, "single");
-    node.flags.extend(SHORT_LOG.map(str::to_owned));
+    node.serve.extra_args.extend(SHORT_LOG.map(str::to_owned));
     node
 }
 
 /// Starts three nodes, each of which has the returned data in its store's files.
 fn cluster(dir: &Path, flags: &[&str]) -> ([Node; 3], Data) {
     let mut nodes = ["n1", "n2", "n3"].map(|name| Node::new(dir, name));
-    let members = nodes.each_ref().map(Node::as_member).join(",");
+    let members = nodes.each_ref().map(|node| node.serve.as_member()).join(",");
     for node in &mut nodes {
-        node.flags.push(format!("--initial-cluster={members}"));
-        node.flags.extend(flags.iter().map(|&flag| flag.to_owned()));
+        node.serve.members.clone_from(&members);
+        node.serve.extra_args.extend(flags.iter().map(|&flag| flag.to_owned()));
         node.start();
     }
     let mut data = Data::new();
@@ -303,17 +304,17 @@ fn survives(node: &mut Node, fault: Fault) -> Verdict {
     fs::remove_dir_all(&disk).expect("removed");
     node.start_with(|child| fault.inject(child, &disk));
     write(node, "key", &mut data)?;
-    let outcome = match node.stop()?.code() {
+    let outcome = match node.stop() {
         Some(0) => "unaffected",
         None => "killed, then right",
         Some(_) => {
-            check_message(&node.last_line(), &disk.display().to_string())?;
+            check_message(&node.last_lines(1), &disk.display().to_string())?;
             "stopped, then right"
         }
     };
     node.start();
     let found = node.retry(Node::read)?;
-    let found = found.ok_or_else(|| format!("good files are refused: {}", node.last_line()))?;
+    let found = found.ok_or_else(|| format!("good files are refused: {}", node.last_lines(1)))?;
     check_contains(&found, &data).map(|()| outcome)
 }
 
@@ -330,12 +331,12 @@ fn notices(node: &mut Node, damage: &Damage, data: &Data) -> Verdict {
         Some(Some(found)) => Err(format!("wrong data: {} of {} keys", found.len(), data.len())),
         Some(None) => Ok("refused"),
         None if !damage.path.starts_with("store") => {
-            check_message(&node.last_line(), "error: ").map(|()| "refused")
+            check_message(&node.last_lines(1), "error: ").map(|()| "refused")
         }
         None if node.dir.join("store.damaged").exists() || node.log().contains("*.damaged") => {
             Err(format!("the only voter has set data aside: {}", node.log()))
         }
-        None => check_message(&node.last_line(), &damage.named(&node.dir)).map(|()| "refused"),
+        None => check_message(&node.last_lines(1), &damage.named(&node.dir)).map(|()| "refused"),
     }
 }
 
@@ -343,9 +344,9 @@ fn notices(node: &mut Node, damage: &Damage, data: &Data) -> Verdict {
 fn rebuilds(node: &mut Node, least: &Data, data: &Data) -> Verdict {
     // A running node meets the damage when it reads its files.
     node.defragment();
-    let log = if node.is_running() { node.log() } else { String::new() };
+    let log = if node.has_exited() { String::new() } else { node.log() };
     node.start();
-    let exited = |node: &Node| format!("the member has exited: {}", node.last_line());
+    let exited = |node: &Node| format!("the member has exited: {}", node.last_lines(1));
     check_contains(&node.retry(Node::read_local)?.ok_or_else(|| exited(node))?, least)?;
     match node.retry(Node::read)?.ok_or_else(|| exited(node))? {
         found if found != *data => Err(format!("wrong data: {} of {}", found.len(), data.len())),

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use kontiki_harness::Process;
 use kontiki_server::store::{Failure, Options, Store, StoreReader};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -13,7 +14,7 @@ use tempfile::TempDir;
 use crate::calls::{Fault, Trace};
 use crate::files::{Damage, Image};
 use crate::workload::{self, BATCHES, batch, batches_of, digest, index_after, options};
-use crate::{Verdict, check_message, directory, search, wait};
+use crate::{Verdict, check_message, directory, search};
 
 /// The store restores a snapshot instead of applying these batches.
 const RESTORES: [u64; 3] = [7, 8, 12];
@@ -182,7 +183,7 @@ impl Bench {
         command.env("STORE_BENCH", self.dir.path()).env("STORE_END", end.to_string());
         command.stderr(file.try_clone().expect("cloned")).stdout(file);
         prepare(&mut command);
-        let status = wait(&mut command.spawn().expect("the test runs")).ok_or("the store hangs")?;
+        let status = Process::spawn(&mut command).wait().ok_or("the store hangs")?;
         let output = fs::read_to_string(output).expect("read");
         let signal = std::os::unix::process::ExitStatusExt::signal(&status);
         let mut report = Report { is_killed: signal == Some(9), ..Report::default() };

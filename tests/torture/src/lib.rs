@@ -1,10 +1,9 @@
 //! `kontiki-torture`: tests with clusters of real processes and injected faults.
 //!
 //! The program starts itself as a node of the store (`serve`), so it needs no other binary. The
-//! library exports [`proxy`] and [`protected`] for its tests.
+//! library exports [`protected`] for the tests of the client's recipes.
 
 pub mod protected;
-pub mod proxy;
 mod rehearsal;
 mod torture;
 

@@ -1,45 +1,22 @@
 //! Tests of the `kontiki-torture` command.
 #![cfg(unix)]
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
+use kontiki_harness::{Process, Ran, poll, run_to_end};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// Time limit for anything that must happen. Generous, for slow machines.
-const PATIENCE: Duration = Duration::from_secs(180);
-
 fn command() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki-torture"));
-    command.stdin(Stdio::null());
-    command
+    kontiki_harness::command(env!("CARGO_BIN_EXE_kontiki-torture"))
 }
 
-fn run(args: &[&str]) -> Output {
-    command().args(args).output().expect("the binary runs")
-}
-
-/// Calls `attempt` until it returns a value.
-async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let attempts = async {
-        loop {
-            if let Some(value) = attempt().await {
-                return value;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let value = tokio::time::timeout(PATIENCE, attempts).await;
-    value.unwrap_or_else(|_| panic!("timed out after {PATIENCE:?}: {what}"))
-}
-
+/// Runs the command, which has its own time limits, and returns its report.
 fn json(args: &[&str]) -> Value {
-    let output = run(&[args, &["--json"]].concat());
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(0), "{stderr}");
-    serde_json::from_slice(&output.stdout).expect("it is JSON")
+    let output = command().args(args).arg("--json").output().expect("the binary runs");
+    serde_json::from_str(&Ran::from(output).succeeded()).expect("it is JSON")
 }
 
 /// All faults that need no user namespaces.
@@ -79,10 +56,7 @@ fn cycles_of_kills_are_counted() {
 fn rejects_invalid_arguments_before_it_starts_a_process() {
     let dir = tempfile::tempdir().expect("a directory");
     let refuse = |args: &[&str], expected: &str| {
-        let output = run(args);
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{args:?}: {stderr}");
-        assert!(stderr.contains(expected), "{args:?}: {stderr}");
+        run_to_end(command().args(args)).failed(2, expected);
     };
     refuse(&["--seed=soon"], "'--seed <N>'");
     refuse(&["--duration=0s"], "give a time above zero, as 90s, 5m or 1h");
@@ -114,31 +88,27 @@ fn nodes_in(dir: &Path) -> Vec<Pid> {
 }
 
 /// Starts a long run, and waits until its first step is done.
-async fn start(dir: &Path, faults: &str) -> Child {
+fn start(dir: &Path, faults: &str) -> Process {
     let log = dir.with_extension("log");
-    let torture = command()
-        .args(["--duration=1h", faults])
-        .arg(format!("--dir={}", dir.display()))
-        .stdout(Stdio::piped())
-        .stderr(std::fs::File::create(&log).expect("can be written"))
-        .spawn()
-        .expect("the binary runs");
+    let mut command = command();
+    command.args(["--duration=1h", faults]).arg(format!("--dir={}", dir.display()));
+    command.stdout(File::create(dir.with_extension("report")).expect("can be written"));
+    let torture = Process::spawn(command.stderr(File::create(&log).expect("can be written")));
     let lines = || std::fs::read_to_string(&log).expect("can be read").lines().count();
-    until("the first step is done", async || (lines() >= 2).then_some(())).await;
+    poll(|| (lines() >= 2).then_some(())).expect("the first step is done");
     torture
 }
 
 /// The run ends after the current step, with a final audit.
-#[tokio::test]
-async fn ctrl_c_ends_a_run_with_a_report() {
+#[test]
+fn ctrl_c_ends_a_run_with_a_report() {
     let outer = tempfile::tempdir().expect("a directory");
     let dir = outer.path().join("nodes");
-    let torture = start(&dir, "--faults=kill").await;
-    kill_process(Pid::from_child(&torture), Signal::INT).expect("it runs");
-    let output = tokio::task::spawn_blocking(|| torture.wait_with_output());
-    let output = output.await.expect("no panic").expect("it can be waited for");
-    let table = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(output.status.code(), Some(0), "{table}");
+    let mut torture = start(&dir, "--faults=kill");
+    torture.signal(Signal::INT);
+    let status = torture.wait().expect("the run ends");
+    let table = std::fs::read_to_string(dir.with_extension("report")).expect("can be read");
+    assert_eq!(status.code(), Some(0), "{table}");
     assert!(table.contains("nothing acknowledged was lost"), "{table}");
     assert_eq!(nodes_in(&dir), []);
     assert!(std::fs::read_dir(&dir).expect("exists").next().is_none(), "files were left behind");
@@ -146,15 +116,14 @@ async fn ctrl_c_ends_a_run_with_a_report() {
 
 /// Includes a stopped node, which cannot notice that its supervisor has ended.
 #[cfg(target_os = "linux")]
-#[tokio::test]
-async fn all_nodes_end_when_the_command_is_killed() {
+#[test]
+fn all_nodes_end_when_the_command_is_killed() {
     let outer = tempfile::tempdir().expect("a directory");
     let dir = outer.path().join("nodes");
-    let mut torture = start(&dir, "--faults=compact").await;
+    let torture = start(&dir, "--faults=compact");
     let nodes = nodes_in(&dir);
     assert_eq!(nodes.len(), 3, "{nodes:?}");
     kill_process(nodes[0], Signal::STOP).expect("it runs");
-    torture.kill().expect("it runs");
-    torture.wait().expect("it can be waited for");
-    until("all nodes end", async || nodes_in(&dir).is_empty().then_some(())).await;
+    drop(torture);
+    poll(|| nodes_in(&dir).is_empty().then_some(())).expect("all nodes end");
 }

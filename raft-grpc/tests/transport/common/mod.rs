@@ -1,7 +1,6 @@
 //! Test nodes: a transport on loopback with its inbound channels.
 
 pub mod certificates;
-pub mod proxy;
 pub mod store;
 
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
 //! The callers that the admin service of a peer port accepts.
 
 use kontiki::{Builder, Node, PeerTls};
+use kontiki_harness::free_address;
 
-use super::group::{Group, Sum, free_address, kontiki};
+use super::group::{Group, Sum, kontiki};
 use crate::kit::certificates::Issuer;
 use crate::kit::until;
 

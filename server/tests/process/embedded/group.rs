@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use kontiki::{App, Builder, Context, Node};
+use kontiki_harness::free_address;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use crate::kit::{command, ports, until};
+use crate::kit::{Ran, command, until};
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Sum(pub(super) u64);
@@ -68,37 +69,10 @@ impl Group {
     }
 }
 
-pub(super) fn free_address() -> String {
-    format!("127.0.0.1:{}", ports(1)[0])
-}
-
-/// A command that has ended.
-#[derive(Debug)]
-pub(super) struct Ran {
-    pub(super) code: Option<i32>,
-    pub(super) stdout: String,
-    pub(super) stderr: String,
-}
-
-impl Ran {
-    /// Returns the output of a successful command.
-    #[track_caller]
-    pub(super) fn succeeded(self) -> String {
-        assert_eq!(self.code, Some(0), "{self:?}");
-        self.stdout
-    }
-
-    #[track_caller]
-    pub(super) fn failed(self, code: i32, message: &str) {
-        assert!(self.code == Some(code) && self.stderr.contains(message), "{self:?}");
-    }
-}
-
+/// Runs a command without blocking the runtime, on which the nodes run.
 pub(super) async fn kontiki(args: &[&str]) -> Ran {
     let output = tokio::process::Command::from(command()).args(args).output().await;
-    let output = output.expect("the binary runs");
-    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
-    println!("$ kontiki {}\n{stdout}{stderr}", args.join(" "));
-    Ran { code: output.status.code(), stdout, stderr }
+    let ran = Ran::from(output.expect("the binary runs"));
+    println!("$ kontiki {}\n{}{}", args.join(" "), ran.stdout, ran.stderr);
+    ran
 }

@@ -2,8 +2,9 @@
 
 use kontiki::membership::{Member, MemberState};
 use kontiki::{Node, NodeId, StopReason};
+use kontiki_harness::free_address;
 
-use super::group::{Group, Sum, free_address};
+use super::group::{Group, Sum};
 use crate::kit::{until, with_deadline};
 
 const VOTER: MemberState = MemberState::Voter { retiring: None };

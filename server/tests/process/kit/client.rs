@@ -17,7 +17,7 @@ use super::with_deadline;
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// The pause before a retry.
-pub(super) const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE: Duration = Duration::from_millis(20);
 
 /// The result of a compare-and-swap.
 #[derive(Debug, PartialEq, Eq)]
@@ -76,36 +76,28 @@ impl Client {
     /// may be written more than once.
     pub(crate) async fn put_with_retry(&mut self, key: &str, value: impl Into<Bytes>) -> i64 {
         let value = value.into();
-        let writing = async {
+        with_deadline("a write", async {
             loop {
-                match self.put(key, value.clone()).await {
-                    Ok(revision) => return revision,
-                    Err(ClientError::Refused(status)) => panic!("a put was refused: {status}"),
-                    Err(fault) => {
-                        println!("no response yet: {fault}");
-                        sleep(PAUSE).await;
-                    }
+                match answered(self.put(key, value.clone()).await) {
+                    Some(answer) => return answer,
+                    None => sleep(PAUSE).await,
                 }
             }
-        };
-        with_deadline("a write", writing).await
+        })
+        .await
     }
 
     /// Reads a key, and retries until there is a response.
     pub(crate) async fn get_with_retry(&mut self, key: &str) -> Option<String> {
-        let reading = async {
+        with_deadline("a read", async {
             loop {
-                match self.get(key).await {
-                    Ok(value) => return value,
-                    Err(ClientError::Refused(status)) => panic!("a read was refused: {status}"),
-                    Err(fault) => {
-                        println!("no response yet: {fault}");
-                        sleep(PAUSE).await;
-                    }
+                match answered(self.get(key).await) {
+                    Some(answer) => return answer,
+                    None => sleep(PAUSE).await,
                 }
             }
-        };
-        with_deadline("a read", reading).await
+        })
+        .await
     }
 
     /// Writes `new` if the key has the value `old`, and reads the key otherwise.
@@ -158,6 +150,14 @@ impl Client {
 
     async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, ClientError> {
         self.0.range(request).await
+    }
+}
+
+/// Returns the response to a request, or `None` if there was none. Panics if it was refused.
+pub(super) fn answered<T>(result: Result<T, ClientError>) -> Option<T> {
+    match result {
+        Err(ClientError::Refused(status)) => panic!("a request was refused: {status}"),
+        result => result.inspect_err(|fault| println!("no response yet: {fault}")).ok(),
     }
 }
 

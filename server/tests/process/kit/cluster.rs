@@ -2,12 +2,15 @@
 
 use std::path::Path;
 
+use kontiki_server::proto::kontiki::InspectResponse;
 use kontiki_server::proto::kontiki::member_change::Change;
 use kontiki_server::proto::mvccpb::KeyValue;
 use tempfile::TempDir;
 
 use super::operator::add_voter;
-use super::{Client, Node, Serve, ports, until};
+use super::{
+    Acknowledged, Client, Node, Serve, eventually, lost_or_duplicated, ports, program, until,
+};
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
@@ -24,34 +27,25 @@ impl Cluster {
     /// Starts a new cluster with additional flags, and waits for a leader.
     pub(crate) async fn start_with(flags: &[&str]) -> Self {
         let mut cluster = Self::plan("trio");
-        for node in &mut cluster.nodes {
+        cluster.launch(flags).await;
+        cluster
+    }
+
+    /// Starts the nodes of a planned cluster with additional flags, and waits for a leader.
+    pub(crate) async fn launch(&mut self, flags: &[&str]) {
+        for node in &mut self.nodes {
             node.serve.extra_args = flags.iter().map(|&flag| flag.to_owned()).collect();
         }
-        cluster.start_all();
-        cluster.leader().await;
-        cluster
+        self.start_all();
+        self.leader().await;
     }
 
     /// Creates a new cluster without starting it.
     pub(crate) fn plan(token: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let ports = ports(6);
-        let serve = |at: usize| Serve {
-            name: format!("n{}", at + 1),
-            client_port: ports[2 * at],
-            peer_port: ports[2 * at + 1],
-            data_dir: dir.path().join(format!("n{}", at + 1)),
-            members: String::new(),
-            token: token.to_owned(),
-            extra_args: Vec::new(),
-            host: "127.0.0.1".to_owned(),
-            inside: None,
-            open_files: None,
-        };
-        let nodes = [0, 1, 2].map(|at| Node::new(serve(at))).into();
-        let mut cluster = Self { nodes, dir };
-        cluster.set_initial_cluster();
-        cluster
+        let nodes = Serve::cluster(&program(), dir.path(), 3).into_iter();
+        let nodes = nodes.map(|serve| Node::new(Serve { token: token.to_owned(), ..serve }));
+        Self { nodes: nodes.collect(), dir }
     }
 
     /// Sets `--initial-cluster` of all nodes to their current addresses.
@@ -86,9 +80,7 @@ impl Cluster {
         let mut changes = vec![add_voter(id, serve.peer_url())];
         changes.extend_from_slice(others);
         self.client(via).change_with_retry(&changes).await;
-        let mut node = Node::new(serve);
-        node.start();
-        self.nodes.push(node);
+        self.nodes.push(serve.start());
     }
 
     /// Waits until the members are exactly these voters, according to the node `via`.
@@ -105,12 +97,24 @@ impl Cluster {
         .await;
     }
 
+    /// Waits until the state of the node `at` satisfies `holds`, and returns it.
+    pub(crate) async fn until(
+        &self,
+        at: usize,
+        what: &str,
+        holds: impl Fn(&InspectResponse) -> bool,
+    ) -> InspectResponse {
+        until(what, async || self.client(at).inspect().await.ok().filter(&holds)).await
+    }
+
+    /// Returns the state of a node, once it answers.
+    pub(crate) async fn inspect(&self, at: usize) -> InspectResponse {
+        self.until(at, "a node answers", |_| true).await
+    }
+
     /// Returns the member id of a node.
     pub(crate) async fn id(&self, at: usize) -> u64 {
-        until("a node returns its id", async || {
-            Some(self.client(at).inspect().await.ok()?.member_id)
-        })
-        .await
+        self.inspect(at).await.member_id
     }
 
     /// Returns the term of a node.
@@ -143,8 +147,7 @@ impl Cluster {
 
     /// Returns the client address of a node.
     pub(crate) fn endpoint(&self, at: usize) -> String {
-        let serve = &self.nodes[at].serve;
-        format!("{}:{}", serve.host, serve.client_port)
+        self.nodes[at].serve.endpoint()
     }
 
     pub(crate) fn endpoints(&self) -> Vec<String> {
@@ -176,6 +179,25 @@ impl Cluster {
     /// Waits until the first three nodes agree on a leader, and returns its index.
     pub(crate) async fn leader(&self) -> usize {
         self.leader_among(&[0, 1, 2]).await
+    }
+
+    /// Makes the node `at` the leader. The request goes through another node.
+    pub(crate) async fn make_leader(&self, at: usize) {
+        let id = self.id(at).await;
+        eventually(&format!("n{} leads", at + 1), async || {
+            // The attempt may fail because the node leads already.
+            let _ = self.client((at + 1) % 3).transfer(Some(id)).await;
+            self.leader().await == at
+        })
+        .await;
+    }
+
+    /// Waits until all running nodes have the same data, asserts that it has each acknowledged write
+    /// exactly once, and returns it.
+    pub(crate) async fn assert_stored(&self, acknowledged: &Acknowledged) -> Vec<KeyValue> {
+        let stored = self.converged().await;
+        assert_eq!(lost_or_duplicated(acknowledged, &stored), [""; 0]);
+        stored
     }
 
     /// Waits until all running nodes are at the same revision, and returns their common hash.

@@ -5,6 +5,7 @@ use kontiki_server::proto::etcdserverpb::{
 };
 use tonic::Code;
 
+use super::client::answered;
 use super::{Client, ClientError, until};
 
 impl Client {
@@ -49,13 +50,7 @@ impl Client {
 
     /// Writes a key that is attached to a lease, and retries until the write is acknowledged.
     pub(crate) async fn attach_with_retry(&mut self, key: &str, lease: i64) {
-        until("a key is attached", async || {
-            let request = PutRequest { key: key.to_owned().into(), lease, ..PutRequest::default() };
-            match self.0.put(request).await {
-                Err(ClientError::Refused(status)) => panic!("{key}: {status}"),
-                answer => answer.ok(),
-            }
-        })
-        .await;
+        let request = PutRequest { key: key.to_owned().into(), lease, ..PutRequest::default() };
+        until("a key is attached", async || answered(self.0.put(request.clone()).await)).await;
     }
 }

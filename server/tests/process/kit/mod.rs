@@ -1,32 +1,44 @@
 //! Helpers for the tests.
 
 pub(crate) mod attacker;
-pub(crate) mod certificates;
 mod client;
 mod cluster;
 mod lease;
 mod load;
 pub(crate) mod namespace;
-mod node;
 mod operator;
-pub(crate) mod web;
 
-use std::time::Duration;
+use std::process::Command;
+
+use kontiki_harness::Program;
 
 pub(crate) use client::{Client, Swap, text};
 pub(crate) use cluster::Cluster;
 pub(crate) use kontiki_client::ClientError;
-pub(crate) use kontiki_server::ports::{free as ports, free_base as base_port};
+pub(crate) use kontiki_harness::ports::{free as ports, free_base as base_port};
+pub(crate) use kontiki_harness::{
+    DEADLINE, ELECTION_MS, HEARTBEAT_MS, Node, Ran, Serve, certificates, eventually, run_to_end,
+    until, web, with_deadline,
+};
 pub(crate) use load::{Acknowledged, Load, lost_or_duplicated};
-pub(crate) use node::{Node, Serve, command, run_to_end};
 pub(crate) use operator::{add_voter, set_address};
 
-/// The heartbeat interval and the election timeout of all nodes, in milliseconds.
-pub(crate) const HEARTBEAT_MS: u64 = 50;
-pub(crate) const ELECTION_MS: u64 = 500;
+const BINARY: &str = env!("CARGO_BIN_EXE_kontiki");
 
-/// The time limit for any expected event. It is generous, because the machine may be busy.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(180);
+/// Returns today's binary as the program of a node.
+pub(crate) fn program() -> Program {
+    Program::Kontiki(BINARY.into())
+}
+
+/// Returns a command for today's binary.
+pub(crate) fn command() -> Command {
+    kontiki_harness::command(BINARY)
+}
+
+/// Runs today's binary to its end.
+pub(crate) fn kontiki(args: &[&str]) -> Ran {
+    run_to_end(command().args(args))
+}
 
 /// Returns the number of rounds of a loop: `KONTIKI_TEST_ROUNDS`, or `usual` if it is not set.
 pub(crate) fn rounds(usual: usize) -> usize {
@@ -40,25 +52,4 @@ pub(crate) fn seed() -> u64 {
     let seed = wanted.map_or(1, |seed| seed.parse().expect("KONTIKI_TEST_SEED is a number"));
     println!("KONTIKI_TEST_SEED={seed}");
     seed
-}
-
-/// Waits for `future`. Panics with `what` after [`DEADLINE`].
-pub(crate) async fn with_deadline<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(DEADLINE, future).await {
-        Ok(output) => output,
-        Err(_) => panic!("not within {DEADLINE:?}: {what}"),
-    }
-}
-
-/// Calls `ask` repeatedly until it returns a value. Panics with `what` after [`DEADLINE`].
-pub(crate) async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
-    let asking = async {
-        loop {
-            if let Some(answer) = ask().await {
-                return answer;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    with_deadline(what, asking).await
 }

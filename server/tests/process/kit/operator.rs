@@ -5,10 +5,8 @@ use kontiki_server::proto::kontiki::member_change::Change;
 use kontiki_server::proto::kontiki::{
     ChangeMembersRequest, InspectResponse, MemberChange, NewAddress, NewMember,
 };
-use tokio::time::sleep;
 
-use super::client::PAUSE;
-use super::{Client, ClientError, with_deadline};
+use super::{Client, ClientError, until};
 
 /// Returns a change that adds a voter with this peer URL.
 pub(crate) fn add_voter(id: u64, url: String) -> Change {
@@ -36,16 +34,13 @@ impl Client {
 
     /// Changes the membership, and retries until the request succeeds.
     pub(crate) async fn change_with_retry(&mut self, changes: &[Change]) {
-        let changing = async {
-            loop {
-                match self.change(changes).await {
-                    Ok(_) => return,
-                    Err(fault) => println!("not changed yet: {fault}"),
-                }
-                sleep(PAUSE).await;
-            }
-        };
-        with_deadline("a change of the members", changing).await;
+        until("a change of the members", async || {
+            self.change(changes)
+                .await
+                .inspect_err(|fault| println!("not changed yet: {fault}"))
+                .ok()
+        })
+        .await;
     }
 
     /// Transfers leadership to this member, or to the most suitable one. Returns the new leader.

@@ -2,49 +2,31 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
 
+use kontiki_harness::{DEADLINE, Process, command, free_address, poll};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// The time limit for anything that must happen.
-const LIMIT: Duration = Duration::from_secs(60);
 pub const ALL: [usize; 3] = [1, 2, 3];
 
 pub struct Group {
-    nodes: [Mutex<Option<Process>>; 3],
+    nodes: [Mutex<Option<Node>>; 3],
     addresses: String,
     pub dir: TempDir,
 }
 
-struct Process {
-    child: Child,
+struct Node {
+    process: Process,
     answers: Receiver<String>,
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.child.kill().expect("a child can be killed");
-        self.child.wait().expect("it ends");
-    }
 }
 
 impl Group {
     /// Returns a group whose nodes are not started yet.
     pub fn stopped() -> Self {
-        // Each test process has its own loopback address, and uses each port once.
-        static PORT: AtomicU16 = AtomicU16::new(7000);
-        let [.., high, low] = std::process::id().to_be_bytes();
-        let host = if cfg!(target_os = "linux") {
-            format!("127.78.{high}.{low}")
-        } else {
-            "127.0.0.1".into()
-        };
-        let addresses = ALL.map(|_| format!("{host}:{}", PORT.fetch_add(1, Ordering::Relaxed)));
+        let addresses = ALL.map(|_| free_address());
         let dir = tempfile::tempdir().expect("a directory");
         Self { nodes: Default::default(), addresses: addresses.join(","), dir }
     }
@@ -77,26 +59,23 @@ impl Group {
     pub fn run(&self, id: usize, program: &Path, release: &str, backup: Option<&Path>) {
         let mut node = self.nodes[id - 1].lock().expect("no panic");
         *node = None;
-        let mut command = Command::new(program);
+        let mut command = command(program);
         command.args([release, &id.to_string()]).arg(self.data_dir(id)).arg(&self.addresses);
-        command
-            .args(backup)
-            .env("RUST_BACKTRACE", "0")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
-        let mut child = command.spawn().expect("the program starts");
-        let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
+        command.args(backup).env("RUST_BACKTRACE", "0");
+        let mut process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
+        let lines = BufReader::new(process.child.stdout.take().expect("piped")).lines();
         let (sender, answers) = channel();
         std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|it| sender.send(it)));
-        *node = Some(Process { child, answers });
+        *node = Some(Node { process, answers });
     }
 
     /// Sends a line to a node, and returns its answer or its error.
     pub fn ask(&self, id: usize, line: &str) -> Result<Value, String> {
         let mut node = self.nodes[id - 1].lock().expect("no panic");
         let node = node.as_mut().expect("the node runs");
-        writeln!(node.child.stdin.as_mut().expect("piped"), "{line}").expect("the node reads");
-        let answer = node.answers.recv_timeout(LIMIT).expect("the node answers");
+        writeln!(node.process.child.stdin.as_mut().expect("piped"), "{line}")
+            .expect("the node reads");
+        let answer = node.answers.recv_timeout(DEADLINE).expect("the node answers");
         match answer.strip_prefix("ok ") {
             Some(json) => Ok(serde_json::from_str(json).expect("JSON")),
             None => Err(answer),
@@ -130,15 +109,8 @@ impl Group {
     /// Waits until the answer to a request satisfies `holds`.
     #[track_caller]
     pub fn until(&self, id: usize, line: &str, holds: impl Fn(&Result<Value, String>) -> bool) {
-        let deadline = Instant::now() + LIMIT;
-        loop {
-            let answer = self.ask(id, line);
-            if holds(&answer) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "node {id} still answers {line} with {answer:?}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let held = poll(|| holds(&self.ask(id, line)).then_some(()));
+        assert!(held.is_some(), "node {id} still answers {line} with {:?}", self.ask(id, line));
     }
 
     /// Lets a node take a snapshot that covers all commands so far.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::proxy::Proxy;
 use kontiki_client::ClientUrl;
 use kontiki_client::concurrency::Token;
+use kontiki_harness::proxy::Proxy;
 use kontiki_server::cli::Failure;
 use kontiki_server::cluster::process::{Process, Program};
 use rustix::process::Signal;
@@ -68,9 +68,7 @@ impl Replicas {
                 let url = url.ok_or_else(|| {
                     Failure::usage(format!("{endpoint}: a rehearsal works only without TLS"))
                 })?;
-                let proxy = Proxy::to(url.authority()).await;
-                let fail = |error| Failure::new(format!("cannot start a proxy: {error}"));
-                proxies.push(proxy.map_err(fail)?);
+                proxies.push(Proxy::start(url.authority()).await);
             }
             let ports: Vec<_> =
                 proxies.iter().map(|proxy| format!("127.0.0.1:{}", proxy.port())).collect();

@@ -17,24 +17,20 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use kontiki_harness::proxy::{Direction, Gate, forward};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
-use tokio::sync::{OnceCell, mpsc, watch};
+use tokio::sync::{OnceCell, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use owners::Owners;
 
 /// The number of a node. Numbers are not reused.
 pub(crate) type NodeNumber = usize;
 
-const CHUNK_BYTES: usize = 64 << 10;
-/// Maximum number of chunks in flight per connection.
-const CHUNKS_MAX: usize = 64;
 /// Fraction of chunks on a slow link that are delayed much longer.
 const STRAGGLER: f64 = 0.02;
 
@@ -96,8 +92,14 @@ impl Links {
             // A failed accept has the same effect as a cut link.
             loop {
                 if let Ok((socket, dialer)) = listener.accept().await {
-                    let shared = Arc::clone(&shared);
-                    tokio::spawn(pass(shared, socket, (dialer.port(), from), (to, port)));
+                    let connection = Connection {
+                        shared: Arc::clone(&shared),
+                        ports: (dialer.port(), from),
+                        to,
+                        started: Instant::now(),
+                        from: OnceCell::new(),
+                    };
+                    tokio::spawn(connection.serve(socket, port));
                 }
             }
         });
@@ -157,31 +159,45 @@ impl Shared {
         change(&mut self.lock());
         self.changed.send_modify(|version| *version += 1);
     }
+}
 
-    /// Waits until a connection may transmit in this direction.
-    async fn wait_until_open(
-        &self,
-        connection: &Connection,
-        direction: Direction,
-    ) -> Result<(), Closed> {
-        let mut changed = self.changed.subscribe();
-        while !self.lock().cut.is_empty() {
-            let from = connection.owner(self).await.ok_or(Closed)?;
-            let link = match direction {
-                Direction::Request => (from, connection.to),
-                Direction::Response => (connection.to, from),
-            };
-            if !self.lock().cut.contains(&link) {
-                break;
-            }
-            changed.changed().await.map_err(|_| Closed)?;
+/// A connection through a proxy.
+struct Connection {
+    shared: Arc<Shared>,
+    /// The source port and the destination port.
+    ports: (u16, u16),
+    to: NodeNumber,
+    started: Instant,
+    /// The node that has connected. Determined only when a link is cut, because it takes long.
+    from: OnceCell<Option<NodeNumber>>,
+}
+
+impl Connection {
+    /// Forwards the connection to this port, once its link is open in both directions.
+    async fn serve(self, near: TcpStream, port: u16) -> Option<()> {
+        for direction in [Direction::Request, Direction::Response] {
+            self.pass(direction, &[]).await?;
         }
-        Ok(())
+        forward(near, TcpStream::connect(("127.0.0.1", port)).await.ok()?, &self).await;
+        Some(())
     }
 
-    /// Returns the time at which a chunk that was received now must be delivered.
+    async fn owner(&self) -> Option<NodeNumber> {
+        let find = async || {
+            let mut owners = self.shared.owners.lock().await;
+            let processes = self.shared.lock().processes.clone();
+            owners.find(self.ports, self.started, processes).await
+        };
+        *self.from.get_or_init(find).await
+    }
+}
+
+impl Gate for Connection {
+    const CHUNK_BYTES: usize = 64 << 10;
+    const CHUNKS_MAX: usize = 64;
+
     fn due(&self) -> Instant {
-        let mut state = self.lock();
+        let mut state = self.shared.lock();
         let delay = state.delay;
         let late = match &mut state.random {
             Some(random) if !delay.is_zero() => {
@@ -192,105 +208,28 @@ impl Shared {
         };
         Instant::now() + late
     }
-}
 
-/// The direction of data on a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Direction {
-    /// From the node that has connected.
-    Request,
-    Response,
-}
-
-/// The connection has ended.
-struct Closed;
-
-/// A connection through a proxy.
-struct Connection {
-    /// The source port and the destination port.
-    ports: (u16, u16),
-    to: NodeNumber,
-    started: Instant,
-    /// The node that has connected. Determined only when a link is cut, because it takes long.
-    from: OnceCell<Option<NodeNumber>>,
-}
-
-impl Connection {
-    async fn owner(&self, shared: &Shared) -> Option<NodeNumber> {
-        let find = async || {
-            let mut owners = shared.owners.lock().await;
-            let processes = shared.lock().processes.clone();
-            owners.find(self.ports, self.started, processes).await
-        };
-        *self.from.get_or_init(find).await
-    }
-}
-
-/// Forwards a connection in both directions until either side closes it.
-async fn pass(
-    shared: Arc<Shared>,
-    socket: TcpStream,
-    ports: (u16, u16),
-    (to, port): (NodeNumber, u16),
-) {
-    let connection = Connection { ports, to, started: Instant::now(), from: OnceCell::new() };
-    for direction in [Direction::Request, Direction::Response] {
-        if shared.wait_until_open(&connection, direction).await.is_err() {
-            return;
-        }
-    }
-    let Ok(target) = TcpStream::connect(("127.0.0.1", port)).await else { return };
-    // Ignore errors: the option only reduces latency.
-    let _ = (socket.set_nodelay(true), target.set_nodelay(true));
-    let (near_read, near_write) = socket.into_split();
-    let (far_read, far_write) = target.into_split();
-    tokio::select! {
-        () = pump(&shared, &connection, Direction::Request, near_read, far_write) => {}
-        () = pump(&shared, &connection, Direction::Response, far_read, near_write) => {}
-    }
-}
-
-/// Forwards data in one direction until either side closes the connection.
-async fn pump(
-    shared: &Shared,
-    connection: &Connection,
-    direction: Direction,
-    mut source: impl AsyncRead + Unpin,
-    mut target: impl AsyncWrite + Unpin,
-) {
-    let (sender, mut receiver) = mpsc::channel::<(Instant, Bytes)>(CHUNKS_MAX);
-    let read = async move {
-        loop {
-            let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
-            match source.read_buf(&mut chunk).await {
-                Ok(1..) if sender.send((shared.due(), chunk.freeze())).await.is_ok() => {}
-                Ok(_) | Err(_) => return,
+    async fn pass(&self, direction: Direction, _: &[u8]) -> Option<()> {
+        let mut changed = self.shared.changed.subscribe();
+        while !self.shared.lock().cut.is_empty() {
+            let from = self.owner().await?;
+            let link = match direction {
+                Direction::Request => (from, self.to),
+                Direction::Response => (self.to, from),
+            };
+            if !self.shared.lock().cut.contains(&link) {
+                break;
             }
+            changed.changed().await.ok()?;
         }
-    };
-    let write = async {
-        while let Some((due, chunk)) = receiver.recv().await {
-            if due > Instant::now() {
-                sleep_until(due).await;
-            }
-            shared.wait_until_open(connection, direction).await?;
-            target.write_all(&chunk).await.map_err(|_| Closed)?;
-        }
-        // A cut link holds back the end of the connection, too.
-        shared.wait_until_open(connection, direction).await
-    };
-    tokio::pin!(read, write);
-    let mut is_read = false;
-    loop {
-        tokio::select! {
-            Ok(()) | Err(Closed) = &mut write => return,
-            () = &mut read, if !is_read => is_read = true,
-        }
+        Some(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
 
     /// ```text

@@ -8,12 +8,13 @@ use kontiki_client::concurrency::clock::BootInstant;
 use kontiki_client::concurrency::elector::{ElectorOptions, LeaderCallbacks, Record};
 use kontiki_client::concurrency::{LeaseElector, Token};
 use kontiki_client::proto::etcdserverpb::PutRequest;
+use kontiki_harness::{eventually, with_deadline};
 use std::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::system::Store;
-use crate::{client, each_system, patiently, until};
+use crate::{client, each_system};
 
 each_system!(
     a_cancelled_leader_releases_the_record,
@@ -96,13 +97,13 @@ impl Running {
     }
 
     async fn leads(&self) -> Token {
-        until("it leads", async || self.notes.token().is_some()).await;
+        eventually("it leads", async || self.notes.token().is_some()).await;
         self.notes.token().expect("checked above")
     }
 
     async fn end(self) {
         self.cancel.cancel();
-        patiently("it ends", self.task).await.expect("no panic");
+        with_deadline("it ends", self.task).await.expect("no panic");
     }
 }
 
@@ -118,7 +119,7 @@ async fn a_cancelled_leader_releases_the_record(store: &Store) {
     let held = record(store).await;
     assert_eq!((&held.holder_identity[..], held.lease_duration_seconds), ("a", 12));
     let b = Running::start(&store.client(), "b");
-    until("b sees a", async || b.notes.all() == [Event::Leader("a".to_owned())]).await;
+    eventually("b sees a", async || b.notes.all() == [Event::Leader("a".to_owned())]).await;
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert_eq!(b.notes.token(), None, "a renews");
     let renewed = record(store).await;
@@ -147,7 +148,7 @@ async fn a_disconnected_leader_stops_before_another_starts(store: &Store) {
     let a = Running::start_with(&slow_client, "a", times);
     let first = a.leads().await;
     let b = Running::start(&store.client(), "b");
-    until("b sees a", async || !b.notes.all().is_empty()).await;
+    eventually("b sees a", async || !b.notes.all().is_empty()).await;
     proxy.hold();
     let held_at = BootInstant::now();
     let second = b.leads().await;
@@ -157,7 +158,8 @@ async fn a_disconnected_leader_stops_before_another_starts(store: &Store) {
     assert!(stopped.since(held_at) < times[0], "it stopped after its renew deadline");
     assert!(second > first);
     proxy.open();
-    until("a sees b", async || a.notes.all().last() == Some(&Event::Leader("b".to_owned()))).await;
+    eventually("a sees b", async || a.notes.all().last() == Some(&Event::Leader("b".to_owned())))
+        .await;
     assert_eq!(a.notes.all().iter().filter(|event| **event == Event::Stopped).count(), 1);
 }
 
@@ -194,10 +196,10 @@ async fn a_leader_stops_when_another_takes_the_record(store: &Store) {
     let value = serde_json::to_vec(&other).expect("a record");
     let taken_at = BootInstant::now();
     store.client().put(PutRequest::new("record", value)).await.expect("written");
-    until("it stops", async || a.notes.all().contains(&Event::Stopped)).await;
+    eventually("it stops", async || a.notes.all().contains(&Event::Stopped)).await;
     let stopped = a.notes.when(|event| *event == Event::Stopped).expect("stopped");
     assert!(stopped.since(taken_at) < deadline, "it must stop with its next renewal");
-    until("it sees who leads", async || {
+    eventually("it sees who leads", async || {
         a.notes.all().last() == Some(&Event::Leader("other".to_owned()))
     })
     .await;

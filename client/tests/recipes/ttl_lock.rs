@@ -5,10 +5,11 @@ use std::time::Duration;
 use kontiki_client::concurrency::TtlLock;
 use kontiki_client::concurrency::ttl_lock::{HeldTtlLock, RenewError};
 use kontiki_client::proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use kontiki_harness::with_deadline;
 use tokio::time::sleep;
 
 use crate::system::Store;
-use crate::{client, each_system, patiently};
+use crate::{client, each_system};
 
 each_system!(
     one_owner_at_a_time_and_each_gets_a_larger_token,
@@ -20,7 +21,7 @@ each_system!(
 const TTL: Duration = Duration::from_secs(2);
 
 async fn acquire(lock: &TtlLock) -> HeldTtlLock {
-    patiently("the lock", async {
+    with_deadline("the lock", async {
         loop {
             match lock.acquire().await {
                 Ok(Some(held)) => return held,

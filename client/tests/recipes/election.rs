@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use kontiki_client::concurrency::{AcquireError, Election, FencedError, Session, Token};
 use kontiki_client::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
+use kontiki_harness::{eventually, with_deadline};
 use tokio::time::timeout;
 
 use crate::system::Store;
-use crate::{each_system, patiently, session_of};
+use crate::{each_system, session_of};
 
 each_system!(
     a_repeated_resignation_keeps_the_next_leadership,
@@ -19,7 +20,7 @@ each_system!(
 
 async fn lead(session: &Session, value: &str) -> kontiki_client::concurrency::Leadership {
     let election = Election::new(session, "e");
-    patiently("it leads", election.campaign(value.to_owned())).await.expect("leads")
+    with_deadline("it leads", election.campaign(value.to_owned())).await.expect("leads")
 }
 
 async fn a_repeated_resignation_keeps_the_next_leadership(store: &Store) {
@@ -81,18 +82,18 @@ async fn observers_see_every_change_in_order(store: &Store) {
     first.proclaim("a2").await.expect("proclaimed");
     let other = PutRequest::new("elsewhere", "");
     client.put(other).await.expect("written");
-    crate::until("b waits", async || {
+    eventually("b waits", async || {
         let all = kontiki_client::proto::etcdserverpb::RangeRequest::prefix("e/");
         client.range(all).await.is_ok_and(|answer| answer.kvs.len() == 2)
     })
     .await;
     first.resign().await.expect("resigned");
-    let second = patiently("b leads", waiting).await.expect("no panic").expect("leads");
+    let second = with_deadline("b leads", waiting).await.expect("no panic").expect("leads");
     b.close().await.expect("closed");
 
     let mut seen: Vec<(i64, Option<(String, Token)>)> = Vec::new();
     for _ in 0..5 {
-        let next = patiently("an observation", observer.next()).await.expect("observed");
+        let next = with_deadline("an observation", observer.next()).await.expect("observed");
         let holder = next.holder.map(|holder| {
             (String::from_utf8_lossy(&holder.value).into_owned(), holder.fence.token())
         });
@@ -118,7 +119,7 @@ async fn observers_continue_after_a_compaction(store: &Store) {
     let proxy = store.proxy().await;
     let observed = crate::client(&[proxy.port()]);
     let mut observer = Election::observe(&observed, "e").await.expect("observes");
-    let no_leader = patiently("an observation", observer.next()).await.expect("observed");
+    let no_leader = with_deadline("an observation", observer.next()).await.expect("observed");
     assert_eq!(no_leader.holder, None);
     proxy.cut();
     let session = session_of(&client, 20).await;
@@ -131,7 +132,7 @@ async fn observers_continue_after_a_compaction(store: &Store) {
     let request = CompactionRequest { revision, physical: false };
     client.compact(request).await.expect("compacted");
     proxy.open();
-    let seen = patiently("an observation", async {
+    let seen = with_deadline("an observation", async {
         loop {
             match observer.next().await {
                 Ok(seen) if seen.holder.is_some() => return seen,

@@ -5,11 +5,11 @@ use std::time::Duration;
 use kontiki_client::concurrency::clock::BootInstant;
 use kontiki_client::concurrency::{Session, SessionError, SessionLost, SessionOptions};
 use kontiki_client::proto::etcdserverpb::{LeaseTimeToLiveRequest, PutRequest};
-use kontiki_torture::proxy::Proxy;
+use kontiki_harness::{eventually, with_deadline};
 use tokio::time::{Instant, sleep};
 
 use crate::system::Store;
-use crate::{PATIENCE, client, each_system, patiently, session, session_of, until};
+use crate::{PATIENCE, client, each_system, session, session_of};
 
 each_system!(
     #[ignore = "slow"]
@@ -63,13 +63,13 @@ async fn a_session_is_lost_at_its_deadline_while_calls_hang(store: &Store) {
     let held_at = BootInstant::now();
     let (lost, work) = (session.lost(), session.clone());
     let work = tokio::spawn(async move { work.run(own.get("k")).await.map(drop) });
-    patiently("the session is lost", lost.cancelled()).await;
+    with_deadline("the session is lost", lost.cancelled()).await;
     let lived = BootInstant::now().since(held_at);
     // The last renewal was sent before the proxy held back data, and the margin is a tenth of the
     // TTL. The call would take ten minutes. The timer may be late.
     assert!(lived <= session.ttl() * 9 / 10 + PATIENCE / 2, "lived on for {lived:?}");
     assert!(!session.is_alive());
-    let ended = patiently("the work ends", work).await;
+    let ended = with_deadline("the work ends", work).await;
     assert_eq!(ended.expect("no panic"), Err(SessionLost));
 
     // A late renewal does not revive the session.
@@ -77,7 +77,7 @@ async fn a_session_is_lost_at_its_deadline_while_calls_hang(store: &Store) {
     sleep(Duration::from_millis(500)).await;
     assert!(!session.is_alive());
     let lease = session.lease();
-    until("the lease expires", async || !lease_lives(store, lease).await).await;
+    eventually("the lease expires", async || !lease_lives(store, lease).await).await;
 }
 
 async fn renewals_fail_over_when_an_endpoint_hangs(store: &Store) {
@@ -122,7 +122,7 @@ async fn a_late_renewal_counts_from_when_it_was_sent(store: &Store) {
     proxy.mute(); // The renewal is sent after a third of the time to live.
     sleep(ttl / 3 + late).await;
     proxy.open();
-    until("it is renewed", async || session.remaining() > first.saturating_sub(ttl / 3)).await;
+    eventually("it is renewed", async || session.remaining() > first.saturating_sub(ttl / 3)).await;
     let remaining = session.remaining();
     assert!(
         remaining <= ttl - margin - late / 2,
@@ -133,7 +133,7 @@ async fn a_late_renewal_counts_from_when_it_was_sent(store: &Store) {
 async fn a_revoked_lease_ends_the_session(store: &Store) {
     let session = session_of(&store.client(), 30).await;
     store.client().lease_revoke(session.lease()).await.expect("revoked");
-    patiently("a renewal finds no lease", session.lost().cancelled()).await;
+    with_deadline("a renewal finds no lease", session.lost().cancelled()).await;
     assert!(!session.is_alive());
 }
 
@@ -145,7 +145,7 @@ async fn a_dropped_session_is_not_renewed(store: &Store) {
     assert!(second.is_alive(), "a clone must keep it alive");
     drop(second);
     assert!(lost.is_cancelled());
-    until("the lease expires", async || !lease_lives(store, lease).await).await;
+    eventually("the lease expires", async || !lease_lives(store, lease).await).await;
 }
 
 async fn rejects_invalid_options(store: &Store) {
@@ -163,8 +163,8 @@ async fn rejects_invalid_options(store: &Store) {
 /// After a pause of the process, the session must be lost before any timer has fired.
 #[tokio::test(flavor = "current_thread")]
 async fn a_session_is_lost_after_a_pause_before_any_timer_fires() {
-    let Some(store) = Store::etcd().await else { return };
-    let proxy: Proxy = store.proxy().await;
+    let store = Store::kontiki().await;
+    let proxy = store.proxy().await;
     let session = session(&client(&[proxy.port()])).await;
     let mut steps = 0;
     let work = async {

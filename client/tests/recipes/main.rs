@@ -1,5 +1,5 @@
-//! Tests of `kontiki_client::concurrency` against Kontiki, and against etcd if it is installed,
-//! with networks that hang and holders that fail.
+//! Tests of `kontiki_client::concurrency` against Kontiki, and against etcd if it is installed or
+//! `KONTIKI_ETCD` names it, with networks that hang and holders that fail.
 //!
 //! - `system`: starts a store; `each_system!` runs a test on both;
 //! - `session`, `election`, `queue`, `mutex`, `elector`, `ttl_lock`, `fencing`: the tests.
@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use kontiki_client::concurrency::{Session, SessionOptions};
 use kontiki_client::{Client, ClientUrl, HttpUrl, Timeouts};
+use kontiki_harness::with_deadline;
 
-/// Time limit for anything that must happen. Generous, for slow machines.
+/// The time limit of a call that must succeed. Generous, for slow machines.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs each test on etcd and on Kontiki.
@@ -61,7 +62,7 @@ async fn session(client: &Client) -> Session {
 
 async fn session_of(client: &Client, ttl_s: u64) -> Session {
     let options = SessionOptions::new(Duration::from_secs(ttl_s));
-    patiently("a session", async {
+    with_deadline("a session", async {
         loop {
             match Session::open(client, options).await {
                 Ok(session) => return session,
@@ -71,21 +72,4 @@ async fn session_of(client: &Client, ttl_s: u64) -> Session {
         }
     })
     .await
-}
-
-async fn patiently<T>(what: &str, work: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, work).await {
-        Ok(done) => done,
-        Err(_) => panic!("timed out after {PATIENCE:?}: {what}"),
-    }
-}
-
-/// Waits until `holds`.
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    patiently(what, async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
 }

@@ -2,10 +2,11 @@
 
 use kontiki_client::concurrency::{Election, FencedError};
 use kontiki_client::proto::etcdserverpb::{PutRequest, TxnRequest};
+use kontiki_harness::with_deadline;
 use kontiki_torture::protected::{Appended, Protected, ProtectedError};
 
 use crate::system::Store;
-use crate::{client, each_system, patiently, session_of};
+use crate::{client, each_system, session_of};
 
 each_system!(stale_writes_are_rejected);
 
@@ -26,14 +27,14 @@ async fn stale_writes_are_rejected(store: &Store) {
     proxy.hold();
     let (other, two) = (store.client(), session_of(&store.client(), 20).await);
     let second = Election::new(&two, "e");
-    let second = patiently("another leads", second.campaign("second")).await.expect("leads");
+    let second = with_deadline("another leads", second.campaign("second")).await.expect("leads");
     assert!(second.token() > first.token());
     second.fence().write(&other, balance("2")).await.expect("written");
     let mut elsewhere = Protected::open(&path).expect("a database");
     assert_eq!(elsewhere.append(second.token(), "second", "2").expect("written"), Appended::Now(2));
 
     proxy.open();
-    let stale = patiently("an answer", async {
+    let stale = with_deadline("an answer", async {
         loop {
             match first.fence().write(&own, balance("3")).await {
                 Err(FencedError::Store(error)) => println!("not yet: {error}"),

@@ -2,9 +2,10 @@
 
 use kontiki_client::concurrency::Mutex;
 use kontiki_client::proto::etcdserverpb::RangeRequest;
+use kontiki_harness::with_deadline;
 
 use crate::system::Store;
-use crate::{each_system, patiently, session_of};
+use crate::{each_system, session_of};
 
 each_system!(try_lock_does_not_join_the_queue, the_lock_is_released_with_the_session);
 
@@ -29,7 +30,7 @@ async fn the_lock_is_released_with_the_session(store: &Store) {
     let (a, b) = (session_of(&store.client(), 20).await, session_of(&store.client(), 20).await);
     let held = Mutex::new(&a, "m").lock().await.expect("held");
     let next = Mutex::new(&b, "m");
-    let (closed, next) = tokio::join!(a.close(), patiently("its turn", next.lock()));
+    let (closed, next) = tokio::join!(a.close(), with_deadline("its turn", next.lock()));
     closed.expect("closed");
     assert!(!held.is_held() && held.lost().is_cancelled());
     assert!(next.expect("held").token() > held.token());

@@ -8,11 +8,12 @@ use kontiki_client::concurrency::{AcquireError, Election, FencedError, Mutex, To
 use kontiki_client::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
+use kontiki_harness::{eventually, with_deadline};
 use kontiki_torture::protected::Protected;
 use tokio::time::{sleep, timeout};
 
 use crate::system::Store;
-use crate::{client, each_system, patiently, session, session_of, until};
+use crate::{client, each_system, session, session_of};
 
 each_system!(
     holders_take_turns_in_the_order_of_their_tokens,
@@ -56,7 +57,7 @@ async fn holders_take_turns_in_the_order_of_their_tokens(store: &Store) {
     }
     let mut tokens = Vec::new();
     for task in tasks {
-        tokens.push(patiently("a turn", task).await.expect("no panic"));
+        tokens.push(with_deadline("a turn", task).await.expect("no panic"));
     }
     let log = Protected::open(&path).expect("a database").work(1, 100).expect("read");
     assert_eq!(log.len(), 2 * HOLDERS);
@@ -80,13 +81,13 @@ async fn a_waiter_with_an_expired_lease_never_leads(store: &Store) {
     let waiting = waiter.clone();
     let campaign =
         tokio::spawn(async move { Election::new(&waiting, "e").campaign("second").await });
-    until("both are in the queue", async || candidates(store, "e").await == 2).await;
+    eventually("both are in the queue", async || candidates(store, "e").await == 2).await;
     proxy.hold();
-    patiently("the waiter's session is lost", waiter.lost().cancelled()).await;
-    until("its lease expires", async || candidates(store, "e").await == 1).await;
+    with_deadline("the waiter's session is lost", waiter.lost().cancelled()).await;
+    eventually("its lease expires", async || candidates(store, "e").await == 1).await;
     first.resign().await.expect("resigned");
     proxy.open();
-    let outcome = patiently("the wait ends", campaign).await.expect("no panic");
+    let outcome = with_deadline("the wait ends", campaign).await.expect("no panic");
     assert!(matches!(outcome, Err(AcquireError::Lost(_))), "{outcome:?}");
     assert_eq!(candidates(store, "e").await, 0);
 }
@@ -98,10 +99,10 @@ async fn a_waiter_without_a_key_never_leads(store: &Store) {
     let waiter = session_of(&store.client(), 30).await;
     let key = format!("e/{:x}", waiter.lease());
     let waiting = tokio::spawn(async move { Election::new(&waiter, "e").campaign("second").await });
-    until("both are in the queue", async || candidates(store, "e").await == 2).await;
+    eventually("both are in the queue", async || candidates(store, "e").await == 2).await;
     store.client().delete(DeleteRangeRequest::key(key)).await.expect("deleted");
     first.resign().await.expect("resigned");
-    let outcome = patiently("the wait ends", waiting).await.expect("no panic");
+    let outcome = with_deadline("the wait ends", waiting).await.expect("no panic");
     assert!(matches!(outcome, Err(AcquireError::Removed)), "{outcome:?}");
 }
 
@@ -113,17 +114,17 @@ async fn a_waiter_still_waits_when_the_one_before_it_leaves(store: &Store) {
         let b = b.clone();
         async move { Mutex::new(&b, "m").lock().await.map(drop) }
     });
-    until("the second waits", async || candidates(store, "m").await == 2).await;
+    eventually("the second waits", async || candidates(store, "m").await == 2).await;
     let mut last = tokio::spawn(async move { Mutex::new(&c, "m").lock().await });
-    until("the third waits", async || candidates(store, "m").await == 3).await;
+    eventually("the third waits", async || candidates(store, "m").await == 3).await;
 
     b.close().await.expect("closed");
-    let lost = patiently("the second notices", middle).await.expect("no panic");
+    let lost = with_deadline("the second notices", middle).await.expect("no panic");
     assert!(matches!(lost, Err(AcquireError::Lost(_))), "{lost:?}");
     assert!(timeout(Duration::from_secs(1), &mut last).await.is_err(), "the first holds it");
     assert!(first.is_held());
     first.unlock().await.expect("unlocked");
-    let last = patiently("its turn", last).await.expect("no panic").expect("held");
+    let last = with_deadline("its turn", last).await.expect("no panic").expect("held");
     assert!(last.token() > first.token());
 }
 
@@ -134,7 +135,8 @@ async fn the_next_waiter_leads_when_the_lease_of_the_holder_expires(store: &Stor
     let next = session_of(&store.client(), 20).await;
     proxy.hold();
     let election = Election::new(&next, "e");
-    let second = patiently("the next one leads", election.campaign("second")).await.expect("leads");
+    let second =
+        with_deadline("the next one leads", election.campaign("second")).await.expect("leads");
     assert!(!first.is_held() && first.lost().is_cancelled(), "the old holder must know first");
     assert!(second.token() > first.token() && second.is_held());
 }
@@ -155,7 +157,7 @@ async fn a_campaign_adopts_a_key_written_without_a_response(store: &Store) {
     });
     sleep(Duration::from_millis(200)).await;
     proxy.open();
-    let leadership = patiently("it leads", campaign).await.expect("no panic").expect("leads");
+    let leadership = with_deadline("it leads", campaign).await.expect("no panic").expect("leads");
     assert_eq!(leadership.token(), Token(u64::try_from(created).expect("positive")));
     let kv = store.client().get(key).await.expect("read").expect("there");
     assert_eq!((kv.value, kv.create_revision), (Bytes::from("newer"), created));
@@ -171,13 +173,13 @@ async fn a_repeated_first_write_creates_one_key(store: &Store) {
         let session = session.clone();
         async move { Election::new(&session, "e").campaign("a").await }
     });
-    until("the write was executed", async || candidates(store, "e").await == 1).await;
+    eventually("the write was executed", async || candidates(store, "e").await == 1).await;
     sleep(Duration::from_millis(1500)).await; // A call times out after a second and is repeated.
     assert!(!campaign.is_finished(), "it cannot know that it leads");
     let kv = store.client().get(format!("e/{:x}", session.lease())).await.expect("read");
     let created = kv.expect("there").create_revision;
     proxy.open();
-    let leadership = patiently("it leads", campaign).await.expect("no panic").expect("leads");
+    let leadership = with_deadline("it leads", campaign).await.expect("no panic").expect("leads");
     assert_eq!(leadership.token(), Token(u64::try_from(created).expect("positive")));
     leadership.confirm().await.expect("it holds the key of the first write");
     assert_eq!(candidates(store, "e").await, 1);
@@ -190,10 +192,10 @@ async fn a_dropped_campaign_leaves_the_queue(store: &Store) {
     let election = Election::new(&waiter, "e");
     let campaign = timeout(Duration::from_millis(500), election.campaign("second")).await;
     assert!(campaign.is_err(), "it waits");
-    until("the campaign has left the queue", async || candidates(store, "e").await == 1).await;
+    eventually("the campaign has left the queue", async || candidates(store, "e").await == 1).await;
     drop(first);
-    until("the leadership has ended", async || candidates(store, "e").await == 0).await;
-    let again = patiently("it leads", election.campaign("second")).await;
+    eventually("the leadership has ended", async || candidates(store, "e").await == 0).await;
+    let again = with_deadline("it leads", election.campaign("second")).await;
     again.expect("leads");
 }
 
@@ -205,7 +207,7 @@ async fn tasks_of_one_session_exclude_each_other(store: &Store) {
     let mut second = tokio::spawn(async move { waiting.lock().await });
     assert!(timeout(Duration::from_millis(500), &mut second).await.is_err(), "it is held");
     first.unlock().await.expect("unlocked");
-    let second = patiently("its turn", second).await.expect("no panic").expect("held");
+    let second = with_deadline("its turn", second).await.expect("no panic").expect("held");
     assert!(second.token() > first.token() && !first.is_held() && second.is_held());
     first.unlock().await.expect("a repeated unlock has no effect");
     second.fence().write(&store.client(), TxnRequest::default()).await.expect("still held");
@@ -222,7 +224,7 @@ async fn keys_of_other_clients_share_the_queue(store: &Store) {
     let mut lock = tokio::spawn(async move { waiting.lock().await });
     assert!(timeout(Duration::from_millis(500), &mut lock).await.is_err(), "it waits");
     client.delete(DeleteRangeRequest::key("m/other-program")).await.expect("deleted");
-    let held = patiently("its turn", lock).await.expect("no panic").expect("held");
+    let held = with_deadline("its turn", lock).await.expect("no panic").expect("held");
 
     // A stale token prevents the write even if the conditions of the transaction hold.
     let fence = kontiki_client::concurrency::Fence::new("m/other-program", Token(1));

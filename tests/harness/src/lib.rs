@@ -1,0 +1,24 @@
+//! The real world for tests: processes, nodes, free ports, faulty connections and certificates.
+//!
+//! This crate depends on no other crate of the workspace, so that the tests of each can use it.
+//! Its functions panic where the machine fails them, with the reason.
+
+pub mod certificates;
+mod node;
+// `kontiki_server::ports`, without the time that it takes to compile the server. Each copy has its
+// own counter, so a program must use only one of them.
+#[path = "../../../server/src/ports.rs"]
+pub mod ports;
+mod process;
+pub mod proxy;
+mod wait;
+pub mod web;
+
+pub use node::{ELECTION_MS, HEARTBEAT_MS, Node, Program, Serve};
+pub use process::{Process, Ran, command, run_to_end};
+pub use wait::{DEADLINE, eventually, poll, until, with_deadline};
+
+/// Returns `127.0.0.1:PORT` with a free port.
+pub fn free_address() -> String {
+    format!("127.0.0.1:{}", ports::free(1)[0])
+}
