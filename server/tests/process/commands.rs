@@ -104,8 +104,9 @@ async fn wal_commands_detect_torn_and_corrupt_logs() {
 
     let wal = segment(&node.serve.data_dir.join("raft"));
     let bytes = std::fs::read(&wal).expect("read");
-    let last = bytes.iter().rposition(|byte| *byte != 0).expect("the log is not empty") / 512 * 512;
-    change(&wal, |bytes| bytes[last..last + 512].fill(0));
+    // The node may have written the commit index behind the put, in a batch of its own.
+    let last = bytes.windows(8).rposition(|part| part == [b'x'; 8]).expect("the value") / 512 * 512;
+    change(&wal, |bytes| bytes[last..].fill(0));
     let (message, report) = verdict(1, "torn_tail");
     assert!(
         message.contains("torn tail: ") && message.contains("truncates it at startup"),
