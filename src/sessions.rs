@@ -60,29 +60,18 @@
 //! }
 //! ```
 
-use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use bytes::Bytes;
+use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
 pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
-use kontiki_driver::sessions::{Frame, RESPONSES_MAX, Request};
 use tokio::sync::Notify;
 use tokio::time::{self, Instant, timeout_at};
 
-use crate::clock::Clock;
 use crate::error::{ExecuteError, NotExecuted, ProposeError, Refused};
 use crate::handle::Handle;
 use crate::link::Link;
-
-/// The pause before a command is proposed again.
-const RETRY_AFTER: Duration = Duration::from_millis(20);
-/// A session expires when it was not used for this long. The next command opens another one.
-const LIFETIME: Duration = Duration::from_secs(3600);
-/// The interval at which the leader advances the replicated clock while nothing is executed.
-const TICK: Duration = Duration::from_secs(10);
 
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
@@ -95,21 +84,10 @@ pub struct Session(Arc<Shared>);
 
 struct Shared {
     link: Link<Answer>,
-    clock: ReplicatedClock,
     /// Callers enter one by one. The first one opens the session, or waits for room.
     entrance: tokio::sync::Mutex<()>,
     has_room: Notify,
-    calls: Mutex<Calls>,
-}
-
-/// Invariant: the numbers from the first one in flight up to `next` are at most [`RESPONSES_MAX`],
-/// so the table can keep the responses to all of them.
-struct Calls {
-    /// The session, if one is open.
-    session: Option<u64>,
-    /// The number of the next command. The next session continues the numbers.
-    next: u64,
-    in_flight: BTreeSet<u64>,
+    client: Mutex<Client>,
 }
 
 impl Session {
@@ -132,14 +110,11 @@ impl Session {
     /// Creates a session that proposes nothing by itself. Its owner must [keep the
     /// time](Self::keep_time).
     pub(crate) fn idle(link: Link<Answer>) -> Self {
-        let clock = ReplicatedClock::new(link.clock);
-        let calls = Calls { session: None, next: 1, in_flight: BTreeSet::new() };
         Self(Arc::new(Shared {
             link,
-            clock,
             entrance: tokio::sync::Mutex::new(()),
             has_room: Notify::new(),
-            calls: Mutex::new(calls),
+            client: Mutex::new(Client::new(Client::LIFETIME)),
         }))
     }
 
@@ -163,53 +138,57 @@ impl Session {
         command: &Bytes,
         deadline: Instant,
     ) -> Result<Bytes, ExecuteError> {
-        loop {
-            let call = self.begin(deadline).await?;
-            let Call { session, number, answered, .. } = call;
-            let request = Request::Execute { session, number, answered, command: command.clone() };
-            let frame = Frame { clock_ms: self.clock_ms(), request };
-            let reply = self.propose(frame.encode_after(label), deadline).await?;
-            match reply.outcome {
-                Outcome::Executed(response) => return Ok(response),
-                Outcome::Expired => self.close(session),
-                _ => return Err(ExecuteError::Unknown),
-            }
-            // This attempt was not executed, but an earlier one may have been before the session
-            // expired, and another session would not recognise it.
-            if reply.is_retry {
-                return Err(ExecuteError::Unknown);
-            }
+        match self.run(Call::of_command(label, command.clone()), deadline).await? {
+            Outcome::Executed(response) => Ok(response),
+            _ => Err(ExecuteError::Unknown),
         }
     }
 
-    /// Waits for room, and for a session that is open.
-    async fn begin(&self, deadline: Instant) -> Result<Call, ExecuteError> {
+    /// Proposes an entry until there is an answer. The state machine must tolerate duplicates.
+    pub(crate) async fn propose(
+        &self,
+        entry: Bytes,
+        deadline: Instant,
+    ) -> Result<Outcome, ExecuteError> {
+        self.run(Call::of_entry(entry), deadline).await
+    }
+
+    /// Runs a call to its end. The [`Client`] makes all decisions.
+    async fn run(&self, call: Call, deadline: Instant) -> Result<Outcome, ExecuteError> {
+        let Shared { link, entrance, has_room, .. } = &*self.0;
         let late = |_| ExecuteError::NotExecuted(self.delay());
-        let _turn = timeout_at(deadline, self.0.entrance.lock()).await.map_err(late)?;
-        loop {
-            let known = self.0.calls().session;
-            let session = match known {
-                Some(session) => session,
-                None => self.open(deadline).await?,
+        let Running(_, call) = &mut Running(&self.0, call);
+        let mut turn = None;
+        let end = loop {
+            if call.is_waiting() && turn.is_none() {
+                turn = Some(timeout_at(deadline, entrance.lock()).await.map_err(late)?);
+            }
+            while !self.0.client().prepare(call, link.clock.now()) {
+                timeout_at(deadline, has_room.notified()).await.map_err(late)?;
+            }
+            turn.take_if(|_| !call.is_waiting());
+            let failure = match link.propose_until(call.entry(), deadline).await {
+                Ok(it) => match self.0.client().on_answer(call, link.clock.now(), it.response) {
+                    Some(end) => break end,
+                    None => {
+                        has_room.notify_one(); // The call may have returned its number.
+                        continue;
+                    }
+                },
+                Err(error) => no_answer(&error),
             };
-            if let Some(call) = Call::begin(&self.0, session) {
-                return Ok(call);
+            match call.on_failure(failure, deadline.saturating_duration_since(Instant::now())) {
+                Ok(pause) => time::sleep(pause).await,
+                Err(end) => break Err(end),
             }
-            timeout_at(deadline, self.0.has_room.notified()).await.map_err(late)?;
-        }
-    }
-
-    async fn open(&self, deadline: Instant) -> Result<u64, ExecuteError> {
-        let lifetime_ms = LIFETIME.as_millis() as u64;
-        // If an unknown attempt has opened a session too, that one expires.
-        match self.ask(Request::Open { lifetime_ms }, deadline).await {
-            Ok(Reply { outcome: Outcome::Opened(session), .. }) => {
-                self.0.calls().session = Some(session);
-                Ok(session)
-            }
-            Err(ExecuteError::NotExecuted(reason)) => Err(reason.into()),
-            Ok(_) | Err(_) => Err(self.delay().into()),
-        }
+        };
+        end.map_err(|end| match end {
+            NoAnswer::Unknown => ExecuteError::Unknown,
+            NoAnswer::NoLeader | NoAnswer::LeaderChanged => NotExecuted::Unavailable.into(),
+            NoAnswer::Overloaded => self.delay().into(),
+            NoAnswer::TooLarge => NotExecuted::TooLarge.into(),
+            NoAnswer::Stopped => NotExecuted::Stopped.into(),
+        })
     }
 
     /// Returns the reason why a call has waited behind others until it timed out. Calls also pile
@@ -221,163 +200,56 @@ impl Session {
         }
     }
 
-    fn close(&self, session: u64) {
-        let mut calls = self.0.calls();
-        calls.session = calls.session.filter(|open| *open != session);
-    }
-
     /// Returns an estimate of the replicated clock, which is never ahead of it.
     pub(crate) fn clock_ms(&self) -> u64 {
-        self.0.clock.now_ms()
+        self.0.client().clock_ms(self.0.link.clock.now())
     }
 
-    async fn ask(&self, request: Request, deadline: Instant) -> Result<Reply, ExecuteError> {
-        self.propose(Frame { clock_ms: self.clock_ms(), request }.encode(), deadline).await
-    }
-
-    /// Proposes an entry until there is an answer. The state machine must tolerate duplicates.
-    pub(crate) async fn propose(
-        &self,
-        frame: Bytes,
-        deadline: Instant,
-    ) -> Result<Reply, ExecuteError> {
-        let Shared { link, clock, .. } = &*self.0;
-        let mut is_retry = false;
-        loop {
-            let error = match link.propose_until(frame.clone(), deadline).await {
-                Ok(applied) => {
-                    clock.learn(applied.response.clock_ms);
-                    return Ok(Reply { outcome: applied.response.outcome, is_retry });
-                }
-                Err(error) => error,
-            };
-            let (reason, may_retry) = match error {
-                ProposeError::Unknown => {
-                    is_retry = true;
-                    (NotExecuted::Unavailable, true)
-                }
-                ProposeError::Refused(Refused::TooLarge) => (NotExecuted::TooLarge, false),
-                ProposeError::Stopped => (NotExecuted::Stopped, false),
-                // The call has waited for a leader already, for as long as it may.
-                ProposeError::NotLeader { .. } => (NotExecuted::Unavailable, is_retry),
-                ProposeError::Refused(Refused::Overloaded) => (self.delay(), true),
-                ProposeError::Refused(Refused::Superseded | Refused::Transferring) => {
-                    (NotExecuted::Unavailable, true)
-                }
-            };
-            if !may_retry || Instant::now() + RETRY_AFTER >= deadline {
-                return Err(if is_retry { ExecuteError::Unknown } else { reason.into() });
-            }
-            time::sleep(RETRY_AFTER).await;
-        }
-    }
-
-    /// Learns the replicated clock when the node starts, and advances it while this node leads and
-    /// nothing is executed. So every node knows the time when it becomes the leader.
+    /// Proposes the [ticks](Client::tick) of the replicated clock.
     pub(crate) async fn keep_time(&self) {
+        let link = &self.0.link;
         loop {
-            let is_due = match self.0.clock.silence() {
-                None => true,
-                Some(silence) => silence >= TICK && self.0.link.fencing_token().is_some(),
-            };
-            if is_due {
+            let tick = self.0.client().tick(link.clock.now(), link.fencing_token().is_some());
+            if let Some(tick) = tick {
                 // Ignore the error: the clock is advanced later.
-                let _ = self.ask(Request::Tick, self.0.link.deadline()).await;
+                let _ = self.run(tick, link.deadline()).await;
             }
-            time::sleep(TICK / 10).await;
+            time::sleep(Client::TICK / 10).await;
         }
     }
 }
 
 impl Shared {
-    fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    fn client(&self) -> MutexGuard<'_, Client> {
+        self.client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Session({:?})", self.0.calls().session)
+        f.debug_struct("Session").finish_non_exhaustive()
     }
 }
 
-/// The answer to a request.
-pub(crate) struct Reply {
-    pub(crate) outcome: Outcome,
-    /// An earlier attempt had an unknown outcome, so the log may hold the request twice.
-    is_retry: bool,
-}
+/// A call that ends when it is dropped, also with the future of its caller.
+struct Running<'a>(&'a Shared, Call);
 
-/// A command in flight, until it is dropped.
-struct Call {
-    shared: Arc<Shared>,
-    session: u64,
-    number: u64,
-    /// No caller waits for a number below this one.
-    answered: u64,
-}
-
-impl Call {
-    /// Returns `None` if there is no room.
-    fn begin(shared: &Arc<Shared>, session: u64) -> Option<Self> {
-        let mut calls = shared.calls();
-        let number = calls.next;
-        let answered = calls.in_flight.first().copied().unwrap_or(number);
-        if number - answered >= RESPONSES_MAX {
-            return None;
-        }
-        calls.next += 1;
-        calls.in_flight.insert(number);
-        drop(calls);
-        Some(Self { shared: Arc::clone(shared), session, number, answered })
-    }
-}
-
-impl Drop for Call {
+impl Drop for Running<'_> {
     fn drop(&mut self) {
-        self.shared.calls().in_flight.remove(&self.number);
-        self.shared.has_room.notify_one();
+        self.0.client().end(&self.1);
+        self.0.has_room.notify_one();
     }
 }
 
-/// Estimates the replicated clock between the answers, which tell it.
-///
-/// An answer arrives after its entry was applied, so the estimate is never ahead of the true time
-/// since the group began.
-struct ReplicatedClock {
-    clock: Clock,
-    /// The replicated clock less this node's, in milliseconds: the largest difference seen.
-    offset_ms: AtomicI64,
-    /// When the last answer came, by this node's clock; zero before the first one.
-    heard_ms: AtomicU64,
-}
-
-impl ReplicatedClock {
-    fn new(clock: Clock) -> Self {
-        Self { clock, offset_ms: AtomicI64::new(i64::MIN), heard_ms: AtomicU64::new(0) }
-    }
-
-    /// Returns the estimate; zero before the first answer.
-    fn now_ms(&self) -> u64 {
-        let offset = self.offset_ms.load(Ordering::Relaxed);
-        u64::try_from(self.local_ms().saturating_add(offset)).unwrap_or(0)
-    }
-
-    fn learn(&self, clock_ms: u64) {
-        let clock_ms = i64::try_from(clock_ms).unwrap_or(i64::MAX);
-        let local_ms = self.local_ms();
-        self.offset_ms.fetch_max(clock_ms.saturating_sub(local_ms), Ordering::Relaxed);
-        self.heard_ms.store(local_ms.unsigned_abs().max(1), Ordering::Relaxed);
-    }
-
-    /// Returns the time since the last answer, or `None` before the first one.
-    fn silence(&self) -> Option<Duration> {
-        let heard_ms = self.heard_ms.load(Ordering::Relaxed);
-        let silence_ms = self.local_ms().unsigned_abs().saturating_sub(heard_ms);
-        (heard_ms > 0).then(|| Duration::from_millis(silence_ms))
-    }
-
-    fn local_ms(&self) -> i64 {
-        i64::try_from(self.clock.now().0 / 1_000_000).unwrap_or(i64::MAX)
+fn no_answer(error: &ProposeError) -> NoAnswer {
+    match error {
+        ProposeError::Unknown => NoAnswer::Unknown,
+        ProposeError::NotLeader { .. } => NoAnswer::NoLeader,
+        ProposeError::Refused(Refused::Superseded | Refused::Transferring) => {
+            NoAnswer::LeaderChanged
+        }
+        ProposeError::Refused(Refused::Overloaded) => NoAnswer::Overloaded,
+        ProposeError::Refused(Refused::TooLarge) => NoAnswer::TooLarge,
+        ProposeError::Stopped => NoAnswer::Stopped,
     }
 }

@@ -37,8 +37,9 @@ pub use timers::{TimerId, Timers};
 
 /// The interface between a [`Runner`] and the engine or the simulator. It is not a stable API.
 pub mod protocol {
-    pub use super::command::{Prepared, Response, check_readable};
+    pub use super::command::{Prepared, Response, decode_command, decode_response};
     pub use super::comparison::{Divergence, Remedy, Standing};
+    pub use super::digest::Fingerprint;
     pub use super::entry::{Control, Roster};
     pub use super::group::{Founding, Phase};
     pub use super::image::Image;

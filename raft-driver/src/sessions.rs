@@ -11,6 +11,8 @@
 //!     └─────────────────────────────────────────────────────────┘ known: the first response
 //! ```
 
+#[doc(hidden)]
+pub mod client;
 mod frame;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -286,8 +286,8 @@ impl<A: App> Service<A> {
     async fn fire(self: Arc<Self>, clock_ms: u64) {
         let deadline = self.link.deadline();
         // Ignore errors: the timer is still due then, or its panic is decided later.
-        if let Ok(reply) = self.session.propose(Control::Fire { clock_ms }.encode(), deadline).await
-            && let Outcome::Executed(response) = reply.outcome
+        let fired = self.session.propose(Control::Fire { clock_ms }.encode(), deadline).await;
+        if let Ok(Outcome::Executed(response)) = fired
             && let Some(index) = Response::panicked_at(&response)
         {
             let _ = self.propose(&Control::Reject { index: index.0 }, deadline).await;

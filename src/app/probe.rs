@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Prepared, check_readable};
+use kontiki_driver::protocol::{Prepared, decode_command};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -92,5 +92,5 @@ impl<A: App> Service<A> {
 
 /// Answers a probe.
 pub(super) fn answer<A: App>(command: &Bytes) -> Bytes {
-    check_readable::<A>(command).err().map(|error| error.to_string().into()).unwrap_or_default()
+    decode_command::<A>(command).err().map(|error| error.to_string().into()).unwrap_or_default()
 }

@@ -150,7 +150,7 @@ impl<A: App> Service<A> {
         entry: &Control,
         deadline: Instant,
     ) -> Result<bool, ExecuteError> {
-        Ok(self.session.propose(entry.encode(), deadline).await?.outcome == Outcome::Ticked)
+        Ok(self.session.propose(entry.encode(), deadline).await? == Outcome::Ticked)
     }
 
     /// Asks all members to compare their states.

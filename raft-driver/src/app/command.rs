@@ -76,12 +76,10 @@ impl Prepared {
             let response: Result<A::Response, Rejected> = decode(bytes)?;
             return Ok(response.map_or_else(Response::Rejected, Response::Executed));
         }
-        if let Some(index) = Response::panicked_at(bytes) {
-            return Ok(Response::Panicked(index));
+        match Response::panicked_at(bytes) {
+            Some(index) => Ok(Response::Panicked(index)),
+            None => decode_response::<A>(bytes).map(Response::Executed),
         }
-        let encoding = bytes.first().copied().and_then(Encoding::from_tag);
-        let encoding = encoding.ok_or_else(|| CodecError::decoding("its encoding is unknown"))?;
-        encoding.decode(&bytes[1..]).map(Response::Executed)
     }
 }
 
@@ -118,6 +116,15 @@ pub(super) fn encode_response<A: App>(
     Ok(bytes.into())
 }
 
+/// Decodes a response in format 2.
+///
+/// # Errors
+/// The bytes are not a response of this type.
+pub fn decode_response<A: App>(bytes: &[u8]) -> Result<A::Response, CodecError> {
+    let encoding = bytes.first().copied().and_then(Encoding::from_tag);
+    encoding.ok_or_else(|| CodecError::decoding("its encoding is unknown"))?.decode(&bytes[1..])
+}
+
 /// Appends a value to `bytes` in the encoding of the app, or in bincode if only that keeps it.
 fn encode_exactly<A: App, T: Serialize + DeserializeOwned>(
     value: &T,
@@ -133,14 +140,15 @@ fn encode_exactly<A: App, T: Serialize + DeserializeOwned>(
     Ok((encoding, bytes))
 }
 
-/// Checks that this release can execute a command of another node: its label, then its bytes.
+/// Decodes a command of another node: its label, then its bytes.
 ///
 /// # Errors
 /// The command cannot be decoded, or not completely.
-pub fn check_readable<A: App>(labelled: &Bytes) -> Result<(), CodecError> {
+pub fn decode_command<A: App>(labelled: &Bytes) -> Result<A::Command, CodecError> {
     let unknown = || CodecError::decoding("its format is unknown");
     let (label, bytes) = Label::decode(labelled).ok_or_else(unknown)?;
-    check_complete::<A>(label, &bytes, &label.encoding.decode(&bytes)?)
+    let command = label.encoding.decode(&bytes)?;
+    check_complete::<A>(label, &bytes, &command).map(|()| command)
 }
 
 /// Checks that `command` has all data of the bytes from which it was decoded. Serde ignores unknown

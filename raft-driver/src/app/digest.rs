@@ -51,10 +51,6 @@ impl Digest {
         self.fields.binary_search_by_key(&id, |(id, _)| *id).is_err_and(|at| at < FIELDS_MAX)
     }
 
-    pub(super) fn into_fields(self) -> Vec<(u64, u64)> {
-        self.fields
-    }
-
     /// Keeps at most this many fields.
     pub(super) fn truncate(&mut self, count: usize) {
         self.fields.truncate(count);
@@ -146,6 +142,34 @@ impl Survey {
             paths.truncate(FIELDS_MAX);
         }
         Some(at)
+    }
+}
+
+/// A digest with the names of its fields, by which the simulator compares values as replicas do.
+#[derive(Clone, Debug, Default)]
+pub struct Fingerprint(Survey);
+
+impl Fingerprint {
+    /// Returns the fingerprint of a state.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the value.
+    pub fn of_state(state: &impl Serialize) -> Result<Self, CodecError> {
+        Survey::of(state).map(Self)
+    }
+
+    /// Returns the fingerprint of a response, which ignores the order of lists.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the value.
+    pub fn of_response(response: &impl Serialize) -> Result<Self, CodecError> {
+        let mut survey = Survey::for_responses();
+        survey.add(0, response).map(|()| Self(survey))
+    }
+
+    /// Returns the path of a field that both values have, and in which they differ.
+    pub fn difference(&self, other: &Self) -> Option<&str> {
+        self.0.digest.difference(&other.0.digest).map(|id| self.0.path(id))
     }
 }
 

@@ -121,6 +121,11 @@ impl<A> Replica<A> {
         self.app.changed_at
     }
 
+    /// Returns the stage of the group.
+    pub fn phase(&self) -> Phase {
+        self.group.phase
+    }
+
     /// Returns the first command that has panicked here and waits for a decision.
     pub fn first_undecided(&self) -> Option<Index> {
         self.group.rejections.undecided().next()
@@ -208,14 +213,6 @@ impl<A: App> Replica<A> {
             rejected: self.app.rejected,
             state_bytes: self.app.state_bytes,
         }
-    }
-
-    /// Returns the id and the sum of each field of the state's digest.
-    ///
-    /// # Errors
-    /// Serde cannot serialize the state.
-    pub fn fields(&self) -> Result<Vec<(u64, u64)>, CodecError> {
-        Ok(Survey::without_paths(&self.app.state)?.digest.into_fields())
     }
 
     fn needs_check(&self) -> bool {
