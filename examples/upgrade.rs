@@ -108,21 +108,32 @@ async fn main() -> Result<(), kontiki::Error> {
     Ok(())
 }
 
-#[test]
-fn the_upgrade_survives_faults() {
-    use kontiki_testkit::sim::Cluster;
+#[cfg(test)]
+mod tests {
+    use kontiki_testkit::simulation::{Search, Simulation};
 
-    for seed in 1..=3 {
-        let cluster = Cluster::for_upgrade(
-            seed,
-            first::Bank::default,
-            Bank::default,
-            |dice| first::Command::Deposit { name: "Anna".into(), amount: dice.below(100) },
-            |dice| match dice.below(100) {
-                0 => Command::Close { name: "anna".into() },
-                amount => Command::Deposit { name: "Anna".into(), amount },
-            },
-        );
-        cluster.run().unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+    use super::*;
+
+    fn first_bank() -> Simulation<first::Bank> {
+        Simulation::new(first::Bank::default)
+    }
+
+    fn bank() -> Simulation<Bank> {
+        Simulation::new(Bank::default)
+    }
+
+    #[test]
+    fn the_upgrade_survives_faults() {
+        let summary = Search::new(first_bank, |dice| first::Command::Deposit {
+            name: "Anna".into(),
+            amount: dice.below(100),
+        })
+        .upgrade(bank, |dice| match dice.below(100) {
+            0 => Command::Close { name: "anna".into() },
+            amount => Command::Deposit { name: "Anna".into(), amount },
+        })
+        .seeds(10..=20)
+        .run();
+        assert!(summary.upgrades > 0, "no run has activated version 2");
     }
 }

@@ -18,7 +18,9 @@ pub mod history;
 mod invariants;
 #[cfg(feature = "nodes")]
 pub mod nodes;
+mod panics;
 pub mod sim;
+pub mod simulation;
 pub mod trace;
 mod verify;
 

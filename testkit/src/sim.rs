@@ -15,8 +15,9 @@
 //!
 //! # Your own state
 //!
-//! [`Cluster::for_app`] runs an [`App`](kontiki_driver::App), and fails if its `apply` is not
-//! deterministic; `examples/simulated.rs` shows it. [`Cluster::for_upgrade`] runs two releases of it.
+//! [`simulation`](crate::simulation) scripts and searches your service on this simulator, and
+//! explains and shrinks its failures. The constructors here make a single random run.
+//! [`Cluster::for_app`] runs an [`App`](kontiki_driver::App).
 //!
 //! [`Cluster::new`] runs any [`StateMachine`] on three nodes under the faults of a seed. It
 //! compares the bytes of [`snapshot`](StateMachine::snapshot) across nodes at equal applied index,
@@ -78,6 +79,7 @@ mod callers;
 mod complete;
 mod dispatch;
 mod machine;
+mod manual;
 mod marks;
 mod monitor;
 mod node;
@@ -93,7 +95,6 @@ mod starting;
 mod state_disk;
 mod swarm;
 mod transfer;
-mod upgrade;
 mod workload;
 
 use core::time::Duration;
@@ -104,13 +105,15 @@ use kontiki_driver::{SnapshotPolicy, StateMachine};
 
 pub use action::{Action, NetworkFaults};
 pub use machine::Lists;
+pub(crate) use manual::{Ended, Submission};
 pub use marks::{Mark, Marks};
+pub(crate) use perform::subject;
 pub use plan::{Plan, Settings};
 pub use run::{Report, Violation, run, run_recorded, run_with_timeline};
+pub(crate) use shrink::remove_ranges;
 pub use shrink::shrink;
 pub use state_disk::StateMedium;
 pub use swarm::{Fault, Faults, plan};
-pub use upgrade::Releases;
 pub use workload::{CallOutcome, Request, Workload};
 
 use crate::clock::Clock;
@@ -126,7 +129,7 @@ use transfer::Packet;
 /// A simulated cluster of whole nodes.
 pub struct Cluster<S: StateMachine> {
     plan: Plan,
-    make: Box<dyn Fn() -> S>,
+    make: Box<dyn Fn(NodeId) -> S>,
     workload: Box<dyn Workload<S>>,
     now: Instant,
     nodes: BTreeMap<NodeId, Node<S>>,
@@ -141,6 +144,10 @@ pub struct Cluster<S: StateMachine> {
     callers: Vec<Caller>,
     /// Calls without an answer, each with the node and the run of that node that received it.
     open: BTreeMap<(u64, u64), (NodeId, u64)>,
+    /// The requests of a script that have ended since it last looked.
+    ended: Vec<Ended<S::Response>>,
+    /// The time for which a driver keeps a request while there is no leader.
+    retry_timeout: Duration,
     /// The newest snapshot packets, kept for later duplicate delivery.
     packets: VecDeque<Packet>,
     /// The nodes whose disks may be damaged or lost.
@@ -204,6 +211,7 @@ enum NodeEvent<S: StateMachine> {
     },
     Request(u64, u64, Request),
     Admin(kontiki_core::AdminRequest),
+    Manual(u64, Submission),
     Rejected(Rejection),
     /// The process of this peer has ended.
     PeerGone(NodeId),
@@ -223,9 +231,7 @@ impl<S: StateMachine> Cluster<S> {
     /// clients yet; see [`with_commands`](Self::with_commands).
     pub fn new(seed: u64, make: impl Fn() -> S + 'static) -> Self {
         let plan = plan(seed, &Faults::all(), Some(3));
-        Self::with_plan(plan, make, |_| {
-            Box::new(workload::Proposers::new(0, Box::new(|_| "".into())))
-        })
+        Self::with_plan(plan, make, |_| workload::nobody())
     }
 
     /// Adds four clients that propose the generated commands.
@@ -249,17 +255,16 @@ impl<S: StateMachine> Cluster<S> {
         make: impl Fn() -> S + 'static,
         workload: impl FnOnce(&Settings) -> Box<dyn Workload<S>>,
     ) -> Self {
-        Self::build(plan, make, workload, false)
+        Self::build(plan, move |_| make(), workload, false).with_founders()
     }
 
+    /// Creates a cluster without nodes.
     fn build(
         plan: Plan,
-        make: impl Fn() -> S + 'static,
+        make: impl Fn(NodeId) -> S + 'static,
         workload: impl FnOnce(&Settings) -> Box<dyn Workload<S>>,
         with_timeline: bool,
     ) -> Self {
-        let founders = (1..=plan.nodes).map(id_of);
-        let founders = Membership::new(founders).expect("a cluster has nodes");
         let workload = workload(&plan.settings);
         let dice = |salt: u64| Dice::new(plan.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt);
         let dice = AllDice {
@@ -270,7 +275,7 @@ impl<S: StateMachine> Cluster<S> {
             reports: dice(5),
         };
         let latency_ms = plan.settings.latency_us.div_ceil(1000);
-        let mut cluster = Self {
+        Self {
             make: Box::new(make),
             callers: (0..workload.clients()).map(|_| Caller::default()).collect(),
             workload,
@@ -281,9 +286,11 @@ impl<S: StateMachine> Cluster<S> {
             network_faults: NetworkFaults { lost: 0, repeated: 0, latency_ms },
             scheduled: BTreeMap::new(),
             last_number: 0,
-            monitor: Monitor::new(founders.clone(), with_timeline),
+            monitor: Monitor::new(founders(&plan), with_timeline),
             hashes: StateHashes::default(),
             open: BTreeMap::new(),
+            ended: Vec::new(),
+            retry_timeout: Duration::ZERO,
             packets: VecDeque::new(),
             minority: minority(&plan),
             dice,
@@ -294,11 +301,14 @@ impl<S: StateMachine> Cluster<S> {
             figures: Figures::default(),
             violation: None,
             plan,
-        };
-        for id in (1..=cluster.plan.nodes).map(id_of) {
-            cluster.insert_node(id, founders.clone());
         }
-        cluster
+    }
+
+    fn with_founders(mut self) -> Self {
+        for id in (1..=self.plan.nodes).map(id_of) {
+            self.insert_node(id, founders(&self.plan));
+        }
+        self
     }
 
     fn insert_node(&mut self, id: NodeId, founders: Membership) {
@@ -348,15 +358,19 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// The leader of the newest term among the nodes that are up.
-    fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         let rafts = self.nodes.values().filter(|node| node.is_up()).filter_map(Node::raft);
         let leaders = rafts.filter(|raft| raft.role() == kontiki_core::RoleKind::Leader);
         leaders.max_by_key(|raft| raft.term()).map(kontiki_core::Raft::id)
     }
 }
 
+fn founders(plan: &Plan) -> Membership {
+    Membership::new((1..=plan.nodes).map(id_of)).expect("a cluster has nodes")
+}
+
 /// Returns the nodes whose disks may be damaged or lost: always fewer than half.
-fn minority(plan: &Plan) -> BTreeSet<NodeId> {
+pub(crate) fn minority(plan: &Plan) -> BTreeSet<NodeId> {
     let most = (plan.nodes.saturating_sub(1)) / 2;
     let first = plan.seed % plan.nodes.max(1);
     (0..most).map(|number| id_of((first + number) % plan.nodes + 1)).collect()

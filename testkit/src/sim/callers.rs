@@ -6,6 +6,7 @@ use core::time::Duration;
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::{Applied, RequestResult, StateMachine};
 
+use super::manual::SCRIPT;
 use super::node::Waiter;
 use super::workload::{CallOutcome, Request};
 use super::{Cluster, NodeEvent, Scheduled};
@@ -130,6 +131,9 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Answers a proposal. `applied` is `None` if the response of the state machine was lost.
     pub(super) fn answer_applied(&mut self, waiter: Waiter, applied: Option<Applied<S::Response>>) {
+        if waiter.0 == SCRIPT {
+            return self.end_submission(waiter, applied.ok_or(RequestResult::Unknown));
+        }
         if !self.close_attempt(waiter) {
             return;
         }
@@ -142,6 +146,9 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Answers a call that was not applied by the state machine.
     pub(super) fn answer_end(&mut self, waiter: Waiter, result: RequestResult) {
+        if waiter.0 == SCRIPT {
+            return self.end_submission(waiter, Err(result));
+        }
         let at = self.open.get(&waiter).map(|(id, _)| *id);
         if !self.close_attempt(waiter) {
             return;
@@ -217,8 +224,10 @@ impl<S: StateMachine> Cluster<S> {
         self.schedule(after, Scheduled::Client(client), None);
     }
 
-    /// Drops the open calls of a node whose process has died.
+    /// Drops the open calls of a node whose process has died. Only a script learns of that.
     pub(super) fn forget_calls(&mut self, id: NodeId) {
-        self.open.retain(|_, (at, _)| *at != id);
+        let lost = self.open.extract_if(.., |_, (at, _)| *at == id);
+        let of_script = lost.filter(|((client, _), _)| *client == SCRIPT);
+        self.ended.extend(of_script.map(|((_, number), _)| (number, Err(RequestResult::Unknown))));
     }
 }

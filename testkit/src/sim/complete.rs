@@ -40,6 +40,7 @@ impl<S: StateMachine> Cluster<S> {
                 self.on_request(id, client, attempt, request)
             }
             NodeEvent::Admin(request) => self.on_admin_request(id, request),
+            NodeEvent::Manual(number, submission) => self.on_submission(id, number, submission),
             NodeEvent::PeerGone(peer) => self.input(id, Input::PeerGone(peer)),
             NodeEvent::Rejected(Rejection::Removed) => {
                 self.mark(Mark::RemovedStops);

@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kontiki_core::{Entry, Index, NodeId, Payload};
 use kontiki_driver::StateMachine;
-use kontiki_driver::codec;
+use kontiki_driver::codec::{self, CodecError};
+use kontiki_driver::protocol::Fingerprint;
 use kontiki_driver::sessions::{Answer, Sessions};
 
 use super::state_disk::StateDisk;
@@ -157,21 +158,19 @@ impl StateMachine for SessionLists {
     }
 }
 
-/// The hash of the state at each compared index, shared by all nodes.
+/// The fingerprint of the state at each compared index, shared by all nodes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StateHashes(Arc<Mutex<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The first hash of each field at each index.
-    first: BTreeMap<(Index, u64), (u64, NodeId)>,
+    first: BTreeMap<Index, (Fingerprint, NodeId)>,
     compared: u64,
     fields: Option<Fields>,
 }
 
-/// Returns the id and the hash of each field of a state machine. Machines are compared in the fields
-/// that they both have.
-pub(super) type Fields = fn(&dyn Any) -> Result<Vec<(u64, u64)>, String>;
+/// Returns the fingerprint of a state machine.
+pub(super) type Fields = fn(&dyn Any) -> Result<Fingerprint, CodecError>;
 
 impl StateHashes {
     /// Compares machines by these fields, instead of the bytes of their snapshots.
@@ -186,19 +185,16 @@ impl StateHashes {
     /// Checks **equal state at equal index** (Raft figure 3, State Machine Safety): the same
     /// commands in the same order produce the same state on every node, also after restarts and
     /// restored snapshots.
-    fn compare(&self, at: Index, fields: &[(u64, u64)], node: NodeId) -> Result<(), String> {
+    fn compare(&self, at: Index, own: Fingerprint, node: NodeId) -> Result<(), String> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.compared += 1;
-        for (field, hash) in fields {
-            let (first, by) = *known.first.entry((at, *field)).or_insert((*hash, node));
-            if first != *hash {
-                return Err(format!(
-                    "equal state at equal index: the states of {node:?} and {by:?} differ at index \
-                     {at}"
-                ));
-            }
-        }
-        Ok(())
+        let (first, by) = known.first.entry(at).or_insert_with(|| (own.clone(), node));
+        let Some(path) = own.difference(first) else { return Ok(()) };
+        let field = if path.is_empty() { String::new() } else { format!(", in `{path}`") };
+        Err(format!(
+            "equal state at equal index: the states of {node:?} and {by:?} differ at index \
+             {at}{field}; `kontiki_testkit::simulation` finds the command and the cause"
+        ))
     }
 
     /// Returns the number of compared states.
@@ -244,10 +240,10 @@ impl<S: StateMachine> CheckedMachine<S> {
     /// Compares the current state with the other replicas.
     pub(super) fn compare(&self) -> Result<(), String> {
         let fields = match self.hashes.fields() {
-            Some(fields) => fields(&self.machine)?,
-            None => vec![(0, hash(&self.state()?))],
+            Some(fields) => fields(&self.machine),
+            None => Fingerprint::of_state(&hash(&self.state()?)),
         };
-        self.hashes.compare(self.next.prev(), &fields, self.node)
+        self.hashes.compare(self.next.prev(), fields.map_err(|it| it.to_string())?, self.node)
     }
 
     fn state(&self) -> Result<Bytes, String> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kontiki_core::{
     Config, Incarnation, Index, Instant, Knowledge, LogPosition, LogReader as _, LogStore as _,
@@ -258,6 +259,7 @@ impl<S: StateMachine> Node<S> {
         machine: CheckedMachine<S>,
         seed: u64,
         now: Instant,
+        retry_timeout: Duration,
     ) -> Result<Running<S>, String> {
         let Opened { wal, saved, .. } = opened;
         let (snapshots, reader) = (wal.snapshots(), wal.reader());
@@ -273,7 +275,9 @@ impl<S: StateMachine> Node<S> {
         let raft = Raft::restore(config, saved, seed, self.clock.local(now));
         let raft = raft.map_err(|error| error.to_string())?.with_knowledge(wal.knowledge());
         Ok(Running {
-            driver: Driver::new(raft, settings).with_reports(heartbeat),
+            driver: Driver::new(raft, settings)
+                .with_reports(heartbeat)
+                .with_retry_timeout(retry_timeout),
             applier: Applier::new(machine, reader.clone(), Arc::new(snapshots.clone())),
             wal,
             reader,

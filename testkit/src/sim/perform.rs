@@ -15,8 +15,7 @@ use crate::oracles::NodeView as _;
 const SECTOR_BYTES: usize = 512;
 
 impl<S: StateMachine> Cluster<S> {
-    pub(super) fn perform(&mut self, number: usize) {
-        let action = self.plan.actions[number].1.clone();
+    pub(crate) fn perform(&mut self, action: Action) {
         self.log_event(|| format!("> {action}"));
         let name = action.to_string();
         let name = name.split(' ').next().and_then(|name| NAMES.iter().find(|it| **it == name));
@@ -90,7 +89,7 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    pub(super) fn ids(&self) -> Vec<NodeId> {
+    pub(crate) fn ids(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().collect()
     }
 
@@ -255,7 +254,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// Returns whether too many logs are damaged or restored to elect a leader.
-    pub(super) fn may_have_no_leader(&self) -> bool {
+    pub(crate) fn may_have_no_leader(&self) -> bool {
         let is_whole = |id: NodeId| {
             let raft = self.nodes.get(&id).and_then(|node| node.raft());
             raft.is_some_and(|raft| {
@@ -305,7 +304,7 @@ const NAMES: &[&str] = &[
     "transfer",
 ];
 
-fn subject(action: &Action) -> Option<NodeId> {
+pub(crate) fn subject(action: &Action) -> Option<NodeId> {
     match action {
         Action::Isolate(id)
         | Action::Crash(id)

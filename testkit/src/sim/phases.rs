@@ -46,8 +46,6 @@ impl<S: StateMachine> Cluster<S> {
         let limit = self.now + most;
         while !done(self) {
             if !self.step(limit) {
-                self.now = limit;
-                self.monitor.lock().now = limit;
                 return self.check_violation().map(|()| done(self));
             }
             self.check_violation()?;
@@ -55,23 +53,28 @@ impl<S: StateMachine> Cluster<S> {
         Ok(true)
     }
 
-    fn check_violation(&mut self) -> Result<(), String> {
+    pub(crate) fn check_violation(&mut self) -> Result<(), String> {
         self.violation.take().map_or(Ok(()), Err)
     }
 
-    /// Handles the next scheduled event. Returns `false` if none is due before `limit`.
-    fn step(&mut self, limit: Instant) -> bool {
+    /// Handles the next scheduled event. If none is due by `limit`, advances the time to it and
+    /// returns `false`.
+    pub(crate) fn step(&mut self, limit: Instant) -> bool {
         let timer = self.next_timer();
         let slot = self.scheduled.keys().next().copied();
         let times = [timer.map(|it| it.0), slot.map(|it| it.0)];
         let Some(next) = times.into_iter().flatten().min().filter(|next| *next <= limit) else {
+            self.now = self.now.max(limit);
+            self.monitor.lock().now = self.now;
             return false;
         };
         self.now = self.now.max(next);
         self.monitor.lock().now = self.now;
         self.figures.steps += 1;
         match slot.filter(|slot| slot.0 <= next).and_then(|slot| self.scheduled.remove(&slot)) {
-            Some((Scheduled::Action(number), _)) => self.perform(number),
+            Some((Scheduled::Action(number), _)) => {
+                self.perform(self.plan.actions[number].1.clone())
+            }
             Some((Scheduled::Client(client), _)) => self.on_client(client),
             Some((Scheduled::CallTimeout(client, attempt), _)) => {
                 self.on_call_timeout(client, attempt)
@@ -142,7 +145,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// Repairs all links, disks and nodes. Damaged or replaced disks stay as they are.
-    fn repair_all(&mut self) {
+    pub(crate) fn repair_all(&mut self) {
         self.log_event(|| "> all faults are repaired".into());
         self.network.heal_all();
         self.network_faults = NetworkFaults { lost: 0, repeated: 0, latency_ms: 1 };
@@ -157,7 +160,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// Returns the leader if it has committed an entry of the newest term known to any member.
-    fn committing_leader(&self) -> Option<NodeId> {
+    pub(crate) fn committing_leader(&self) -> Option<NodeId> {
         let leader = self.leader()?;
         let raft = self.nodes[&leader].raft()?;
         let members = raft.membership().members().iter().map(|member| member.id);
@@ -169,7 +172,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// Checks that all running members have the leader's log and have applied it.
-    fn have_caught_up(&self) -> Result<(), String> {
+    pub(crate) fn have_caught_up(&self) -> Result<(), String> {
         let leader = self.leader().ok_or("the cluster has lost its leader")?;
         let raft = self.nodes[&leader].raft().ok_or("the leader has stopped")?;
         let last = raft.last();

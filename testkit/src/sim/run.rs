@@ -1,10 +1,8 @@
 //! Runs a plan and reports the result.
 
 use core::time::Duration;
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::Once;
 
 use kontiki_driver::StateMachine;
 use kontiki_driver::trace::Sink;
@@ -12,6 +10,7 @@ use kontiki_driver::trace::Sink;
 use super::machine::{Lists, SessionLists};
 use super::workload::{ListClients, ListMachine};
 use super::{Cluster, Marks, Plan};
+use crate::panics;
 
 /// The result of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,10 +104,11 @@ fn run_lists<S: ListMachine>(
 ) -> (Result<Report, Violation>, Vec<String>) {
     let cluster = Cluster::build(
         plan.clone(),
-        make,
+        move |_| make(),
         |settings| Box::new(ListClients::new(settings)),
         with_timeline,
-    );
+    )
+    .with_founders();
     if let Some(sink) = sink {
         cluster.monitor.lock().recording.begin(sink);
     }
@@ -119,7 +119,7 @@ fn run_lists<S: ListMachine>(
 fn run_cluster<S: StateMachine>(
     mut cluster: Cluster<S>,
 ) -> (Result<Report, Violation>, Vec<String>) {
-    let result = catch_panic(|| cluster.run_to_end());
+    let result = panics::catch(|| cluster.run_to_end()).flatten();
     let result = result.map_err(|reason| cluster.violation(reason)).map(|()| cluster.report());
     let mut timeline = cluster.monitor.lock().timeline.take().unwrap_or_default();
     if let Err(violation) = &result {
@@ -163,25 +163,4 @@ impl<S: StateMachine> Cluster<S> {
         report.digest = super::machine::hash(format!("{report:?}").as_bytes());
         report
     }
-}
-
-thread_local! {
-    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Calls `run` without printing a panic, and returns the panic message as an error.
-fn catch_panic<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let default = panic::take_hook();
-        panic::set_hook(Box::new(move |info| {
-            if !IS_QUIET.get() {
-                default(info);
-            }
-        }));
-    });
-    let was = IS_QUIET.replace(true);
-    let result = panic::catch_unwind(AssertUnwindSafe(run));
-    IS_QUIET.set(was);
-    result.unwrap_or_else(|panic| Err(kontiki_driver::describe(&*panic)))
 }

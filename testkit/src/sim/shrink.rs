@@ -1,5 +1,7 @@
 //! Shrinks a plan that violates an invariant: first to fewer actions, then to less time.
 
+use std::ops::Range;
+
 use super::Plan;
 use super::run::{Violation, run};
 
@@ -16,6 +18,20 @@ pub fn shrink(plan: &Plan, violation: Violation) -> (Plan, Violation) {
     search.shorten();
     search.drop_actions();
     (search.best, search.violation)
+}
+
+/// Tries to remove ever smaller ranges from a list of `len` items (delta debugging). `remove`
+/// returns whether it has removed the range.
+pub(crate) fn remove_ranges(mut len: usize, mut remove: impl FnMut(Range<usize>) -> bool) {
+    let mut range_len = len.div_ceil(2);
+    while range_len > 0 {
+        let mut at = 0;
+        while at < len {
+            let end = (at + range_len).min(len);
+            if remove(at..end) { len -= end - at } else { at = end }
+        }
+        range_len /= 2;
+    }
 }
 
 struct Search {
@@ -38,20 +54,10 @@ impl Search {
         true
     }
 
-    /// Removes ever smaller ranges of actions (delta debugging).
     fn drop_actions(&mut self) {
-        let mut length = self.best.actions.len().div_ceil(2);
-        while length > 0 {
-            let mut at = 0;
-            while at < self.best.actions.len() {
-                let end = (at + length).min(self.best.actions.len());
-                let dropped = self.try_out(|plan| drop(plan.actions.drain(at..end)));
-                if !dropped {
-                    at = end;
-                }
-            }
-            length /= 2;
-        }
+        remove_ranges(self.best.actions.len(), |range| {
+            self.try_out(|plan| drop(plan.actions.drain(range)))
+        });
     }
 
     /// Shortens the fault phase and reduces the number of clients.

@@ -22,7 +22,7 @@ impl<S: StateMachine> Cluster<S> {
         node.run += 1;
         node.paused = None;
         let disk = node.state_disk.clone();
-        let machine = match CheckedMachine::start((self.make)(), id, self.hashes.clone(), disk) {
+        let machine = match CheckedMachine::start((self.make)(id), id, self.hashes.clone(), disk) {
             Ok(machine) => machine,
             Err(reason) => return self.report_violation(reason),
         };
@@ -96,7 +96,7 @@ impl<S: StateMachine> Cluster<S> {
         }
         let (seed, now) = (self.dice.nodes.any(), self.now);
         let node = &self.nodes[&id];
-        let mut running = node.assemble(opened, machine, seed, now)?;
+        let mut running = node.assemble(opened, machine, seed, now, self.retry_timeout)?;
         let mut guard = self.monitor.lock();
         let monitor = &mut *guard;
         let shadow = monitor.shadow(id);
@@ -113,7 +113,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Stops a process in an orderly way, for example after its disk has failed. Its callers get an
     /// answer.
-    pub(super) fn stop(&mut self, id: NodeId, reason: &str) {
+    pub(crate) fn stop(&mut self, id: NodeId, reason: &str) {
         let Some(mut running) = self.node_mut(id).running.take() else { return };
         self.log_event(|| format!("{id:?} stops: {reason}"));
         let now = self.now;

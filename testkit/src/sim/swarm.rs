@@ -69,6 +69,10 @@ impl Faults {
         Self(Fault::ALL.to_vec())
     }
 
+    pub(crate) fn of(kinds: &[Fault]) -> Self {
+        Self(kinds.to_vec())
+    }
+
     /// Parses a list of names separated by commas.
     ///
     /// # Errors

@@ -1,9 +1,12 @@
 //! The clients of a simulation. One kind appends to lists, with or without sessions, and checks the
 //! history of its calls. The other kind proposes arbitrary commands.
 
+use core::time::Duration;
+
 use bytes::{Buf, Bytes};
 use kontiki_core::Instant;
 use kontiki_driver::StateMachine;
+use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
 use kontiki_driver::sessions::{self, Answer, Frame, Outcome};
 
 use super::machine::{Lists, SessionLists};
@@ -103,199 +106,157 @@ impl ListMachine for SessionLists {
 }
 
 /// Clients that append to lists. With sessions, client 0 advances replicated time, and two thirds
-/// of the other clients retry calls with an unknown outcome. All others never retry.
+/// of the other clients retry calls. All others never retry.
 pub(super) struct ListClients {
-    clients: Vec<Client>,
+    /// The open call of each client.
+    calls: Vec<Option<ListCall>>,
+    /// Two clients share each session, like the callers of one node.
+    sessions: Vec<Client>,
     history: History<ListAppend, u64>,
     keys: u64,
-    session_ms: u64,
     last_number: u64,
-    /// The last known replicated time, and when it was observed.
-    time: (u64, Instant),
     marks: Vec<Mark>,
 }
 
-#[derive(Default)]
-struct Client {
-    session: Option<u64>,
-    retries: bool,
-    /// The number of the newest command.
-    command: u64,
-    call: Option<Call>,
-}
-
-#[derive(Clone, Debug)]
-struct Call {
+struct ListCall {
     id: Option<CallId>,
     kind: CallKind,
-    tries: u32,
-    /// An attempt may have been executed.
-    is_uncertain: bool,
+    /// The time until which the call is retried.
+    deadline: Instant,
+    has_timed_out: bool,
 }
 
-#[derive(Clone, Debug)]
 enum CallKind {
-    Time,
-    Register,
-    Append { key: u64, number: u64 },
+    InSession(Call),
+    Plain(Bytes),
     Read { key: u64, lease: bool },
 }
 
-/// The largest number of attempts per command.
-const TRIES_MAX: u32 = 30;
-/// The distance between the history names of a client. Each command gets a name of its own, because
-/// a client with an unanswered call continues under a new name.
-const NAME_STRIDE: u64 = 1000;
+/// The time for which a command is retried. It is longer than the short lifetimes of sessions.
+const RETRIES_MAX: Duration = Duration::from_secs(15);
 
 impl ListClients {
     pub(super) fn new(settings: &Settings) -> Self {
-        let client = |number| Client { retries: number % 3 != 2, ..Client::default() };
+        let session = |_| Client::new(Duration::from_millis(settings.session_ms));
         Self {
-            clients: (0..=settings.clients).map(client).collect(),
+            calls: (0..=settings.clients).map(|_| None).collect(),
+            sessions: (0..=settings.clients / 2).map(session).collect(),
             history: History::new(),
             keys: settings.keys.max(1),
-            session_ms: settings.session_ms,
             last_number: 0,
-            time: (0, Instant(0)),
             marks: Vec::new(),
         }
     }
 
-    /// Starts a new call.
-    fn new_call(&mut self, number: u64, sessions: bool, now: Instant, dice: &mut Dice) -> Call {
-        let client = &mut self.clients[number as usize];
-        let call = |kind, id| Call { id, kind, tries: 0, is_uncertain: false };
-        if number == 0 && sessions {
-            return call(CallKind::Time, None);
-        }
-        if sessions && client.session.is_none() {
-            return call(CallKind::Register, None);
+    fn new_call(&mut self, client: u64, sessions: bool, now: Instant, dice: &mut Dice) -> ListCall {
+        let deadline = if client % 3 == 2 { now } else { now + RETRIES_MAX };
+        let call = |kind, id| ListCall { id, kind, deadline, has_timed_out: false };
+        if client == 0 {
+            let clock_ms = self.sessions[0].clock_ms(now);
+            let tick = Frame { clock_ms, request: sessions::Request::Tick }.encode();
+            return call(CallKind::InSession(Call::of_entry(tick)), None);
         }
         let key = dice.below(self.keys);
-        // After an unanswered call, the client continues under a new name.
-        let name = number + NAME_STRIDE * client.command;
         if dice.chance(400) {
-            let id = self.history.call(name, now.0, key, Input::Read);
+            let id = self.history.call(client, now.0, key, Input::Read);
             return call(CallKind::Read { key, lease: dice.chance(500) }, Some(id));
         }
         self.last_number += 1;
-        client.command += 1;
-        let id = self.history.call(name, now.0, key, Input::Append(self.last_number));
-        call(CallKind::Append { key, number: self.last_number }, Some(id))
-    }
-
-    fn bytes(&self, client: &Client, kind: &CallKind, now: Instant) -> Request {
-        let request = match *kind {
-            CallKind::Read { lease, .. } => return Request::Read { lease },
-            CallKind::Time => sessions::Request::Tick,
-            CallKind::Register => sessions::Request::Open { lifetime_ms: self.session_ms },
-            CallKind::Append { key, number } => {
-                let command = Lists::append(key, number);
-                let Some(session) = client.session else { return Request::Propose(command) };
-                let number = client.command;
-                sessions::Request::Execute { session, number, answered: number, command }
-            }
-        };
-        Request::Propose(Frame { clock_ms: self.clock_ms(now), request }.encode())
-    }
-
-    /// The replicated clock, as the clients estimate it.
-    fn clock_ms(&self, now: Instant) -> u64 {
-        let (clock_ms, since) = self.time;
-        clock_ms + now.since(since).as_millis() as u64
-    }
-
-    /// Ends the call, with or without an answer.
-    fn finish(&mut self, number: u64, now: Instant, output: Option<Output>) {
-        let Some(call) = self.clients[number as usize].call.take() else { return };
-        let Some(id) = call.id else { return };
-        match output {
-            Some(output) => self.history.ok(id, now.0, output),
-            None if call.is_uncertain => {} // The call stays open in the history.
-            None => self.history.refused(id),
+        let id = self.history.call(client, now.0, key, Input::Append(self.last_number));
+        let command = Lists::append(key, self.last_number);
+        match sessions {
+            true => call(CallKind::InSession(Call::of_command(&[], command)), Some(id)),
+            false => call(CallKind::Plain(command), Some(id)),
         }
     }
 
-    fn on_answer(&mut self, number: u64, now: Instant, answer: Answer) {
-        if answer.clock_ms > self.clock_ms(now) {
-            self.time = (answer.clock_ms, now);
+    fn finish(&mut self, client: usize, now: Instant, end: Result<Option<Output>, NoAnswer>) {
+        let Some(call) = self.calls[client].take() else { return };
+        if let CallKind::InSession(call) = &call.kind {
+            self.sessions[client / 2].end(call);
         }
-        let client = &mut self.clients[number as usize];
-        let Some(call) = &client.call else { return };
-        let is_retry = call.tries > 1 && call.is_uncertain;
+        match (call.id, end) {
+            (Some(id), Ok(Some(output))) => self.history.ok(id, now.0, output),
+            (Some(id), Err(end)) if end != NoAnswer::Unknown => self.history.refused(id),
+            _ => {} // A call with an unknown outcome stays open in the history.
+        }
+    }
+
+    fn on_answer(&mut self, client: usize, now: Instant, answer: Answer) {
+        let Some(call) = &mut self.calls[client] else { return };
         match answer.outcome {
-            Outcome::Opened(session) => {
-                (client.session, client.command, client.call) = (Some(session), 0, None);
+            Outcome::Expired => self.marks.push(Mark::SessionExpired),
+            Outcome::Executed(_) if call.has_timed_out => {
+                self.marks.push(Mark::SessionRetryAnswered);
             }
-            Outcome::Ticked => client.call = None,
-            Outcome::Executed(mut length) => {
-                let length = length.get_u64_le();
-                if is_retry {
-                    self.marks.push(Mark::SessionRetryAnswered);
-                }
-                self.finish(number, now, Some(Output::Appended(length)));
-            }
-            Outcome::Expired => {
-                client.session = None;
-                self.marks.push(Mark::SessionExpired);
-                self.finish(number, now, None);
-            }
-            other => {
-                panic!("exactly once: client {number} is answered {other:?}");
-            }
+            Outcome::Executed(_) | Outcome::Opened(_) | Outcome::Ticked => {}
+            other => panic!("exactly once: client {client} is answered {other:?}"),
+        }
+        let end = match &mut call.kind {
+            CallKind::InSession(call) => self.sessions[client / 2].on_answer(call, now, answer),
+            CallKind::Plain(_) | CallKind::Read { .. } => Some(Ok(answer.outcome)),
+        };
+        let output = |outcome| match outcome {
+            Outcome::Executed(mut length) => Some(Output::Appended(length.get_u64_le())),
+            _ => None,
+        };
+        if let Some(end) = end {
+            self.finish(client, now, end.map(output));
         }
     }
 
-    fn on_no_answer(&mut self, number: u64, now: Instant, is_uncertain: bool, sessions: bool) {
-        let client = &mut self.clients[number as usize];
-        let Some(call) = &mut client.call else { return };
-        call.is_uncertain |= is_uncertain && !matches!(call.kind, CallKind::Read { .. });
-        let again = match call.kind {
-            CallKind::Append { .. } => sessions && client.retries && call.tries < TRIES_MAX,
-            CallKind::Register => call.tries < TRIES_MAX,
-            CallKind::Time | CallKind::Read { .. } => false,
+    fn on_no_answer(&mut self, client: usize, now: Instant, failure: NoAnswer) {
+        let Some(call) = &mut self.calls[client] else { return };
+        call.has_timed_out |= failure == NoAnswer::Unknown;
+        let end = match &mut call.kind {
+            CallKind::InSession(it) => it.on_failure(failure, call.deadline.since(now)).err(),
+            CallKind::Plain(_) => Some(failure),
+            CallKind::Read { .. } => Some(NoAnswer::NoLeader),
         };
-        if !again {
-            self.finish(number, now, None);
+        if let Some(end) = end {
+            self.finish(client, now, Err(end));
         }
     }
 }
 
 impl<S: ListMachine> Workload<S> for ListClients {
     fn clients(&self) -> u64 {
-        self.clients.len() as u64
+        self.calls.len() as u64
     }
 
     fn next_request(
         &mut self,
-        number: u64,
+        client: u64,
         now: Instant,
         is_draining: bool,
         dice: &mut Dice,
     ) -> Option<Request> {
-        let sessions = S::HAS_SESSIONS;
-        let mut call = match self.clients[number as usize].call.take() {
-            Some(call) => call,
-            None if is_draining || (number == 0 && !sessions) => return None,
-            None => self.new_call(number, sessions, now, dice),
-        };
-        call.tries += 1;
-        let request = self.bytes(&self.clients[number as usize], &call.kind, now);
-        self.clients[number as usize].call = Some(call);
-        Some(request)
+        let at = client as usize;
+        if self.calls[at].is_none() && !is_draining && (client > 0 || S::HAS_SESSIONS) {
+            self.calls[at] = Some(self.new_call(client, S::HAS_SESSIONS, now, dice));
+        }
+        match &mut self.calls[at].as_mut()?.kind {
+            CallKind::InSession(call) => {
+                self.sessions[at / 2].prepare(call, now).then(|| Request::Propose(call.entry()))
+            }
+            CallKind::Plain(command) => Some(Request::Propose(command.clone())),
+            CallKind::Read { lease, .. } => Some(Request::Read { lease: *lease }),
+        }
     }
 
-    fn on_outcome(&mut self, number: u64, now: Instant, end: CallOutcome<'_, S>) {
+    fn on_outcome(&mut self, client: u64, now: Instant, end: CallOutcome<'_, S>) {
+        let at = client as usize;
         match end {
-            CallOutcome::Applied(response) => self.on_answer(number, now, S::answer(response)),
+            CallOutcome::Applied(response) => self.on_answer(at, now, S::answer(response)),
             CallOutcome::Readable(machine) => {
-                let call = self.clients[number as usize].call.as_ref();
-                let Some(CallKind::Read { key, .. }) = call.map(|call| &call.kind) else { return };
+                let kind = self.calls[at].as_ref().map(|call| &call.kind);
+                let Some(CallKind::Read { key, .. }) = kind else { return };
                 let list = machine.lists().list(*key).to_vec();
-                self.finish(number, now, Some(Output::List(list)));
+                self.finish(at, now, Ok(Some(Output::List(list))));
             }
-            CallOutcome::Refused => self.on_no_answer(number, now, false, S::HAS_SESSIONS),
-            CallOutcome::Unknown => self.on_no_answer(number, now, true, S::HAS_SESSIONS),
+            // The next attempt goes to another node, so no refusal is final.
+            CallOutcome::Refused => self.on_no_answer(at, now, NoAnswer::LeaderChanged),
+            CallOutcome::Unknown => self.on_no_answer(at, now, NoAnswer::Unknown),
         }
     }
 
@@ -307,6 +268,11 @@ impl<S: ListMachine> Workload<S> for ListClients {
     fn take_marks(&mut self) -> Vec<Mark> {
         std::mem::take(&mut self.marks)
     }
+}
+
+/// Returns a workload without clients.
+pub(super) fn nobody<S: StateMachine>() -> Box<dyn Workload<S>> {
+    Box::new(Proposers::new(0, Box::new(|_| Bytes::new())))
 }
 
 /// Generates commands.

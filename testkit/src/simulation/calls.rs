@@ -1,0 +1,357 @@
+//! The calls of a script. Commands go through the session client of their node, as in the engine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kontiki_core::{Index, Instant, NodeId, Refusal};
+use kontiki_driver::sessions::Answer;
+use kontiki_driver::sessions::client::{self, Client, NoAnswer};
+use kontiki_driver::{Applied, NoSnapshot, RequestResult};
+
+use super::finding::{Finding, FindingKind};
+use super::service::{Command, Kind, Reply};
+use super::world::World;
+use crate::sim::Submission;
+
+/// The default call timeout of the engine.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The outcome of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome<R> {
+    /// The call has not ended yet.
+    Pending,
+    /// The call was executed, with this response.
+    Executed(R),
+    /// The call was not executed, and never will be.
+    NotExecuted(Refused),
+    /// The call may have been executed, or may be executed later.
+    Unknown,
+}
+
+/// The reason why a call was not executed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Refused {
+    /// The node has not reached a leader in time.
+    Unavailable,
+    /// Too many calls were pending.
+    Overloaded,
+    /// The command exceeds the limit of an entry, 8 MiB.
+    TooLarge,
+    /// The node is down.
+    Stopped,
+    /// The command needs a version that the group has not activated.
+    Inactive,
+    /// This running node cannot read the command.
+    Unreadable(u64),
+    /// These members run a release below the version to activate.
+    Behind(Vec<u64>),
+    /// The request is invalid or has failed, for this reason.
+    Invalid(String),
+}
+
+impl<R> Outcome<R> {
+    /// Returns the response.
+    ///
+    /// # Panics
+    /// The outcome is not `Executed`.
+    #[track_caller]
+    pub fn response(self) -> R {
+        match self.try_map(Err::<(), R>) {
+            Err(response) => response,
+            Ok(other) => panic!("the call has no response; its outcome is {other:?}"),
+        }
+    }
+
+    pub(super) fn try_map<T, E>(
+        self,
+        map: impl FnOnce(R) -> Result<T, E>,
+    ) -> Result<Outcome<T>, E> {
+        Ok(match self {
+            Self::Executed(response) => Outcome::Executed(map(response)?),
+            Self::Pending => Outcome::Pending,
+            Self::NotExecuted(reason) => Outcome::NotExecuted(reason),
+            Self::Unknown => Outcome::Unknown,
+        })
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Calls {
+    /// The outcome of each call by its number.
+    outcomes: Vec<Outcome<Reply>>,
+    open: BTreeMap<usize, Open>,
+    /// The ends of pauses, and the deadlines.
+    wakes: BTreeSet<(Instant, usize)>,
+    /// The client of each process, by node and run.
+    clients: BTreeMap<(NodeId, u64), Client>,
+    /// The highest index that a caller has seen.
+    acknowledged: Index,
+    /// The number of commands that were executed.
+    pub(super) executed: u64,
+}
+
+struct Open {
+    node: NodeId,
+    run: u64,
+    request: Request,
+    command: Option<Command>,
+    deadline: Instant,
+    /// The highest index that a caller had seen when this call began.
+    floor: Index,
+}
+
+pub(super) enum Request {
+    InSession(client::Call),
+    Once(Submission),
+}
+
+impl Calls {
+    pub(super) fn outcome(&self, call: usize) -> Outcome<&Reply> {
+        match &self.outcomes[call] {
+            Outcome::Executed(reply) => Outcome::Executed(reply),
+            Outcome::Pending => Outcome::Pending,
+            Outcome::NotExecuted(reason) => Outcome::NotExecuted(reason.clone()),
+            Outcome::Unknown => Outcome::Unknown,
+        }
+    }
+
+    pub(super) fn is_open(&self, call: usize) -> bool {
+        matches!(self.outcomes[call], Outcome::Pending)
+    }
+
+    pub(super) fn has_open_commands(&self) -> bool {
+        self.open.values().any(|call| call.command.is_some())
+    }
+
+    /// Returns whether a node has an open call that is not a command.
+    pub(super) fn is_busy(&self, node: NodeId) -> bool {
+        self.open.values().any(|call| call.node == node && call.command.is_none())
+    }
+
+    pub(super) fn next_wake(&self) -> Option<Instant> {
+        self.wakes.first().map(|(at, _)| *at)
+    }
+
+    pub(super) fn client(&mut self, node: NodeId, run: u64) -> &mut Client {
+        self.clients.entry((node, run)).or_insert_with(|| Client::new(Client::LIFETIME))
+    }
+
+    /// Adds a call that has ended at once.
+    pub(super) fn add(&mut self, outcome: Outcome<Reply>) -> usize {
+        self.outcomes.push(outcome);
+        self.outcomes.len() - 1
+    }
+}
+
+impl World {
+    pub(super) fn begin_command(
+        &mut self,
+        node: NodeId,
+        command: Command,
+    ) -> Result<usize, Finding> {
+        if let Some(refused) = self.refusal_of(&command) {
+            return Ok(self.calls.add(Outcome::NotExecuted(refused)));
+        }
+        let (label, bytes) =
+            (&command.labelled[..command.label_len], command.labelled.slice(command.label_len..));
+        let request = match self.release_of(node).kind {
+            Kind::Plain => Request::Once(Submission::Propose(bytes)),
+            Kind::App | Kind::Sessions => {
+                Request::InSession(client::Call::of_command(label, bytes))
+            }
+        };
+        self.begin(node, request, Some(command))
+    }
+
+    pub(super) fn begin(
+        &mut self,
+        node: NodeId,
+        request: Request,
+        command: Option<Command>,
+    ) -> Result<usize, Finding> {
+        let Some((run, _)) = self.cluster.process(node) else {
+            return Ok(self.calls.add(Outcome::NotExecuted(Refused::Stopped)));
+        };
+        let call = self.calls.add(Outcome::Pending);
+        let (deadline, floor) = (self.cluster.now() + CALL_TIMEOUT, self.calls.acknowledged);
+        self.calls.open.insert(call, Open { node, run, request, command, deadline, floor });
+        self.calls.wakes.insert((deadline, call));
+        self.attempt(call).map(|()| call)
+    }
+
+    /// Continues the calls whose attempt or pause has ended.
+    pub(super) fn continue_calls(&mut self) -> Result<(), Finding> {
+        let now = self.cluster.now();
+        loop {
+            let ended = self.cluster.take_ended();
+            if ended.is_empty() && self.calls.next_wake().is_none_or(|at| at > now) {
+                return Ok(());
+            }
+            for (call, result) in ended {
+                match result {
+                    Ok(applied) => self.on_applied(call as usize, applied)?,
+                    Err(result) => self.on_result(call as usize, result)?,
+                }
+            }
+            while let Some((_, call)) =
+                self.calls.wakes.first().copied().filter(|(at, _)| *at <= now)
+            {
+                self.calls.wakes.pop_first();
+                match self.calls.open.get(&call) {
+                    Some(open) if now < open.deadline => self.attempt(call)?,
+                    _ => self.on_failure(call, NoAnswer::Unknown)?,
+                }
+            }
+        }
+    }
+
+    /// Applies the rules of `Node::execute` for commands of another release.
+    fn refusal_of(&self, command: &Command) -> Option<Refused> {
+        if command.needs_version > self.model.lock().active_version.max(1) {
+            return Some(Refused::Inactive);
+        }
+        let releases = self.releases.borrow();
+        let mut running = releases.upgraded().filter(|(id, _)| self.cluster.is_up(*id));
+        let unable = running.find(|(_, release)| (release.read)(&command.labelled).is_err());
+        unable.map(|(id, _)| Refused::Unreadable(id.get()))
+    }
+
+    fn attempt(&mut self, call: usize) -> Result<(), Finding> {
+        let Calls { open, clients, .. } = &mut self.calls;
+        let Some(Open { node, run, request, command, .. }) = open.get_mut(&call) else {
+            return Ok(());
+        };
+        let Some((_, now)) = self.cluster.process(*node).filter(|(current, _)| current == run)
+        else {
+            return self.on_failure(call, NoAnswer::Stopped);
+        };
+        let (submission, is_command) = match request {
+            Request::Once(submission) => (submission.clone(), true),
+            Request::InSession(it) => {
+                let client =
+                    clients.entry((*node, *run)).or_insert_with(|| Client::new(Client::LIFETIME));
+                if !client.prepare(it, now) {
+                    return self.on_failure(call, NoAnswer::Overloaded);
+                }
+                (Submission::Propose(it.entry()), !it.is_waiting())
+            }
+        };
+        if let (Submission::Propose(entry), Some(command), true) =
+            (&submission, command, is_command)
+        {
+            self.model.lock().on_propose(entry.clone(), call, command);
+        }
+        self.cluster.submit(*node, call as u64, submission);
+        Ok(())
+    }
+
+    fn on_applied(&mut self, call: usize, applied: Applied<Reply>) -> Result<(), Finding> {
+        let Calls { open, clients, .. } = &mut self.calls;
+        let Some(Open { node, run, request, command, floor, .. }) = open.get_mut(&call) else {
+            return Ok(());
+        };
+        let Applied { index, response } = applied;
+        if let Request::InSession(it) = request
+            && let Some(client) = clients.get_mut(&(*node, *run))
+            && let Some(answer) = response.downcast_ref::<Answer>()
+        {
+            let now = self.cluster.process(*node).map_or(Instant(0), |(_, now)| now);
+            match client.on_answer(it, now, answer.clone()) {
+                None => return self.attempt(call),
+                Some(Err(end)) => return self.end(call, unanswered(end)),
+                Some(Ok(_)) => {}
+            }
+        }
+        if command.is_some() {
+            let release = self.releases.borrow().of(*node).clone();
+            let index =
+                self.model.lock().on_response(call, &release, (index, &response), *floor)?;
+            self.calls.acknowledged = self.calls.acknowledged.max(index);
+            self.calls.executed += 1;
+        }
+        self.end(call, Outcome::Executed(response))
+    }
+
+    fn on_result(&mut self, call: usize, result: RequestResult) -> Result<(), Finding> {
+        let Some(open) = self.calls.open.get(&call) else { return Ok(()) };
+        let invalid = |reason: String| Outcome::NotExecuted(Refused::Invalid(reason));
+        let outcome = match result {
+            RequestResult::Readable { .. } => {
+                let applied = self.cluster.look(open.node, |it| it.instance.applied());
+                let Some(applied) = applied else {
+                    return self.on_failure(call, NoAnswer::Stopped);
+                };
+                if applied < open.floor {
+                    let text = format!(
+                        "the calls are not linearizable: a read misses entry {}",
+                        open.floor
+                    );
+                    return Err(Finding::new(FindingKind::Rule, text));
+                }
+                self.calls.acknowledged = self.calls.acknowledged.max(applied);
+                Outcome::Executed(Box::new(()) as Reply)
+            }
+            RequestResult::Snapshot(Err(NoSnapshot::Failed)) => {
+                invalid("the disk has failed".into())
+            }
+            RequestResult::Changed(_)
+            | RequestResult::Transferred(_)
+            | RequestResult::Snapshot(_) => Outcome::Executed(Box::new(()) as Reply),
+            RequestResult::Refused(Refusal::Change(error)) => invalid(error.to_string()),
+            RequestResult::Refused(Refusal::Transfer(error)) => invalid(format!("{error:?}")),
+            other => return self.on_failure(call, NoAnswer::from(&other)),
+        };
+        self.end(call, outcome)
+    }
+
+    fn on_failure(&mut self, call: usize, failure: NoAnswer) -> Result<(), Finding> {
+        let now = self.cluster.now();
+        let Some(open) = self.calls.open.get_mut(&call) else { return Ok(()) };
+        let next = match &mut open.request {
+            Request::InSession(it) => it.on_failure(failure, open.deadline.since(now)),
+            // A read has no effect, so its outcome is never unknown.
+            Request::Once(Submission::Read) if failure == NoAnswer::Unknown => {
+                Err(NoAnswer::NoLeader)
+            }
+            Request::Once(_) => Err(failure),
+        };
+        match next {
+            Ok(pause) => {
+                self.calls.wakes.insert((now + pause, call));
+                Ok(())
+            }
+            Err(end) => self.end(call, unanswered(end)),
+        }
+    }
+
+    fn end(&mut self, call: usize, mut outcome: Outcome<Reply>) -> Result<(), Finding> {
+        let Some(open) = self.calls.open.remove(&call) else { return Ok(()) };
+        self.calls.wakes.remove(&(open.deadline, call));
+        if let Request::InSession(it) = &open.request {
+            self.calls.client(open.node, open.run).end(it);
+            if matches!(outcome, Outcome::NotExecuted(_)) {
+                self.model.lock().on_refusal(call)?;
+            }
+        }
+        // Calls also pile up while there is no leader, and that is not overload.
+        let has_leader = self.cluster.raft(open.node).is_some_and(|raft| raft.leader().is_some());
+        if matches!(outcome, Outcome::NotExecuted(Refused::Overloaded)) && !has_leader {
+            outcome = Outcome::NotExecuted(Refused::Unavailable);
+        }
+        self.calls.outcomes[call] = outcome;
+        Ok(())
+    }
+}
+
+fn unanswered(end: NoAnswer) -> Outcome<Reply> {
+    Outcome::NotExecuted(match end {
+        NoAnswer::Unknown => return Outcome::Unknown,
+        NoAnswer::NoLeader | NoAnswer::LeaderChanged => Refused::Unavailable,
+        NoAnswer::Overloaded => Refused::Overloaded,
+        NoAnswer::TooLarge => Refused::TooLarge,
+        NoAnswer::Stopped => Refused::Stopped,
+    })
+}

@@ -1,0 +1,84 @@
+//! A failure that the simulation has found.
+
+use std::fmt;
+
+use super::service::Command;
+
+#[derive(Clone)]
+pub(super) struct Finding {
+    pub(super) kind: FindingKind,
+    pub(super) text: String,
+    /// The command at which the failure showed.
+    pub(super) command: Option<Command>,
+    pub(super) cause: Option<Cause>,
+}
+
+/// Shrinking keeps the kind of a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FindingKind {
+    Difference,
+    Panic,
+    Invariant,
+    /// A state machine has returned an error.
+    Stop,
+    /// A rule of Raft, of linearizability or of the `StateMachine` contract is violated.
+    Rule,
+    /// Too many disks are damaged to elect a leader. A search accepts that.
+    LostQuorum,
+}
+
+/// The likely cause of a difference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Clock,
+    Chance,
+    /// The same, seen only in the bytes of a snapshot.
+    Encoding,
+    Snapshot,
+    Migration,
+    Version,
+    Surroundings,
+}
+
+impl Finding {
+    pub(super) fn new(kind: FindingKind, text: String) -> Self {
+        Self { kind, text, command: None, cause: None }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)?;
+        let Some(cause) = self.cause else { return Ok(()) };
+        let cause = match cause {
+            Cause::Clock => {
+                "`apply` reads a clock; use `Context::time`, or put the time into the command"
+            }
+            Cause::Chance => {
+                "the same commands give another result each time: `apply` depends on the order of a \
+                 `HashMap` or `HashSet`, on a random number, or on a clock"
+            }
+            Cause::Encoding => {
+                "the same commands give another snapshot each time; if only the order of a \
+                 `HashMap` in it differs, tell the simulation what to `compare_by`"
+            }
+            Cause::Snapshot => {
+                "the node was restored from a snapshot that lacks a part of the state; look for \
+                 `#[serde(skip)]`, or for a field that is not written or not read"
+            }
+            Cause::Migration => {
+                "the node was restored from the snapshot of another release, which gave another \
+                 state than the commands do; look for a renamed field or a wrong default"
+            }
+            Cause::Version => {
+                "the new release executes an old command differently; raise `App::VERSION`, and \
+                 keep the old behaviour for the old `Context::version`"
+            }
+            Cause::Surroundings => {
+                "the result depends on the first state of the node, on the size of a batch, or on \
+                 something that nodes share, such as a `static`"
+            }
+        };
+        write!(f, "\nlikely cause: {cause}")
+    }
+}
