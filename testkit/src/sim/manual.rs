@@ -67,6 +67,12 @@ impl<S: StateMachine> Cluster<S> {
         self.nodes.get(&id).is_some_and(|node| node.is_up())
     }
 
+    /// Returns whether the node runs, and has a write to its log in flight that will complete.
+    pub(crate) fn is_writing(&self, id: NodeId) -> bool {
+        let node = self.nodes.get(&id).filter(|node| node.is_up() && !node.disk_state.stalled);
+        node.and_then(|node| node.running.as_ref()).is_some_and(|running| running.is_writing())
+    }
+
     pub(crate) fn raft(&self, id: NodeId) -> Option<&Raft> {
         self.nodes.get(&id)?.raft()
     }

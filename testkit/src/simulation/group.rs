@@ -155,7 +155,7 @@ impl<S: Service> Group<S> {
     #[track_caller]
     pub fn snapshot(&mut self, node: u64) -> Outcome<()> {
         let id = self.id(node);
-        self.request(|world| world.ask(id, Submission::Snapshot))
+        self.request(|world| world.snapshot(id))
     }
 
     /// Restarts a node with another release, which may be an earlier one. The invariants of that

@@ -149,6 +149,12 @@ impl World {
         self.finish(call)
     }
 
+    /// Takes a snapshot, and waits until the log has durably recorded it.
+    pub(super) fn snapshot(&mut self, id: NodeId) -> Result<usize, Finding> {
+        let call = self.ask(id, Submission::Snapshot)?;
+        self.run_until(CALL_TIMEOUT, |world| !world.cluster.is_writing(id)).map(|_| call)
+    }
+
     pub(super) fn perform(&mut self, action: Action) {
         if let Some(id) = subject(&action) {
             self.cluster.allow_damage(id);

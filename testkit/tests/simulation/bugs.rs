@@ -125,3 +125,47 @@ fn a_search_without_seeds_is_refused() {
 }
 
 // The scripts that the searches above print.
+
+#[test]
+#[should_panic(expected = "no deposit is lost")]
+fn script_of_the_lost_update() {
+    use kontiki_testkit::simulation::parse;
+    let mut group = crate::bugs::forgetful_bank().seed(1).start();
+    group.execute(1, parse(r#"Deposit(name: "Anna", amount: 9)"#));
+    group.restart(1);
+    group.execute(1, parse(r#"Deposit(name: "Anna", amount: 4)"#));
+    group.assert_converged();
+}
+
+#[test]
+#[should_panic(expected = "`stamp` differs")]
+fn script_of_the_skipped_field() {
+    use kontiki_testkit::simulation::parse;
+    let mut group = crate::bugs::careless_bank().seed(8).start();
+    group.execute(1, parse(r#"Deposit(name: "Anna", amount: 56)"#));
+    group.snapshot(1);
+    group.execute(1, parse(r#"Deposit(name: "Anna", amount: 71)"#));
+    group.restart(1);
+    group.assert_converged();
+}
+
+#[test]
+#[should_panic(expected = "a renamed field")]
+fn script_of_the_bad_migration() {
+    use kontiki_testkit::simulation::parse;
+    let mut group = crate::bank::tally::first().seed(1).start();
+    group.execute(1, parse(r#""Anna""#));
+    group.snapshot(1);
+    group.restart_as(1, crate::bank::tally::renamed());
+    group.assert_converged();
+}
+
+#[test]
+#[should_panic(expected = "the new release has")]
+fn script_of_the_ignored_version() {
+    use kontiki_testkit::simulation::parse;
+    let mut group = crate::bank::tally::first().seed(1).start();
+    group.execute(1, parse(r#""Anna""#));
+    group.restart_as(2, crate::bank::tally::second::<1>());
+    group.assert_converged();
+}

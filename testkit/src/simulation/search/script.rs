@@ -89,7 +89,7 @@ impl Search {
                 Step::RunFor(ms) => world.run_for(Duration::from_millis(ms))?,
                 Step::Perform(action) => world.perform(action),
                 Step::Repair => world.cluster.repair_all(),
-                Step::Snapshot(node) => drop(world.ask(node, Submission::Snapshot)?),
+                Step::Snapshot(node) => drop(world.snapshot(node)?),
                 Step::RestartAs { node, release } => {
                     world.restart_as(node, (self.releases[release].make)())?;
                 }

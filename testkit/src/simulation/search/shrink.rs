@@ -63,7 +63,7 @@ impl Shrinker<'_> {
 
     fn simplify(&mut self) {
         for at in (0..self.steps.len()).rev() {
-            for simpler in simpler(&self.steps[at]) {
+            for simpler in simpler(&self.steps[at], self.search.nodes) {
                 if self.try_out(|steps| steps[at] = simpler) {
                     break;
                 }
@@ -111,7 +111,7 @@ impl Shrinker<'_> {
 }
 
 /// Returns the steps that could replace this one, the simplest first.
-fn simpler(step: &Step) -> Vec<Step> {
+fn simpler(step: &Step, nodes: u64) -> Vec<Step> {
     match step.clone() {
         Step::Command { node: at, release, command, waits } => {
             let on_first = Step::Command { node: node(1), release, command, waits: true };
@@ -120,8 +120,9 @@ fn simpler(step: &Step) -> Vec<Step> {
         }
         Step::Perform(Action::Restart(_) | Action::Isolate(_) | Action::New(_)) => Vec::new(),
         Step::Perform(action) => {
-            let plain = subject(&action).map(|id| [Action::Restart(id), Action::Crash(id)]);
-            plain.into_iter().flatten().filter(|it| *it != action).map(Step::Perform).collect()
+            let restarts = (1..=nodes).map(|number| Action::Restart(node(number)));
+            let plain = restarts.chain(subject(&action).map(Action::Crash));
+            plain.filter(|it| *it != action).map(Step::Perform).collect()
         }
         _ => Vec::new(),
     }
