@@ -148,6 +148,8 @@ pub struct Cluster<S: StateMachine> {
     ended: Vec<Ended<S::Response>>,
     /// The time for which a driver keeps a request while there is no leader.
     retry_timeout: Duration,
+    /// The core checks its own invariants after each event, which takes a tenth of the time.
+    checks_core: bool,
     /// The newest snapshot packets, kept for later duplicate delivery.
     packets: VecDeque<Packet>,
     /// The nodes whose disks may be damaged or lost.
@@ -291,6 +293,7 @@ impl<S: StateMachine> Cluster<S> {
             open: BTreeMap::new(),
             ended: Vec::new(),
             retry_timeout: Duration::ZERO,
+            checks_core: true,
             packets: VecDeque::new(),
             minority: minority(&plan),
             dice,
@@ -317,7 +320,8 @@ impl<S: StateMachine> Cluster<S> {
         let rate_ppm = self.dice.nodes.pick(&[-ppm, 0, ppm]);
         let clock = Clock { skew: Duration::ZERO, rate_ppm };
         let policy = SnapshotPolicy { entries: settings.snapshot_entries.max(1), bytes: 1 << 30 };
-        let config = config(id, settings);
+        let mut config = config(id, settings);
+        config.check_invariants = self.checks_core;
         let mut node = Node::new(config, policy, founders.clone(), clock);
         node.segment_bytes = settings.segment_bytes.max(4096);
         if settings.lying_disk {
@@ -378,7 +382,6 @@ pub(crate) fn minority(plan: &Plan) -> BTreeSet<NodeId> {
 
 fn config(id: NodeId, settings: &Settings) -> Config {
     let mut config = Config::new(id);
-    config.check_invariants = true;
     config.pre_vote = settings.pre_vote;
     config.check_quorum = settings.check_quorum;
     config.forward_proposals = settings.forward;

@@ -9,7 +9,7 @@
 
 mod stream;
 
-use std::io::{BufReader, Cursor, Read, Write};
+use std::io::{self, BufReader, Cursor, Read, Write};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -108,13 +108,25 @@ impl Capture {
 
 /// Encodes and decodes the first [`STREAM_VERIFIED_BYTES_MAX`] of a state.
 pub(super) fn verify_start<A: App>(state: &A, encoding: Encoding) -> Result<(), CodecError> {
-    let mut start = Cursor::new(vec![0; STREAM_VERIFIED_BYTES_MAX].into_boxed_slice());
+    let mut start = Start(Vec::new());
     let written = encoding.write(state, &mut start);
-    let len = start.position() as usize;
-    if len < STREAM_VERIFIED_BYTES_MAX {
+    if start.0.len() < STREAM_VERIFIED_BYTES_MAX {
         written?;
     }
-    verify::<A>(&start.get_ref()[..len], STREAM_VERIFIED_BYTES_MAX, encoding)
+    verify::<A>(&start.0, STREAM_VERIFIED_BYTES_MAX, encoding)
+}
+
+/// Takes the first [`STREAM_VERIFIED_BYTES_MAX`] of a stream, and refuses the rest.
+struct Start(Vec<u8>);
+
+impl Write for Start {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(&bytes[..bytes.len().min(STREAM_VERIFIED_BYTES_MAX - self.0.len())])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Decodes a state, as far as its first `bytes_max`.

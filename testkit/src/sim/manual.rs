@@ -40,6 +40,7 @@ impl<S: StateMachine> Cluster<S> {
         let plan = Plan { seed, nodes, settings, actions: Vec::new() };
         let mut cluster = Self::build(plan, make, |_| workload::nobody(), false);
         cluster.retry_timeout = retry_timeout;
+        cluster.checks_core = false;
         cluster.hashes.compare_by(|_| Ok(Fingerprint::default()));
         cluster.with_founders()
     }
