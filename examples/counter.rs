@@ -37,3 +37,25 @@ async fn main() -> Result<(), kontiki::Error> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use kontiki_testkit::simulation::Outcome::Executed;
+    use kontiki_testkit::simulation::{Search, Simulation};
+
+    use super::Counter;
+
+    fn counter() -> Simulation<Counter> {
+        Simulation::new(Counter::default).invariant(|counter| assert!(counter.value >= 0))
+    }
+
+    #[test]
+    fn the_counter_survives_faults() {
+        let mut group = counter().start();
+        assert_eq!(group.execute(1, 40), Executed(40));
+        group.crash(group.leader());
+        assert_eq!(group.execute(2, 2), Executed(42));
+
+        Search::new(counter, |dice| dice.below(100) as i64).run();
+    }
+}

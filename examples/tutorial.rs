@@ -111,7 +111,7 @@ fn order(token: FencingToken, items: u32) -> rusqlite::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use kontiki_testkit::sim::Cluster;
+    use kontiki_testkit::simulation::{Search, Simulation};
 
     use super::*;
 
@@ -128,15 +128,18 @@ mod tests {
         assert_eq!(order_at(11), Ok(0));
     }
 
+    fn shop() -> Simulation<Shop> {
+        Simulation::new(Shop::default)
+    }
+
     #[test]
     fn all_nodes_have_the_same_stock() {
-        for seed in 1..=10 {
-            let cluster = Cluster::for_app(seed, Shop::default, |dice| match dice.below(10) {
-                0 => Command::Deliver(10),
-                1 => Command::Order,
-                _ => Command::Sell,
-            });
-            cluster.run().unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
-        }
+        Search::new(shop, |dice| match dice.below(10) {
+            0 => Command::Deliver(10),
+            1 => Command::Order,
+            _ => Command::Sell,
+        })
+        .seeds(1..=10)
+        .run();
     }
 }

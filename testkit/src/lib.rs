@@ -1,9 +1,10 @@
-//! Deterministic tests for services on Kontiki, and for parts that replace ours. Simulations use no
-//! wall clock, OS randomness or sockets, so one seed gives one run.
+//! Deterministic tests for services on Kontiki, and for parts that replace ours. Simulations depend
+//! on no wall clock, OS randomness or sockets, so one seed gives one run.
 //!
 //! | To | Use |
 //! |---|---|
-//! | run your state machine in a cluster under random faults | [`sim`] |
+//! | script your service, or search for a failure and shrink it | [`simulation`] |
+//! | run the simulator on a plan of faults, with clients of your own | [`sim`] |
 //! | test code that uses a `Node`, on real nodes in memory | [`nodes`] |
 //! | check your own log, snapshot store or transport | [`conformance`] |
 //! | check that the calls of clients are linearizable | [`history`] |

@@ -69,7 +69,7 @@ pub use search::strategy;
 pub use search::{Failure, Search, Summary};
 pub use service::{Machine, Service, WithSessions, parse};
 
-pub use crate::cluster::Dice;
+pub use crate::Dice;
 pub use crate::sim::Fault;
 use service::{Detail, Seen};
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{env, fs, io, thread};
 
 use crate::trace::diagram::{Drawing, page};
-use crate::trace::{Line, Record, Sink, Violation};
+use crate::trace::{InvalidRecord, Line, Record, Sink};
 
 /// The most records in a diagram, which are those of about twenty idle minutes.
 const RECORDS_MAX: usize = 200_000;
@@ -29,7 +29,7 @@ impl Diagram {
     pub(super) fn write(&self, seed: u64, failure: Option<String>) -> io::Result<PathBuf> {
         let lines = (1..).map(|number| Line { file: 0, number });
         let records: Vec<(Line, Record)> = lines.zip(self.records().iter().cloned()).collect();
-        let violation = failure.zip(records.last()).map(|(what, (line, record))| Violation {
+        let violation = failure.zip(records.last()).map(|(what, (line, record))| InvalidRecord {
             rule: "simulation",
             what,
             line: *line,

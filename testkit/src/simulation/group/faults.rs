@@ -85,7 +85,7 @@ impl<S: Service> Group<S> {
     /// that from its peers. A group whose majority is damaged may never elect a leader.
     #[track_caller]
     pub fn damage_disk(&mut self, node: u64) {
-        let place = crate::cluster::Dice::new(self.seed ^ self.now().as_nanos() as u64).any() >> 16;
+        let place = crate::Dice::new(self.seed ^ self.now().as_nanos() as u64).any() >> 16;
         self.crash(node);
         self.act(Action::Rot(self.id(node), place));
     }

@@ -83,10 +83,29 @@ fn walk_lists(own: &[Value], other: &[Value], path: &str, order: Order) -> Optio
     if let [(at, (own, other))] = changed[..] {
         return walk(own, other, &format!("{path}[{at}]"), order);
     }
+    if order == Order::Ignored {
+        return Some((path.into(), [unshared(own, other), unshared(other, own)]));
+    }
     // Leave out the common beginning.
     let from = changed.first().map_or(own.len().min(other.len()), |(at, _)| *at);
     let path = if from == 0 { path.into() } else { format!("{path}[{from}..]") };
     Some((path, [own, other].map(|list| shown(&Value::Array(list[from..].to_vec())))))
+}
+
+/// Shows the items of a list that the other one lacks.
+fn unshared(list: &[Value], other: &[Value]) -> String {
+    let mut counts = BTreeMap::<String, isize>::new();
+    other.iter().for_each(|item| *counts.entry(text(item, Order::Ignored)).or_default() += 1);
+    let is_unshared = |item: &&Value| {
+        let count = counts.entry(text(item, Order::Ignored)).or_default();
+        *count -= 1;
+        *count < 0
+    };
+    let items: Vec<Value> = list.iter().filter(is_unshared).cloned().collect();
+    match (list.len() - items.len(), shown(&Value::Array(items))) {
+        (0, items) => items,
+        (shared, items) => format!("{items} besides {shared} that both have"),
+    }
 }
 
 fn part<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
@@ -144,7 +163,10 @@ mod tests {
         let state = |due| json!({"jobs": {"a b": [{"due": 1}, {"due": due}]}});
         assert_eq!(first(state(2), state(3), "jobs.*.*.due"), r#"jobs["a b"][1].due: 2 / 3"#);
         assert_eq!(first(json!({"m": {}}), json!({"m": {"k": 1}}), "m"), "m.k: nothing / 1");
-        assert_eq!(first(json!([1, 2]), json!([1, 2, 3]), ""), "[2..]: [] / [3]");
+        assert_eq!(
+            first(json!([1, 2]), json!([3, 1, 2, 2]), ""),
+            ": [] besides 2 that both have / [3, 2] besides 2 that both have"
+        );
     }
 
     #[test]
