@@ -1,5 +1,7 @@
 //! A search finds, explains and shrinks each planted bug, and nothing in a correct service.
 
+#![expect(unused_qualifications, reason = "the scripts at the end are pasted as they are printed")]
+
 use kontiki_testkit::simulation::{Failure, Fault, Search, Simulation};
 
 use crate::bank::{Bank, Bug, Command, bank, bank_with, commands, deposit, tally};
@@ -67,7 +69,7 @@ fn the_same_bug_needs_faults() {
     let search = Search::new(forgetful_bank, |_| deposit("Anna", 1));
     assert_eq!(search.faults(&[]).seeds(1..=5).run().faults, 0);
     let search = Search::new(forgetful_bank, |_| deposit("Anna", 1)).faults(&[Fault::Transfer]);
-    assert_contains(search.try_run().expect_err("it is found").script(), &["transfer"]);
+    found(search, 4, &["no deposit is lost"]);
 }
 
 #[test]
