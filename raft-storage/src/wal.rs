@@ -273,6 +273,10 @@ impl LogStore for Wal {
         knowledge
     }
 
+    fn close(self) -> Result<(), WalError> {
+        Self::close(self)
+    }
+
     fn reader(&self) -> WalReader {
         WalReader::new(Arc::clone(&self.map))
     }

@@ -272,3 +272,13 @@ async fn the_leader_answers_the_questions_of_every_node() {
     }
     timeout(LIMIT, answering.join_all()).await.expect("answering ends with the node");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_closes_the_log() {
+    let group = Group::new(1);
+    group.leader().await.propose(command("x")).await.expect("committed");
+    tokio::time::sleep(ELECTION).await;
+    let before = group.disk(1).files();
+    group.stop(1).await;
+    assert!(group.disk(1).files() != before, "an idle log changes when it is closed");
+}
