@@ -80,7 +80,8 @@ fn build() -> Result<PathBuf, String> {
         .map_err(|error| format!("cannot copy the source code to {copy:?}: {error}"))?;
 
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
-    cargo.args(["build", "--release", "--locked", "--package", "kontiki-testkit", "--target-dir"]);
+    cargo.args(["build", "--release", "--locked", "--no-default-features"]);
+    cargo.args(["--package", "kontiki-testkit", "--target-dir"]);
     // A thin LTO takes longer than it saves. The switches cause warnings.
     cargo.arg(&target).env("CARGO_PROFILE_RELEASE_LTO", "off").env("RUSTFLAGS", "--allow=warnings");
     let built = cargo.current_dir(&copy).status();
