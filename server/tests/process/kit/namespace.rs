@@ -40,13 +40,15 @@ pub(crate) fn run_in_namespaces(test: &str, body: impl Future<Output = Result<()
     let output = Command::new("unshare")
         .args(["--mount", "--net", "--"])
         .arg(this)
-        .args([test, "--exact", "--nocapture", "--test-threads=1"])
+        .args([test, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
         .env(INSIDE, test)
         .output()
         .expect("unshare runs");
     print!("{}", String::from_utf8_lossy(&output.stdout));
     eprint!("{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{test} failed in its namespaces");
+    let has_run = String::from_utf8_lossy(&output.stdout).contains(" 1 passed;");
+    assert!(has_run, "no test is named {test}");
 }
 
 /// Runs a program. An error contains its standard error.
