@@ -42,7 +42,9 @@ impl Dice {
     ///
     /// # Panics
     /// Panics if `choices` is empty.
+    #[track_caller]
     pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        assert!(!choices.is_empty(), "cannot pick from an empty list");
         choices[self.below(choices.len() as u64) as usize]
     }
 

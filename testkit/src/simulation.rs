@@ -56,6 +56,7 @@ mod service;
 mod wall_clock;
 mod world;
 
+use std::any::TypeId;
 use std::sync::Arc;
 
 use kontiki_driver::sessions::Answer;
@@ -108,7 +109,13 @@ where
     ///
     /// `make` must return an empty machine each time. The simulator provides the durability, and
     /// ignores [`durable`](StateMachine::durable).
+    ///
+    /// # Panics
+    /// The machine has sessions.
+    #[track_caller]
     pub fn of_machine(make: impl Fn() -> M + Send + Sync + 'static) -> Self {
+        let has_sessions = TypeId::of::<M::Response>() == TypeId::of::<Answer>();
+        assert!(!has_sessions, "the machine has sessions; use `Simulation::with_sessions`");
         Self::of(Arc::new(make))
     }
 }

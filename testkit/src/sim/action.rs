@@ -1,24 +1,4 @@
-//! The actions of a plan, each written as one line of text.
-//!
-//! ```text
-//!   cut N1            isolates N1                     heal              repairs all links
-//!   cut N1>N2         drops messages on one link      heal N1>N2        repairs one link
-//!   hold N1>N2        delays messages on one link     split N1 N2 | N3  partitions the network
-//!   crash N1          kills the process               restart N1        starts it again
-//!   power N1          cuts the power                  pause N1          stops scheduling N1
-//!   skip N1 300ms     moves the clock of N1 ahead     resume N1         continues N1
-//!   campaign N1       skips to the election timeout   stall N1          blocks all syncs
-//!   slow N1 50ms      delays disk operations          work N1           repairs the disk
-//!   fail N1 sync 2    fails the second sync           fill N1 4096      limits free disk space
-//!   rot N1 7          flips a bit in the log          misdirect N1 7    overwrites a log sector
-//!   wipe N1           restarts N1 with an empty disk, as if it were new
-//!   copy N1           copies the disk of N1           restore N1        restarts N1 on the copy
-//!   restore-secretly N1   restarts N1 on the copy without telling it; it meets a node that knows
-//!   network lost=100 repeated=30 latency=20ms         sets loss and duplication per mille
-//!   repeat 5          delivers five old messages      calm              repairs everything for now
-//!   new N4            starts a node without a group   transfer N2       transfers leadership
-//!   change +N4 +N5-learner -N2 N3=learner N6=voter    changes the membership
-//! ```
+//! The actions of a plan, and their text.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,7 +9,27 @@ use super::rewind::Rewind;
 use crate::cluster::Link;
 use crate::disk::Operation;
 
-/// An action of a plan.
+/// An action of a plan. Each is written as one line of text, with node ids in hexadecimal:
+///
+/// ```text
+///   cut N1            isolates N1                     heal              repairs all links
+///   cut N1>N2         drops messages on one link      heal N1>N2        repairs one link
+///   hold N1>N2        delays messages on one link     split N1 N2 | N3  partitions the network
+///   crash N1          kills the process               restart N1        starts it again
+///   power N1          cuts the power                  pause N1          stops scheduling N1
+///   skip N1 300ms     moves the clock of N1 ahead     resume N1         continues N1
+///   campaign N1       skips to the election timeout   stall N1          blocks all syncs
+///   slow N1 50ms      delays disk operations          work N1           repairs the disk
+///   fail N1 sync 2    fails the second sync           fill N1 4096      limits free disk space
+///   rot N1 7          flips a bit in the log          misdirect N1 7    overwrites a log sector
+///   wipe N1           restarts N1 with an empty disk, as if it were new
+///   copy N1           copies the disk of N1           restore N1        restarts N1 on the copy
+///   restore-secretly N1   restarts N1 on the copy without telling it; it meets a node that knows
+///   network lost=100 repeated=30 latency=20ms         sets loss and duplication per mille
+///   repeat 5          delivers five old messages      calm              repairs everything for now
+///   new N4            starts a node without a group   transfer N2       transfers leadership
+///   change +N4 +N5-learner -N2 N3=learner N6=voter    changes the membership
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Cuts all links to and from this node.

@@ -34,7 +34,7 @@ pub enum Outcome<R> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refused {
-    /// The node has not reached a leader in time.
+    /// The node has not reached a leader in time, or is paused.
     Unavailable,
     /// Too many calls were pending.
     Overloaded,
@@ -337,7 +337,8 @@ impl World {
             }
         }
         // Calls also pile up while there is no leader, and that is not overload.
-        let has_leader = self.cluster.raft(open.node).is_some_and(|raft| raft.leader().is_some());
+        let raft = self.cluster.raft(open.node).filter(|_| self.cluster.is_up(open.node));
+        let has_leader = raft.is_some_and(|raft| raft.leader().is_some());
         if matches!(outcome, Outcome::NotExecuted(Refused::Overloaded)) && !has_leader {
             outcome = Outcome::NotExecuted(Refused::Unavailable);
         }

@@ -23,11 +23,11 @@ pub(super) enum FindingKind {
     Stop,
     /// A rule of Raft, of linearizability or of the `StateMachine` contract is violated.
     Rule,
-    /// Too many disks are damaged to elect a leader. A search accepts that.
-    LostQuorum,
+    /// The faults leave no majority, or a member that refuses to run. A search accepts that.
+    Unavailable,
 }
 
-/// The likely cause of a difference.
+/// The likely cause of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     Clock,
@@ -38,6 +38,7 @@ pub(super) enum Cause {
     Migration,
     Version,
     Surroundings,
+    EarlyCommand,
 }
 
 impl Finding {
@@ -67,12 +68,17 @@ impl fmt::Display for Finding {
                  `#[serde(skip)]`, or for a field that is not written or not read"
             }
             Cause::Migration => {
-                "the node was restored from the snapshot of another release, which gave another \
-                 state than the commands do; look for a renamed field or a wrong default"
+                "the snapshot of another release gives another state than the commands do; look for \
+                 a renamed field, a wrong default, or a new field that `apply` fills without \
+                 checking `Context::version`"
             }
             Cause::Version => {
                 "the new release executes an old command differently; raise `App::VERSION`, and \
                  keep the old behaviour for the old `Context::version`"
+            }
+            Cause::EarlyCommand => {
+                "a new command was executed before its version was active, so no node can be rolled \
+                 back; return that version from `App::version_of`"
             }
             Cause::Surroundings => {
                 "the result depends on the first state of the node, on the size of a batch, or on \

@@ -135,7 +135,7 @@ impl<S: Service> Group<S> {
     pub fn elect(&mut self, node: u64) {
         let id = self.id(node);
         let leads = self.step(|world| world.elect(id));
-        assert!(leads, "cannot elect node {node}; it must be a voter, and reach a majority");
+        assert!(leads, "cannot elect node {node}; it must run, be a voter, and reach a majority");
     }
 
     /// Returns the members of the group, with the learners.
@@ -176,9 +176,9 @@ impl<S: Service> Group<S> {
         Group { world, diagram, seed: self.seed, service: PhantomData }
     }
 
-    /// [Repairs](Self::repair) everything, and waits until all commands have ended and all running
-    /// members have applied the whole log. Then executes the log again, which must give the same
-    /// states and responses.
+    /// [Repairs](Self::repair) everything, and waits until all commands have ended and all members
+    /// have applied the whole log. Then executes the log again, which must give the same states and
+    /// responses. A minority that refuses to start because of damage is left out.
     #[track_caller]
     pub fn assert_converged(&mut self) {
         self.step(World::assert_converged);

@@ -195,7 +195,11 @@ impl Model {
             if panics::catch(|| checks(&*instance, command.as_ref().map(|it| (it, &reply))))
                 .is_err()
             {
-                return Err(self.panicked(FindingKind::Invariant, "an invariant", index));
+                return Err(self.panicked(
+                    FindingKind::Invariant,
+                    "an invariant or a check",
+                    index,
+                ));
             }
             // The snapshots of state machines may have another format in each release.
             for earlier in self.references[..number].iter().filter(|_| kind == Kind::App) {

@@ -66,6 +66,8 @@ pub struct Failure {
     seed: u64,
     /// The number of steps before and after the shrinking.
     steps: [usize; 2],
+    /// The shrinking was ended by its time limit.
+    is_late: bool,
     explanation: String,
     script: String,
     diagram: Option<PathBuf>,
@@ -99,10 +101,12 @@ impl Search {
     /// Searches across the upgrade to the next release.
     ///
     /// Nodes are upgraded and rolled back at random. Once all run the next release, its version is
-    /// activated, and the commands come from `commands`.
+    /// activated, and all commands come from `commands`. If it raises the version, upgraded nodes get
+    /// some of those before, and [`App::version_of`](kontiki_driver::App::version_of) must hold back
+    /// the ones that prevent a rollback.
     ///
     /// # Panics
-    /// The search has an upgrade already.
+    /// The search has an upgrade already, or the next release has a lower version.
     #[track_caller]
     pub fn upgrade<S: Service, F: Fn() -> Simulation<S> + 'static>(
         mut self,
@@ -110,7 +114,12 @@ impl Search {
         commands: impl FnMut(&mut Dice) -> S::Command + 'static,
     ) -> Self {
         assert!(self.releases.len() == 1, "a search crosses one upgrade; use another for the next");
-        let kind = (self.releases[0].make)().0.kind;
+        let Release { kind, version, .. } = (self.releases[0].make)().0;
+        assert!(
+            S::RELEASE >= version,
+            "cannot upgrade from version {version} to {}; begin the search with the older release",
+            S::RELEASE
+        );
         assert!(
             S::KIND == kind,
             "the releases are different kinds of service; use one constructor"
@@ -166,7 +175,7 @@ impl Search {
 
     fn report(&self, script: Script, finding: Finding) -> Box<Failure> {
         let found_steps = script.steps.len() + 1;
-        let (script, finding) = self.shrink(script, finding);
+        let (script, finding, is_late) = self.shrink(script, finding);
         let (recorded, explanation) = (Diagram::default(), finding.to_string());
         // Ignore the result: a failure that depends on chance may not repeat.
         let _ = self.replay(&script, Some(&recorded));
@@ -174,6 +183,7 @@ impl Search {
         Box::new(Failure {
             seed: script.seed,
             steps: [found_steps.max(script.steps.len()), script.steps.len()],
+            is_late,
             explanation,
             script: self.source_of(&script),
             diagram_line: diagram::describe(&written),
@@ -226,11 +236,14 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, steps: [found, shrunk], explanation, script, diagram_line, .. } = self;
-        write!(
-            f,
-            "{explanation}\n\nseed {seed}, shrunk from {found} steps to {shrunk}:\n\n{script}\n{diagram_line}"
-        )
+        let Self {
+            seed, steps: [found, shrunk], is_late, explanation, script, diagram_line, ..
+        } = self;
+        write!(f, "{explanation}\n\nseed {seed}, shrunk from {found} steps to {shrunk}")?;
+        if *is_late {
+            f.write_str(" when the time ran out; `--release` or other seeds may give fewer")?;
+        }
+        write!(f, ":\n\n{script}\n{diagram_line}")
     }
 }
 
@@ -244,12 +257,11 @@ impl std::error::Error for Failure {}
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { runs, commands, faults, time, .. } = self;
-        write!(
-            f,
-            "{runs} runs with {commands} commands and {faults} faults in {} virtual seconds",
-            time.as_secs()
-        )
+        let Self { runs, commands, faults, upgrades, time } = self;
+        let seconds = time.as_secs();
+        write!(f, "{runs} runs with {commands} commands and {faults} faults")?;
+        write!(f, " in {seconds} virtual seconds")?;
+        if *upgrades > 0 { write!(f, "; {upgrades} completed the upgrade") } else { Ok(()) }
     }
 }
 

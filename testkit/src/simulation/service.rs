@@ -187,7 +187,10 @@ impl<A: App> Service for A {
     }
 
     fn encode(command: &A::Command) -> Result<Command, String> {
-        let prepared = Prepared::new::<A>(command, Phase::Founded).flatten().map_err(text)?;
+        let prepared = Prepared::new::<A>(command, Phase::Founded).map_err(text)?;
+        let prepared = prepared.map_err(|error| {
+            format!("`{}`: {error}; a field that serde may skip needs a default", to_text(command))
+        })?;
         let describe = |labelled: &Bytes| {
             let text = decode_command::<A>(labelled).map_or_else(text, |it| to_text(&it));
             let hashes = (0..).map(|count| "#".repeat(count));

@@ -227,7 +227,7 @@ impl World {
         self.run_until(PATIENCE, |world| !world.calls.has_open_commands() && state(world).is_ok())?;
         state(self).map_err(|reason| match self.cluster.may_have_no_leader() {
             true => Finding::new(
-                FindingKind::LostQuorum,
+                FindingKind::Unavailable,
                 "the group does not converge: too many voters have stopped or lost data".into(),
             ),
             false => {
@@ -238,6 +238,17 @@ impl World {
 
     pub(super) fn assert_converged(&mut self) -> Result<(), Finding> {
         self.converge()?;
+        let active = self.model.lock().active_version;
+        if let Some(id) =
+            self.members().into_iter().find(|id| self.release_of(*id).version < active)
+        {
+            let text = format!(
+                "the group does not converge: node {} stops, because its release is below the \
+                 active version {active}",
+                id.get()
+            );
+            return Err(Finding::new(FindingKind::Unavailable, text));
+        }
         (0..REPLAYS).try_for_each(|_| self.model.lock().replay())
     }
 

@@ -132,7 +132,7 @@ pub fn bank() -> Simulation<Bank> {
     bank_with(Bug::None)
 }
 
-/// A service that only counts, in releases that change it in three ways.
+/// A service that only counts, in releases that change it in several ways.
 pub mod tally {
     use super::*;
 
@@ -191,6 +191,29 @@ pub mod tally {
         fn apply(&mut self, _: &Context, name: String) {
             *self.totals.entry(name).or_default() += 1;
         }
+    }
+
+    /// Has a new command, `None`, and does not say that it needs version 2.
+    #[derive(Default, Serialize, Deserialize)]
+    pub struct Unversioned {
+        counts: HashMap<String, u64>,
+    }
+
+    impl App for Unversioned {
+        const VERSION: u32 = 2;
+        type Command = Option<String>;
+        type Response = ();
+
+        fn apply(&mut self, _: &Context, name: Option<String>) {
+            match name {
+                Some(name) => *self.counts.entry(name).or_default() += 1,
+                None => self.counts.clear(),
+            }
+        }
+    }
+
+    pub fn unversioned() -> Simulation<Unversioned> {
+        Simulation::new(Unversioned::default)
     }
 
     pub fn first() -> Simulation<First> {

@@ -60,7 +60,7 @@ fn forgetful_bank() -> Simulation<Bank> {
 #[test]
 fn an_update_that_a_failover_loses_is_found() {
     let search = Search::new(forgetful_bank, |dice| deposit("Anna", dice.below(9) + 1));
-    let parts = ["an invariant panicked on `Deposit(", "bugs.rs:", "no deposit is lost"];
+    let parts = ["a check panicked on `Deposit(", "bugs.rs:", "no deposit is lost"];
     assert_is_pasted(&found(search, 5, &parts));
 }
 
@@ -116,13 +116,31 @@ fn a_change_that_ignores_the_version_is_found() {
 }
 
 #[test]
+fn a_new_command_without_its_version_is_found() {
+    let search = Search::new(tally::first, tally::names).upgrade(tally::unversioned, |_| None);
+    found(search, 9, &["stops: cannot execute the command", "`App::version_of`"]);
+}
+
+#[test]
+fn a_failure_in_a_long_run_is_shrunk_too() {
+    for seed in [67, 78, 99] {
+        found(Search::new(careless_bank, commands).seeds(seed..), 6, &["`#[serde(skip)]`"]);
+    }
+}
+
+#[test]
 fn a_panic_is_found_with_its_message() {
     let search = Search::new(|| bank_with(Bug::Overdraft), commands);
     found(search, 2, &["`apply` panicked on `Withdraw(", "bank.rs:", "is overdrawn"]);
 }
 
 #[test]
-fn a_search_without_seeds_is_refused() {
+fn a_wrong_search_is_refused() {
+    let backwards =
+        || Search::new(tally::renamed, tally::names).upgrade(tally::first, tally::names);
+    assert_contains(&panic_of(backwards), &["from version 2 to 1"]);
+    let empty = || Search::new(bank, |dice| deposit(dice.pick(&[]), 1)).seeds([7]).run();
+    assert_contains(&panic_of(empty), &["seed 7", "bugs.rs:", "an empty list"]);
     assert_contains(&panic_of(|| Search::new(bank, commands).seeds([]).run()), &["no seeds"]);
 }
 
@@ -144,10 +162,10 @@ fn script_of_the_lost_update() {
 fn script_of_the_skipped_field() {
     use kontiki_testkit::simulation::parse;
     let mut group = crate::bugs::careless_bank().seed(8).start();
-    group.execute(1, parse(r#"Deposit(name: "Anna", amount: 56)"#));
+    group.execute(1, parse(r#"Deposit(name: "Carl", amount: 70)"#));
     group.snapshot(1);
-    group.execute(1, parse(r#"Deposit(name: "Anna", amount: 71)"#));
     group.restart(1);
+    group.execute(1, parse(r#"Deposit(name: "Carl", amount: 4)"#));
     group.assert_converged();
 }
 
@@ -155,7 +173,7 @@ fn script_of_the_skipped_field() {
 #[should_panic(expected = "a renamed field")]
 fn script_of_the_bad_migration() {
     use kontiki_testkit::simulation::parse;
-    let mut group = crate::bank::tally::first().seed(1).start();
+    let mut group = crate::bank::tally::first().seed(3).start();
     group.execute(1, parse(r#""Anna""#));
     group.snapshot(1);
     group.restart_as(1, crate::bank::tally::renamed());

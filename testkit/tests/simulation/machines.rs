@@ -11,7 +11,7 @@ use kontiki_driver::{StateMachine, codec};
 use kontiki_testkit::simulation::Outcome::Executed;
 use kontiki_testkit::simulation::{Dice, Machine, Search, Simulation, WithSessions};
 
-use crate::assert_contains;
+use crate::{assert_contains, panic_of};
 
 type Failure = Box<dyn std::error::Error>;
 
@@ -112,6 +112,10 @@ fn letters(dice: &mut Dice) -> Vec<u8> {
 
 #[test]
 fn both_kinds_are_scripted() {
+    assert_contains(
+        &panic_of(|| Simulation::of_machine(Once::default)),
+        &["`Simulation::with_sessions`"],
+    );
     let mut group = counts().start();
     assert_eq!(group.execute(1, "a".into()), Executed(1));
     group.restart_as(2, counts());

@@ -125,9 +125,9 @@ fn members_are_added_and_removed() {
     assert_eq!(group.add_voter(4), Executed(()));
     assert_eq!(group.add_learner(5), Executed(()));
     assert!(matches!(group.add_voter(4), NotExecuted(Refused::Invalid(_))));
+    assert_eq!(group.promote(5), Executed(()));
     assert_eq!(group.remove(2), Executed(()));
     assert_eq!(group.execute(5, deposit("Anna", 1)), Executed(4));
-    assert_eq!(group.promote(5), Executed(()));
     group.elect(5);
     group.assert_converged();
     assert_eq!((group.members(), group.is_running(2)), (vec![1, 3, 4, 5], false));
@@ -164,8 +164,9 @@ fn a_release_is_rolled_back_only_until_its_version_is_active() {
     next.execute(1, "Anna".into());
     assert_eq!(next.read(2, |it| (it.counts["Anna"], it.counts["anna"])), Executed((2, 1)));
     group.restart_as(3, tally::first());
-    group.assert_converged();
+    group.run_for(secs(1));
     assert!(!group.is_running(3));
+    assert_contains(&panic_of(|| group.assert_converged()), &["node 3 stops", "active version 2"]);
 }
 
 #[test]
@@ -193,6 +194,7 @@ fn wrong_input_is_refused_with_advice() {
     assert_contains(&panic_of(|| group.perform("slow N7 5ms")), &["no node 7"]);
     assert_contains(&panic_of(|| group.perform("dance")), &["cannot perform `dance`"]);
     assert_contains(&panic_of(|| group.add_voter(0)), &["numbers begin at 1"]);
+    assert_contains(&panic_of(|| group.partition(&[1, 2], &[2, 3])), &["on both sides"]);
     assert_contains(&panic_of(|| bank().nodes(0)), &["use 1 to 9"]);
     assert_eq!(group.execute(1, deposit(&"x".repeat(9 << 20), 1)), NotExecuted(Refused::TooLarge));
 }

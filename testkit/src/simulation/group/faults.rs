@@ -1,10 +1,14 @@
 //! The faults and the changes of members in a script.
 
+use std::time::Duration;
+
 use kontiki_core::{AdminRequest, Change, ChangeSet, NewMember, NodeId};
 
 use super::Group;
 use crate::sim::{Action, Submission, subject};
 use crate::simulation::{Outcome, Service};
+
+const CATCH_UP: Duration = Duration::from_secs(1);
 
 impl<S: Service> Group<S> {
     /// Kills the process of a node. Everything that it has written survives.
@@ -47,6 +51,8 @@ impl<S: Service> Group<S> {
     /// Cuts all links between two sets of nodes.
     #[track_caller]
     pub fn partition(&mut self, left: &[u64], right: &[u64]) {
+        let both = left.iter().find(|node| right.contains(node));
+        assert!(both.is_none(), "a node is on both sides of {left:?} | {right:?}; leave it out");
         let mut sides = [Vec::new(), Vec::new()];
         for (side, nodes) in sides.iter_mut().zip([left, right]) {
             for node in nodes {
@@ -105,7 +111,9 @@ impl<S: Service> Group<S> {
     pub fn perform(&mut self, action: &str) {
         let parsed = match action.parse() {
             Ok(parsed) => parsed,
-            Err(reason) => panic!("cannot perform `{action}`: {reason}; see `sim::Action`"),
+            Err(reason) => {
+                panic!("cannot perform `{action}`: {reason}; see `kontiki_testkit::sim::Action`")
+            }
         };
         if let Some(id) = subject(&parsed).filter(|_| !matches!(parsed, Action::New(_))) {
             self.id(id.get());
@@ -116,6 +124,7 @@ impl<S: Service> Group<S> {
     /// Starts a new node with this number, and adds it as a voter once it has caught up. It runs
     /// the release that was started last.
     #[track_caller]
+    #[must_use = "the change may be refused"]
     pub fn add_voter(&mut self, node: u64) -> Outcome<()> {
         let member = self.new_node(node);
         self.change(Change::AddVoter(member))
@@ -123,19 +132,23 @@ impl<S: Service> Group<S> {
 
     /// Starts a new node with this number, and adds it as a learner.
     #[track_caller]
+    #[must_use = "the change may be refused"]
     pub fn add_learner(&mut self, node: u64) -> Outcome<()> {
         let member = self.new_node(node);
         self.change(Change::AddLearner(member))
     }
 
-    /// Makes a learner a voter.
+    /// Gives a learner a second to catch up, and makes it a voter.
     #[track_caller]
+    #[must_use = "the change may be refused"]
     pub fn promote(&mut self, node: u64) -> Outcome<()> {
+        self.run_for(CATCH_UP);
         self.change(Change::Promote(self.id(node)))
     }
 
     /// Removes a member, which then stops for good.
     #[track_caller]
+    #[must_use = "the change may be refused"]
     pub fn remove(&mut self, node: u64) -> Outcome<()> {
         self.change(Change::Remove(self.id(node)))
     }

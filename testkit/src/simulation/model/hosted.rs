@@ -7,7 +7,7 @@ use kontiki_driver::StateMachine;
 
 use super::explain::{Restored, Subject};
 use super::{Model, SharedModel};
-use crate::simulation::finding::{Finding, FindingKind};
+use crate::simulation::finding::{Cause, Finding, FindingKind};
 use crate::simulation::release::{Instance, Release};
 use crate::simulation::service::{Kind, Reply};
 
@@ -38,7 +38,8 @@ impl Hosted {
             model.outdated.push((self.node, reason.clone()));
         } else {
             let text = format!("node {} stops: {reason}", self.node.get());
-            model.finding.get_or_insert(Finding::new(FindingKind::Stop, text));
+            let cause = reason.contains("and needs version").then_some(Cause::EarlyCommand);
+            model.finding.get_or_insert(Finding { cause, ..Finding::new(FindingKind::Stop, text) });
         }
         reason
     }

@@ -8,6 +8,8 @@ use kontiki_core::NodeId;
 
 use super::script::{Script, Step};
 use super::{Search, Summary};
+use crate::cluster::node;
+use crate::panics;
 use crate::sim::{Action, minority, plan};
 use crate::simulation::Dice;
 use crate::simulation::finding::{Finding, FindingKind};
@@ -27,6 +29,8 @@ const SNAPSHOT_CHANCE: u64 = 250;
 const UPGRADE_CHANCE: u64 = 400;
 const ROLLBACK_CHANCE: u64 = 80;
 const ACTIVATION_CHANCE: u64 = 400;
+/// The chance that an upgraded node gets a command of its release before the activation, per mille.
+const EARLY_CHANCE: u64 = 300;
 
 struct Run<'a> {
     search: &'a mut Search,
@@ -34,6 +38,8 @@ struct Run<'a> {
     steps: &'a mut Vec<Step>,
     dice: Dice,
     next_release: Option<Release>,
+    /// The next release has a higher version, and so promises a rollback until its activation.
+    raises_version: bool,
     /// No node is rolled back any more, because the activation was attempted.
     is_final: bool,
     /// The number of the release whose commands are executed.
@@ -50,9 +56,19 @@ impl Search {
         let mut steps = Vec::new();
         let result = self.start(seed, None).and_then(|world| {
             let next_release = self.releases.get(1).map(|source| (source.make)().0);
+            let version = world.release_of(node(1)).version;
+            let raises_version = next_release.as_ref().is_some_and(|next| next.version > version);
             let (dice, steps) = (Dice::new(seed.rotate_left(17)), &mut steps);
-            let mut run =
-                Run { search: self, world, steps, dice, next_release, is_final: false, release: 0 };
+            let mut run = Run {
+                search: self,
+                world,
+                steps,
+                dice,
+                next_release,
+                raises_version,
+                is_final: false,
+                release: 0,
+            };
             run.rounds(seed)?;
             summary.runs += 1;
             summary.commands += run.world.calls.executed;
@@ -75,7 +91,7 @@ impl Run<'_> {
         let mut actions = plan.actions.into_iter();
         let mut last_ms = None;
         for _ in 0..ROUNDS_MIN + seed % 100 {
-            self.calls(commands_max)?;
+            self.calls(seed, commands_max)?;
             let next = actions.next();
             let pause_ms = match &next {
                 Some((at_ms, _)) => last_ms.replace(*at_ms).map_or(20, |last_ms| at_ms - last_ms),
@@ -93,20 +109,29 @@ impl Run<'_> {
             self.roll_out()?;
         }
         match self.world.guard(World::converge) {
-            Err(finding) if finding.kind != FindingKind::LostQuorum => Err(finding),
+            Err(finding) if finding.kind != FindingKind::Unavailable => Err(finding),
             _ => Ok(()),
         }
     }
 
-    fn calls(&mut self, commands_max: u64) -> Result<(), Finding> {
+    fn calls(&mut self, seed: u64, commands_max: u64) -> Result<(), Finding> {
         let (count, waits) = (self.dice.below(commands_max + 1), self.dice.chance(WAIT_CHANCE));
         for number in 1..=count {
             let Some(node) = self.running_node() else { return Ok(()) };
-            let command = (self.search.releases[self.release].commands)(&mut self.dice);
-            let command =
-                command.unwrap_or_else(|reason| panic!("cannot send a command: {reason}"));
-            let waits = waits && number == count;
-            self.step(Step::Command { node, release: self.release, command, waits })?;
+            let is_early =
+                self.raises_version && self.is_upgraded(node) && self.dice.chance(EARLY_CHANCE);
+            let release = self.release.max(is_early.into());
+            let generate = || (self.search.releases[release].commands)(&mut self.dice);
+            let command = match panics::catch(generate) {
+                Ok(Ok(command)) => command,
+                Ok(Err(reason)) => {
+                    panic!("seed {seed} generates a command that cannot be sent: {reason}")
+                }
+                Err(_) => {
+                    panic!("in seed {seed}, the generator of commands panicked{}", panics::last())
+                }
+            };
+            self.step(Step::Command { node, release, command, waits: waits && number == count })?;
         }
         match self.running_node().filter(|_| self.dice.chance(READ_CHANCE)) {
             Some(node) => {

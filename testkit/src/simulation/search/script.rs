@@ -21,14 +21,27 @@ pub(super) struct Script {
 /// A call of one method of `Group`. Releases are numbered from 0.
 #[derive(Clone)]
 pub(super) enum Step {
-    Command { node: NodeId, release: usize, command: Command, waits: bool },
-    Read { node: NodeId, release: usize },
+    Command {
+        node: NodeId,
+        release: usize,
+        command: Command,
+        waits: bool,
+    },
+    Read {
+        node: NodeId,
+        release: usize,
+    },
     RunFor(u64),
     Perform(Action),
     Repair,
     Snapshot(NodeId),
-    RestartAs { node: NodeId, release: usize },
+    RestartAs {
+        node: NodeId,
+        release: usize,
+    },
     Activate(NodeId, u32),
+    /// `assert_converged` without its replays, which only a failure by chance needs.
+    Converge,
     AssertConverged,
     AssertIgnoresClock,
 }
@@ -46,9 +59,11 @@ impl Step {
             Self::Perform(Action::Cut((from, to))) => vec![*from, *to],
             Self::Perform(Action::Split(left, right)) => [&left[..], right].concat(),
             Self::Perform(action) => subject(action).into_iter().collect(),
-            Self::RunFor(_) | Self::Repair | Self::AssertConverged | Self::AssertIgnoresClock => {
-                Vec::new()
-            }
+            Self::RunFor(_)
+            | Self::Repair
+            | Self::Converge
+            | Self::AssertConverged
+            | Self::AssertIgnoresClock => Vec::new(),
         }
     }
 
@@ -94,6 +109,7 @@ impl Search {
                     world.restart_as(node, (self.releases[release].make)())?;
                 }
                 Step::Activate(node, version) => drop(world.activate(node, version)?),
+                Step::Converge => world.converge()?,
                 Step::AssertConverged => world.assert_converged()?,
                 Step::AssertIgnoresClock => world.assert_ignores_clock()?,
             }
@@ -144,7 +160,7 @@ impl Search {
                 format!("restart_as({}, {}())", node.get(), self.function(*release))
             }
             Step::Activate(node, version) => format!("activate_version({}, {version})", node.get()),
-            Step::AssertConverged => "assert_converged()".into(),
+            Step::Converge | Step::AssertConverged => "assert_converged()".into(),
             Step::AssertIgnoresClock => "assert_ignores_clock()".into(),
         }
     }

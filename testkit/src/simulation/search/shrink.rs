@@ -25,13 +25,15 @@ struct Shrinker<'a> {
 }
 
 impl Search {
-    /// Returns the smallest failing script that was found, with its last assertions.
-    pub(super) fn shrink(&self, script: Script, finding: Finding) -> (Script, Finding) {
+    /// Returns the smallest failing script that was found, with its last assertions, and whether
+    /// the time has run out.
+    pub(super) fn shrink(&self, script: Script, finding: Finding) -> (Script, Finding, bool) {
         let Script { seed, steps } = script;
-        let mut ending = vec![Step::AssertConverged];
-        if finding.cause == Some(Cause::Clock) {
-            ending.push(Step::AssertIgnoresClock);
-        }
+        let ending = match finding.cause {
+            Some(Cause::Clock) => vec![Step::AssertConverged, Step::AssertIgnoresClock],
+            Some(Cause::Chance | Cause::Encoding) => vec![Step::AssertConverged],
+            _ => vec![Step::Converge],
+        };
         let began = Stopwatch::start();
         let mut shrinker = Shrinker { search: self, seed, steps, ending, finding, began };
         shrinker.guess();
@@ -43,7 +45,7 @@ impl Search {
                 break;
             }
         }
-        (shrinker.script(&shrinker.steps), shrinker.finding)
+        (shrinker.script(&shrinker.steps), shrinker.finding, began.elapsed() > TIME_MAX)
     }
 }
 
@@ -54,10 +56,13 @@ impl Shrinker<'_> {
             let is_culprit = |step: &Step| matches!(step, Step::Command { command, .. } if command.labelled == culprit.labelled);
             self.try_out(|steps| steps.retain(is_culprit));
         }
-        if self.steps.len() > 1 {
-            // Commands that run one after the other do not depend on the timing.
+        // A failure among faults depends on their timing, so that few steps can be removed. One in
+        // a sequence of steps does not.
+        let sequences = [Timing::Ignored, Timing::Kept].map(|it| in_sequence(&self.steps, it));
+        if self.steps.len() > 1
+            && !sequences.into_iter().any(|it| self.try_out(|steps| *steps = it))
+        {
             self.try_out(|steps| steps.iter_mut().for_each(|step| *step = waiting(step)));
-            self.try_out(|steps| steps.retain(|step| matches!(step, Step::Command { .. })));
         }
     }
 
@@ -108,6 +113,30 @@ impl Shrinker<'_> {
     fn script(&self, steps: &[Step]) -> Script {
         Script { seed: self.seed, steps: [steps, &self.ending].concat() }
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Timing {
+    Ignored,
+    Kept,
+}
+
+/// Returns the commands one after the other on node 1, without faults. Each snapshot is restored at
+/// once, and so is one before each change of a release.
+fn in_sequence(steps: &[Step], timing: Timing) -> Vec<Step> {
+    let first = node(1);
+    let replace = |step: &Step| match step.clone() {
+        Step::Command { release, command, .. } => {
+            vec![Step::Command { node: first, release, command, waits: true }]
+        }
+        Step::Snapshot(_) => vec![Step::Snapshot(first), Step::Perform(Action::Restart(first))],
+        Step::RestartAs { node, .. } => vec![Step::Converge, Step::Snapshot(node), step.clone()],
+        Step::Activate(_, version) => vec![Step::Activate(first, version)],
+        Step::RunFor(_) if timing == Timing::Kept => vec![step.clone()],
+        Step::Perform(Action::New(_)) => vec![step.clone()],
+        _ => Vec::new(),
+    };
+    steps.iter().flat_map(replace).collect()
 }
 
 /// Returns the steps that could replace this one, the simplest first.
