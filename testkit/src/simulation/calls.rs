@@ -214,7 +214,8 @@ impl World {
             return Some(Refused::Inactive);
         }
         let releases = self.releases.borrow();
-        let mut running = releases.upgraded().filter(|(id, _)| self.cluster.is_up(*id));
+        let others = releases.all().filter(|(_, release)| release.id != command.release);
+        let mut running = others.filter(|(id, _)| self.cluster.is_up(*id));
         let unable = running.find(|(_, release)| (release.read)(&command.labelled).is_err());
         unable.map(|(id, _)| Refused::Unreadable(id.get()))
     }

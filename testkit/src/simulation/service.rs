@@ -1,6 +1,6 @@
 //! The three kinds of service that can be simulated, and their commands as bytes and as text.
 
-use std::any::Any;
+use std::any::{Any, TypeId};
 use std::fmt::Debug;
 use std::io::Read;
 use std::marker::PhantomData;
@@ -107,6 +107,8 @@ pub struct Command {
     /// The label of an app's command, then the command.
     pub(super) labelled: Bytes,
     pub(super) label_len: usize,
+    /// The service that has encoded the command.
+    pub(super) release: TypeId,
     /// The version that the group must have activated.
     pub(super) needs_version: u32,
     /// Returns the command for a message, and as an expression of Rust.
@@ -114,12 +116,18 @@ pub struct Command {
 }
 
 impl Command {
-    fn of_bytes(command: &[u8]) -> Self {
+    fn of_bytes(command: &[u8], release: TypeId) -> Self {
         let describe = |bytes: &Bytes| {
             let literal = format!("b\"{}\"", bytes.escape_ascii());
             [literal.clone(), literal + ".to_vec()"]
         };
-        Self { labelled: command.to_vec().into(), label_len: 0, needs_version: 1, describe }
+        Self {
+            labelled: command.to_vec().into(),
+            label_len: 0,
+            release,
+            needs_version: 1,
+            describe,
+        }
     }
 
     pub(super) fn text(&self) -> String {
@@ -201,6 +209,7 @@ impl<A: App> Service for A {
         Ok(Command {
             labelled: [prepared.label(), &prepared.command].concat().into(),
             label_len: prepared.label().len(),
+            release: TypeId::of::<A>(),
             needs_version: A::version_of(command),
             describe,
         })
@@ -255,7 +264,7 @@ macro_rules! machine_of_bytes {
         }
 
         fn encode(command: &Vec<u8>) -> Result<Command, String> {
-            Ok(Command::of_bytes(command))
+            Ok(Command::of_bytes(command, TypeId::of::<Self>()))
         }
 
         fn decode(command: &Bytes) -> Result<Vec<u8>, String> {

@@ -46,7 +46,6 @@ pub(super) struct Releases {
     by_node: BTreeMap<NodeId, Release>,
     /// The release that was started last, which new nodes get.
     latest: Release,
-    is_mixed: bool,
 }
 
 impl Releases {
@@ -54,9 +53,8 @@ impl Releases {
         self.by_node.get(&id).unwrap_or(&self.latest)
     }
 
-    /// Returns all nodes, if there has been more than one release.
-    pub(super) fn upgraded(&self) -> impl Iterator<Item = (NodeId, &Release)> {
-        self.by_node.iter().filter(|_| self.is_mixed).map(|(id, release)| (*id, release))
+    pub(super) fn all(&self) -> impl Iterator<Item = (NodeId, &Release)> {
+        self.by_node.iter().map(|(id, release)| (*id, release))
     }
 }
 
@@ -70,11 +68,11 @@ impl World {
     ) -> Result<Self, Finding> {
         let model = SharedModel::default();
         panics::catch(|| model.lock().add(&release, checks)).unwrap_or_else(|_| Err(panicked()))?;
-        let releases = Releases { by_node: BTreeMap::new(), latest: release, is_mixed: false };
+        let releases = Releases { by_node: BTreeMap::new(), latest: release };
         let releases = Rc::new(RefCell::new(releases));
         let (for_nodes, of_nodes) = (Rc::clone(&releases), model.clone());
         let make = move |id| {
-            let Releases { by_node, latest, .. } = &mut *for_nodes.borrow_mut();
+            let Releases { by_node, latest } = &mut *for_nodes.borrow_mut();
             let release = by_node.entry(id).or_insert_with(|| latest.clone());
             Hosted::new(id, release.clone(), of_nodes.clone())
         };
@@ -174,7 +172,6 @@ impl World {
         self.cluster.perform(Action::Crash(id));
         self.settle()?;
         let mut releases = self.releases.borrow_mut();
-        releases.is_mixed |= release.id != releases.latest.id;
         releases.by_node.entry(id).and_modify(|old| *old = release.clone());
         releases.latest = release;
         drop(releases);

@@ -151,6 +151,8 @@ fn a_release_is_rolled_back_only_until_its_version_is_active() {
     let mut group = tally::first().start();
     let mut next = group.as_release::<tally::Second<2>>();
     group.execute(1, "Anna".into());
+    let unknown = group.as_release::<tally::Unversioned>().execute(2, None);
+    assert_eq!(unknown, NotExecuted(Refused::Unreadable(1)));
     group.restart_as(3, tally::second::<2>());
     assert_eq!(group.activate_version(3, 2), NotExecuted(Refused::Behind(vec![1, 2])));
     assert_eq!(next.execute(3, String::new()), NotExecuted(Refused::Inactive));

@@ -28,6 +28,8 @@ const READ_CHANCE: u64 = 50;
 const SNAPSHOT_CHANCE: u64 = 250;
 const UPGRADE_CHANCE: u64 = 400;
 const ROLLBACK_CHANCE: u64 = 80;
+/// The same once all nodes are upgraded, when they accept every command of the next release.
+const LATE_ROLLBACK_CHANCE: u64 = 400;
 const ACTIVATION_CHANCE: u64 = 400;
 /// The chance that an upgraded node gets a command of its release before the activation, per mille.
 const EARLY_CHANCE: u64 = 300;
@@ -164,7 +166,8 @@ impl Run<'_> {
             let node = self.dice.pick(&old);
             return self.step(Step::RestartAs { node, release: 1 });
         }
-        if !new.is_empty() && !self.is_final && self.dice.chance(ROLLBACK_CHANCE) {
+        let rollback_chance = if old.is_empty() { LATE_ROLLBACK_CHANCE } else { ROLLBACK_CHANCE };
+        if !new.is_empty() && !self.is_final && self.dice.chance(rollback_chance) {
             let node = self.dice.pick(&new);
             return self.step(Step::RestartAs { node, release: 0 });
         }
