@@ -38,11 +38,13 @@ pub struct Search {
 /// A release, and its commands.
 struct Source {
     make: Box<dyn Fn() -> (Release, Checks)>,
-    commands: Box<dyn FnMut(&mut Dice) -> Result<Command, String>>,
+    commands: Commands,
     /// The paths of the function that returns the simulation, and of its service.
     function: &'static str,
     service: &'static str,
 }
+
+type Commands = Box<dyn FnMut(&mut Dice) -> Result<Command, String>>;
 
 /// The extent of a search that has found nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
