@@ -326,7 +326,7 @@ impl Builder {
 
     /// Starts the node: opens or creates its log, listens, and joins the group. `app` is the state
     /// of a new group, and should be the same on all founders: the first leader replicates its own.
-    /// It has no effect on an existing group.
+    /// An existing group ignores `app`.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.

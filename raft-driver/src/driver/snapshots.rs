@@ -112,7 +112,7 @@ pub(crate) struct Snapshots {
     bytes: u64,
     /// Whether a snapshot was due but could not be taken.
     is_overdue: bool,
-    /// Whether a caller needs a file of a state that is not captured yet.
+    /// True if a caller needs a file of a state that is not captured yet.
     is_file_requested: bool,
     stage: Stage,
     retry_at: Instant,

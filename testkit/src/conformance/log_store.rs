@@ -106,10 +106,10 @@ rules! {
         Members: "the membership is recovered and matches the log",
         Reading: "a read returns exactly the requested entries",
         BeforeBase: "a read before the base returns no entries and no error",
-        /// It also replaces a conflicting log.
+        /// The mark also replaces a conflicting log.
         Marks: "a snapshot mark moves the base of the log",
         Durable: "acknowledged writes survive a crash",
-        /// Nothing else may appear.
+        /// The recovered log contains no other data.
         Atomic: "a write is recovered completely or not at all",
         RecoveredTwice: "a second recovery gives the same result as the first",
         Closed: "a closed store keeps its contents",

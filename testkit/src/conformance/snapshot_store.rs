@@ -191,18 +191,18 @@ rules! {
     /// The rules for snapshot stores.
     pub enum Rule {
         Empty: "a new store has no snapshot",
-        /// It can be read in pieces of any size.
+        /// The snapshot can be read in pieces of any size.
         Whole: "a snapshot is stored unchanged",
         Newest: "the store returns the newest published snapshot",
         Unpublished: "the store never returns an unpublished snapshot",
         /// During publication, a crash leaves the old or the new one.
         Durable: "a published snapshot survives a crash",
-        /// It resumes where it stopped or earlier.
+        /// The transfer resumes at its last offset, or at an earlier one.
         Resumed: "a transfer resumes and ends with the offered snapshot",
         Replaced: "a new transfer replaces an unfinished one",
         /// The data can be sent again.
         Mismatch: "data that does not match its offer is not published",
-        /// It also removes outdated unfinished transfers.
+        /// The deletion also removes outdated unfinished transfers.
         Retain: "deleting old snapshots keeps the newest one",
         Damaged: "the store never returns damaged data",
     }

@@ -8,7 +8,7 @@ use std::{env, fs, io, thread};
 use crate::trace::diagram::{Drawing, page};
 use crate::trace::{InvalidRecord, Line, Record, Sink};
 
-/// The most records in a diagram, which are those of about twenty idle minutes.
+/// The most records in a diagram. Later ones are dropped.
 const RECORDS_MAX: usize = 200_000;
 
 #[derive(Clone, Default)]

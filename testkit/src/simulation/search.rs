@@ -148,7 +148,7 @@ impl Search {
     /// The first failure. Shrinking it takes at most 30 seconds.
     ///
     /// # Panics
-    /// There are no seeds, or a generated command cannot be encoded and decoded.
+    /// The search has no seeds, or a generated command cannot be encoded and decoded.
     #[track_caller]
     pub fn try_run(mut self) -> Result<Summary, Box<Failure>> {
         let mut summary = Summary::default();
