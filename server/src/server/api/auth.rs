@@ -1,0 +1,245 @@
+//! Users: login, tokens, and the Auth service.
+//!
+//! ```text
+//!   Authenticate ─▶ passwords ─▶ token ─▶ client
+//!   request with a token or a client certificate ─▶ Backend::caller ─▶ Caller ─▶ store
+//! ```
+//! This module finds out who calls. What a caller may do is decided by the [store](crate::store),
+//! in the state that the request reads or changes.
+
+mod jwt;
+mod login;
+mod passwords;
+mod service;
+mod simple;
+mod throttle;
+mod tokens;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::time::sleep;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Status};
+
+use crate::proto::kontiki::Limits;
+use crate::server::net::client::CertificateName;
+use crate::server::node::backend::Backend;
+use crate::server::observe::audit::{Audited, Entry};
+use crate::store::{Auth, AuthError, Caller, UserId};
+pub(crate) use login::Logins;
+use tokens::Rejected;
+
+/// The client of a call or a stream.
+#[derive(Clone)]
+pub(crate) struct Client {
+    credentials: Credentials,
+    /// `None` without an audit log, and for requests of the server itself.
+    entry: Option<Arc<Entry>>,
+}
+
+/// The credentials of a client, which are valid for all requests of a stream.
+#[derive(Clone, Debug)]
+enum Credentials {
+    /// The server itself has determined the caller, for a request to one of its own services.
+    Known(Caller),
+    Token(String),
+    Certificate(Arc<str>),
+    Missing,
+}
+
+impl Client {
+    pub(crate) fn of<T>(request: &Request<T>) -> Self {
+        let entry = request.extensions().get().map(Arc::clone);
+        Self { credentials: Credentials::of(request), entry }
+    }
+
+    /// Adds a request without credentials to the audit log.
+    pub(crate) fn audit(&self, request: &impl Audited) {
+        if let Some(entry) = &self.entry {
+            entry.identify(None, request);
+        }
+    }
+
+    /// Logs the result of the last request of a stream, if the stream continues after it.
+    pub(crate) fn end_request(&self, status: &Status) {
+        if let Some(entry) = &self.entry {
+            entry.end(status);
+        }
+    }
+}
+
+impl Credentials {
+    /// Returns the credentials of a request. As in etcd, a token precedes a certificate.
+    fn of<T>(request: &Request<T>) -> Self {
+        let extensions = request.extensions();
+        if let Some(known) = extensions.get::<Caller>() {
+            Self::Known(known.clone())
+        } else if let Some(token) = token(request.metadata()) {
+            Self::Token(token.to_owned())
+        } else if let Some(CertificateName(name)) =
+            extensions.get().filter(|it: &&CertificateName| !it.0.is_empty())
+        {
+            Self::Certificate(Arc::clone(name))
+        } else {
+            Self::Missing
+        }
+    }
+}
+
+/// Returns the token of a request. As in etcd, it has one of two names and an optional prefix.
+fn token(metadata: &MetadataMap) -> Option<&str> {
+    let value = metadata.get("token").or_else(|| metadata.get("authorization"))?;
+    // A value with other characters is no valid token, but must not count as a missing one.
+    let token = value.to_str().unwrap_or_default();
+    Some(token.strip_prefix("Bearer ").unwrap_or(token))
+}
+
+/// Returns a request of this caller to a service of this node.
+pub(crate) fn request<T>(caller: &Caller, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.extensions_mut().insert(caller.clone());
+    request
+}
+
+impl Backend {
+    /// Returns the caller of a request.
+    ///
+    /// # Errors
+    /// Fails if the request has invalid credentials, or if the user makes too many requests. A
+    /// request without credentials is anonymous.
+    pub(crate) async fn caller<T: Audited>(&self, request: &Request<T>) -> Result<Caller, Status> {
+        let client = Client::of(request);
+        let caller = self.identify(&client, request.get_ref()).await?;
+        self.admit(&client, &caller).map_err(|_| AuthError::TooManyRequests)?;
+        Ok(caller)
+    }
+
+    /// Like [`caller`](Self::caller), for the requests of a stream. It waits if the user makes too
+    /// many requests, because an error would end the stream.
+    pub(crate) async fn caller_in_stream(
+        &self,
+        client: &Client,
+        request: &impl Audited,
+    ) -> Result<Caller, Status> {
+        let caller = self.identify(client, request).await?;
+        while let Err(wait) = self.admit(client, &caller) {
+            sleep(wait).await;
+        }
+        Ok(caller)
+    }
+
+    /// Counts a request of a user with limits. Fails with the time to wait.
+    fn admit(&self, client: &Client, caller: &Caller) -> Result<(), Duration> {
+        let (Caller::User(UserId { name, .. }), false) =
+            (caller, matches!(client.credentials, Credentials::Known(_)))
+        else {
+            return Ok(());
+        };
+        match self.reader.auth().limits(name) {
+            Some(Limits { requests: per_second @ 1.., .. }) => {
+                self.logins.throttle.admit(name, per_second, Instant::now())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    async fn identify(&self, client: &Client, request: &impl Audited) -> Result<Caller, Status> {
+        let caller = self.verify_credentials(&client.credentials).await;
+        if let Some(entry) = &client.entry {
+            entry.identify(caller.as_ref().ok(), request);
+        }
+        caller
+    }
+
+    async fn verify_credentials(&self, credentials: &Credentials) -> Result<Caller, Status> {
+        match credentials {
+            Credentials::Known(caller) => Ok(caller.clone()),
+            _ if !self.reader.auth().is_enabled() => Ok(Caller::Anonymous),
+            Credentials::Token(token) => self.user_of(token).await,
+            Credentials::Certificate(name) => {
+                Ok(Caller::User(UserId { name: Arc::clone(name), verified_at: None }))
+            }
+            Credentials::Missing => Ok(Caller::Anonymous),
+        }
+    }
+
+    /// Returns the caller of a request that only administrators may make. The check uses the local
+    /// state, so that it also works without a quorum.
+    pub(crate) async fn admin<T: Audited>(&self, request: &Request<T>) -> Result<Caller, Status> {
+        let caller = self.caller(request).await?;
+        self.reader.auth().access(&caller)?.check_admin()?;
+        Ok(caller)
+    }
+
+    /// Checks that the caller of a request is any user.
+    pub(crate) async fn require_user<T: Audited>(
+        &self,
+        request: &Request<T>,
+    ) -> Result<(), Status> {
+        let caller = self.caller(request).await?;
+        self.reader.auth().access(&caller)?;
+        Ok(())
+    }
+
+    /// Adds the token of this node to a request for another node.
+    pub(crate) async fn sign<T>(&self, message: T) -> Result<Request<T>, Status> {
+        let mut request = Request::new(message);
+        let auth = self.reader.auth();
+        if auth.is_enabled() {
+            let secret = self.token_secret().await?;
+            let token = simple::issue_to_node(auth.revision(), &secret, self.cluster_id);
+            let token = token.parse().map_err(|_| AuthError::InvalidToken)?;
+            request.metadata_mut().insert("token", token);
+        }
+        Ok(request)
+    }
+
+    /// Checks that another node has [signed](Self::sign) a request.
+    pub(crate) async fn require_node<T: Audited>(
+        &self,
+        request: &Request<T>,
+    ) -> Result<(), Status> {
+        Client::of(request).audit(request.get_ref());
+        if !self.reader.auth().is_enabled() {
+            return Ok(());
+        }
+        let token = token(request.metadata()).ok_or(AuthError::NoUserName)?;
+        self.verify(|auth| simple::verify_node(token, auth, self.cluster_id)).await
+    }
+
+    /// Signs the answer to another node. Returns nothing while users are disabled.
+    pub(crate) fn sign_answer(&self, answer: &[u8]) -> Bytes {
+        let auth = self.reader.auth();
+        let sign = |secret| simple::sign_answer(answer, secret, self.cluster_id);
+        auth.token_secret().map(sign).unwrap_or_default()
+    }
+
+    /// Returns true if another node has [signed](Self::sign_answer) an answer, or if users are
+    /// disabled.
+    pub(crate) fn is_signed(&self, answer: &[u8], signature: &[u8]) -> bool {
+        let auth = self.reader.auth();
+        let verify = |secret| simple::is_signed(answer, signature, secret, self.cluster_id);
+        !auth.is_enabled() || auth.token_secret().is_some_and(verify)
+    }
+
+    /// Returns the user who owns a token.
+    async fn user_of(&self, token: &str) -> Result<Caller, Status> {
+        let verify = |auth: &Auth| self.logins.tokens.verify(token, auth, self.cluster_id);
+        Ok(Caller::User(self.verify(verify).await?))
+    }
+
+    /// Verifies a token. Another node may have issued it after changes that this node has not
+    /// applied yet.
+    async fn verify<T>(&self, verify: impl Fn(&Auth) -> Result<T, Rejected>) -> Result<T, Status> {
+        let verified = match verify(&self.reader.auth()) {
+            Err(Rejected::FromTheFuture) => {
+                self.linearizable().await?;
+                verify(&self.reader.auth())
+            }
+            verified => verified,
+        };
+        verified.map_err(|_| AuthError::InvalidToken.into())
+    }
+}

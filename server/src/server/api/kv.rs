@@ -1,0 +1,182 @@
+//! The KV service. Requests are linearizable by default.
+
+use tokio::sync::Semaphore;
+use tonic::{Request, Response, Status};
+
+use crate::proto::etcdserverpb::kv_server::Kv;
+use crate::proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
+};
+use crate::proto::kontiki::command::Action;
+use crate::server::api::streams::disk::Messages;
+use crate::server::api::streams::range::OpenRange;
+use crate::server::net::limits::{READS_MAX, SCANS_MAX};
+use crate::server::node::backend::Backend;
+use crate::store::{
+    Answer, Failure, is_serializable, only_reads, validate_delete_range, validate_put,
+    validate_range, validate_range_parts, validate_txn,
+};
+
+/// The maximum number of keys for a range to be read on the current thread. Larger ranges are read
+/// on a thread that may block.
+const QUICK_KEYS_MAX: i64 = 64;
+
+impl Kv for Backend {
+    async fn range(
+        &self,
+        request: Request<RangeRequest>,
+    ) -> Result<Response<RangeResponse>, Status> {
+        self.require_leader(request.metadata()).await?;
+        validate_range(request.get_ref())?;
+        let caller = self.caller(&request).await?;
+        let request = request.into_inner();
+        let is_quick = request.range_end.is_empty()
+            || (1..=QUICK_KEYS_MAX).contains(&request.limit) && !request.count_only;
+        let is_serializable = request.serializable;
+        let read = || {
+            let (reader, caller, request) = (self.reader.clone(), caller.clone(), request.clone());
+            async move {
+                match is_quick {
+                    true => Ok(reader.range(&caller, &request)?),
+                    false => run_read(move || reader.range(&caller, &request)).await,
+                }
+            }
+        };
+        let mut response =
+            if is_serializable { read().await? } else { self.read_store(read).await? };
+        self.complete(&mut response.header);
+        Ok(Response::new(response))
+    }
+
+    type RangeStreamStream = Messages<RangeStreamResponse>;
+
+    async fn range_stream(
+        &self,
+        request: Request<RangeRequest>,
+    ) -> Result<Response<Self::RangeStreamStream>, Status> {
+        self.require_leader(request.metadata()).await?;
+        validate_range_parts(request.get_ref())?;
+        let caller = self.caller(&request).await?;
+        let request = request.into_inner();
+        let is_serializable = request.serializable;
+        let open = || OpenRange::open(self, caller.clone(), request.clone());
+        let range = if is_serializable { open().await? } else { self.read_store(open).await? };
+        Ok(Response::new(range.send()?))
+    }
+
+    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        self.require_leader(request.metadata()).await?;
+        validate_put(request.get_ref())?;
+        let caller = self.caller(&request).await?;
+        match self.propose(&caller, Action::Put(request.into_inner())).await? {
+            Answer::Put(mut response) => {
+                self.complete(&mut response.header);
+                Ok(Response::new(response))
+            }
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<DeleteRangeRequest>,
+    ) -> Result<Response<DeleteRangeResponse>, Status> {
+        self.require_leader(request.metadata()).await?;
+        validate_delete_range(request.get_ref())?;
+        let caller = self.caller(&request).await?;
+        match self.propose(&caller, Action::DeleteRange(request.into_inner())).await? {
+            Answer::DeleteRange(mut response) => {
+                self.complete(&mut response.header);
+                Ok(Response::new(response))
+            }
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
+        self.require_leader(request.metadata()).await?;
+        validate_txn(request.get_ref(), self.config.max_txn_ops)?;
+        let caller = self.caller(&request).await?;
+        let request = request.into_inner();
+        let mut response = if only_reads(&request) {
+            let read = || {
+                let (reader, caller) = (self.reader.clone(), caller.clone());
+                let request = request.clone();
+                run_read(move || reader.txn(&caller, request))
+            };
+            if is_serializable(&request) { read().await? } else { self.read_store(read).await? }
+        } else {
+            match self.propose(&caller, Action::Txn(request)).await? {
+                Answer::Txn(response) => response,
+                other => return Err(mismatch(&other)),
+            }
+        };
+        self.complete(&mut response.header);
+        Ok(Response::new(response))
+    }
+
+    async fn compact(
+        &self,
+        request: Request<CompactionRequest>,
+    ) -> Result<Response<CompactionResponse>, Status> {
+        self.require_leader(request.metadata()).await?;
+        let caller = self.caller(&request).await?;
+        let request = request.into_inner();
+        let (revision, is_physical) = (request.revision, request.physical);
+        match self.propose(&caller, Action::Compact(request)).await? {
+            Answer::Compact(mut response) => {
+                if is_physical {
+                    let mut progress = self.reader.progress();
+                    let swept = progress.wait_for(|progress| progress.swept >= revision).await;
+                    swept.map_err(|_| Status::unavailable("etcdserver: server stopped"))?;
+                }
+                self.complete(&mut response.header);
+                Ok(Response::new(response))
+            }
+            other => Err(mismatch(&other)),
+        }
+    }
+}
+
+/// Runs a read on a blocking thread. At most [`READS_MAX`] reads run concurrently, because watches
+/// need such threads too.
+pub(crate) async fn run_read<T: Send + 'static, E: Into<Status> + Send + 'static>(
+    read: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, Status> {
+    static READS: Semaphore = Semaphore::const_new(READS_MAX);
+    let permit = READS.acquire().await;
+    // The read owns the permit, because it continues even if its client disconnects.
+    let done = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        read()
+    })
+    .await;
+    done.map_err(|error| Status::internal(format!("a read failed: {error}")))?.map_err(E::into)
+}
+
+/// Runs a read of the whole store on a blocking thread. At most [`SCANS_MAX`] such reads run
+/// concurrently.
+pub(crate) async fn run_scan<T: Send + 'static>(
+    scan: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Status> {
+    static SCANS: Semaphore = Semaphore::const_new(SCANS_MAX);
+    run_with_permit(&SCANS, scan).await
+}
+
+/// Runs `work` on a blocking thread after acquiring a permit from `permits`.
+pub(crate) async fn run_with_permit<T: Send + 'static, E: Into<Status> + Send + 'static>(
+    permits: &'static Semaphore,
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, Status> {
+    let permit = permits.acquire().await;
+    run_read(move || {
+        let _permit = permit;
+        work()
+    })
+    .await
+}
+
+pub(crate) fn mismatch(answer: &Answer) -> Status {
+    Status::internal(format!("unexpected response from the store: {answer:?}"))
+}

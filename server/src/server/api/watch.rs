@@ -1,0 +1,237 @@
+//! The Watch service: delivers the events of keys in order, without gaps or duplicates.
+//!
+//! ```text
+//!   client ─▶ requests ─▶ Hub, Registry ─▶ Queue ─▶ messages ─▶ client
+//!                             ▲
+//!                           Store
+//! ```
+//! - `index`, `ranges`: find the watches of a key
+//! - `queue`: the bounded queue of replies to a stream
+//! - `registry`: all watches, which are either synced or catching up from history
+//! - `hub`: reads each event once for all watches
+//! - `message`: converts replies to protobuf messages
+//! - `previous`: reads the values that events have replaced
+//! - `internal`: watches inside the server
+//!
+//! A slow client does not delay others. When its queue is full, its watches become unsynced, and
+//! catch up from history once the client reads again.
+
+mod hub;
+mod index;
+mod internal;
+mod message;
+mod previous;
+mod queue;
+mod ranges;
+mod registry;
+
+#[cfg(test)]
+mod tests;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, interval_at};
+use tokio_stream::Stream;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use super::auth::Client;
+use super::kv::run_read;
+use crate::proto::etcdserverpb::watch_create_request::FilterType;
+use crate::proto::etcdserverpb::watch_request::RequestUnion;
+use crate::proto::etcdserverpb::watch_server::Watch;
+use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::server::net::tracking::UNREAD_BYTES;
+use crate::server::node::backend::{Backend, stopped};
+use crate::store::{AuthError, Caller};
+use index::Keys;
+use message::{Built, MessageLimits, Messages};
+use queue::{BOUNDS, Next, Queue, Reply};
+use registry::{Create, StreamSlot, WatchOptions};
+
+pub(crate) use hub::Hub;
+pub(crate) use internal::{InternalWatch, Update};
+pub(crate) use registry::WatchCounts;
+
+impl Watch for Backend {
+    type WatchStream = WatchReplies;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<WatchRequest>>,
+    ) -> Result<Response<WatchReplies>, Status> {
+        self.require_leader(request.metadata()).await?;
+        let wants_leader = self.wants_leader(request.metadata());
+        let client = Client::of(&request);
+        let queue = Arc::new(Queue::new(BOUNDS));
+        let stream = self.hub.open(Arc::clone(&queue));
+        let (alive, disconnected) = oneshot::channel();
+        let replies = WatchReplies {
+            backend: self.clone(),
+            queue: Arc::clone(&queue),
+            stream,
+            messages: None,
+            reading: None,
+            _alive: alive,
+        };
+        let session = Session { backend: self.clone(), queue, stream, client, wants_leader };
+        tokio::spawn(session.run(request.into_inner(), disconnected));
+        Ok(Response::new(replies))
+    }
+}
+
+/// Handles the requests of a stream.
+struct Session {
+    backend: Backend,
+    queue: Arc<Queue>,
+    stream: StreamSlot,
+    client: Client,
+    wants_leader: bool,
+}
+
+impl Session {
+    /// Runs until the client disconnects or the stream ends.
+    async fn run(self, requests: Streaming<WatchRequest>, disconnected: oneshot::Receiver<()>) {
+        let hub = Arc::clone(&self.backend.hub);
+        let mut stopping = hub.stopping();
+        let end = tokio::select! {
+            _ = disconnected => None,
+            _ = stopping.wait_for(|is_stopping| *is_stopping) => Some(stopped()),
+            status = self.backend.stream_ends(self.wants_leader) => Some(status),
+            status = self.serve(requests) => Some(status),
+        };
+        end.into_iter().for_each(|status| self.queue.end(status));
+        hub.close(self.stream);
+    }
+
+    /// Handles requests until the client aborts the stream.
+    async fn serve(&self, mut requests: Streaming<WatchRequest>) -> Status {
+        let period = self.backend.config.watch_progress_notify_interval;
+        let mut ticks = interval_at(Instant::now() + period, period);
+        loop {
+            // Apply backpressure: a client that does not read replies cannot send more requests.
+            let request = async {
+                self.queue.room().await;
+                requests.message().await
+            };
+            tokio::select! {
+                _ = ticks.tick() => self.backend.hub.notify_idle(self.stream),
+                request = request => match request {
+                    Ok(Some(request)) => {
+                        if let Err(status) = self.on_request(request).await {
+                            return status;
+                        }
+                    }
+                    // The client has closed its sending side, but still receives events.
+                    Ok(None) => break,
+                    Err(status) => return status,
+                },
+            }
+        }
+        loop {
+            ticks.tick().await;
+            self.backend.hub.notify_idle(self.stream);
+        }
+    }
+
+    async fn on_request(&self, request: WatchRequest) -> Result<(), Status> {
+        let hub = &self.backend.hub;
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(request)) => {
+                // Credentials can expire during the stream.
+                let created = match self.backend.caller_in_stream(&self.client, &request).await {
+                    Ok(caller) => hub.create(self.stream, create(request, caller)),
+                    Err(status) if status.code() == Code::Unauthenticated => {
+                        hub.refuse(self.stream, AuthError::InvalidToken);
+                        status
+                    }
+                    Err(status) => return Err(status),
+                };
+                self.client.end_request(&created);
+            }
+            Some(RequestUnion::CancelRequest(cancel)) => hub.cancel(self.stream, cancel.watch_id),
+            Some(RequestUnion::ProgressRequest(_)) => hub.request_progress(self.stream),
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+fn create(request: WatchCreateRequest, caller: Caller) -> Create {
+    let filters = |filter: FilterType| request.filters.contains(&filter.into());
+    Create {
+        keys: Keys::new(&request.key, &request.range_end),
+        watch_id: request.watch_id,
+        start: request.start_revision,
+        options: WatchOptions {
+            puts: !filters(FilterType::Noput),
+            deletions: !filters(FilterType::Nodelete),
+            previous: request.prev_kv,
+            progress: request.progress_notify,
+            fragments: request.fragment,
+        },
+        caller,
+    }
+}
+
+/// The stream of responses to a client.
+pub(crate) struct WatchReplies {
+    backend: Backend,
+    queue: Arc<Queue>,
+    stream: StreamSlot,
+    /// The rest of the current reply.
+    messages: Option<Messages>,
+    /// The next message, while its previous values are read.
+    reading: Option<JoinHandle<Result<Built, Status>>>,
+    _alive: oneshot::Sender<()>,
+}
+
+impl Stream for WatchReplies {
+    type Item = Result<WatchResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let built = loop {
+            if let Some(reading) = &mut self.reading {
+                let built = ready!(Pin::new(reading).poll(context));
+                self.reading = None;
+                break built.unwrap_or_else(|_| Err(stopped()));
+            }
+            let messages = match self.messages.take() {
+                Some(messages) => messages,
+                None => match ready!(self.queue.poll_next(context)) {
+                    None => return Poll::Ready(None),
+                    Some(Next::End(status)) => return Poll::Ready(Some(Err(status))),
+                    Some(Next::Reply(reply)) => self.messages_of(reply),
+                    Some(Next::ReplyAndRoom(reply)) => {
+                        self.backend.hub.on_room(self.stream);
+                        self.messages_of(reply)
+                    }
+                },
+            };
+            if !messages.must_read() {
+                break messages.next(&self.backend.reader);
+            }
+            let reader = self.backend.reader.clone();
+            // This stream is not polled while its client does not read. Without a task of its own,
+            // the read would keep its turn from other clients.
+            self.reading = Some(tokio::spawn(run_read(move || messages.next(&reader))));
+        };
+        // An error ends the response.
+        Poll::Ready(Some(built.map(|built| {
+            self.messages = built.rest;
+            built.message
+        })))
+    }
+}
+
+impl WatchReplies {
+    fn messages_of(&self, reply: Reply) -> Messages {
+        let header = self.backend.header(reply.revision);
+        let limits =
+            MessageLimits { bytes: self.backend.message_bytes_max(), budget: &UNREAD_BYTES };
+        Messages::new(reply, header, limits)
+    }
+}

@@ -1,0 +1,13 @@
+//! Connections of clients: ports, TLS, HTTP/2 framing, and the limits on what a client can hold.
+
+pub(super) mod budget;
+pub(super) mod client;
+pub(super) mod connection;
+pub(super) mod cork;
+pub(super) mod framing;
+pub(super) mod h2_authority;
+pub(super) mod limits;
+pub(super) mod listener;
+pub(super) mod request_body;
+pub(super) mod tls;
+pub(super) mod tracking;

@@ -1,0 +1,13 @@
+//! The replica: the engine, the store, and the tasks that keep them in order.
+
+pub(super) mod backend;
+pub(super) mod bootstrap;
+pub(super) mod compactor;
+pub(super) mod corruption;
+pub(super) mod engine;
+pub(super) mod lessor;
+pub(super) mod machine;
+pub(super) mod members;
+pub(super) mod publish;
+pub(super) mod rebuild;
+pub(super) mod refusal;

@@ -1,0 +1,224 @@
+//! Determines the id of this node: from its log, from its settings, or from the cluster that it
+//! joins.
+
+use std::time::Duration;
+
+use kontiki::kontiki_core::{Membership, NodeId};
+use kontiki::kontiki_grpc::{self, Discovered};
+use kontiki::kontiki_storage::{self, Wal};
+use kontiki::{Builder, Node, StartError};
+use tokio::time::{Instant, sleep};
+
+use super::backend::Backend;
+use crate::config::{ClusterState, HttpUrl, ServeConfig, UrlList};
+use crate::server::{ServeError, log_dir};
+
+/// The maximum time for the members of an existing cluster to answer and to learn about this node.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The source of the node id.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The node has a log.
+    Log(NodeId),
+    /// The node is an initial member of a new cluster.
+    Initial(NodeId),
+    /// The node was added to an existing cluster, whose members have these peer URLs.
+    Joined(NodeId, Vec<String>),
+}
+
+impl Origin {
+    /// Determines the node id. The settings for the initial cluster are used only without a log.
+    pub(crate) async fn find(config: &ServeConfig) -> Result<Self, ServeError> {
+        let options = kontiki_storage::Options::default();
+        let identity = Wal::identity_in(&log_dir(config), &options)
+            .map_err(|error| StartError::Storage(error.to_string()))?;
+        if let Some(identity) = identity {
+            return Ok(Self::Log(identity.node_id));
+        }
+        let id = config.initial_id()?;
+        match config.initial_cluster_state {
+            ClusterState::New => Ok(Self::Initial(id)),
+            ClusterState::Existing => {
+                let addresses = others(config);
+                let id = discover_id(&addresses, config).await?;
+                Ok(Self::Joined(id, addresses))
+            }
+        }
+    }
+
+    /// Returns the engine builder for this node.
+    pub(crate) fn builder(&self, config: &ServeConfig) -> Builder {
+        match self {
+            Self::Log(id) => match config.initial_cluster_state {
+                ClusterState::New => Node::builder(id.get()),
+                // The node may have joined, but not received the membership yet.
+                ClusterState::Existing => Node::builder(id.get()).join(others(config)),
+            },
+            Self::Initial(id) => {
+                let members = config
+                    .initial_cluster
+                    .iter()
+                    .map(|member| (member.id.get(), UrlList(member.peer_urls.clone()).to_string()));
+                let builder = Node::builder(id.get()).cluster_id(config.initial_cluster_id);
+                builder.members(members)
+            }
+            Self::Joined(id, addresses) => Node::builder(id.get()).join(addresses),
+        }
+    }
+
+    /// Returns the node id.
+    pub(crate) fn id(&self) -> NodeId {
+        match self {
+            Self::Log(id) | Self::Initial(id) | Self::Joined(id, _) => *id,
+        }
+    }
+}
+
+/// Returns a warning if the log contains a cluster with a single member, but `--initial-cluster`
+/// names several. Nodes that were first started one by one would remain separate clusters.
+pub(crate) fn alone_warning(config: &ServeConfig, members: &Membership) -> Option<String> {
+    let [only] = members.members() else { return None };
+    if config.initial_cluster.len() == 1 {
+        return None;
+    }
+    let given = config.to_settings().initial_cluster?;
+    Some(format!(
+        "{} holds a cluster with the single member {}={}, so --initial-cluster={given} has no \
+         effect; to form one cluster, keep one node, add the others to it with kontiki member add, \
+         and delete their data directories before they join",
+        config.data_dir.display(),
+        config.name,
+        only.address
+    ))
+}
+
+/// Logs an error if this node was started as a member of a new cluster by mistake: it has no
+/// entries, and the other members belong to another cluster.
+pub(crate) async fn check_cluster(backend: &Backend) {
+    let Backend { config, cluster_id, node, .. } = backend;
+    let peers = others(config);
+    if peers.is_empty() || node.status().last.0 > 0 {
+        return;
+    }
+    let found = kontiki_grpc::discover(&peers.join(","), &transport(config)).await;
+    if let Ok(found) = found
+        && found.cluster.0 != *cluster_id
+    {
+        let (dir, found) = (config.data_dir.display(), found.cluster.0);
+        tracing::error!(
+            "{dir} was created for a new cluster, {cluster_id:x}, but the other members belong to \
+             cluster {found:x}; to join them, delete {dir} and start with \
+             --initial-cluster-state=existing"
+        );
+    }
+}
+
+/// Returns the settings with which this node asks other members.
+pub(crate) fn transport(config: &ServeConfig) -> kontiki_grpc::Config {
+    kontiki_grpc::Config { tls: config.peer_tls.clone(), ..kontiki_grpc::Config::default() }
+}
+
+/// Returns the peer URLs of the other members in the initial cluster.
+fn others(config: &ServeConfig) -> Vec<String> {
+    let urls = config.initial_cluster.iter().flat_map(|member| &member.peer_urls);
+    let others = urls.filter(|url| !config.initial_advertise_peer_urls.contains(url));
+    others.map(ToString::to_string).collect()
+}
+
+/// Asks the members for the id of the member with the peer URLs `own`, as etcd does. Retries,
+/// because a member that lags behind may not know this node yet.
+async fn discover_id(addresses: &[String], config: &ServeConfig) -> Result<NodeId, ServeError> {
+    let own = &config.initial_advertise_peer_urls;
+    let deadline = Instant::now() + JOIN_TIMEOUT;
+    let mut attempt = 0;
+    loop {
+        // Start with a different member each time, because the first one may be lagging.
+        let mut rotated = addresses.to_vec();
+        rotated.rotate_left(attempt % addresses.len().max(1));
+        attempt += 1;
+        let found = kontiki_grpc::discover(&rotated.join(","), &transport(config)).await;
+        let failed = match found {
+            Ok(found) => match find(&found.membership, own) {
+                Some(id) => return Ok(id),
+                None => not_added(&found, own, &config.name),
+            },
+            Err(error) => ServeError::Join(format!(
+                "cannot join the cluster: {error}; list running members in --initial-cluster"
+            )),
+        };
+        if Instant::now() >= deadline {
+            return Err(failed);
+        }
+        sleep(JOIN_RETRY_PAUSE).await;
+    }
+}
+
+/// Returns the member with exactly these URLs.
+fn find(membership: &Membership, own: &[HttpUrl]) -> Option<NodeId> {
+    let sorted = |mut urls: Vec<HttpUrl>| {
+        urls.sort_unstable();
+        urls
+    };
+    let own = sorted(own.to_vec());
+    let has = |address: &str| {
+        let urls: Option<UrlList> = address.parse().ok();
+        urls.is_some_and(|urls| sorted(urls.0) == own)
+    };
+    membership.members().iter().find(|member| has(&member.address)).map(|member| member.id)
+}
+
+fn not_added(found: &Discovered, own: &[HttpUrl], name: &str) -> ServeError {
+    let urls = UrlList(own.to_vec());
+    ServeError::Join(format!(
+        "no member of cluster {:x} has the peer URLs {urls}; add it first: kontiki member add \
+         {name} --peer-urls={urls}",
+        found.cluster.0
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Settings;
+
+    #[test]
+    fn warns_about_a_single_member_where_the_settings_name_several() {
+        let config = |initial_cluster: &str| {
+            let toml = format!("data-dir = 'd'\ninitial-cluster = '{initial_cluster}'");
+            let settings = Settings::from_toml(&toml).expect("valid settings");
+            ServeConfig::resolve(settings).expect("valid settings")
+        };
+        let members = |addresses: &[&'static str]| {
+            let ids = (1..).map(|id| NodeId::new(id).expect("not zero"));
+            Membership::founded(ids.zip(addresses.iter().copied())).expect("voters")
+        };
+        let [own, both] = ["default=http://a:1", "default=http://a:1,b=http://b:1"];
+        let one = members(&["http://a:1"]);
+        let warning = alone_warning(&config(both), &one).expect("a warning");
+        for part in ["d holds", &format!("member {own},"), &format!("--initial-cluster={both} ")] {
+            assert!(warning.contains(part), "not {part:?} in\n{warning}");
+        }
+        assert_eq!(alone_warning(&config(own), &one), None);
+        assert_eq!(alone_warning(&config(both), &members(&["http://a:1", "http://b:1"])), None);
+        assert_eq!(alone_warning(&config(both), &Membership::unknown()), None);
+    }
+
+    #[test]
+    fn finds_a_member_by_all_of_its_urls_in_any_order() {
+        let id = |id| NodeId::new(id).expect("not zero");
+        let group = [(id(1), "http://a:1"), (id(2), "http://b:1,http://a:2"), (id(3), "")];
+        let group = Membership::founded(group).expect("voters");
+        let urls = |text: &str| text.parse::<UrlList>().expect("URLs").0;
+        for (own, expected) in [
+            ("http://a:1", Some(id(1))),
+            ("http://a:2,http://b:1", Some(id(2))),
+            ("http://b:1", None),
+            ("http://a:1,http://b:1", None),
+            ("http://c:1", None),
+        ] {
+            assert_eq!(find(&group, &urls(own)), expected, "{own}");
+        }
+    }
+}

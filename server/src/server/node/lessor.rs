@@ -1,0 +1,253 @@
+//! Renews leases and revokes expired ones. Only the leader does this.
+//!
+//! ```text
+//!   leadership ─▶ read (own term applied) ─▶ LeaseTimers ─▶ revocations, checkpoints ─▶ log
+//!   keep-alive ─▶ renewals ─▶ forward to the leader ─▶ read (leadership confirmed) ─▶ renew
+//!   Machine ─▶ Lessor::on_applied: leases changed by the log
+//! ```
+//! A deposed leader cannot renew a lease, because its read fails. Its revocations and checkpoints
+//! carry its term, and have no effect if they are appended in a later one.
+
+mod client_port;
+mod forward;
+mod renewals;
+mod timers;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use kontiki::status::LeadershipWatch;
+use kontiki::{Consistency, Term};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, sleep_until};
+
+use super::backend::{Backend, RETRY_PAUSE};
+use crate::proto::kontiki::command::Action;
+use crate::proto::kontiki::{LeaseCheckpoint, LeaseRevoke};
+use crate::store::{Caller, StoreReader, encode};
+use client_port::LeaderClient;
+pub(crate) use forward::LeaseQuery;
+pub(crate) use renewals::PendingQuery;
+use renewals::{BATCH_MAX, LeaseRequest};
+use timers::LeaseTimers;
+
+/// The maximum number of concurrent revocations.
+const REVOKES_MAX: usize = 64;
+/// The pause before a failed revocation is retried.
+const REVOKE_PAUSE: Duration = Duration::from_millis(100);
+/// The maximum number of leases in a checkpoint.
+const CHECKPOINT_LEASES_MAX: usize = 1000;
+
+/// Tracks when leases expire while this node is the leader. Clones share the state.
+#[derive(Clone)]
+pub(crate) struct Lessor(Arc<Shared>);
+
+struct Shared {
+    reader: StoreReader,
+    /// `None` unless this node is the leader and has applied all entries of earlier terms.
+    timers: Mutex<Option<LeaseTimers>>,
+    /// The next expiry or checkpoint may be earlier than before.
+    changed: Notify,
+    renewals: mpsc::Sender<LeaseRequest>,
+    times: mpsc::Sender<LeaseRequest>,
+    leader: LeaderClient,
+    /// The interval between checkpoints of a lease.
+    interval: Duration,
+}
+
+/// The queued queries of clients, for [`Lessor::run`].
+pub(crate) struct LeaseRequests {
+    renewals: mpsc::Receiver<LeaseRequest>,
+    times: mpsc::Receiver<LeaseRequest>,
+}
+
+/// The result of a write to the log.
+enum WriteOutcome {
+    Revoke(LeaseRevoke, bool),
+    Checkpoint(Vec<i64>),
+}
+
+impl Lessor {
+    /// Creates a lessor for the store behind `reader`. The remaining time of a lease is written to
+    /// the log every `interval`.
+    pub fn new(reader: StoreReader, interval: Duration) -> (Self, LeaseRequests) {
+        let (renewals, queued_renewals) = mpsc::channel(BATCH_MAX);
+        let (times, queued_times) = mpsc::channel(BATCH_MAX);
+        let (timers, changed, leader) = (Mutex::default(), Notify::new(), LeaderClient::default());
+        let shared = Shared { reader, timers, changed, renewals, times, leader, interval };
+        (Self(Arc::new(shared)), LeaseRequests { renewals: queued_renewals, times: queued_times })
+    }
+
+    /// Updates the leases changed by applied entries. Must be called in log order.
+    pub fn on_applied(&self, ids: &[i64]) {
+        let mut timers = self.timers();
+        let Some(timers) = &mut *timers else { return };
+        for id in ids {
+            timers.on_applied(*id, self.0.reader.lease(*id), Instant::now());
+        }
+        self.0.changed.notify_one();
+    }
+
+    /// Returns the remaining seconds of leases, or `None` if this node is not the leader. The inner
+    /// value is `None` if a lease does not exist.
+    pub fn times(&self, ids: &[i64]) -> Option<Vec<Option<i64>>> {
+        let now = Instant::now();
+        let timers = self.timers();
+        let timers = timers.as_ref()?;
+        Some(ids.iter().map(|id| timers.remaining(*id, now)).collect())
+    }
+
+    /// Runs the lessor until the node stops.
+    pub async fn run(backend: Backend, requests: LeaseRequests) {
+        let lessor = &backend.lessor;
+        tokio::select! {
+            () = backend.serve_queries(LeaseQuery::Renew, requests.renewals) => {}
+            () = backend.serve_queries(LeaseQuery::Times, requests.times) => {}
+            () = backend.answer_queries() => {}
+            () = lessor.lead(&backend) => {}
+            _ = backend.node.stopped() => {}
+        }
+    }
+
+    async fn lead(&self, backend: &Backend) {
+        let mut leadership = backend.node.leadership();
+        loop {
+            let seen = leadership.current();
+            let has_stopped = match seen.is_leader() {
+                true => self.lead_in(backend, seen.term, &mut leadership).await.is_none(),
+                false => leadership.changed().await.is_none(),
+            };
+            *self.timers() = None;
+            if has_stopped {
+                return;
+            }
+        }
+    }
+
+    /// Manages the leases while this node is the leader in `term`. Returns `None` when the node
+    /// stops.
+    async fn lead_in(
+        &self,
+        backend: &Backend,
+        term: Term,
+        leadership: &mut LeadershipWatch,
+    ) -> Option<()> {
+        let leads = || backend.leads_in(term);
+        // Until an entry of this term is applied, the store may lack committed entries.
+        while let Err(error) = backend.node.read(Consistency::Linearizable).await {
+            if !leads() {
+                return Some(());
+            }
+            tracing::debug!(%error, "waiting to apply earlier terms before managing leases");
+            sleep(RETRY_PAUSE).await;
+        }
+        if leads() {
+            // From here on, applied entries reach the timers through `on_applied`.
+            let mut timers = self.timers();
+            let (leases, now) = (self.0.reader.leases(), Instant::now());
+            let grace = backend.config.election_timeout;
+            *timers = Some(LeaseTimers::begin(term, &leases, now, grace, self.0.interval));
+        }
+        let (mut writing, mut revoking, mut is_checkpointing) = (JoinSet::new(), 0, false);
+        while leads() {
+            let (revokes, checkpoint, next_at) = self.due(REVOKES_MAX - revoking, is_checkpointing);
+            revoking += revokes.len();
+            for revoke in revokes {
+                writing.spawn(write_revoke(backend.clone(), revoke));
+            }
+            if let Some(checkpoint) = checkpoint {
+                is_checkpointing = true;
+                writing.spawn(write_checkpoint(backend.clone(), checkpoint));
+            }
+            // Without a free slot for a revocation, do not wake up for the next expiry.
+            let next_at = next_at.filter(|_| revoking < REVOKES_MAX);
+            let timer = sleep_until(next_at.unwrap_or_else(Instant::now).into());
+            tokio::select! {
+                changed = leadership.changed() => drop(changed?),
+                Some(written) = writing.join_next() => match written {
+                    Ok(WriteOutcome::Revoke(revoke, is_done)) => {
+                        revoking -= 1;
+                        self.on_revoke_written(&revoke, is_done);
+                    }
+                    Ok(WriteOutcome::Checkpoint(ids)) => {
+                        is_checkpointing = false;
+                        self.on_checkpoint_written(ids);
+                    }
+                    Err(panic) => tracing::error!(%panic, "lease write panicked"),
+                },
+                () = self.0.changed.notified() => {}
+                () = timer, if next_at.is_some() => {}
+            }
+        }
+        Some(())
+    }
+
+    /// Returns the revocations and the checkpoint to write now, and the time of the next one.
+    fn due(
+        &self,
+        revokes_max: usize,
+        is_checkpointing: bool,
+    ) -> (Vec<LeaseRevoke>, Option<LeaseCheckpoint>, Option<Instant>) {
+        let mut timers = self.timers();
+        let Some(timers) = &mut *timers else { return (Vec::new(), None, None) };
+        let now = Instant::now();
+        let revokes = timers.expired(now, revokes_max);
+        // Write checkpoints one at a time, so that they reach the log in order.
+        let leases = if is_checkpointing {
+            Vec::new()
+        } else {
+            timers.checkpoints(now, CHECKPOINT_LEASES_MAX)
+        };
+        let checkpoint = LeaseCheckpoint { term: timers.term().0, leases };
+        let is_checkpointing = is_checkpointing || !checkpoint.leases.is_empty();
+        let next_at = if is_checkpointing { timers.next_expiry() } else { timers.next_at() };
+        (revokes, Some(checkpoint).filter(|checkpoint| !checkpoint.leases.is_empty()), next_at)
+    }
+
+    fn on_revoke_written(&self, revoke: &LeaseRevoke, is_done: bool) {
+        if let Some(timers) = &mut *self.timers()
+            && !is_done
+        {
+            timers.retry_revoke(revoke, Instant::now() + REVOKE_PAUSE);
+        }
+    }
+
+    fn on_checkpoint_written(&self, ids: Vec<i64>) {
+        if let Some(timers) = &mut *self.timers() {
+            timers.on_checkpoint_written(ids, Instant::now());
+        }
+    }
+
+    fn timers(&self) -> MutexGuard<'_, Option<LeaseTimers>> {
+        // Ignore poisoning. A half-finished change can only extend leases until the next leader
+        // takes over.
+        self.0.timers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Backend {
+    /// Returns true if this node believes that it is the leader in `term`. After a linearizable
+    /// read, this confirms that it was the leader when the read started.
+    fn leads_in(&self, term: Term) -> bool {
+        let seen = self.node.leadership().current();
+        seen.is_leader() && seen.term == term
+    }
+}
+
+async fn write_revoke(backend: Backend, revoke: LeaseRevoke) -> WriteOutcome {
+    // An error response means that the lease no longer exists, which is fine. The term is checked
+    // when the entry is applied.
+    let applied = backend.node.propose(encode(&Caller::Node, Action::LeaseRevoke(revoke))).await;
+    WriteOutcome::Revoke(revoke, applied.is_ok())
+}
+
+async fn write_checkpoint(backend: Backend, checkpoint: LeaseCheckpoint) -> WriteOutcome {
+    let ids = checkpoint.leases.iter().map(|lease| lease.id).collect();
+    let applied =
+        backend.node.propose(encode(&Caller::Node, Action::LeaseCheckpoint(checkpoint))).await;
+    if let Err(error) = applied {
+        tracing::debug!(%error, "lease checkpoint failed");
+    }
+    WriteOutcome::Checkpoint(ids)
+}

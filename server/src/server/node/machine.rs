@@ -1,0 +1,60 @@
+//! The state machine of the engine: applies entries to the store, and passes on what other modules
+//! need to know.
+
+use std::io::Read;
+use std::sync::Arc;
+
+use kontiki::Index;
+use kontiki::machine::{Entry, StateMachine};
+
+use super::corruption::Checks;
+use super::lessor::Lessor;
+use crate::store::{Response, Store, StoreError};
+
+/// The store as the engine's state machine.
+pub(crate) struct Machine {
+    pub(crate) store: Store,
+    pub(crate) lessor: Lessor,
+    pub(crate) checks: Arc<Checks>,
+}
+
+impl StateMachine for Machine {
+    type Response = Response;
+    type Error = StoreError;
+
+    fn applied(&self) -> Index {
+        self.store.applied()
+    }
+
+    fn durable(&self) -> Option<Index> {
+        Some(self.store.durable_applied())
+    }
+
+    fn is_quick(&self, entries: &[Entry]) -> bool {
+        self.store.is_quick(entries)
+    }
+
+    fn apply(
+        &mut self,
+        entries: &[Entry],
+        responses: &mut Vec<Response>,
+    ) -> Result<(), StoreError> {
+        let before = responses.len();
+        self.store.apply(entries, responses)?;
+        self.checks.on_applied(&responses[before..]);
+        let leases = responses[before..].iter().flatten().flat_map(|answer| answer.leases());
+        let leases: Vec<i64> = leases.copied().collect();
+        if !leases.is_empty() {
+            self.lessor.on_applied(&leases);
+        }
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError> {
+        self.store.snapshot()
+    }
+
+    fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), StoreError> {
+        self.store.restore(applied, state)
+    }
+}

@@ -1,0 +1,319 @@
+//! Dispatches requests on the client port: gRPC calls go to the services, other HTTP requests to
+//! the JSON gateway or to a page.
+//!
+//! ```text
+//!   HTTP/2, application/grpc ───────────────▶ services
+//!   /v3/…, /v3beta/… ─▶ gateway ────────────▶ services
+//!   /metrics, /health, /livez, /readyz, /version ─▶ pages, also available on --listen-metrics-urls
+//! ```
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use tokio::time::{Sleep, sleep};
+use tonic::body::Body;
+use tonic::{Code, Status};
+use tower::{Layer, Service};
+
+use super::call_layer::CountedBody;
+use super::cors::{Access, Allowed, Denied};
+use super::gateway::{self, Gateway};
+use super::health;
+use super::page::{self, JSON, page};
+use crate::server::api::maintenance::{API_VERSION, CLUSTER_VERSION};
+use crate::server::net::client::CertificateName;
+use crate::server::net::listener::Traffic;
+use crate::server::node::backend::Backend;
+use crate::server::observe::audit::AuditLog;
+use crate::server::observe::metrics;
+
+/// Handles plain HTTP requests.
+#[derive(Clone)]
+pub(crate) struct Front(Arc<Shared>);
+
+struct Shared {
+    access: Access,
+    backend: Backend,
+    gateway: Gateway,
+    audit: Option<AuditLog>,
+}
+
+impl Front {
+    pub(crate) fn new(backend: Backend, audit: Option<AuditLog>) -> Self {
+        let gateway = Gateway::new(backend.message_bytes_max());
+        let access = Access::new(&backend.config);
+        Self(Arc::new(Shared { access, backend, gateway, audit }))
+    }
+
+    /// Responds to a request for a page. Other paths get an error.
+    pub(crate) async fn page(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+        let allowed = match self.0.check(&request) {
+            Ok(allowed) => allowed,
+            Err(denied) => return Ok(denied.page()),
+        };
+        let mut response = self.0.page(request.method(), request.uri()).await;
+        allowed.add_headers(response.headers_mut());
+        Ok(response)
+    }
+}
+
+impl<S> Layer<S> for Front {
+    type Service = FrontService<S>;
+
+    fn layer(&self, inner: S) -> FrontService<S> {
+        FrontService { front: self.clone(), inner }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct FrontService<S> {
+    front: Front,
+    inner: S,
+}
+
+impl<S> Service<Request<Body>> for FrontService<S>
+where
+    S: Service<Request<Body>, Response = Response<CountedBody>, Error: std::fmt::Display>
+        + Clone
+        + Send
+        + 'static,
+    S::Future: Send + Unpin,
+{
+    type Response = Response<CountedBody>;
+    type Error = S::Error;
+    type Future = ResponseFuture<S::Future>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        if let Some(refusal) = refused_here(&request) {
+            return ResponseFuture::Http(Box::pin(std::future::ready(refusal)));
+        }
+        if is_grpc(&request) {
+            let deadline = gateway::timeout(request.headers()).ok().flatten();
+            let deadline = deadline.map(|timeout| Box::pin(sleep(timeout)));
+            return ResponseFuture::Grpc(self.inner.call(request), deadline);
+        }
+        let (front, services) = (self.front.clone(), self.inner.clone());
+        ResponseFuture::Http(Box::pin(async move { front.0.answer(request, services).await }))
+    }
+}
+
+/// Returns true for gRPC requests. Like etcd, the server accepts gRPC only over HTTP/2.
+pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
+    let kind = request.headers().get(header::CONTENT_TYPE);
+    request.version() == Version::HTTP_2
+        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Returns the response to a request that the port of its connection does not serve.
+fn refused_here<B>(request: &Request<B>) -> Option<Response<Body>> {
+    match (request.extensions().get()?, is_grpc(request)) {
+        (Traffic::Http, true) => {
+            let reason = "this port serves only HTTP requests; use one of --listen-client-urls";
+            Some(Status::unimplemented(reason).into_http())
+        }
+        (Traffic::Grpc, false) => {
+            let reason = "this port serves only gRPC; use one of --listen-client-http-urls";
+            Some(page::error(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason))
+        }
+        (Traffic::All | Traffic::Http | Traffic::Grpc, _) => None,
+    }
+}
+
+/// A response in progress. A gRPC call ends at its client's deadline at the latest.
+pub(crate) enum ResponseFuture<F> {
+    Grpc(F, Option<Pin<Box<Sleep>>>),
+    Http(Pin<Box<dyn Future<Output = Response<Body>> + Send>>),
+}
+
+impl<F, E> Future for ResponseFuture<F>
+where
+    F: Future<Output = Result<Response<CountedBody>, E>> + Unpin,
+{
+    type Output = Result<Response<CountedBody>, E>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        match &mut *self {
+            Self::Grpc(future, deadline) => {
+                let answer = Pin::new(future).poll(context);
+                let is_late = |it: &mut Pin<Box<Sleep>>| it.as_mut().poll(context).is_ready();
+                if answer.is_pending() && deadline.as_mut().is_some_and(is_late) {
+                    let status = Status::new(Code::DeadlineExceeded, "context deadline exceeded");
+                    return Poll::Ready(Ok(status.into_http().map(CountedBody::untracked)));
+                }
+                answer
+            }
+            Self::Http(future) => {
+                let response = ready!(future.as_mut().poll(context));
+                Poll::Ready(Ok(response.map(CountedBody::untracked)))
+            }
+        }
+    }
+}
+
+impl Shared {
+    async fn answer<S, B>(&self, request: Request<Body>, services: S) -> Response<Body>
+    where
+        S: Service<Request<Body>, Response = Response<B>, Error: std::fmt::Display>,
+        B: http_body::Body<Data = Bytes, Error: std::fmt::Display> + Send + Unpin + 'static,
+    {
+        let allowed = match self.check(&request) {
+            Ok(allowed) => allowed,
+            Err(denied) => return denied.page(),
+        };
+        let mut response = if request.method() == Method::OPTIONS {
+            Response::default()
+        } else if Gateway::has(request.uri().path()) {
+            self.gateway.answer(request, services).await
+        } else {
+            self.page(request.method(), request.uri()).await
+        };
+        allowed.add_headers(response.headers_mut());
+        response
+    }
+
+    /// Checks whether a request may be served, and logs a refusal.
+    fn check<T>(&self, request: &Request<T>) -> Result<Allowed, Denied> {
+        let ignores_certificate = Gateway::has(request.uri().path())
+            && request.extensions().get::<CertificateName>().is_some()
+            && self.backend.reader.auth().is_enabled();
+        let checked = match self.access.check(request) {
+            Ok(_) if ignores_certificate => Err(Denied::Certificate),
+            checked => checked,
+        };
+        if let (Err(denied), Some(audit)) = (&checked, &self.audit) {
+            let peer = request.extensions().get().cloned().unwrap_or_default();
+            audit.refuse(&peer, Code::PermissionDenied, &denied.to_string());
+        }
+        checked
+    }
+
+    async fn page(&self, method: &Method, uri: &http::Uri) -> Response<Body> {
+        let (backend, query) = (&self.backend, uri.query().unwrap_or_default());
+        let path = uri.path();
+        if path == "/v3" {
+            return moved("/v3/");
+        }
+        if !is_page(path) {
+            return page::not_found();
+        }
+        // As in etcd, the metrics page accepts any method.
+        if method != Method::GET && path != "/metrics" {
+            return page::method_not_allowed();
+        }
+        match path {
+            "/metrics" => match backend.metrics.page(backend) {
+                Ok(text) => page(metrics::CONTENT_TYPE, text),
+                Err(error) => page::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+            },
+            "/version" => page(JSON, version()),
+            "/health" => health::health(backend, query).await,
+            path => match checks(path) {
+                Some(checks) => health::run_checks(backend, checks, query).await,
+                None => page::not_found(),
+            },
+        }
+    }
+}
+
+fn is_page(path: &str) -> bool {
+    matches!(path, "/version" | "/health" | "/metrics") || checks(path).is_some()
+}
+
+/// Returns the checks for a path: all checks of a kind, or a single one by name.
+fn checks(path: &str) -> Option<&'static [health::Check]> {
+    let (kind, name) = match path.strip_prefix('/')?.split_once('/') {
+        Some((kind, name)) => (kind, Some(name)),
+        None => (path.strip_prefix('/')?, None),
+    };
+    let checks = match kind {
+        "livez" => health::LIVE,
+        "readyz" => health::READY,
+        _ => return None,
+    };
+    let Some(name) = name else { return Some(checks) };
+    checks.chunks(1).find(|one| one[0].name() == name)
+}
+
+/// Returns the body of `/version`.
+fn version() -> String {
+    let (server, cluster) = (API_VERSION, CLUSTER_VERSION);
+    format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}","storage":"{cluster}"}}"#)
+}
+
+fn moved(to: &'static str) -> Response<Body> {
+    let mut response =
+        page("text/html; charset=utf-8", format!("<a href=\"{to}\">Temporary Redirect</a>.\n\n"));
+    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    response.headers_mut().insert(header::LOCATION, HeaderValue::from_static(to));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grpc_needs_http_2_and_its_content_type() {
+        let request = |version, kind: &str| {
+            let request = Request::post("/etcdserverpb.KV/Range").version(version);
+            request.header("content-type", kind).body(()).expect("a request")
+        };
+        for (version, kind, expected) in [
+            (Version::HTTP_2, "application/grpc", true),
+            (Version::HTTP_2, "application/grpc+proto", true),
+            (Version::HTTP_2, "application/json", false),
+            (Version::HTTP_11, "application/grpc", false),
+        ] {
+            assert_eq!(is_grpc(&request(version, kind)), expected, "{version:?} {kind}");
+        }
+    }
+
+    #[test]
+    fn ports_may_serve_only_grpc_or_only_http() {
+        let status = |traffic, kind: &str| {
+            let request = Request::post("/").version(Version::HTTP_2).header("content-type", kind);
+            let request = request.extension(traffic).body(()).expect("a request");
+            refused_here(&request).map(|response| response.status().as_u16())
+        };
+        let (grpc, json) = ("application/grpc", "application/json");
+        for (traffic, kind, expected) in [
+            (Traffic::All, grpc, None),
+            (Traffic::All, json, None),
+            (Traffic::Grpc, grpc, None),
+            (Traffic::Grpc, json, Some(415)),
+            (Traffic::Http, json, None),
+            (Traffic::Http, grpc, Some(200)), // The status of the call is a header.
+        ] {
+            assert_eq!(status(traffic, kind), expected, "{traffic:?} {kind}");
+        }
+    }
+
+    #[test]
+    fn every_check_has_a_path() {
+        let names = |path| checks(path).map(|all| all.iter().map(|one| one.name()).collect());
+        assert_eq!(names("/livez"), Some(vec!["serializable_read"]));
+        assert_eq!(names("/readyz/linearizable_read"), Some(vec!["linearizable_read"]));
+        let all = vec!["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
+        assert_eq!(names("/readyz"), Some(all));
+        for path in ["/livez/linearizable_read", "/readyz/", "/readyz/x", "/health", "/"] {
+            assert_eq!(names(path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn reports_matching_versions() {
+        let (minor, _) = API_VERSION.rsplit_once('.').expect("three numbers");
+        assert_eq!(CLUSTER_VERSION, format!("{minor}.0"));
+        let expected = r#"{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
+        assert_eq!(version(), expected);
+    }
+}
