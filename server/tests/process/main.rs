@@ -12,15 +12,19 @@
 //! log.
 #![cfg(unix)]
 
+mod addresses;
 mod attacks;
 mod audit;
 mod authority;
 mod backups;
+mod certificates;
 mod clients;
+mod clocks;
 mod commands;
 mod corruption;
 mod damage;
 mod demonstration;
+mod deployment;
 mod disks;
 mod embedded;
 mod endpoints;
@@ -34,13 +38,17 @@ mod locks;
 mod membership;
 mod partitions;
 mod pauses;
+mod protocols;
 mod quota;
 mod refusals;
 mod replicas;
 mod restored;
 mod rolling;
+mod service_manager;
 mod snapshots;
 mod supervisor;
 mod tls;
+mod ui;
 mod users;
+mod volumes;
 mod watches;

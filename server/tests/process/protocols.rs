@@ -1,0 +1,1 @@
+//! Compression, WebSockets, Unix sockets and flow control.

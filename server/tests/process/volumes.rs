@@ -1,0 +1,1 @@
+//! Restores, imports and recoveries on volumes.
