@@ -1,4 +1,7 @@
 //! The services of etcd's API, and `kontiki.Admin`.
+//!
+//! [`Api`] implements each of them. A method validates its request, identifies the caller, and
+//! proposes or reads through the [`Backend`].
 
 pub(super) mod admin;
 pub(super) mod admin_wire;
@@ -12,3 +15,53 @@ pub(super) mod maintenance;
 pub(super) mod streams;
 pub(super) mod wait_queue;
 pub(super) mod watch;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use kontiki_client::Options;
+use tokio::task::JoinSet;
+
+use super::node::backend::Backend;
+use super::node::corruption::Checks;
+use super::node::lessor::Lessor;
+use super::node::replica::Replica;
+use auth::Logins;
+use lease::LeaseQueries;
+use watch::Hub;
+
+/// The backend, with the state that the services keep beside it. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Api {
+    backend: Backend,
+    pub(crate) checks: Arc<Checks>,
+    pub(crate) hub: Arc<Hub>,
+    lessor: Lessor,
+    lease_queries: Arc<LeaseQueries>,
+    logins: Arc<Logins>,
+}
+
+impl Api {
+    /// Starts the tasks behind watches and leases. They end when the returned set is dropped.
+    /// `access` is for connections to the client port of a leader of an older release.
+    pub(crate) fn start(replica: Replica, logins: Logins, access: Options) -> (Self, JoinSet<()>) {
+        let Replica { backend, lessor, checks } = replica;
+        let hub = Hub::new(backend.reader.clone());
+        let (lease_queries, lease_requests) = LeaseQueries::new(access);
+        let lease_queries = Arc::new(lease_queries);
+        let api = Self { backend, checks, hub, lessor, lease_queries, logins: Arc::new(logins) };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(Arc::clone(&api.hub).run());
+        tasks.spawn(api.lessor.clone().run(api.backend.clone()));
+        tasks.spawn(api.clone().serve_leases(lease_requests));
+        (api, tasks)
+    }
+}
+
+impl Deref for Api {
+    type Target = Backend;
+
+    fn deref(&self) -> &Backend {
+        &self.backend
+    }
+}

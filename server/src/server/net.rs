@@ -1,4 +1,7 @@
 //! Connections of clients: ports, TLS, HTTP/2 framing, and the limits on what a client can hold.
+//!
+//! This layer turns bytes into HTTP requests, and passes them to the service that it is given. It
+//! knows neither the methods nor the node.
 
 pub(super) mod budget;
 pub(super) mod client;

@@ -2,8 +2,10 @@
 
 use tonic::{Request, Response, Status};
 
+use super::Api;
 use super::admin_wire::from_wire;
 use super::cluster::member_id;
+use super::lease::LeaseQuery;
 use crate::admin::inspected;
 use crate::proto::kontiki::admin_server::Admin;
 use crate::proto::kontiki::auth_change::Change;
@@ -12,11 +14,9 @@ use crate::proto::kontiki::{
     InspectRequest, InspectResponse, LeasesRequest, LeasesResponse, SetLimitsRequest,
     SetLimitsResponse, TransferLeadershipRequest, TransferLeadershipResponse,
 };
-use crate::server::node::backend::Backend;
-use crate::server::node::lessor::LeaseQuery;
 use crate::server::node::refusal;
 
-impl Admin for Backend {
+impl Admin for Api {
     async fn change_members(
         &self,
         request: Request<ChangeMembersRequest>,
@@ -24,7 +24,7 @@ impl Admin for Backend {
         self.admin(&request).await?;
         let members = self.node.membership().current().membership;
         let set = from_wire(request.into_inner(), &members)?;
-        let index = self.change_members(set).await?.0;
+        let index = self.backend.change_members(set).await?.0;
         Ok(Response::new(ChangeMembersResponse { index }))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Authenticate ─▶ passwords ─▶ token ─▶ client
-//!   request with a token or a client certificate ─▶ Backend::caller ─▶ Caller ─▶ store
+//!   request with a token or a client certificate ─▶ Api::caller ─▶ Caller ─▶ store
 //! ```
 //! This module finds out who calls. What a caller may do is decided by the [store](crate::store),
 //! in the state that the request reads or changes.
@@ -23,9 +23,9 @@ use tokio::time::sleep;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
+use super::Api;
 use crate::proto::kontiki::Limits;
 use crate::server::net::client::CertificateName;
-use crate::server::node::backend::Backend;
 use crate::server::observe::audit::{Audited, Entry};
 use crate::store::{Auth, AuthError, Caller, UserId};
 pub(crate) use login::Logins;
@@ -103,7 +103,7 @@ pub(crate) fn request<T>(caller: &Caller, message: T) -> Request<T> {
     request
 }
 
-impl Backend {
+impl Api {
     /// Returns the caller of a request.
     ///
     /// # Errors

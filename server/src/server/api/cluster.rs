@@ -8,6 +8,7 @@ use kontiki::kontiki_core::{
 };
 use tonic::{Request, Response, Status};
 
+use super::Api;
 use crate::admin::peer_urls;
 use crate::config::{HttpUrl, UrlList};
 use crate::proto::etcdserverpb::cluster_server::Cluster;
@@ -16,10 +17,9 @@ use crate::proto::etcdserverpb::{
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest, MemberUpdateResponse,
 };
-use crate::server::node::backend::Backend;
 use crate::server::node::refusal;
 
-impl Backend {
+impl Api {
     fn members(&self) -> Vec<Member> {
         let membership = self.node.membership().current().membership;
         membership.members().iter().map(|member| self.member(member)).collect()
@@ -41,7 +41,7 @@ impl Backend {
     }
 }
 
-impl Cluster for Backend {
+impl Cluster for Api {
     async fn member_list(
         &self,
         request: Request<MemberListRequest>,

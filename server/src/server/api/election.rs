@@ -4,6 +4,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use super::Api;
 use super::wait_queue::{self, Place, WaitQueue};
 use super::watch::Update;
 use crate::proto::etcdserverpb::ResponseHeader;
@@ -14,12 +15,11 @@ use crate::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
-use crate::server::node::backend::Backend;
 
 /// The number of leader changes buffered for a slow client.
 const LEADERS_AHEAD: usize = 4;
 
-impl Election for Backend {
+impl Election for Api {
     /// Waits until the client is the leader, or until it gives up.
     async fn campaign(
         &self,
@@ -71,10 +71,10 @@ impl Election for Backend {
         let caller = self.caller(&request).await?;
         let queue = WaitQueue::new(&request.into_inner().name, caller);
         let (leaders, receiver) = mpsc::channel(LEADERS_AHEAD);
-        let backend = self.clone();
+        let api = self.clone();
         tokio::spawn(async move {
             let observed = tokio::select! {
-                observed = observe(&backend, &queue, &leaders) => observed,
+                observed = observe(&api, &queue, &leaders) => observed,
                 () = leaders.closed() => return,
             };
             if let Err(status) = observed {
@@ -99,11 +99,11 @@ impl Election for Backend {
 type Leaders = mpsc::Sender<Result<LeaderResponse, Status>>;
 
 /// Sends the current and each later leader, until the client disconnects.
-async fn observe(backend: &Backend, queue: &WaitQueue, leaders: &Leaders) -> Result<(), Status> {
+async fn observe(api: &Api, queue: &WaitQueue, leaders: &Leaders) -> Result<(), Status> {
     loop {
-        let (leader, header) = queue.first(backend).await?;
+        let (leader, header) = queue.first(api).await?;
         let next = header.as_ref().map_or(0, |header| header.revision) + 1;
-        let mut follow = queue.follow(backend, next);
+        let mut follow = queue.follow(api, next);
         let mut current = leader.as_ref().map(|kv| kv.key.clone());
         if let Some(leader) = leader
             && !send_leader(leaders, header, leader).await
@@ -122,7 +122,7 @@ async fn observe(backend: &Backend, queue: &WaitQueue, leaders: &Leaders) -> Res
                 if r#type == i32::from(EventType::Delete) {
                     break 'reign;
                 }
-                if !send_leader(leaders, backend.header(kv.mod_revision), kv).await {
+                if !send_leader(leaders, api.header(kv.mod_revision), kv).await {
                     return Ok(());
                 }
             }

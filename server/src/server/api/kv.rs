@@ -3,6 +3,7 @@
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
+use super::Api;
 use crate::proto::etcdserverpb::kv_server::Kv;
 use crate::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
@@ -12,7 +13,7 @@ use crate::proto::kontiki::command::Action;
 use crate::server::api::streams::disk::Messages;
 use crate::server::api::streams::range::OpenRange;
 use crate::server::net::limits::{READS_MAX, SCANS_MAX};
-use crate::server::node::backend::Backend;
+use crate::server::node::backend::mismatch;
 use crate::store::{
     Answer, Failure, is_serializable, only_reads, validate_delete_range, validate_put,
     validate_range, validate_range_parts, validate_txn,
@@ -22,7 +23,7 @@ use crate::store::{
 /// on a thread that may block.
 const QUICK_KEYS_MAX: i64 = 64;
 
-impl Kv for Backend {
+impl Kv for Api {
     async fn range(
         &self,
         request: Request<RangeRequest>,
@@ -175,8 +176,4 @@ pub(crate) async fn run_with_permit<T: Send + 'static, E: Into<Status> + Send + 
         work()
     })
     .await
-}
-
-pub(crate) fn mismatch(answer: &Answer) -> Status {
-    Status::internal(format!("unexpected response from the store: {answer:?}"))
 }

@@ -1,12 +1,17 @@
-//! The Lease service. Leases are granted and revoked through the log, and renewed by the lessor.
+//! The Lease service. Leases are granted and revoked through the log, and renewed by the lessor
+//! of the leader.
+
+mod client_port;
+mod forward;
+mod renewals;
 
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::Api;
 use super::auth::Client;
-use super::kv::mismatch;
 use crate::proto::etcdserverpb::lease_server::Lease;
 use crate::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -15,16 +20,18 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::kontiki::LeaseRevoke;
 use crate::proto::kontiki::command::Action;
-use crate::server::node::backend::Backend;
-use crate::server::node::lessor::PendingQuery;
+use crate::server::node::backend::mismatch;
 use crate::store::Answer;
+pub(super) use forward::LeaseQuery;
+pub(crate) use renewals::LeaseQueries;
+use renewals::PendingQuery;
 
 /// The maximum number of concurrent renewals in a stream.
 const RENEWALS_MAX: usize = 1024;
 /// The maximum number of responses buffered for a client.
 const ANSWERS_MAX: usize = 64;
 
-impl Lease for Backend {
+impl Lease for Api {
     async fn lease_grant(
         &self,
         request: Request<LeaseGrantRequest>,
@@ -75,26 +82,26 @@ impl Lease for Backend {
         let mut requests = request.into_inner();
         let (started, mut renewals) = mpsc::channel(RENEWALS_MAX);
         let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
-        let backend = self.clone();
+        let api = self.clone();
         tokio::spawn(async move {
             // Ends when the client stops sending or disconnects.
             while let Some(Ok(request)) = requests.next().await {
-                let renewal = backend.begin_renewal(&client, request).await;
+                let renewal = api.begin_renewal(&client, request).await;
                 let is_last = renewal.is_err();
                 if started.send((request.id, renewal)).await.is_err() || is_last {
                     return;
                 }
             }
         });
-        let backend = self.clone();
+        let api = self.clone();
         tokio::spawn(async move {
-            let ends = backend.stream_ends(wants_leader);
+            let ends = api.stream_ends(wants_leader);
             tokio::pin!(ends);
             loop {
                 let answer = tokio::select! {
                     status = &mut ends => Err(status),
                     renewal = renewals.recv() => match renewal {
-                        Some((id, renewal)) => backend.kept_alive(id, renewal).await,
+                        Some((id, renewal)) => api.kept_alive(id, renewal).await,
                         None => return,
                     },
                 };
@@ -141,7 +148,7 @@ impl Lease for Backend {
     }
 }
 
-impl Backend {
+impl Api {
     /// Returns the minimum time to live in seconds, as in etcd. A lease must outlast the election
     /// of a new leader.
     fn lease_ttl_min(&self) -> i64 {

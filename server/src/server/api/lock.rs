@@ -2,15 +2,15 @@
 
 use tonic::{Request, Response, Status};
 
+use super::Api;
 use super::auth;
 use super::wait_queue::WaitQueue;
 use crate::proto::etcdserverpb::DeleteRangeRequest;
 use crate::proto::etcdserverpb::kv_server::Kv;
 use crate::proto::v3lockpb::lock_server::Lock;
 use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use crate::server::node::backend::Backend;
 
-impl Lock for Backend {
+impl Lock for Api {
     /// Waits until the client holds the lock, or until it gives up.
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let caller = self.caller(&request).await?;

@@ -4,7 +4,8 @@
 use kontiki::NodeId;
 use tonic::{Request, Response, Status};
 
-use super::kv::{mismatch, run_scan};
+use super::Api;
+use super::kv::run_scan;
 use super::streams::backup;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::downgrade_request::DowngradeAction;
@@ -17,9 +18,9 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::kontiki::command::Action;
 use crate::server::api::streams::disk::Messages;
-use crate::server::node::backend::Backend;
+use crate::server::node::backend::mismatch;
+use crate::server::node::rebuild::REBUILDING;
 use crate::server::node::refusal;
-use crate::server::routing::rebuild_gate::REBUILDING;
 use crate::store::Answer;
 
 /// The version of etcd whose API this server has. Clients derive from it which features they can
@@ -28,7 +29,7 @@ pub(crate) const API_VERSION: &str = "3.7.4";
 /// The version of etcd's cluster and of its storage that belongs to [`API_VERSION`].
 pub(crate) const CLUSTER_VERSION: &str = "3.7.0";
 
-impl Maintenance for Backend {
+impl Maintenance for Api {
     async fn status(
         &self,
         request: Request<StatusRequest>,
@@ -192,7 +193,7 @@ fn errors(status: &kontiki::status::Status) -> Vec<String> {
             .push(format!("the log is corrupt or an old copy, repairing entries up to {missing}"));
     }
     if let Some(voters) = &status.awaited_voters {
-        let voters = crate::server::list(voters);
+        let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         errors.push(format!(
             "this member was restored from a copy and waits for the voters {voters}; start them with \
              this release or a later one; remove those that are gone, or without a majority run \

@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
+use super::Api;
 use super::auth;
 use super::watch::{InternalWatch, Update};
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -34,7 +35,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
-use crate::server::node::backend::{Backend, RETRY_PAUSE, stopped};
+use crate::server::node::backend::{RETRY_PAUSE, stopped};
 use crate::store::Caller;
 
 /// The time to live of leases created for requests without one, in seconds. As in etcd.
@@ -86,22 +87,21 @@ impl WaitQueue {
     /// Fails with the message `expired` if the key is deleted during the wait.
     pub async fn acquire(
         self,
-        backend: &Backend,
+        api: &Api,
         lease: i64,
         value: Option<Bytes>,
         expired: &'static str,
     ) -> Result<Acquired, Status> {
         let (mut answer, receiver) = oneshot::channel();
-        let backend = backend.clone();
+        let api = api.clone();
         // Use a separate task, so that the key is removed even if the call is dropped.
         tokio::spawn(async move {
-            let Entered { place, written, header } = match self.enter(&backend, lease, value).await
-            {
+            let Entered { place, written, header } = match self.enter(&api, lease, value).await {
                 Ok(entered) => entered,
                 Err(status) => return drop(answer.send(Err(status))),
             };
             let taken = tokio::select! {
-                taken = self.wait(&backend, &place, expired) => Some(taken),
+                taken = self.wait(&api, &place, expired) => Some(taken),
                 () = answer.closed() => None,
             };
             let acquired = |taken| Acquired { place: place.clone(), entered: header, taken };
@@ -109,27 +109,22 @@ impl WaitQueue {
             let is_delivered = taken.is_some_and(|taken| answer.send(taken.map(acquired)).is_ok());
             // If the node stops, keep the client's position. The client will continue on another
             // node.
-            let stays = lease != 0 && *backend.hub.stopping().borrow();
+            let stays = lease != 0 && *api.hub.stopping().borrow();
             if !(is_acquired && is_delivered || stays) {
-                remove_eventually(&backend, &place.key, written).await;
+                remove_eventually(&api, &place.key, written).await;
             }
         });
         receiver.await.unwrap_or_else(|_| Err(stopped()))
     }
 
     /// Writes the key. If an earlier call with this lease created it, it keeps its position.
-    async fn enter(
-        &self,
-        backend: &Backend,
-        lease: i64,
-        value: Option<Bytes>,
-    ) -> Result<Entered, Status> {
-        let lease = if lease == 0 { grant(backend, &self.caller).await? } else { lease };
+    async fn enter(&self, api: &Api, lease: i64, value: Option<Bytes>) -> Result<Entered, Status> {
+        let lease = if lease == 0 { grant(api, &self.caller).await? } else { lease };
         let key = Bytes::from([&self.prefix[..], format!("{lease:x}").as_bytes()].concat());
         loop {
             let put = put(&key, value.clone().unwrap_or_default(), lease);
             let found = self.commit_idempotent(
-                backend,
+                api,
                 TxnRequest {
                     compare: vec![is_created_at(&key, 0)],
                     success: vec![put],
@@ -144,7 +139,7 @@ impl WaitQueue {
             };
             let place = Place { key: key.clone(), created: kv.create_revision, lease };
             let value = value.clone().unwrap_or(kv.value);
-            if let Some(header) = proclaim(backend, &self.caller, &place, value).await? {
+            if let Some(header) = proclaim(api, &self.caller, &place, value).await? {
                 let written = revision(Some(&header));
                 return Ok(Entered { place, written, header: found.header });
             }
@@ -155,13 +150,13 @@ impl WaitQueue {
     /// Waits until there is no older key.
     async fn wait(
         &self,
-        backend: &Backend,
+        api: &Api,
         place: &Place,
         expired: &'static str,
     ) -> Result<Option<ResponseHeader>, Status> {
         loop {
             let seen = self.commit_idempotent(
-                backend,
+                api,
                 TxnRequest {
                     compare: vec![is_created_at(&place.key, place.created), is_under(place)],
                     success: vec![self.predecessor(place)],
@@ -175,7 +170,7 @@ impl WaitQueue {
             }
             let Some(predecessor) = first_of(&seen) else { return Ok(seen.header) };
             let next = revision(seen.header.as_ref()) + 1;
-            let follow = InternalWatch::new(&backend.hub, self.caller.clone());
+            let follow = InternalWatch::new(&api.hub, self.caller.clone());
             let mut follow = follow.watch(&predecessor.key, &[], next).watch(&place.key, &[], next);
             until_deleted(&mut follow).await?;
         }
@@ -184,7 +179,7 @@ impl WaitQueue {
     /// Returns the holder of the lock, if there is one.
     pub async fn first(
         &self,
-        backend: &Backend,
+        api: &Api,
     ) -> Result<(Option<KeyValue>, Option<ResponseHeader>), Status> {
         let range = RangeRequest {
             limit: 1,
@@ -193,14 +188,14 @@ impl WaitQueue {
             ..self.all()
         };
         let request = auth::request(&self.caller, range);
-        let found = Kv::range(backend, request).await?.into_inner();
+        let found = Kv::range(api, request).await?.into_inner();
         Ok((found.kvs.into_iter().next(), found.header))
     }
 
     /// Watches all keys of the queue.
-    pub fn follow(&self, backend: &Backend, start: i64) -> InternalWatch {
+    pub fn follow(&self, api: &Api, start: i64) -> InternalWatch {
         let RangeRequest { key, range_end, .. } = self.all();
-        InternalWatch::new(&backend.hub, self.caller.clone()).watch(&key, &range_end, start)
+        InternalWatch::new(&api.hub, self.caller.clone()).watch(&key, &range_end, start)
     }
 
     fn all(&self) -> RangeRequest {
@@ -224,16 +219,16 @@ impl WaitQueue {
     /// Commits an idempotent transaction. Retries while the outcome is unknown.
     async fn commit_idempotent(
         &self,
-        backend: &Backend,
+        api: &Api,
         request: TxnRequest,
     ) -> Result<TxnResponse, Status> {
-        let deadline = backend.deadline();
+        let deadline = api.deadline();
         loop {
-            match commit(backend, &self.caller, request.clone()).await {
+            match commit(api, &self.caller, request.clone()).await {
                 Err(status)
                     if status.code() == Code::Unavailable
                         && tokio::time::Instant::now() < deadline
-                        && !*backend.hub.stopping().borrow() =>
+                        && !*api.hub.stopping().borrow() =>
                 {
                     sleep(RETRY_PAUSE).await;
                 }
@@ -245,13 +240,13 @@ impl WaitQueue {
 
 /// Updates the value of a key. Returns `None` if the key no longer exists.
 pub(crate) async fn proclaim(
-    backend: &Backend,
+    api: &Api,
     caller: &Caller,
     place: &Place,
     value: Bytes,
 ) -> Result<Option<ResponseHeader>, Status> {
     let done = commit(
-        backend,
+        api,
         caller,
         TxnRequest {
             compare: vec![is_created_at(&place.key, place.created)],
@@ -265,19 +260,19 @@ pub(crate) async fn proclaim(
 
 /// Deletes a key, unless it was created again by another client.
 pub(crate) async fn leave(
-    backend: &Backend,
+    api: &Api,
     caller: &Caller,
     place: &Place,
 ) -> Result<Option<ResponseHeader>, Status> {
-    remove(backend, caller, &place.key, is_created_at(&place.key, place.created)).await
+    remove(api, caller, &place.key, is_created_at(&place.key, place.created)).await
 }
 
 /// Removes the key, unless it was written again after revision `written`. Retries until the node
 /// stops. The node does this by itself, because the client may have lost its permission.
-async fn remove_eventually(backend: &Backend, key: &Bytes, written: i64) {
+async fn remove_eventually(api: &Api, key: &Bytes, written: i64) {
     let only_if = is_written_at(key, written);
-    while let Err(status) = remove(backend, &Caller::Node, key, only_if.clone()).await {
-        if *backend.hub.stopping().borrow() {
+    while let Err(status) = remove(api, &Caller::Node, key, only_if.clone()).await {
+        if *api.hub.stopping().borrow() {
             tracing::warn!(%status, ?key, "cannot remove a key from its queue");
             return;
         }
@@ -286,7 +281,7 @@ async fn remove_eventually(backend: &Backend, key: &Bytes, written: i64) {
 }
 
 async fn remove(
-    backend: &Backend,
+    api: &Api,
     caller: &Caller,
     key: &Bytes,
     only_if: Compare,
@@ -297,13 +292,13 @@ async fn remove(
         success: vec![op(request_op::Request::RequestDeleteRange(delete))],
         failure: vec![],
     };
-    Ok(commit(backend, caller, request).await?.header)
+    Ok(commit(api, caller, request).await?.header)
 }
 
 /// Grants a lease for a request without one.
-pub(crate) async fn grant(backend: &Backend, caller: &Caller) -> Result<i64, Status> {
+pub(crate) async fn grant(api: &Api, caller: &Caller) -> Result<i64, Status> {
     let request = auth::request(caller, LeaseGrantRequest { ttl: LEASE_TTL, id: 0 });
-    Ok(Lease::lease_grant(backend, request).await?.into_inner().id)
+    Ok(Lease::lease_grant(api, request).await?.into_inner().id)
 }
 
 /// Returns the error for a client that is not the leader.
@@ -321,12 +316,8 @@ async fn until_deleted(follow: &mut InternalWatch) -> Result<(), Status> {
     }
 }
 
-async fn commit(
-    backend: &Backend,
-    caller: &Caller,
-    request: TxnRequest,
-) -> Result<TxnResponse, Status> {
-    Ok(Kv::txn(backend, auth::request(caller, request)).await?.into_inner())
+async fn commit(api: &Api, caller: &Caller, request: TxnRequest) -> Result<TxnResponse, Status> {
+    Ok(Kv::txn(api, auth::request(caller, request)).await?.into_inner())
 }
 
 /// Returns the first key in the response to a transaction with a single range.

@@ -38,6 +38,7 @@ use tokio::time::{Instant, interval_at};
 use tokio_stream::Stream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::Api;
 use super::auth::Client;
 use super::kv::run_read;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
@@ -45,7 +46,7 @@ use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::watch_server::Watch;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::server::net::tracking::UNREAD_BYTES;
-use crate::server::node::backend::{Backend, stopped};
+use crate::server::node::backend::stopped;
 use crate::store::{AuthError, Caller};
 use index::Keys;
 use message::{Built, MessageLimits, Messages};
@@ -56,7 +57,7 @@ pub(crate) use hub::Hub;
 pub(crate) use internal::{InternalWatch, Update};
 pub(crate) use registry::WatchCounts;
 
-impl Watch for Backend {
+impl Watch for Api {
     type WatchStream = WatchReplies;
 
     async fn watch(
@@ -70,14 +71,14 @@ impl Watch for Backend {
         let stream = self.hub.open(Arc::clone(&queue));
         let (alive, disconnected) = oneshot::channel();
         let replies = WatchReplies {
-            backend: self.clone(),
+            api: self.clone(),
             queue: Arc::clone(&queue),
             stream,
             messages: None,
             reading: None,
             _alive: alive,
         };
-        let session = Session { backend: self.clone(), queue, stream, client, wants_leader };
+        let session = Session { api: self.clone(), queue, stream, client, wants_leader };
         tokio::spawn(session.run(request.into_inner(), disconnected));
         Ok(Response::new(replies))
     }
@@ -85,7 +86,7 @@ impl Watch for Backend {
 
 /// Handles the requests of a stream.
 struct Session {
-    backend: Backend,
+    api: Api,
     queue: Arc<Queue>,
     stream: StreamSlot,
     client: Client,
@@ -95,12 +96,12 @@ struct Session {
 impl Session {
     /// Runs until the client disconnects or the stream ends.
     async fn run(self, requests: Streaming<WatchRequest>, disconnected: oneshot::Receiver<()>) {
-        let hub = Arc::clone(&self.backend.hub);
+        let hub = Arc::clone(&self.api.hub);
         let mut stopping = hub.stopping();
         let end = tokio::select! {
             _ = disconnected => None,
             _ = stopping.wait_for(|is_stopping| *is_stopping) => Some(stopped()),
-            status = self.backend.stream_ends(self.wants_leader) => Some(status),
+            status = self.api.stream_ends(self.wants_leader) => Some(status),
             status = self.serve(requests) => Some(status),
         };
         end.into_iter().for_each(|status| self.queue.end(status));
@@ -109,7 +110,7 @@ impl Session {
 
     /// Handles requests until the client aborts the stream.
     async fn serve(&self, mut requests: Streaming<WatchRequest>) -> Status {
-        let period = self.backend.config.watch_progress_notify_interval;
+        let period = self.api.config.watch_progress_notify_interval;
         let mut ticks = interval_at(Instant::now() + period, period);
         loop {
             // Apply backpressure: a client that does not read replies cannot send more requests.
@@ -118,7 +119,7 @@ impl Session {
                 requests.message().await
             };
             tokio::select! {
-                _ = ticks.tick() => self.backend.hub.notify_idle(self.stream),
+                _ = ticks.tick() => self.api.hub.notify_idle(self.stream),
                 request = request => match request {
                     Ok(Some(request)) => {
                         if let Err(status) = self.on_request(request).await {
@@ -133,16 +134,16 @@ impl Session {
         }
         loop {
             ticks.tick().await;
-            self.backend.hub.notify_idle(self.stream);
+            self.api.hub.notify_idle(self.stream);
         }
     }
 
     async fn on_request(&self, request: WatchRequest) -> Result<(), Status> {
-        let hub = &self.backend.hub;
+        let hub = &self.api.hub;
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
                 // Credentials can expire during the stream.
-                let created = match self.backend.caller_in_stream(&self.client, &request).await {
+                let created = match self.api.caller_in_stream(&self.client, &request).await {
                     Ok(caller) => hub.create(self.stream, create(request, caller)),
                     Err(status) if status.code() == Code::Unauthenticated => {
                         hub.refuse(self.stream, AuthError::InvalidToken);
@@ -179,7 +180,7 @@ fn create(request: WatchCreateRequest, caller: Caller) -> Create {
 
 /// The stream of responses to a client.
 pub(crate) struct WatchReplies {
-    backend: Backend,
+    api: Api,
     queue: Arc<Queue>,
     stream: StreamSlot,
     /// The rest of the current reply.
@@ -206,15 +207,15 @@ impl Stream for WatchReplies {
                     Some(Next::End(status)) => return Poll::Ready(Some(Err(status))),
                     Some(Next::Reply(reply)) => self.messages_of(reply),
                     Some(Next::ReplyAndRoom(reply)) => {
-                        self.backend.hub.on_room(self.stream);
+                        self.api.hub.on_room(self.stream);
                         self.messages_of(reply)
                     }
                 },
             };
             if !messages.must_read() {
-                break messages.next(&self.backend.reader);
+                break messages.next(&self.api.reader);
             }
-            let reader = self.backend.reader.clone();
+            let reader = self.api.reader.clone();
             // This stream is not polled while its client does not read. Without a task of its own,
             // the read would keep its turn from other clients.
             self.reading = Some(tokio::spawn(run_read(move || messages.next(&reader))));
@@ -229,9 +230,8 @@ impl Stream for WatchReplies {
 
 impl WatchReplies {
     fn messages_of(&self, reply: Reply) -> Messages {
-        let header = self.backend.header(reply.revision);
-        let limits =
-            MessageLimits { bytes: self.backend.message_bytes_max(), budget: &UNREAD_BYTES };
+        let header = self.api.header(reply.revision);
+        let limits = MessageLimits { bytes: self.api.message_bytes_max(), budget: &UNREAD_BYTES };
         Messages::new(reply, header, limits)
     }
 }

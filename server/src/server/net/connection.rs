@@ -27,8 +27,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep, timeout};
 use tokio_stream::{StreamExt, StreamMap};
+use tonic::Status;
 use tonic::body::Body;
-use tonic::{Code, Status};
 use tower::Service;
 
 use super::client::Peer;
@@ -41,7 +41,6 @@ use super::limits::{
 use super::listener::{Incoming, Listener, Opened};
 use super::tracking::Tracked;
 use crate::config::ServeConfig;
-use crate::server::observe::audit::AuditLog;
 pub(crate) use activity::Activity;
 use intake::CANCELLED_CALLS_MAX;
 pub(crate) use intake::Intake;
@@ -62,11 +61,23 @@ pub(crate) struct Connections {
     http: Builder<TokioExecutor>,
     idle_time_max: Duration,
     refusal_logged_at: Arc<Mutex<Option<Instant>>>,
-    audit: Option<AuditLog>,
+    hooks: Hooks,
 }
 
+/// The calls of connections into the layers above.
+#[derive(Clone)]
+pub(crate) struct Hooks {
+    /// Returns true if a path accepts a stream of requests.
+    pub(crate) is_client_streaming: fn(&str) -> bool,
+    /// With this hook, requests also carry the address of their [`Peer`].
+    pub(crate) audit_refusal: Option<AuditRefusal>,
+}
+
+/// Writes a refused connection and the reason to the audit log.
+pub(crate) type AuditRefusal = Arc<dyn Fn(&Peer, &str) + Send + Sync>;
+
 impl Connections {
-    pub(crate) fn new(max: usize, config: &ServeConfig, audit: Option<AuditLog>) -> Self {
+    pub(crate) fn new(max: usize, config: &ServeConfig, hooks: Hooks) -> Self {
         limits::log_budgets(max);
         let mut http = Builder::new(TokioExecutor::new());
         // `idle_time_max` limits the time for headers too.
@@ -84,7 +95,7 @@ impl Connections {
         }
         let (permits, all) = (Arc::new(Semaphore::new(max)), Arc::default());
         let refusal_logged_at = Arc::default();
-        Self { permits, all, http, idle_time_max: IDLE_TIME_MAX, refusal_logged_at, audit }
+        Self { permits, all, http, idle_time_max: IDLE_TIME_MAX, refusal_logged_at, hooks }
     }
 
     /// Serves the listeners until `stop` changes, then waits until all connections are closed.
@@ -191,7 +202,7 @@ impl Connections {
             Ok(opened) => opened,
             Err(error) => return self.log_refusal(address, &error),
         };
-        if self.audit.is_some() {
+        if self.hooks.audit_refusal.is_some() {
             extensions.get_or_insert_default::<Peer>().address = address;
         }
         let intake = Intake::default();
@@ -200,6 +211,7 @@ impl Connections {
             activity: Arc::clone(&activity),
             intake: intake.clone(),
             extensions,
+            is_client_streaming: self.hooks.is_client_streaming,
         };
         let socket = Corked::new(Box::new(WithValidAuthority::new(socket)));
         let connection =
@@ -238,9 +250,9 @@ impl Connections {
     fn log_refusal(&self, address: Option<SocketAddr>, error: &io::Error) {
         // Health checks of load balancers often connect without sending anything.
         let is_closed = error.kind() == io::ErrorKind::UnexpectedEof;
-        if let Some(audit) = self.audit.as_ref().filter(|_| !is_closed) {
+        if let Some(audit) = self.hooks.audit_refusal.as_ref().filter(|_| !is_closed) {
             let peer = Peer { address, certificate: None };
-            audit.refuse(&peer, Code::Unauthenticated, &error.to_string());
+            audit(&peer, &error.to_string());
         }
         let mut logged_at = self.refusal_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
         if is_closed || logged_at.is_some_and(|at| at.elapsed() < REFUSAL_LOG_INTERVAL) {
@@ -293,7 +305,8 @@ mod tests {
 
     fn connections(max: usize, idle_time_max: Duration) -> Connections {
         let config = ServeConfig::resolve(Settings::default()).expect("valid defaults");
-        Connections { idle_time_max, ..Connections::new(max, &config, None) }
+        let hooks = Hooks { is_client_streaming: |_| false, audit_refusal: None };
+        Connections { idle_time_max, ..Connections::new(max, &config, hooks) }
     }
 
     /// Connects a client without TLS, which sends `text`.

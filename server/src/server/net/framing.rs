@@ -1,7 +1,16 @@
 //! gRPC message framing: each message follows a header with its length.
 
+use http::{Request, Version, header};
+
 /// The size of a message header: one byte for compression, and four for the message length.
 pub(crate) const HEAD: usize = 5;
+
+/// Returns true for gRPC requests. Like etcd, the server accepts gRPC only over HTTP/2.
+pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
+    let kind = request.headers().get(header::CONTENT_TYPE);
+    request.version() == Version::HTTP_2
+        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
 
 /// Finds the messages in a stream that arrives in chunks.
 #[derive(Default)]
@@ -58,6 +67,22 @@ impl Framing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn grpc_needs_http_2_and_its_content_type() {
+        let request = |version, kind: &str| {
+            let request = Request::post("/etcdserverpb.KV/Range").version(version);
+            request.header("content-type", kind).body(()).expect("a request")
+        };
+        for (version, kind, expected) in [
+            (Version::HTTP_2, "application/grpc", true),
+            (Version::HTTP_2, "application/grpc+proto", true),
+            (Version::HTTP_2, "application/json", false),
+            (Version::HTTP_11, "application/grpc", false),
+        ] {
+            assert_eq!(is_grpc(&request(version, kind)), expected, "{version:?} {kind}");
+        }
+    }
 
     #[test]
     fn finds_messages_in_chunks_of_any_size() {

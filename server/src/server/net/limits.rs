@@ -131,6 +131,11 @@ pub(crate) fn log_budgets(connections: usize) {
     );
 }
 
+/// Returns the limit of open files of this process, or `None` without a limit.
+pub(crate) fn open_files_max() -> Option<u64> {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current
+}
+
 /// Returns the limit of client connections for a process that can open `files` files.
 pub(crate) fn connections_max(files: Option<u64>) -> usize {
     let left = files.map_or(u64::MAX, |files| files.saturating_sub(FILES_RESERVED));

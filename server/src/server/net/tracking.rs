@@ -19,14 +19,12 @@ use tower::{Service, ServiceExt};
 
 use super::budget::{Budget, Share};
 use super::connection::{Activity, Intake};
-use super::framing::Framing;
+use super::framing::{Framing, is_grpc};
 use super::limits::{
     HEADERS_BYTES_MAX, LARGE_BYTES_MIN, REQUESTS_MAX, UNREAD_BYTES_MAX, UNREAD_BYTES_MIN,
     UNREAD_SMALL_BYTES_MAX,
 };
 use super::request_body::{Content, RequestBody};
-use crate::server::routing::front::is_grpc;
-use crate::server::routing::gateway;
 
 static REQUESTS: LazyLock<Budget> = LazyLock::new(|| Budget::new(REQUESTS_MAX.get()));
 static HEADERS_BYTES: LazyLock<Budget> = LazyLock::new(|| Budget::new(HEADERS_BYTES_MAX.get()));
@@ -48,6 +46,7 @@ pub(crate) struct Tracked<S> {
     pub(crate) intake: Intake,
     /// The extensions of each request.
     pub(crate) extensions: Extensions,
+    pub(crate) is_client_streaming: fn(&str) -> bool,
 }
 
 impl<S, B, C> hyper::service::Service<Request<C>> for Tracked<S>
@@ -77,7 +76,7 @@ where
                 });
             }
         };
-        let content = match (gateway::is_client_streaming(request.uri().path()), is_grpc) {
+        let content = match ((self.is_client_streaming)(request.uri().path()), is_grpc) {
             (false, _) => Content::Single,
             (true, true) => Content::GrpcStream(Framing::default()),
             (true, false) => Content::JsonStream,

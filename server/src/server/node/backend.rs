@@ -1,4 +1,4 @@
-//! Shared functions of all services: proposals, reads and response headers.
+//! The replica as its services and tasks use it: proposals, reads and response headers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,20 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki::machine::{Applied, Handle, ProposeError, ReadPermit, Refused};
 use kontiki::{Consistency, NodeId, ReadError};
-use kontiki_client::Options;
 use tokio::time::{Instant, timeout};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use super::corruption::Checks;
-use super::lessor::Lessor;
 use super::refusal;
 use crate::config::ServeConfig;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, ResponseHeader};
 use crate::proto::kontiki::command::Action;
-use crate::server::api::auth::Logins;
-use crate::server::api::watch::Hub;
 use crate::server::observe::metrics::Metrics;
 use crate::store::{Answer, Caller, KvError, Response, StoreReader, cost, encode};
 
@@ -39,14 +34,8 @@ pub(crate) struct Backend {
     pub(crate) cluster_id: u64,
     pub(crate) node: Handle<Response>,
     pub(crate) reader: StoreReader,
-    pub(crate) hub: Arc<Hub>,
     pub(crate) config: Arc<ServeConfig>,
-    pub(crate) lessor: Lessor,
-    /// The settings for connections to the client port of a leader of an older release.
-    pub(crate) access: Options,
-    pub(crate) logins: Arc<Logins>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) checks: Arc<Checks>,
 }
 
 impl Backend {
@@ -282,4 +271,9 @@ pub(crate) fn timed_out() -> Status {
 
 pub(crate) fn stopped() -> Status {
     Status::new(Code::Unavailable, "etcdserver: server stopped")
+}
+
+/// Returns the error for an answer of the store that does not belong to its command.
+pub(crate) fn mismatch(answer: &Answer) -> Status {
+    Status::internal(format!("unexpected response from the store: {answer:?}"))
 }

@@ -10,8 +10,9 @@ use kontiki::{Builder, Node, StartError};
 use tokio::time::{Instant, sleep};
 
 use super::backend::Backend;
+use super::data_dir::log_dir;
 use crate::config::{ClusterState, HttpUrl, ServeConfig, UrlList};
-use crate::server::{ServeError, log_dir};
+use crate::server::ServeError;
 
 /// The maximum time for the members of an existing cluster to answer and to learn about this node.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,6 +9,7 @@
 //! proposes one before it serves clients.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -17,13 +18,12 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use super::backend::{Backend, stopped};
+use super::backend::{Backend, mismatch, stopped};
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use crate::proto::kontiki::command::Action;
 use crate::proto::kontiki::{HashCheck, HashReport};
 use crate::server::ServeError;
-use crate::server::api::kv::mismatch;
 use crate::store::{Answer, Caller, Response, StateView, StoreError};
 
 /// The member id in an alarm if the corrupt member cannot be determined, as in etcd.
@@ -88,26 +88,26 @@ impl Checks {
 }
 
 /// Reports the hash of this node for each check, and proposes checks while this node is the leader.
-pub(crate) async fn run(backend: Backend) {
-    let checks = backend.config.corruption_checks;
+pub(crate) async fn run(backend: Backend, checks: Arc<Checks>) {
+    let config = backend.config.corruption_checks;
     let mut checked = backend.reader.compacted();
     let is_compacted = || {
         let compacted = backend.reader.compacted();
         std::mem::replace(&mut checked, compacted) != compacted
     };
     tokio::join!(
-        report(&backend),
-        check_every(&backend, checks.every, || true),
-        check_every(&backend, checks.after_compaction, is_compacted),
+        report(&backend, &checks),
+        check_every(&backend, &checks, config.every, || true),
+        check_every(&backend, &checks, config.after_compaction, is_compacted),
     );
 }
 
 /// Hashes each state that is due, and reports the hash. If a new check begins in the meantime, the
 /// ones before it are skipped.
-async fn report(backend: &Backend) {
-    let mut due = backend.checks.due.subscribe();
+async fn report(backend: &Backend, checks: &Checks) {
+    let mut due = checks.due.subscribe();
     while due.wait_for(Option::is_some).await.is_ok() {
-        let Some(view) = backend.checks.due.send_replace(None) else { continue };
+        let Some(view) = checks.due.send_replace(None) else { continue };
         let check = view.applied().0;
         let hash = match hash(view).await {
             Ok(hash) => hash,
@@ -118,7 +118,7 @@ async fn report(backend: &Backend) {
         };
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let report = HashReport { check, member: backend.id.get(), hash, version };
-        backend.checks.record(&report);
+        checks.record(&report);
         if let Err(status) = backend.propose(&Caller::Node, Action::HashReport(report)).await {
             tracing::warn!(check, %status, "cannot report the hash of this member");
         }
@@ -143,6 +143,7 @@ async fn hash(view: StateView) -> Result<u32, StoreError> {
 /// Compares the members every `interval` if this node is the leader and `is_due` returns true.
 async fn check_every(
     backend: &Backend,
+    checks: &Checks,
     interval: Option<Duration>,
     mut is_due: impl FnMut() -> bool,
 ) {
@@ -152,7 +153,7 @@ async fn check_every(
         if !backend.node.leadership().current().is_leader() || !is_due() {
             continue;
         }
-        match compare(backend, |_, _| false).await {
+        match compare(backend, checks, |_, _| false).await {
             Ok(corrupt) => {
                 let must_leave = corrupt.contains(&backend.id.get());
                 raise_alarms(backend, corrupt).await;
@@ -185,7 +186,7 @@ async fn raise_alarms(backend: &Backend, corrupt: BTreeSet<u64>) {
 ///
 /// # Errors
 /// Fails if the data of this node differs.
-pub(crate) async fn check_at_start(backend: &Backend) -> Result<(), ServeError> {
+pub(crate) async fn check_at_start(backend: &Backend, checks: &Checks) -> Result<(), ServeError> {
     if !backend.config.corruption_checks.at_start {
         return Ok(());
     }
@@ -194,7 +195,7 @@ pub(crate) async fn check_at_start(backend: &Backend) -> Result<(), ServeError> 
     let is_enough = |reports: &Reports, voters: &BTreeSet<u64>| {
         is_majority(reports.keys(), voters) && corrupt_members(reports, voters).is_empty()
     };
-    match compare(backend, is_enough).await {
+    match compare(backend, checks, is_enough).await {
         Ok(corrupt) if corrupt.contains(&backend.id.get()) => Err(ServeError::Corrupt),
         Ok(corrupt) if corrupt.contains(&UNKNOWN_MEMBER) => Err(ServeError::Diverged),
         Ok(_) => Ok(()),
@@ -209,6 +210,7 @@ pub(crate) async fn check_at_start(backend: &Backend) -> Result<(), ServeError> 
 /// members whose data is corrupt.
 async fn compare(
     backend: &Backend,
+    checks: &Checks,
     is_enough: impl Fn(&Reports, &BTreeSet<u64>) -> bool,
 ) -> Result<BTreeSet<u64>, Status> {
     let began = Instant::now();
@@ -225,7 +227,7 @@ async fn compare(
         has_own(reports) && (ids.all(|id| reports.contains_key(&id)) || is_enough(reports, &voters))
     };
     // Members skip this check if another node has proposed a later one, which is as good.
-    let mut checks = backend.checks.reports.subscribe();
+    let mut checks = checks.reports.subscribe();
     let own_report = checks.wait_for(|checks| checks.range(check..).any(|(_, it)| has_own(it)));
     own_report.await.map_err(|_| stopped())?;
     // The other members need about as long as this one.

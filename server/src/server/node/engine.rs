@@ -4,8 +4,8 @@ use kontiki::Builder;
 
 use super::backend;
 use super::bootstrap::Origin;
+use super::data_dir::log_dir;
 use crate::config::ServeConfig;
-use crate::server::log_dir;
 
 /// The size of a log segment. Smaller segments are deleted sooner after a snapshot.
 const SEGMENT_BYTES: u64 = 64 << 20;

@@ -2,15 +2,12 @@
 //!
 //! ```text
 //!   leadership ─▶ read (own term applied) ─▶ LeaseTimers ─▶ revocations, checkpoints ─▶ log
-//!   keep-alive ─▶ renewals ─▶ forward to the leader ─▶ read (leadership confirmed) ─▶ renew
+//!   keep-alive on any node ─▶ the leader ─▶ read (leadership confirmed) ─▶ renew
 //!   Machine ─▶ Lessor::on_applied: leases changed by the log
 //! ```
 //! A deposed leader cannot renew a lease, because its read fails. Its revocations and checkpoints
 //! carry its term, and have no effect if they are appended in a later one.
 
-mod client_port;
-mod forward;
-mod renewals;
 mod timers;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use kontiki::status::LeadershipWatch;
 use kontiki::{Consistency, Term};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 
@@ -26,11 +23,8 @@ use super::backend::{Backend, RETRY_PAUSE};
 use crate::proto::kontiki::command::Action;
 use crate::proto::kontiki::{LeaseCheckpoint, LeaseRevoke};
 use crate::store::{Caller, StoreReader, encode};
-use client_port::LeaderClient;
-pub(crate) use forward::LeaseQuery;
-pub(crate) use renewals::PendingQuery;
-use renewals::{BATCH_MAX, LeaseRequest};
 use timers::LeaseTimers;
+pub(crate) use timers::Renewal;
 
 /// The maximum number of concurrent revocations.
 const REVOKES_MAX: usize = 64;
@@ -49,17 +43,8 @@ struct Shared {
     timers: Mutex<Option<LeaseTimers>>,
     /// The next expiry or checkpoint may be earlier than before.
     changed: Notify,
-    renewals: mpsc::Sender<LeaseRequest>,
-    times: mpsc::Sender<LeaseRequest>,
-    leader: LeaderClient,
     /// The interval between checkpoints of a lease.
     interval: Duration,
-}
-
-/// The queued queries of clients, for [`Lessor::run`].
-pub(crate) struct LeaseRequests {
-    renewals: mpsc::Receiver<LeaseRequest>,
-    times: mpsc::Receiver<LeaseRequest>,
 }
 
 /// The result of a write to the log.
@@ -71,12 +56,13 @@ enum WriteOutcome {
 impl Lessor {
     /// Creates a lessor for the store behind `reader`. The remaining time of a lease is written to
     /// the log every `interval`.
-    pub fn new(reader: StoreReader, interval: Duration) -> (Self, LeaseRequests) {
-        let (renewals, queued_renewals) = mpsc::channel(BATCH_MAX);
-        let (times, queued_times) = mpsc::channel(BATCH_MAX);
-        let (timers, changed, leader) = (Mutex::default(), Notify::new(), LeaderClient::default());
-        let shared = Shared { reader, timers, changed, renewals, times, leader, interval };
-        (Self(Arc::new(shared)), LeaseRequests { renewals: queued_renewals, times: queued_times })
+    pub fn new(reader: StoreReader, interval: Duration) -> Self {
+        Self(Arc::new(Shared {
+            reader,
+            timers: Mutex::default(),
+            changed: Notify::new(),
+            interval,
+        }))
     }
 
     /// Updates the leases changed by applied entries. Must be called in log order.
@@ -98,14 +84,31 @@ impl Lessor {
         Some(ids.iter().map(|id| timers.remaining(*id, now)).collect())
     }
 
+    /// Renews leases. Returns `None` if this node is not the leader.
+    pub async fn renew(&self, backend: &Backend, ids: &[i64]) -> Option<Vec<Renewal>> {
+        let term = self.timers().as_ref()?.term();
+        // The read confirms leadership with a new round of messages, so any later leader is elected
+        // after this point.
+        backend.node.read(Consistency::Linearizable).await.ok()?;
+        if !leads_in(backend, term) {
+            return None;
+        }
+        let renewals = {
+            let mut timers = self.timers();
+            let timers = timers.as_mut().filter(|timers| timers.term() == term)?;
+            let now = Instant::now();
+            ids.iter().map(|id| timers.renew(*id, now)).collect::<Vec<_>>()
+        };
+        if renewals.contains(&Renewal::Retry) {
+            self.0.changed.notify_one();
+        }
+        Some(renewals)
+    }
+
     /// Runs the lessor until the node stops.
-    pub async fn run(backend: Backend, requests: LeaseRequests) {
-        let lessor = &backend.lessor;
+    pub async fn run(self, backend: Backend) {
         tokio::select! {
-            () = backend.serve_queries(LeaseQuery::Renew, requests.renewals) => {}
-            () = backend.serve_queries(LeaseQuery::Times, requests.times) => {}
-            () = backend.answer_queries() => {}
-            () = lessor.lead(&backend) => {}
+            () = self.lead(&backend) => {}
             _ = backend.node.stopped() => {}
         }
     }
@@ -133,7 +136,7 @@ impl Lessor {
         term: Term,
         leadership: &mut LeadershipWatch,
     ) -> Option<()> {
-        let leads = || backend.leads_in(term);
+        let leads = || leads_in(backend, term);
         // Until an entry of this term is applied, the store may lack committed entries.
         while let Err(error) = backend.node.read(Consistency::Linearizable).await {
             if !leads() {
@@ -226,13 +229,11 @@ impl Lessor {
     }
 }
 
-impl Backend {
-    /// Returns true if this node believes that it is the leader in `term`. After a linearizable
-    /// read, this confirms that it was the leader when the read started.
-    fn leads_in(&self, term: Term) -> bool {
-        let seen = self.node.leadership().current();
-        seen.is_leader() && seen.term == term
-    }
+/// Returns true if this node believes that it is the leader in `term`. After a linearizable read,
+/// this confirms that it was the leader when the read started.
+fn leads_in(backend: &Backend, term: Term) -> bool {
+    let seen = backend.node.leadership().current();
+    seen.is_leader() && seen.term == term
 }
 
 async fn write_revoke(backend: Backend, revoke: LeaseRevoke) -> WriteOutcome {

@@ -16,6 +16,7 @@ use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kontiki::machine::Opened;
@@ -25,9 +26,14 @@ use tokio::sync::oneshot;
 
 use super::backend::Backend;
 use super::bootstrap;
+use super::corruption::Checks;
+use super::data_dir::{log_dir, rebuild_marker, store_dir};
 use crate::config::{ServeConfig, UrlList};
-use crate::server::{ServeError, log_dir};
+use crate::server::ServeError;
 use crate::store::{self, At, Options, Store, StoreError, StoreReader};
+
+/// The message of refusals, of the status and of health checks.
+pub(crate) const REBUILDING: &str = "this member is rebuilding its store; use another one";
 
 /// The time in which the readers of a failed store are dropped.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -109,23 +115,25 @@ pub(crate) fn open(
     }
     let create = || Store::open(path, &Options::default());
     let (store, reader) = found.map_or_else(create, Ok).map_err(refuse)?;
-    let is_rebuilding = marker(path).try_exists().at(path).map_err(refuse)?;
+    let is_rebuilding = rebuild_marker(path).try_exists().at(path).map_err(refuse)?;
     Ok(Storage { opened, store, reader, is_rebuilding })
 }
 
-/// Ends the rebuild of the store in `path`, if there is one, once it has every acknowledged write.
-pub(crate) async fn complete(backend: Backend, path: PathBuf) {
-    if !backend.checks.is_rebuilding() {
+/// Ends the rebuild of the store, if there is one, once it has every acknowledged write.
+pub(crate) async fn complete(backend: Backend, checks: Arc<Checks>) {
+    if !checks.is_rebuilding() {
         return;
     }
     while backend.linearizable().await.is_err() {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     let reader = backend.reader.clone();
-    let end = move || reader.flush().and_then(|()| fs::remove_file(marker(&path)).at(&path));
+    let path = store_dir(&backend.config);
+    let end =
+        move || reader.flush().and_then(|()| fs::remove_file(rebuild_marker(&path)).at(&path));
     match tokio::task::spawn_blocking(end).await {
         Ok(Ok(())) => {
-            backend.checks.on_rebuilt();
+            checks.on_rebuilt();
             tracing::info!("rebuilt the store");
         }
         // The node is stopping.
@@ -137,7 +145,7 @@ pub(crate) async fn complete(backend: Backend, path: PathBuf) {
 /// Returns the peer URLs of the members from which the store in `path` is being rebuilt, if it is.
 pub(crate) fn sources(path: &Path) -> Vec<String> {
     // Without the list, the node still accepts the members that its log or its settings name.
-    let text = fs::read_to_string(marker(path)).unwrap_or_default();
+    let text = fs::read_to_string(rebuild_marker(path)).unwrap_or_default();
     let lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
     lines.filter(|line| line.parse::<UrlList>().is_ok()).map(str::to_owned).collect()
 }
@@ -155,11 +163,6 @@ async fn wait_for_a_source(config: &ServeConfig, path: &Path) {
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-}
-
-/// Returns true if there is a store in `path`, or one is being rebuilt.
-pub(crate) fn has_store(path: &Path) -> bool {
-    path.exists() || marker(path).exists()
 }
 
 /// Returns true if no other member is bound to have the data. A log that is being repaired may have
@@ -185,7 +188,7 @@ fn is_closed_in_time(path: &Path) -> bool {
 /// was complete.
 fn set_aside(path: &Path, opened: &Opened) -> Result<PathBuf, StoreError> {
     let aside = path.with_extension("damaged");
-    let is_incomplete = marker(path).exists() && aside.exists();
+    let is_incomplete = rebuild_marker(path).exists() && aside.exists();
     begin(path, opened)?;
     if is_incomplete {
         store::remove(path)?;
@@ -205,7 +208,7 @@ fn remove_old_logs(log: &Path) -> Result<(), StoreError> {
 
 /// Records durably that the store is being rebuilt, and from which members.
 fn begin(path: &Path, opened: &Opened) -> Result<(), StoreError> {
-    let (marker, recovered) = (marker(path), opened.recovered());
+    let (marker, recovered) = (rebuild_marker(path), opened.recovered());
     if recovered.repair_target.is_some() && marker.exists() {
         return Ok(());
     }
@@ -215,8 +218,4 @@ fn begin(path: &Path, opened: &Opened) -> Result<(), StoreError> {
     let mut file = File::create(&marker).at(&marker)?;
     file.write_all(lines.as_bytes()).and_then(|()| file.sync_all()).at(&marker)?;
     store::sync_parent(&marker)
-}
-
-fn marker(path: &Path) -> PathBuf {
-    path.with_extension("rebuilding")
 }

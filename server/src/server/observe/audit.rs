@@ -3,7 +3,7 @@
 //! ```text
 //!   call layer ── begin ─▶ Entry, an extension of the request ── end ─▶ line ─▶ AuditFile
 //!                            ▲
-//!   Backend::caller ─────────┘ the user, and the request without values and passwords
+//!   Api::caller ─────────────┘ the user, and the request without values and passwords
 //! ```
 //! A service can ask for its caller only with a request that is [`Audited`], so no method is
 //! forgotten. Requests that the server makes of its own services have no entry: only those of

@@ -12,23 +12,21 @@
 mod calls;
 mod engine;
 mod process;
-mod sampled;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kontiki::NodeId;
+use kontiki::machine::Handle;
 use prometheus::core::Collector;
-use prometheus::{Encoder, IntCounter, IntGauge, Registry, TextEncoder};
+use prometheus::proto::MetricFamily;
+use prometheus::{IntCounter, IntGauge, Registry};
 use tonic::Status;
 
 pub(crate) use calls::{Call, Calls, Frames, code_name};
 
 use crate::config::MetricsDetail;
-use crate::server::node::backend::Backend;
-use crate::store::StoreReader;
-
-/// The content type of the page.
-pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+use crate::store::{Response, StoreReader};
 
 /// The minimum duration of a slow linearizable read. etcd counts retried reads instead.
 const SLOW_READ_MIN: Duration = Duration::from_millis(500);
@@ -125,16 +123,12 @@ impl Metrics {
         if is_healthy { self.healthy.inc() } else { self.unhealthy.inc() }
     }
 
-    /// Returns the page with all metrics.
-    pub(crate) fn page(&self, backend: &Backend) -> Result<Vec<u8>, prometheus::Error> {
+    /// Returns the counted metrics, and the current ones of the engine and of the process.
+    pub(crate) fn families(&self, id: NodeId, node: &Handle<Response>) -> Vec<MetricFamily> {
         let mut families = self.registry.gather();
-        families.extend(engine::families(backend));
-        families.extend(sampled::families(backend));
+        families.extend(engine::families(id, node));
         families.extend(process::families());
-        families.sort_by(|a, b| a.name().cmp(b.name()));
-        let mut page = Vec::new();
-        TextEncoder::new().encode(&families, &mut page)?;
-        Ok(page)
+        families
     }
 }
 

@@ -4,6 +4,7 @@
 //! ```text
 //!   HTTP/2, application/grpc ───────────────▶ services
 //!   /v3/…, /v3beta/… ─▶ gateway ────────────▶ services
+//!   /ui, /ui/… ─▶ ui
 //!   /metrics, /health, /livez, /readyz, /version ─▶ pages, also available on --listen-metrics-urls
 //! ```
 
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use tokio::time::{Sleep, sleep};
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -23,14 +24,14 @@ use tower::{Layer, Service};
 use super::call_layer::CountedBody;
 use super::cors::{Access, Allowed, Denied};
 use super::gateway::{self, Gateway};
-use super::health;
 use super::page::{self, JSON, page};
+use super::{health, metrics_page, ui};
+use crate::server::api::Api;
 use crate::server::api::maintenance::{API_VERSION, CLUSTER_VERSION};
 use crate::server::net::client::CertificateName;
+use crate::server::net::framing::is_grpc;
 use crate::server::net::listener::Traffic;
-use crate::server::node::backend::Backend;
 use crate::server::observe::audit::AuditLog;
-use crate::server::observe::metrics;
 
 /// Handles plain HTTP requests.
 #[derive(Clone)]
@@ -38,16 +39,16 @@ pub(crate) struct Front(Arc<Shared>);
 
 struct Shared {
     access: Access,
-    backend: Backend,
+    api: Api,
     gateway: Gateway,
     audit: Option<AuditLog>,
 }
 
 impl Front {
-    pub(crate) fn new(backend: Backend, audit: Option<AuditLog>) -> Self {
-        let gateway = Gateway::new(backend.message_bytes_max());
-        let access = Access::new(&backend.config);
-        Self(Arc::new(Shared { access, backend, gateway, audit }))
+    pub(crate) fn new(api: Api, audit: Option<AuditLog>) -> Self {
+        let gateway = Gateway::new(api.message_bytes_max());
+        let access = Access::new(&api.config);
+        Self(Arc::new(Shared { access, api, gateway, audit }))
     }
 
     /// Responds to a request for a page. Other paths get an error.
@@ -104,13 +105,6 @@ where
         let (front, services) = (self.front.clone(), self.inner.clone());
         ResponseFuture::Http(Box::pin(async move { front.0.answer(request, services).await }))
     }
-}
-
-/// Returns true for gRPC requests. Like etcd, the server accepts gRPC only over HTTP/2.
-pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
-    let kind = request.headers().get(header::CONTENT_TYPE);
-    request.version() == Version::HTTP_2
-        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// Returns the response to a request that the port of its connection does not serve.
@@ -173,6 +167,8 @@ impl Shared {
             Response::default()
         } else if Gateway::has(request.uri().path()) {
             self.gateway.answer(request, services).await
+        } else if ui::has(request.uri().path()) {
+            ui::answer(&self.api, request).await
         } else {
             self.page(request.method(), request.uri()).await
         };
@@ -184,7 +180,7 @@ impl Shared {
     fn check<T>(&self, request: &Request<T>) -> Result<Allowed, Denied> {
         let ignores_certificate = Gateway::has(request.uri().path())
             && request.extensions().get::<CertificateName>().is_some()
-            && self.backend.reader.auth().is_enabled();
+            && self.api.reader.auth().is_enabled();
         let checked = match self.access.check(request) {
             Ok(_) if ignores_certificate => Err(Denied::Certificate),
             checked => checked,
@@ -197,7 +193,7 @@ impl Shared {
     }
 
     async fn page(&self, method: &Method, uri: &http::Uri) -> Response<Body> {
-        let (backend, query) = (&self.backend, uri.query().unwrap_or_default());
+        let (api, query) = (&self.api, uri.query().unwrap_or_default());
         let path = uri.path();
         if path == "/v3" {
             return moved("/v3/");
@@ -210,14 +206,11 @@ impl Shared {
             return page::method_not_allowed();
         }
         match path {
-            "/metrics" => match backend.metrics.page(backend) {
-                Ok(text) => page(metrics::CONTENT_TYPE, text),
-                Err(error) => page::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
-            },
+            "/metrics" => metrics_page::answer(api),
             "/version" => page(JSON, version()),
-            "/health" => health::health(backend, query).await,
+            "/health" => health::health(api, query).await,
             path => match checks(path) {
-                Some(checks) => health::run_checks(backend, checks, query).await,
+                Some(checks) => health::run_checks(api, checks, query).await,
                 None => page::not_found(),
             },
         }
@@ -259,23 +252,9 @@ fn moved(to: &'static str) -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use http::Version;
 
-    #[test]
-    fn grpc_needs_http_2_and_its_content_type() {
-        let request = |version, kind: &str| {
-            let request = Request::post("/etcdserverpb.KV/Range").version(version);
-            request.header("content-type", kind).body(()).expect("a request")
-        };
-        for (version, kind, expected) in [
-            (Version::HTTP_2, "application/grpc", true),
-            (Version::HTTP_2, "application/grpc+proto", true),
-            (Version::HTTP_2, "application/json", false),
-            (Version::HTTP_11, "application/grpc", false),
-        ] {
-            assert_eq!(is_grpc(&request(version, kind)), expected, "{version:?} {kind}");
-        }
-    }
+    use super::*;
 
     #[test]
     fn ports_may_serve_only_grpc_or_only_http() {

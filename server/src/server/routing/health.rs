@@ -18,11 +18,11 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::page::{self, TEXT, page};
-use super::rebuild_gate::REBUILDING;
 use crate::proto::etcdserverpb::kv_server::Kv;
 use crate::proto::etcdserverpb::{AlarmType, RangeRequest};
-use crate::server::api::auth;
-use crate::server::node::backend::{Backend, timed_out};
+use crate::server::api::{Api, auth};
+use crate::server::node::backend::timed_out;
+use crate::server::node::rebuild::REBUILDING;
 use crate::store::Caller;
 
 /// The body of `/health`.
@@ -57,22 +57,22 @@ impl Check {
         }
     }
 
-    async fn run(self, backend: &Backend) -> Result<(), String> {
+    async fn run(self, api: &Api) -> Result<(), String> {
         let done = match self {
-            Self::DataCorruption if backend.checks.is_rebuilding() => {
+            Self::DataCorruption if api.checks.is_rebuilding() => {
                 return Err(REBUILDING.to_owned());
             }
             Self::DataCorruption => {
                 let corrupt = AlarmType::Corrupt.as_str_name();
-                return match alarms(backend).contains(&corrupt) {
+                return match alarms(api).contains(&corrupt) {
                     true => Err(format!("alarm activated: {corrupt}")),
                     false => Ok(()),
                 };
             }
-            Self::SerializableRead => read(backend, true).await,
-            Self::LinearizableRead => read(backend, false).await,
+            Self::SerializableRead => read(api, true).await,
+            Self::LinearizableRead => read(api, false).await,
             Self::NonLearner => {
-                return match backend.node.status().members.membership.is_learner(backend.id) {
+                return match api.node.status().members.membership.is_learner(api.id) {
                     true => Err("not supported for learner".to_owned()),
                     false => Ok(()),
                 };
@@ -84,9 +84,9 @@ impl Check {
 
 /// Responds to `/health`. Checks the alarms, then the leader, then a read. With
 /// `serializable=true`, checks only the local node. `exclude=NOSPACE` ignores that alarm.
-pub(crate) async fn health(backend: &Backend, query: &str) -> Response<Body> {
-    let problem = find_problem(backend, query).await;
-    backend.metrics.on_health_check(problem.is_none());
+pub(crate) async fn health(api: &Api, query: &str) -> Response<Body> {
+    let problem = find_problem(api, query).await;
+    api.metrics.on_health_check(problem.is_none());
     let health = if problem.is_none() { "true" } else { "false" };
     let status = Health { health, reason: problem.unwrap_or_default() };
     let text = serde_json::to_string(&status).unwrap_or_default();
@@ -96,25 +96,25 @@ pub(crate) async fn health(backend: &Backend, query: &str) -> Response<Body> {
     }
 }
 
-async fn find_problem(backend: &Backend, query: &str) -> Option<String> {
+async fn find_problem(api: &Api, query: &str) -> Option<String> {
     let error = |status: Status| format!("RANGE ERROR:{}", status.message());
-    if backend.checks.is_rebuilding() {
+    if api.checks.is_rebuilding() {
         return Some(error(Status::unavailable(REBUILDING)));
     }
     let excluded: Vec<&str> = values(query, "exclude").collect();
-    if let Some(alarm) = alarms(backend).into_iter().find(|alarm| !excluded.contains(alarm)) {
+    if let Some(alarm) = alarms(api).into_iter().find(|alarm| !excluded.contains(alarm)) {
         return Some(format!("ALARM {alarm}"));
     }
     let is_serializable = values(query, "serializable").any(|value| value == "true");
-    if !is_serializable && backend.node.leadership().current().leader.is_none() {
+    if !is_serializable && api.node.leadership().current().leader.is_none() {
         return Some("RAFT NO LEADER".to_owned());
     }
-    read(backend, is_serializable).await.err().map(error)
+    read(api, is_serializable).await.err().map(error)
 }
 
 /// Runs checks, and responds with `ok` or the failed checks. `verbose` reports all checks, and
 /// `exclude=NAME` skips one.
-pub(crate) async fn run_checks(backend: &Backend, checks: &[Check], query: &str) -> Response<Body> {
+pub(crate) async fn run_checks(api: &Api, checks: &[Check], query: &str) -> Response<Body> {
     let excluded: Vec<&str> = values(query, "exclude").collect();
     let (mut report, mut is_healthy) = (String::new(), true);
     for check in checks {
@@ -122,7 +122,7 @@ pub(crate) async fn run_checks(backend: &Backend, checks: &[Check], query: &str)
         let line = if excluded.contains(&name) {
             format!("[+]{name} excluded: ok")
         } else {
-            match check.run(backend).await {
+            match check.run(api).await {
                 Ok(()) => format!("[+]{name} ok"),
                 Err(reason) => {
                     is_healthy = false;
@@ -151,16 +151,16 @@ fn values<'a>(query: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
 
 /// Returns the names of the active alarms from the local store, because the check must work without
 /// the other nodes.
-fn alarms(backend: &Backend) -> Vec<&'static str> {
-    backend.reader.alarms().iter().map(|alarm| alarm.alarm().as_str_name()).collect()
+fn alarms(api: &Api) -> Vec<&'static str> {
+    api.reader.alarms().iter().map(|alarm| alarm.alarm().as_str_name()).collect()
 }
 
 /// Reads a single key, which need not exist.
-async fn read(backend: &Backend, serializable: bool) -> Result<(), Status> {
+async fn read(api: &Api, serializable: bool) -> Result<(), Status> {
     let key = Bytes::from_static(b"\0");
     let range = RangeRequest { key, limit: 1, keys_only: true, serializable, ..Default::default() };
-    let answer = backend.range(auth::request(&Caller::Node, range));
-    timeout_at(backend.deadline(), answer).await.map_err(|_| timed_out())?.map(drop)
+    let answer = api.range(auth::request(&Caller::Node, range));
+    timeout_at(api.deadline(), answer).await.map_err(|_| timed_out())?.map(drop)
 }
 
 #[cfg(test)]

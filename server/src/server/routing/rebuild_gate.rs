@@ -12,9 +12,7 @@ use tonic::body::Body;
 use tower::Service;
 
 use crate::server::node::corruption::Checks;
-
-/// The message of refusals, of the status and of health checks.
-pub(crate) const REBUILDING: &str = "this member is rebuilding its store; use another one";
+use crate::server::node::rebuild::REBUILDING;
 
 /// The calls with which operators follow the rebuild. They return no keys, leases or users.
 const ALLOWED: [&str; 2] = ["/etcdserverpb.Maintenance/Status", "/kontiki.Admin/Inspect"];

@@ -17,7 +17,7 @@ use crate::config::ServeConfig;
 use crate::proto::kontiki::AuthChange;
 use crate::proto::kontiki::auth_change::Change;
 use crate::proto::kontiki::command::Action;
-use crate::server::node::backend::Backend;
+use crate::server::api::Api;
 use crate::store::{Auth, AuthError, Caller, User, UserId};
 
 /// The length of the secret that signs tokens.
@@ -107,7 +107,7 @@ impl Remembered {
     }
 }
 
-impl Backend {
+impl Api {
     /// Returns a token for a user with this password.
     pub(super) async fn log_in(&self, name: &str, password: String) -> Result<String, Status> {
         self.linearizable().await?;

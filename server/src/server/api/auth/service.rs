@@ -21,12 +21,12 @@ use crate::proto::etcdserverpb::{
 use crate::proto::kontiki::AuthChange;
 use crate::proto::kontiki::auth_change::Change;
 use crate::proto::kontiki::command::Action;
-use crate::server::api::kv::mismatch;
-use crate::server::node::backend::Backend;
+use crate::server::api::Api;
+use crate::server::node::backend::mismatch;
 use crate::server::observe::audit::Audited;
 use crate::store::{Answer, AuthError, Caller};
 
-impl Auth for Backend {
+impl Auth for Api {
     async fn auth_enable(
         &self,
         request: Request<AuthEnableRequest>,
@@ -211,7 +211,7 @@ impl Auth for Backend {
     }
 }
 
-impl Backend {
+impl Api {
     /// Performs a request that only changes the replicated state.
     pub(crate) async fn perform<T: Audited>(
         &self,

@@ -22,7 +22,7 @@ use crate::store::{Lease, Leases};
 
 /// The result of a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Renewal {
+pub(crate) enum Renewal {
     /// The lease was renewed for this many seconds.
     Renewed(i64),
     /// The lease does not exist.

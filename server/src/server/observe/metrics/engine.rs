@@ -2,9 +2,11 @@
 
 use prometheus::proto::{LabelPair, MetricFamily, MetricType};
 
+use kontiki::NodeId;
+use kontiki::machine::Handle;
 use kontiki::metrics::family::{gauge, gauged, pair};
 
-use crate::server::node::backend::Backend;
+use crate::store::Response;
 
 /// The engine's names of metrics without labels, and etcd's.
 const OF_NODE: [(&str, &str); 7] = [
@@ -26,9 +28,9 @@ const OF_PEERS: [(&str, &str, &str); 4] = [
 ];
 
 /// Returns the metrics of the engine that etcd has too.
-pub(super) fn families(backend: &Backend) -> Vec<MetricFamily> {
-    let own = backend.id.to_string();
-    let families = kontiki::metrics::families(&backend.node).into_iter();
+pub(super) fn families(id: NodeId, node: &Handle<Response>) -> Vec<MetricFamily> {
+    let own = id.to_string();
+    let families = kontiki::metrics::families(node).into_iter();
     families.flat_map(|family| translated(family, &own)).collect()
 }
 

@@ -6,15 +6,16 @@
 
 use std::time::Duration;
 
-use kontiki::Consistency;
+use kontiki_client::Options;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
+use super::client_port::LeaderClient;
 use super::forward::ForwardError;
-use super::timers::Renewal;
-use super::{Backend, LeaseQuery};
+use super::{Api, LeaseQuery};
 use crate::server::node::backend::{no_leader, request_timeout, stopped, timed_out};
+use crate::server::node::lessor::Renewal;
 
 /// The maximum number of queued queries of a kind, and of new ones in a batch.
 pub(super) const BATCH_MAX: usize = 4096;
@@ -28,8 +29,32 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// The number for a renewal that must be retried.
 const RETRY: i64 = -1;
 
+/// The ways from this node to the lessor of the leader.
+pub(crate) struct LeaseQueries {
+    renewals: mpsc::Sender<LeaseRequest>,
+    times: mpsc::Sender<LeaseRequest>,
+    pub(super) leader: LeaderClient,
+    /// The settings for connections to the client port of a leader of an older release.
+    pub(super) access: Options,
+}
+
+/// The queued queries of clients, for [`Api::serve_leases`].
+pub(crate) struct LeaseRequests {
+    renewals: mpsc::Receiver<LeaseRequest>,
+    times: mpsc::Receiver<LeaseRequest>,
+}
+
+impl LeaseQueries {
+    pub(crate) fn new(access: Options) -> (Self, LeaseRequests) {
+        let (renewals, queued_renewals) = mpsc::channel(BATCH_MAX);
+        let (times, queued_times) = mpsc::channel(BATCH_MAX);
+        let queries = Self { renewals, times, leader: LeaderClient::default(), access };
+        (queries, LeaseRequests { renewals: queued_renewals, times: queued_times })
+    }
+}
+
 /// A query about one lease.
-pub(super) struct LeaseRequest {
+struct LeaseRequest {
     id: i64,
     /// The time at which the request times out.
     deadline: Instant,
@@ -42,13 +67,13 @@ pub(crate) struct PendingQuery {
     answer: oneshot::Receiver<i64>,
 }
 
-impl Backend {
+impl Api {
     /// Starts to renew a lease. Waits only while the queue is full.
     pub(crate) async fn renew(&self, id: i64) -> Result<PendingQuery, Status> {
         let ttl = self.reader.lease(id).map(|lease| lease.ttl);
         let config = &self.config;
         let time_max = renewal_time_max(ttl, config.election_timeout, request_timeout(config));
-        self.begin_query(&self.lessor.0.renewals, id, Instant::now() + time_max).await
+        self.begin_query(&self.lease_queries.renewals, id, Instant::now() + time_max).await
     }
 
     /// Waits for the number of a query; see [`LeaseQuery`].
@@ -65,7 +90,7 @@ impl Backend {
     pub(crate) async fn lease_time(&self, id: i64) -> Result<Option<i64>, Status> {
         let deadline = self.deadline();
         self.linearizable().await?;
-        let query = self.begin_query(&self.lessor.0.times, id, deadline).await?;
+        let query = self.begin_query(&self.lease_queries.times, id, deadline).await?;
         Ok(Some(self.answered(query).await?).filter(|time| *time >= 0))
     }
 
@@ -91,7 +116,7 @@ impl Backend {
 
     /// Renews leases on this node. Returns `None` if this node is not the leader.
     pub(crate) async fn renew_here(&self, ids: &[i64]) -> Option<Vec<i64>> {
-        let renewals = self.renew_as_leader(ids).await?;
+        let renewals = self.lessor.renew(self, ids).await?;
         let ttl = |renewal: Renewal| match renewal {
             Renewal::Renewed(ttl) => ttl,
             Renewal::NotFound => 0,
@@ -100,32 +125,19 @@ impl Backend {
         Some(renewals.into_iter().map(ttl).collect())
     }
 
-    async fn renew_as_leader(&self, ids: &[i64]) -> Option<Vec<Renewal>> {
-        let term = self.lessor.timers().as_ref()?.term();
-        // The read confirms leadership with a new round of messages, so any later leader is elected
-        // after this point.
-        self.node.read(Consistency::Linearizable).await.ok()?;
-        if !self.leads_in(term) {
-            return None;
+    /// Sends the queries of clients to the leader, and answers those of members, until the node
+    /// stops.
+    pub(crate) async fn serve_leases(self, requests: LeaseRequests) {
+        tokio::select! {
+            () = self.serve_queries(LeaseQuery::Renew, requests.renewals) => {}
+            () = self.serve_queries(LeaseQuery::Times, requests.times) => {}
+            () = self.answer_queries() => {}
+            _ = self.node.stopped() => {}
         }
-        let renewals = {
-            let mut timers = self.lessor.timers();
-            let timers = timers.as_mut().filter(|timers| timers.term() == term)?;
-            let now = std::time::Instant::now();
-            ids.iter().map(|id| timers.renew(*id, now)).collect::<Vec<_>>()
-        };
-        if renewals.contains(&Renewal::Retry) {
-            self.lessor.0.changed.notify_one();
-        }
-        Some(renewals)
     }
 
     /// Sends the queued queries of one kind to the leader until the node stops.
-    pub(super) async fn serve_queries(
-        &self,
-        query: LeaseQuery,
-        mut requests: mpsc::Receiver<LeaseRequest>,
-    ) {
+    async fn serve_queries(&self, query: LeaseQuery, mut requests: mpsc::Receiver<LeaseRequest>) {
         let (mut waiting, mut batch) = (Vec::new(), Vec::new());
         let mut retry_at = Instant::now();
         let mut warn_at = Instant::now();

@@ -9,7 +9,7 @@ use kontiki::machine::AskError;
 use prost::Message;
 use tonic::Status;
 
-use super::Backend;
+use super::Api;
 use super::client_port::ClientPortError;
 use crate::server::node::refusal;
 
@@ -57,7 +57,7 @@ pub(super) enum ForwardError {
     Invalid,
 }
 
-impl Backend {
+impl Api {
     /// Returns the leader's number for each lease. This node may be the leader.
     pub(super) async fn query_leader(
         &self,
@@ -80,11 +80,11 @@ impl Backend {
 
     /// Answers the queries of members until the node stops.
     pub(super) async fn answer_queries(&self) {
-        let backend = self.clone();
+        let api = self.clone();
         let answer = move |_, question| {
-            let backend = backend.clone();
+            let api = api.clone();
             async move {
-                let answer = match backend.answer_query(question).await {
+                let answer = match api.answer_query(question).await {
                     Ok(numbers) => Answer { numbers, error: None },
                     Err(status) => {
                         Answer { numbers: Vec::new(), error: Some(status.message().to_owned()) }
@@ -112,7 +112,7 @@ mod tests {
     use kontiki::machine::QUESTION_BYTES_MAX;
 
     use super::*;
-    use crate::server::node::lessor::renewals::{BATCH_MAX, WAITING_MAX};
+    use crate::server::api::lease::renewals::{BATCH_MAX, WAITING_MAX};
 
     #[test]
     fn the_largest_batch_fits_in_a_question() {

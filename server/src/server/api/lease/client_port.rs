@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::{Backend, LeaseQuery};
+use super::{Api, LeaseQuery};
 use crate::proto::kontiki::admin_client::AdminClient;
 use crate::proto::kontiki::{LeasesRequest, LeasesResponse};
 
@@ -29,7 +29,7 @@ pub(super) struct ClientPortError {
     reason: String,
 }
 
-impl Backend {
+impl Api {
     /// Requests a number for each lease from `leader`.
     pub(super) async fn query_client_port(
         &self,
@@ -50,7 +50,7 @@ impl Backend {
         ids: &[i64],
     ) -> Result<Vec<i64>, String> {
         let reason = |status: Status| status.message().to_owned();
-        let client = self.lessor.0.leader.lock().await.take();
+        let client = self.lease_queries.leader.lock().await.take();
         let mut admin = match client.filter(|(to, _)| *to == leader) {
             Some((_, admin)) => admin,
             None => self.connect_to_client_port(leader).await?,
@@ -66,7 +66,7 @@ impl Backend {
         if !self.is_signed(&query.encode(&question, &numbers), &signature) {
             return Err("the answer is not signed by a member".to_owned());
         }
-        *self.lessor.0.leader.lock().await = Some((leader, admin));
+        *self.lease_queries.leader.lock().await = Some((leader, admin));
         Ok(numbers)
     }
 
@@ -76,7 +76,7 @@ impl Backend {
         let mut failure = "it has not published any".to_owned();
         for url in members.get(&member.get()).iter().flat_map(|member| &member.client_urls) {
             failure = match url.parse() {
-                Ok(endpoint) => match self.access.connect(&endpoint).await {
+                Ok(endpoint) => match self.lease_queries.access.connect(&endpoint).await {
                     Ok(channel) => return Ok(AdminClient::new(channel)),
                     Err(error) => format!("{url}: {error}"),
                 },

@@ -1,0 +1,92 @@
+//! Opens the log and the store, and starts the engine on them.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+
+use super::backend::Backend;
+use super::bootstrap::{Origin, alone_warning};
+use super::corruption::{self, Checks};
+use super::lessor::Lessor;
+use super::machine::Machine;
+use super::rebuild::{self, Storage};
+use super::{compactor, data_dir, engine, publish};
+use crate::config::ServeConfig;
+use crate::server::ServeError;
+use crate::server::observe::metrics::Metrics;
+use crate::server::observe::trace::TraceFile;
+use crate::store::StoreError;
+
+/// A running engine with its store. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Replica {
+    pub(crate) backend: Backend,
+    pub(crate) lessor: Lessor,
+    pub(crate) checks: Arc<Checks>,
+}
+
+impl Replica {
+    /// Starts the node. `damage` has ended its previous run, and `services` are counted in its
+    /// metrics. Returns `None` if `stop` ends while the store is being opened.
+    pub(crate) async fn start(
+        config: Arc<ServeConfig>,
+        origin: &Origin,
+        trace: Option<&TraceFile>,
+        damage: Option<StoreError>,
+        services: &[&'static str],
+        stop: Pin<&mut impl Future<Output = ()>>,
+    ) -> Result<Option<Self>, ServeError> {
+        let path = data_dir::store_dir(&config);
+        let mut builder = engine::builder(&config, origin);
+        if let Some(trace) = trace {
+            builder = builder.trace(trace.sink());
+        }
+        if config.is_restored && damage.is_none() {
+            builder = builder.restored();
+        }
+        let sources = rebuild::sources(&path);
+        if !sources.is_empty() {
+            builder = builder.join(sources);
+        }
+        let opened = builder.open().await?;
+        let (id, cluster_id) = (origin.id(), opened.cluster_id());
+        let (_running, stopped) = tokio::sync::oneshot::channel();
+        let storage = tokio::task::spawn_blocking({
+            let config = Arc::clone(&config);
+            move || rebuild::open(&config, &path, id, opened, damage, stopped)
+        });
+        let Storage { opened, store, reader, is_rebuilding } = tokio::select! {
+            // This can take long, and can be interrupted like by a crash.
+            () = stop => return Ok(None),
+            storage = storage => storage.map_err(|panic| ServeError::Serve(panic.to_string()))??,
+        };
+        data_dir::check_name(&config, id, &reader)?;
+        for repair in &opened.recovered().repairs {
+            tracing::warn!("{repair}");
+        }
+        let lessor = Lessor::new(reader.clone(), config.lease_checkpoint_interval);
+        let checks = Arc::new(Checks::new(is_rebuilding));
+        let machine = Machine { store, lessor: lessor.clone(), checks: Arc::clone(&checks) };
+        // The admin service of the peer port would bypass users and roles.
+        let node = opened.start_without_admin(machine)?;
+        if let Some(warning) = alone_warning(&config, &node.membership().current().membership) {
+            tracing::warn!("{warning}");
+        }
+        let metrics = Arc::new(Metrics::new(services, config.metrics, &reader));
+        let backend = Backend { id, cluster_id, node, reader, config, metrics };
+        Ok(Some(Self { backend, lessor, checks }))
+    }
+
+    /// Starts the tasks that no client waits for. They end when the set is dropped.
+    pub(crate) fn spawn_upkeep(&self) -> JoinSet<()> {
+        let Self { backend, checks, .. } = self;
+        let mut tasks = JoinSet::new();
+        tasks.spawn(publish::publish(backend.clone()));
+        tasks.spawn(compactor::run(backend.clone()));
+        tasks.spawn(corruption::run(backend.clone(), Arc::clone(checks)));
+        tasks.spawn(rebuild::complete(backend.clone(), Arc::clone(checks)));
+        tasks
+    }
+}
