@@ -1,17 +1,52 @@
-//! Accepts connections, and pauses after errors such as too many open files. Retrying immediately
-//! would keep a CPU core busy.
+//! Listens for connections and accepts them. Accepting pauses after errors such as too many open
+//! files, because retrying immediately would keep a CPU core busy.
 
 use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use socket2::SockRef;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Sleep, sleep};
 use tokio_stream::Stream;
 
 /// The pause after a failed accept.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The length of the queue of connections that are not accepted yet.
+const BACKLOG: u32 = 1024;
+
+/// Listens on `host:port`. The host `[::]` covers IPv4 and IPv6, whatever the default of the system
+/// is, and only IPv4 on a system without IPv6.
+///
+/// # Errors
+/// Fails if the address cannot be resolved or bound.
+pub async fn listen(address: &str) -> io::Result<TcpListener> {
+    match address.parse() {
+        Ok(SocketAddr::V6(address)) if address.ip().is_unspecified() => {
+            listen_everywhere(TcpSocket::new_v6(), address.port()).await
+        }
+        Ok(_) | Err(_) => TcpListener::bind(address).await,
+    }
+}
+
+async fn listen_everywhere(ipv6: io::Result<TcpSocket>, port: u16) -> io::Result<TcpListener> {
+    let bound = ipv6.and_then(|socket| {
+        SockRef::from(&socket).set_only_v6(false)?;
+        // As in `TcpListener::bind`. On Windows, the option would let others take the port.
+        socket.set_reuseaddr(cfg!(unix))?;
+        socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
+        socket.listen(BACKLOG)
+    });
+    match bound {
+        Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+            tracing::debug!(%error, port, "cannot listen on IPv6, using IPv4 only");
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await
+        }
+        bound => bound,
+    }
+}
 
 /// The connections to a listener, as a stream for [`serve_with_incoming`]. The stream never ends.
 /// If accepting fails, for example because too many files are open, it logs the error and retries

@@ -110,7 +110,7 @@ mod proto {
     tonic::include_proto!("kontiki.raft.v1");
 }
 
-pub use accept::Connections;
+pub use accept::{Connections, listen};
 pub use config::{ClusterId, Config, ConfigError, Identity};
 pub use decode::DecodeError;
 pub use discovery::{DiscoverError, Discovered, discover};

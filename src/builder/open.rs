@@ -9,7 +9,6 @@ use kontiki_grpc::PeerTls;
 use kontiki_storage::{
     Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
 };
-use tokio::net::TcpListener;
 
 use super::join::Disk;
 use super::opened::PeerListener;
@@ -316,7 +315,7 @@ async fn bind(addresses: &[String], has_tls: bool) -> Result<Vec<PeerListener>, 
             let reason = format!("cannot listen on {address}: https needs certificates; call tls");
             return Err(StartError::Settings(reason));
         }
-        let bound = TcpListener::bind(authority).await.map_err(|error| {
+        let bound = kontiki_grpc::listen(authority).await.map_err(|error| {
             let hint = match error.kind() {
                 ErrorKind::AddrInUse => advice::ADDRESS_IN_USE,
                 _ => "choose an address of this machine",
