@@ -129,7 +129,8 @@ pub(crate) fn parse_urls(texts: &[String]) -> Result<Vec<HttpUrl>, Status> {
     let mut urls = urls.map_err(|_| refusal::bad_urls())?;
     urls.sort_unstable();
     let is_doubled = urls.windows(2).any(|pair| pair[0] == pair[1]);
-    if urls.is_empty() || is_doubled || urls.iter().any(HttpUrl::is_unspecified) {
+    let is_unreachable = |url: &HttpUrl| url.is_unspecified() || url.port() == 0;
+    if urls.is_empty() || is_doubled || urls.iter().any(is_unreachable) {
         return Err(refusal::bad_urls());
     }
     Ok(urls)
