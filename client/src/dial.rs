@@ -1,6 +1,7 @@
 //! Opens connections to endpoints: over TCP or a Unix socket, with or without TLS.
 
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use kontiki_tls::{Authority, ClientTls, Connector, Protocol};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::UnixStream;
 use tokio::time::Instant;
 use tonic::codegen::Service as _;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -92,7 +92,7 @@ impl Dialer {
                 let name = name.unwrap_or_default();
                 // As in etcd, a port is not part of the name.
                 let name = name.split_once(':').map_or(name, |(name, _)| name);
-                (Box::new(UnixStream::connect(url.path()).await?), name)
+                (open_unix(url.path()).await?, name)
             }
         };
         if !url.has_tls() {
@@ -121,4 +121,19 @@ async fn open_tcp(authority: &str) -> io::Result<tokio::net::TcpStream> {
     let stream = connector.call(uri.map_err(io::Error::other)?).await;
     let stream = stream.map_err(|error| io::Error::other(root_cause(&error)))?;
     Ok(stream.into_inner())
+}
+
+#[cfg(unix)]
+async fn open_unix(path: &Path) -> io::Result<Box<dyn Stream>> {
+    Ok(Box::new(tokio::net::UnixStream::connect(path).await?))
+}
+
+#[cfg(not(unix))]
+async fn open_unix(path: &Path) -> io::Result<Box<dyn Stream>> {
+    let message = format!(
+        "cannot connect to {}: Unix sockets are not supported on this system; use an http:// or \
+         https:// endpoint",
+        path.display()
+    );
+    Err(io::Error::new(io::ErrorKind::Unsupported, message))
 }
