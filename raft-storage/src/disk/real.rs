@@ -1,41 +1,39 @@
 //! The file system of the operating system.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+#[cfg_attr(unix, path = "real/unix.rs")]
+#[cfg_attr(windows, path = "real/windows.rs")]
+mod os;
+
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
 use super::{Access, Disk, DiskFile, DiskLock};
 
-/// The modes of new directories and files. A log contains all client data, so only the user that
-/// runs the node may read it.
-const DIR_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
-/// The bytes of a removed file that are freed at once. A sync of the log waits for them.
-const FREED_BYTES_MAX: u64 = 4 << 20;
-
-/// The file system of the operating system. Syncs with `fdatasync` and locks with `flock`, so the
-/// kernel releases a lock when its process ends.
+/// The file system of the operating system. The kernel releases a lock when its process ends.
+///
+/// | | Linux | macOS | Windows |
+/// |---|---|---|---|
+/// | sync of a file | `fdatasync` | `F_FULLFSYNC` | `FlushFileBuffers` |
+/// | sync of a directory | `fsync` | `F_FULLFSYNC` | `FlushFileBuffers` |
+/// | lock | `flock` | `flock` | `LockFileEx` |
+/// | access to new files | only the owner | only the owner | inherited from the directory |
+///
+/// A file system that cannot sync in this way causes an error. On Windows, use NTFS: the log
+/// replaces files that are open.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn DiskFile>> {
         let write = access == Access::ReadWrite;
-        let file = OpenOptions::new().read(true).write(write).open(path)?;
-        // The lock keeps `remove_slowly` from truncating the file while it is read.
-        let is_being_freed = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
-        if is_being_freed || file.metadata()?.nlink() == 0 {
-            return Err(io::ErrorKind::NotFound.into());
-        }
+        let file = os::open(path, OpenOptions::new().read(true).write(write))?;
         Ok(Arc::new(RealFile(file)))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE);
-        let file = options.open(path)?;
+        let file = os::create(path, OpenOptions::new().read(true).write(true).truncate(true))?;
         Ok(Arc::new(RealFile(file)))
     }
 
@@ -48,11 +46,7 @@ impl Disk for RealDisk {
     }
 
     fn remove_slowly(&self, path: &Path) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).open(path);
-        self.remove(path)?;
-        // Ignore errors: closing the file frees the rest.
-        let _ = file.and_then(|file| free_in_steps(&file));
-        Ok(())
+        os::remove_slowly(path)
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -72,7 +66,7 @@ impl Disk for RealDisk {
             Some(_) | None => Path::new("."),
         };
         self.create_dir(parent)?;
-        match DirBuilder::new().mode(DIR_MODE).create(dir) {
+        match os::create_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
             made => made?,
         }
@@ -80,13 +74,11 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all()
+        os::sync_dir(dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE);
-        let file = options.open(path)?;
+        let file = os::create(path, OpenOptions::new().read(true).write(true))?;
         match file.try_lock() {
             Ok(()) => Ok(Some(Box::new(RealLock { _file: file }))),
             Err(TryLockError::WouldBlock) => Ok(None),
@@ -95,29 +87,16 @@ impl Disk for RealDisk {
     }
 }
 
-/// Frees the blocks of a removed file, unless it has another name or a reader.
-fn free_in_steps(file: &File) -> io::Result<()> {
-    file.try_lock()?;
-    let metadata = file.metadata()?;
-    let mut len = metadata.len();
-    while metadata.nlink() == 0 && len > FREED_BYTES_MAX {
-        len -= FREED_BYTES_MAX;
-        file.set_len(len)?;
-        file.sync_data()?;
-    }
-    Ok(())
-}
-
 #[derive(Debug)]
 struct RealFile(File);
 
 impl DiskFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(buffer, offset)
+        os::read_at(&self.0, buffer, offset)
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
-        self.0.write_at(buffer, offset)
+        os::write_at(&self.0, buffer, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -145,22 +124,61 @@ impl DiskLock for RealLock {}
 mod tests {
     use super::*;
 
+    fn content(file: &dyn DiskFile) -> Vec<u8> {
+        let mut buffer = vec![0; 16];
+        let count = file.read_at(&mut buffer, 0).expect("read");
+        buffer[..count].to_vec()
+    }
+
     #[test]
-    fn a_file_is_freed_in_steps_only_if_it_has_no_reader_and_no_other_name() {
+    fn a_file_with_a_reader_is_written_at_any_offset() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (path, link) = (dir.path().join("file"), dir.path().join("link"));
-        let len = 3 * FREED_BYTES_MAX;
-        // Returns the length that is left, as seen through a handle without a lock.
-        let left_after = |prepare: &dyn Fn() -> Option<Arc<dyn DiskFile>>| {
-            let file = RealDisk.create(&path).expect("created");
-            file.set_len(len).expect("grown");
-            let _reader = prepare();
-            RealDisk.remove_slowly(&path).expect("removed");
-            assert!(!path.exists());
-            file.len().expect("open")
-        };
-        assert_eq!(left_after(&|| None), FREED_BYTES_MAX);
-        assert_eq!(left_after(&|| RealDisk.open(&path, Access::Read).ok()), len);
-        assert_eq!(left_after(&|| fs::hard_link(&path, &link).ok().and(None)), len);
+        let path = dir.path().join("file");
+        RealDisk.create(&path).expect("created");
+        let reader = RealDisk.open(&path, Access::Read).expect("opened");
+        let writer = RealDisk.open(&path, Access::ReadWrite).expect("opened");
+        assert_eq!(writer.write_at(b"cd", 3).expect("written"), 2);
+        assert_eq!(writer.write_at(b"ab", 0).expect("written"), 2);
+        writer.sync_data().expect("synced");
+        assert_eq!(content(&*reader), b"ab\0cd");
+        assert_eq!(reader.read_at(&mut [0], 9).expect("read"), 0);
+    }
+
+    #[test]
+    fn an_open_file_is_renamed_and_removed() {
+        let root = tempfile::tempdir().expect("a directory");
+        let dir = root.path().join("new").join("log");
+        RealDisk.create_dir(&dir).expect("created");
+        let file = RealDisk.create(&dir.join("a")).expect("created");
+        file.write_at(b"data", 0).expect("written");
+        RealDisk.rename(&dir.join("a"), &dir.join("b")).expect("renamed");
+        RealDisk.sync_dir(&dir).expect("synced");
+        assert_eq!(RealDisk.list(&dir).expect("listed"), ["b"]);
+        RealDisk.remove_slowly(&dir.join("b")).expect("removed");
+        assert_eq!(content(&*file), b"data");
+        drop(file);
+        assert!(RealDisk.list(&dir).expect("listed").is_empty());
+    }
+
+    #[test]
+    fn a_reader_keeps_the_content_of_a_replaced_file() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+        RealDisk.create(&old).and_then(|file| file.write_at(b"old", 0)).expect("written");
+        RealDisk.create(&new).and_then(|file| file.write_at(b"new", 0)).expect("written");
+        let reader = RealDisk.open(&old, Access::Read).expect("opened");
+        RealDisk.rename(&new, &old).expect("replaced");
+        assert_eq!(content(&*reader), b"old");
+        assert_eq!(content(&*RealDisk.open(&old, Access::Read).expect("opened")), b"new");
+    }
+
+    #[test]
+    fn a_lock_is_exclusive_until_it_is_dropped() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let lock = || RealDisk.lock(&dir.path().join("lock")).expect("no error");
+        let first = lock().expect("free");
+        assert!(lock().is_none());
+        drop(first);
+        assert!(lock().is_some());
     }
 }

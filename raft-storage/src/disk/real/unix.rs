@@ -1,0 +1,91 @@
+//! The file operations that are specific to Unix.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::path::Path;
+
+/// The modes of new directories and files. A log contains all client data, so only the user that
+/// runs the node may read it.
+const DIR_MODE: u32 = 0o700;
+const FILE_MODE: u32 = 0o600;
+/// The bytes of a removed file that are freed at once. A sync of the log waits for them.
+const FREED_BYTES_MAX: u64 = 4 << 20;
+
+pub(super) fn open(path: &Path, options: &OpenOptions) -> io::Result<File> {
+    let file = options.open(path)?;
+    // The lock keeps `remove_slowly` from truncating the file while it is read.
+    let is_being_freed = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    if is_being_freed || file.metadata()?.nlink() == 0 {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+    Ok(file)
+}
+
+pub(super) fn create(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+    options.create(true).mode(FILE_MODE).open(path)
+}
+
+pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(DIR_MODE).create(dir)
+}
+
+pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+pub(super) fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    file.read_at(buffer, offset)
+}
+
+pub(super) fn write_at(file: &File, buffer: &[u8], offset: u64) -> io::Result<usize> {
+    file.write_at(buffer, offset)
+}
+
+pub(super) fn remove_slowly(path: &Path) -> io::Result<()> {
+    let file = OpenOptions::new().write(true).open(path);
+    fs::remove_file(path)?;
+    // Ignore errors: closing the file frees the rest.
+    let _ = file.and_then(|file| free_in_steps(&file));
+    Ok(())
+}
+
+/// Frees the blocks of a removed file, unless it has another name or a reader.
+fn free_in_steps(file: &File) -> io::Result<()> {
+    file.try_lock()?;
+    let metadata = file.metadata()?;
+    let mut len = metadata.len();
+    while metadata.nlink() == 0 && len > FREED_BYTES_MAX {
+        len -= FREED_BYTES_MAX;
+        file.set_len(len)?;
+        file.sync_data()?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::disk::{Access, Disk, DiskFile, RealDisk};
+
+    #[test]
+    fn a_file_is_freed_in_steps_only_if_it_has_no_reader_and_no_other_name() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (path, link) = (dir.path().join("file"), dir.path().join("link"));
+        let len = 3 * FREED_BYTES_MAX;
+        // Returns the length that is left, as seen through a handle without a lock.
+        let left_after = |prepare: &dyn Fn() -> Option<Arc<dyn DiskFile>>| {
+            let file = RealDisk.create(&path).expect("created");
+            file.set_len(len).expect("grown");
+            let _reader = prepare();
+            RealDisk.remove_slowly(&path).expect("removed");
+            assert!(!path.exists());
+            file.len().expect("open")
+        };
+        assert_eq!(left_after(&|| None), FREED_BYTES_MAX);
+        assert_eq!(left_after(&|| RealDisk.open(&path, Access::Read).ok()), len);
+        assert_eq!(left_after(&|| fs::hard_link(&path, &link).ok().and(None)), len);
+    }
+}
