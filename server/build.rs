@@ -1,12 +1,13 @@
 //! Compiles the protos without protoc. Those of etcd are the client's: here they are only read.
-#[path = "../client/build/server_traits.rs"]
+//!
+//! `proto/etcd` and `build/server_traits.rs` are symbolic links to files of the client, which
+//! `cargo package` replaces by copies.
+#[path = "build/server_traits.rs"]
 mod server_traits;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
-    println!("cargo:rerun-if-changed=../client/proto");
-    let descriptors =
-        protox::compile(["kontiki.proto", "admin.proto"], ["proto", "../client/proto"])?;
+    let descriptors = protox::compile(["kontiki.proto", "admin.proto"], ["proto", "proto/etcd"])?;
     let mut build = tonic_prost_build::configure().bytes(".");
     for package in ["mvccpb", "authpb", "etcdserverpb"] {
         build =
