@@ -24,8 +24,38 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
+      - run: rustup toolchain install stable --profile minimal --component clippy
       - run: .ci/fresh
+
+  # The crates as their users get them, with the newest versions of all dependencies.
+  packages:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install stable --profile minimal
+      - run: .ci/packages
+
+  # The library crates. Tests that start processes need Linux.
+  libraries:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - run: git config --global core.autocrlf false # Tests compare files byte for byte.
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install stable --profile minimal
+      - run: cargo build --locked --all-features --package=kontiki{,-core,-driver,-storage,-grpc,-tls,-client,-testkit}
+      - run: cargo test --locked --package=kontiki-{core,driver,storage}
+      # Three nodes on the real disk and network. The second run recovers the data of the first.
+      - run: cargo run --locked --example counter | grep 'reads 42'
+      - run: cargo run --locked --example counter | grep 'reads 84'
 
   minimum-rust-version:
     runs-on: ubuntu-latest
