@@ -25,14 +25,14 @@ const BACKLOG: u32 = 1024;
 pub async fn listen(address: &str) -> io::Result<TcpListener> {
     match address.parse() {
         Ok(SocketAddr::V6(address)) if address.ip().is_unspecified() => {
-            listen_everywhere(TcpSocket::new_v6(), address.port()).await
+            listen_everywhere(address.port()).await
         }
         Ok(_) | Err(_) => TcpListener::bind(address).await,
     }
 }
 
-async fn listen_everywhere(ipv6: io::Result<TcpSocket>, port: u16) -> io::Result<TcpListener> {
-    let bound = ipv6.and_then(|socket| {
+async fn listen_everywhere(port: u16) -> io::Result<TcpListener> {
+    let bound = TcpSocket::new_v6().and_then(|socket| {
         SockRef::from(&socket).set_only_v6(false)?;
         // As in `TcpListener::bind`. On Windows, the option would let others take the port.
         socket.set_reuseaddr(cfg!(unix))?;

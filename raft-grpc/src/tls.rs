@@ -121,6 +121,10 @@ impl Tls {
     pub(crate) fn load(settings: &PeerTls) -> Result<Self, TlsError> {
         let PeerTls { node, identity, client_identity, authority, protocol, .. } = settings.clone();
         let client_identity = client_identity.unwrap_or_else(|| identity.clone());
+        if let Some(authority) = &authority {
+            authority.check_algorithms(&identity)?;
+            authority.check_algorithms(&client_identity)?;
+        }
         let (clients, protocol_of_client) = (authority.clone(), protocol.clone());
         let is_own = move |certificate: &PeerCertificate| check_own(certificate, node);
         let server = ServerTls { identity, clients, protocol };

@@ -4,7 +4,8 @@ use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::{CommonState, Error};
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::asn1_rs::Tag;
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Error};
 
 /// The certificate of the other side of a connection, with its intermediate certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,11 +27,20 @@ impl PeerCertificate {
         &self.0
     }
 
-    /// Returns the common name of the subject.
+    /// Returns the common name of the subject. Of several, it is the last one, as in Go and etcd.
     pub fn common_name(&self) -> Option<String> {
-        let (_, certificate) = X509Certificate::from_der(&self.0[0]).ok()?;
-        let name = certificate.subject().iter_common_name().next()?;
-        name.as_str().ok().map(str::to_owned)
+        let certificate = parse(&self.0[0]).ok()?;
+        let name = certificate.subject().iter_common_name().last()?;
+        match name.attr_value().tag() {
+            // Older tools write these for names with other characters than letters and digits.
+            Tag::TeletexString => Some(name.as_slice().iter().copied().map(char::from).collect()),
+            Tag::BmpString => {
+                let (pairs, []) = name.as_slice().as_chunks() else { return None };
+                let units = pairs.iter().copied().map(u16::from_be_bytes);
+                char::decode_utf16(units).map(Result::ok).collect()
+            }
+            _ => name.as_str().ok().map(str::to_owned),
+        }
     }
 
     /// Returns the URIs among the alternative names of the subject.
@@ -39,7 +49,7 @@ impl PeerCertificate {
             GeneralName::URI(uri) => Some((*uri).to_owned()),
             _ => None,
         };
-        let Ok((_, certificate)) = X509Certificate::from_der(&self.0[0]) else { return Vec::new() };
+        let Ok(certificate) = parse(&self.0[0]) else { return Vec::new() };
         match certificate.subject_alternative_name() {
             Ok(Some(names)) => names.value.general_names.iter().filter_map(uri).collect(),
             Ok(None) | Err(_) => Vec::new(),
@@ -55,4 +65,8 @@ impl PeerCertificate {
             .map_err(|_| Error::General(format!("{host:?} is not a host name")))?;
         verify_server_name(&ParsedCertificate::try_from(&self.0[0])?, &host)
     }
+}
+
+pub(crate) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, X509Error> {
+    Ok(X509Certificate::from_der(der)?.1)
 }

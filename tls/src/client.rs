@@ -36,19 +36,15 @@ impl ClientTls {
         let (authority, revocations) = match &self.servers {
             None => (None, Arc::default()),
             Some(authority) => {
-                let roots = authority.roots()?;
+                let (roots, trusted) = authority.roots()?;
                 let verifier =
                     WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
                         .build()
                         .map_err(|error| authority.certificates.invalid(error))?;
-                (Some(verifier), Arc::new(authority.revocations()?))
+                (Some((verifier, trusted)), Arc::new(authority.revocations()?))
             }
         };
-        let verifier = ServerVerifier {
-            authority,
-            revocations: Arc::clone(&revocations),
-            provider: Arc::clone(&provider),
-        };
+        let verifier = ServerVerifier { authority, revocations: Arc::clone(&revocations) };
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.protocol.versions())
             .map_err(TlsError::Protocol)?
@@ -56,12 +52,7 @@ impl ClientTls {
             .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
-            Some(identity) => {
-                let (certificates, key) = identity.load(accepts)?;
-                builder
-                    .with_client_auth_cert(certificates, key)
-                    .map_err(|error| identity.certificate.invalid(error))?
-            }
+            Some(identity) => builder.with_client_cert_resolver(identity.load(accepts)?),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
         // A resumed session does not verify the certificate again, which may have been revoked.

@@ -5,6 +5,9 @@
 //! startup. Each handshake uses the current files. If new files are invalid, the last valid ones
 //! stay in use and a warning is logged.
 //!
+//! Keys may be RSA, Ed25519, or ECDSA with P-256 or P-384. The feature `all-curves` adds P-521, and
+//! ECDSA with SHA-512. One self-signed certificate may serve as authority, server and client.
+//!
 //! ```no_run
 //! use kontiki_tls::{Acceptor, Authority, Identity, Pem, ServerTls};
 //!
@@ -19,8 +22,12 @@
 //! # }
 //! ```
 
+mod algorithms;
 mod certificate;
 mod client;
+#[cfg(feature = "all-curves")]
+mod curves;
+mod direct;
 mod error;
 mod pem;
 mod protocol;

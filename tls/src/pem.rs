@@ -5,9 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use crate::algorithms::{check_key, check_own_key, check_signature, provider};
+use crate::certificate::parse;
+use crate::direct::Trusted;
 use crate::revocation::Revocations;
 use crate::{PeerCertificate, TlsError};
 
@@ -95,15 +99,21 @@ impl Identity {
     }
 
     /// Returns the certificates and the key, if `accepts` accepts the certificate.
-    pub(crate) fn load(
-        &self,
-        accepts: &Accepts,
-    ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-        let certificates = self.certificate.items("certificate")?;
-        accepts(&PeerCertificate::new(certificates.clone()))
-            .map_err(|reason| self.certificate.invalid(reason))?;
+    pub(crate) fn load(&self, accepts: &Accepts) -> Result<Arc<SingleCertAndKey>, TlsError> {
+        let chain = self.certificate.items("certificate")?;
+        let invalid = |reason| self.certificate.invalid(reason);
+        accepts(&PeerCertificate::new(chain.clone())).map_err(invalid)?;
+        let certificate = parse(&chain[0]).map_err(|error| invalid(error.to_string()))?;
         let key = self.key.items("private key")?.swap_remove(0);
-        Ok((certificates, key))
+        let key = provider().key_provider.load_private_key(key).map_err(|error| {
+            check_own_key(&certificate).map_or_else(invalid, |()| self.key.invalid(error))
+        })?;
+        // rustls would compare them too, but it cannot parse a certificate of version 1.
+        if key.public_key().is_some_and(|key| *key != *certificate.public_key().raw) {
+            let key = self.key.name();
+            return Err(invalid(format!("it does not belong to the private key in {key}")));
+        }
+        Ok(Arc::new(CertifiedKey::new(chain, key).into()))
     }
 }
 
@@ -131,19 +141,51 @@ impl Authority {
         [&self.certificates].into_iter().chain(&self.revocations)
     }
 
-    pub(crate) fn roots(&self) -> Result<Arc<RootCertStore>, TlsError> {
+    /// Checks that the algorithms between this authority and the certificate of `identity` are
+    /// supported. Nodes that verify each other call this for their own certificates, so that they
+    /// fail at the start and not in every handshake.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read, or with the first key or signature that is not supported.
+    pub fn check_algorithms(&self, identity: &Identity) -> Result<(), TlsError> {
+        let trusted: Vec<CertificateDer<'_>> = self.certificates.items("certificate")?;
+        let chain: Vec<CertificateDer<'_>> = identity.certificate.items("certificate")?;
+        for der in chain.iter().take_while(|der| !trusted.contains(der)) {
+            let Ok(certificate) = parse(der) else { break };
+            let issuers = trusted.iter().filter_map(|der| parse(der).ok());
+            let issuers = issuers.filter(|it| it.subject() == certificate.issuer());
+            // During a rotation, several authorities have the same name.
+            let issuer = issuers.map(|it| check_key(&it)).reduce(Result::or);
+            let issuer = issuer.transpose().map_err(|reason| self.certificates.invalid(reason))?;
+            let checked = check_key(&certificate).and_then(|()| check_signature(&certificate));
+            checked.map_err(|reason| identity.certificate.invalid(reason))?;
+            if issuer.is_some() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the authorities for `webpki`, and for the certificates that it refuses.
+    pub(crate) fn roots(&self) -> Result<(Arc<RootCertStore>, Trusted), TlsError> {
+        let trusted = Trusted(self.certificates.items("certificate")?);
+        let unusable: Vec<String> = trusted.unusable().collect();
+        if unusable.len() == trusted.0.len() {
+            return Err(self.certificates.invalid(&unusable[0]));
+        }
         let mut roots = RootCertStore::empty();
         // The file of a system may contain some certificates of unusual formats.
-        let certificates = self.certificates.items("certificate")?;
-        match roots.add_parsable_certificates(certificates) {
-            (0, _) => Err(self.certificates.invalid("none of its certificates can be used")),
-            (_, 0) => Ok(Arc::new(roots)),
+        match roots.add_parsable_certificates(trusted.0.iter().cloned()) {
+            (0, _) => {
+                return Err(self.certificates.invalid("none of its certificates can be used"));
+            }
+            (_, 0) => {}
             (_, ignored) => {
                 let file = self.certificates.name();
                 tracing::debug!(file, ignored, "ignored certificates of unknown formats");
-                Ok(Arc::new(roots))
             }
         }
+        Ok((Arc::new(roots), trusted))
     }
 
     pub(crate) fn revocations(&self) -> Result<Revocations, TlsError> {

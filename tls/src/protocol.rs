@@ -96,7 +96,7 @@ impl Protocol {
     }
 
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
-        let mut provider = ring::default_provider();
+        let mut provider = crate::algorithms::provider();
         if !self.suites.is_empty() {
             let is_chosen =
                 |suite: &SupportedCipherSuite| self.suites.contains(&Suite(suite.suite()));

@@ -11,6 +11,8 @@ use tokio::time::sleep_until;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate, X509Error};
 
 use crate::PeerCertificate;
+use crate::algorithms::Signed;
+use crate::certificate::parse;
 use crate::reload::Reloaded;
 
 /// The interval between two checks of a connection.
@@ -43,7 +45,7 @@ impl Revocations {
         let index = |der: CertificateRevocationListDer<'static>| {
             let (_, list) = CertificateRevocationList::from_der(&der)?;
             let mut namesakes = known.iter().filter(|it| it.subject() == list.issuer()).peekable();
-            if namesakes.peek().is_some() && !namesakes.any(|it| may_have_signed(it, &list)) {
+            if namesakes.peek().is_some() && !namesakes.any(|it| may_have_signed(it, &der)) {
                 let authority = list.issuer().to_string();
                 tracing::warn!(
                     authority,
@@ -77,27 +79,25 @@ impl Revocations {
 
     fn is_revoked(&self, certificate: &X509Certificate<'_>, chain: &[X509Certificate<'_>]) -> bool {
         let lists = self.lists.iter().filter(|it| it.serials.contains(certificate.raw_serial()));
-        let lists = lists.filter_map(|it| CertificateRevocationList::from_der(&it.der).ok());
-        let mut lists = lists.filter(|(_, list)| list.issuer() == certificate.issuer());
-        lists.any(|(_, list)| {
+        let mut lists = lists.filter(|list| {
+            let parsed = CertificateRevocationList::from_der(&list.der);
+            parsed.is_ok_and(|(_, list)| list.issuer() == certificate.issuer())
+        });
+        lists.any(|list| {
             let authorities = self.authorities.iter().filter_map(|it| parse(it).ok());
             authorities.chain(chain.iter().cloned()).any(|issuer| {
                 issuer.subject() == certificate.issuer()
-                    && certificate.verify_signature(Some(issuer.public_key())).is_ok()
-                    && may_have_signed(&issuer, &list)
+                    && may_have_signed(&issuer, certificate.as_raw())
+                    && may_have_signed(&issuer, &list.der)
             })
         })
     }
 }
 
-fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, X509Error> {
-    Ok(X509Certificate::from_der(certificate)?.1)
-}
-
-/// Returns whether the list is from this authority. A list with an unknown algorithm could be, and
-/// must not lose its effect.
-fn may_have_signed(issuer: &X509Certificate<'_>, list: &CertificateRevocationList<'_>) -> bool {
-    list.verify_signature(issuer.public_key()) != Err(X509Error::SignatureVerificationError)
+/// Returns whether a certificate or a list is from this authority. One with an unknown algorithm
+/// could be, and a revocation must not lose its effect.
+fn may_have_signed(issuer: &X509Certificate<'_>, der: &[u8]) -> bool {
+    Signed::parse(der).and_then(|signed| signed.is_by(issuer.public_key())) != Some(false)
 }
 
 /// Notices that the certificate of an open connection has been revoked.

@@ -43,17 +43,20 @@ impl ServerTls {
         let (builder, revocations) = match &self.clients {
             None => (builder.with_no_client_auth(), Arc::default()),
             Some(clients) => {
-                let authority =
-                    WebPkiClientVerifier::builder_with_provider(clients.roots()?, provider)
-                        .build()
-                        .map_err(|error| clients.certificates.invalid(error))?;
+                let (roots, trusted) = clients.roots()?;
+                for reason in trusted.unusable() {
+                    tracing::warn!(reason, "the clients of an authority will be refused");
+                }
+                let authority = WebPkiClientVerifier::builder_with_provider(roots, provider)
+                    .build()
+                    .map_err(|error| clients.certificates.invalid(error))?;
                 let revocations = Arc::new(clients.revocations()?);
-                let verifier = ClientVerifier { authority, revocations: Arc::clone(&revocations) };
+                let verifier =
+                    ClientVerifier { authority, trusted, revocations: Arc::clone(&revocations) };
                 (builder.with_client_cert_verifier(Arc::new(verifier)), revocations)
             }
         };
-        let (certificates, key) = self.identity.load(accepts)?;
-        let mut config = builder.with_single_cert(certificates, key).map_err(invalid)?;
+        let mut config = builder.with_cert_resolver(self.identity.load(accepts)?);
         if self.clients.is_some() {
             // A resumed session does not verify the certificate again, which may have been revoked.
             config.session_storage = Arc::new(NoServerSessionStorage {});

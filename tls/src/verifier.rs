@@ -4,17 +4,20 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
+use crate::Version;
+use crate::algorithms::supported;
+use crate::direct::{Side, Trusted, verify_handshake};
 use crate::revocation::Revocations;
 
 /// Accepts a client's certificate of an authority, unless it was revoked.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     pub(crate) authority: Arc<dyn ClientCertVerifier>,
+    pub(crate) trusted: Trusted,
     pub(crate) revocations: Arc<Revocations>,
 }
 
@@ -25,9 +28,11 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.authority.verify_client_cert(certificate, intermediates, now)?;
+        if let Err(refusal) = self.authority.verify_client_cert(certificate, intermediates, now) {
+            self.trusted.verify(certificate, Side::Client, now, refusal)?;
+        }
         self.revocations.check([certificate].into_iter().chain(intermediates))?;
-        Ok(verified)
+        Ok(ClientCertVerified::assertion())
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -40,7 +45,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authority.verify_tls12_signature(message, certificate, signature)
+        verify_handshake(Version::Tls12, message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -49,7 +54,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authority.verify_tls13_signature(message, certificate, signature)
+        verify_handshake(Version::Tls13, message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -63,9 +68,8 @@ impl ClientCertVerifier for ClientVerifier {
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     /// `None` accepts every certificate, if the server has its key.
-    pub(crate) authority: Option<Arc<WebPkiServerVerifier>>,
+    pub(crate) authority: Option<(Arc<WebPkiServerVerifier>, Trusted)>,
     pub(crate) revocations: Arc<Revocations>,
-    pub(crate) provider: Arc<CryptoProvider>,
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -78,12 +82,14 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         use CertificateError::{NotValidForName, NotValidForNameContext};
-        let Some(authority) = &self.authority else { return Ok(ServerCertVerified::assertion()) };
+        let Some((authority, trusted)) = &self.authority else {
+            return Ok(ServerCertVerified::assertion());
+        };
         // The name is verified last, so everything else is valid if only the name is wrong.
         match authority.verify_server_cert(certificate, intermediates, name, ocsp_response, now) {
             Ok(_)
             | Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {}
-            Err(error) => return Err(error),
+            Err(refusal) => trusted.verify(certificate, Side::Server, now, refusal)?,
         }
         self.revocations.check([certificate].into_iter().chain(intermediates))?;
         Ok(ServerCertVerified::assertion())
@@ -95,8 +101,7 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms)
+        verify_handshake(Version::Tls12, message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -105,11 +110,10 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
+        verify_handshake(Version::Tls13, message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        supported().supported_schemes()
     }
 }

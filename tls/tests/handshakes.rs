@@ -217,7 +217,7 @@ fn invalid_settings_name_the_file() {
     for (identity, expected) in [
         (missing, ["none", "No such file"]),
         (swapped, ["node.key", "contains no certificate"]),
-        (foreign, ["node.crt", "KeyMismatch"]),
+        (foreign, ["node.crt", "does not belong to the private key"]),
     ] {
         let settings = ServerTls { identity, clients: None, protocol: Protocol::default() };
         let error = Acceptor::new(settings).expect_err("invalid").to_string();

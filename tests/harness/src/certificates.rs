@@ -96,3 +96,43 @@ fn replace(path: &Path, text: &str) {
     fs::write(&new, text).expect("written");
     fs::rename(new, path).expect("renamed");
 }
+
+/// Makes certificates with the program `openssl`, which knows more kinds than `rcgen`.
+#[derive(Clone, Copy)]
+pub struct OpenSsl<'a>(pub &'a Path);
+
+impl OpenSsl<'_> {
+    /// Runs `openssl` in the directory. Spaces separate the arguments.
+    pub fn run(self, args: &str) {
+        let mut openssl = crate::command("openssl");
+        crate::run_to_end(openssl.args(args.split_whitespace()).current_dir(self.0)).succeeded();
+    }
+
+    /// Writes `NAME.key` and the self-signed authority `NAME.crt`. `key` is a value of `-newkey`, or
+    /// a curve such as `P-256`. `more` has further arguments of `openssl req`.
+    pub fn authority(self, name: &str, key: &str, more: &str) {
+        let authority = "-x509 -addext basicConstraints=critical,CA:TRUE";
+        self.request(name, key, &format!("{authority} -out {name}.crt {more}"));
+    }
+
+    /// Writes `NAME.key`, and `NAME.crt` with the signature of `issuer`. `extensions` has the lines
+    /// of an extension file, and `more` has further arguments of `openssl x509`.
+    pub fn issue(self, name: &str, key: &str, issuer: &str, extensions: &str, more: &str) {
+        self.request(name, key, &format!("-new -out {name}.csr"));
+        fs::write(self.0.join("extensions"), extensions).expect("written");
+        let file = if extensions.is_empty() { "" } else { "-extfile extensions" };
+        self.run(&format!(
+            "x509 -req -in {name}.csr -CA {issuer}.crt -CAkey {issuer}.key -CAcreateserial {file} \
+             -out {name}.crt {more}"
+        ));
+    }
+
+    fn request(self, name: &str, key: &str, more: &str) {
+        // The configuration of the system would add extensions.
+        fs::write(self.0.join("req.cnf"), "[req]\ndistinguished_name=dn\n[dn]\n").expect("written");
+        let curve = if key.starts_with("P-") { "ec -pkeyopt ec_paramgen_curve:" } else { "" };
+        self.run(&format!(
+            "req -config req.cnf -nodes -newkey {curve}{key} -keyout {name}.key -subj /CN={name} {more}"
+        ));
+    }
+}
