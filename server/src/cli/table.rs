@@ -1,6 +1,12 @@
 //! Text tables, framed like those of etcdctl or in Markdown.
 
-use std::fmt::Write;
+use comfy_table::presets::ASCII_FULL_CONDENSED;
+use comfy_table::{
+    CellAlignment, ColumnConstraint, ContentLineStyle, LineStyle, TableStyle, Width,
+};
+
+/// The minimum width of a column, which Markdown needs for its rule.
+const WIDTH_MIN: u16 = 3;
 
 /// The alignment of a column.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,60 +50,41 @@ impl Table {
 
     /// Returns the table in a frame of `+`, `-` and `|`.
     pub fn boxed(&self) -> String {
-        let widths = self.widths();
-        let dashes: Vec<String> = widths.iter().map(|&width| "-".repeat(width + 2)).collect();
-        let rule = format!("+{}+\n", dashes.join("+"));
-        let titles: Vec<String> = self.header.iter().map(|(title, _)| title.clone()).collect();
-        let mut text = rule.clone();
-        self.line(&mut text, &titles, &widths);
-        text.push_str(&rule);
-        for row in &self.rows {
-            self.line(&mut text, row, &widths);
-        }
-        if !self.rows.is_empty() {
-            text.push_str(&rule);
-        }
-        text
+        let rule = LineStyle::new('+', '-', '+', '+');
+        let style = match self.rows.is_empty() {
+            true => ASCII_FULL_CONDENSED.header_separator(LineStyle::none()),
+            false => ASCII_FULL_CONDENSED.header_separator(rule),
+        };
+        format!("{}\n", self.layout(&self.rows).load_style(style))
     }
 
     /// Returns the table in Markdown.
     pub fn markdown(&self) -> String {
-        let widths = self.widths();
-        let titles: Vec<String> = self.header.iter().map(|(title, _)| title.clone()).collect();
-        let rules: Vec<String> = self.header.iter().zip(&widths).map(rule).collect();
-        let mut text = String::new();
-        for row in [&titles, &rules].into_iter().chain(&self.rows) {
-            self.line(&mut text, row, &widths);
+        // The presets cannot mark the alignment, so the rule is a row.
+        let widths = self.layout(&self.rows).column_max_content_widths();
+        let rule = self.header.iter().zip(widths).map(|((_, align), width)| {
+            let end = if *align == Align::Right { ':' } else { '-' };
+            format!("{end:->0$}", width.max(WIDTH_MIN).into())
+        });
+        let lines = ContentLineStyle::new('|', '|', '|');
+        let style = TableStyle::new().header_lines(lines).content_lines(lines);
+        format!(
+            "{}\n",
+            self.layout(&[&[rule.collect()], &self.rows[..]].concat()).load_style(style)
+        )
+    }
+
+    fn layout(&self, rows: &[Vec<String>]) -> comfy_table::Table {
+        let mut table = comfy_table::Table::new();
+        table.set_header(self.header.iter().map(|(title, _)| title)).add_rows(rows);
+        for (column, (_, align)) in table.column_iter_mut().zip(&self.header) {
+            let width = Width::Fixed(WIDTH_MIN + column.padding_width());
+            column.set_constraint(ColumnConstraint::LowerBoundary(width));
+            if *align == Align::Right {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
         }
-        text
-    }
-
-    fn widths(&self) -> Vec<usize> {
-        let width = |text: &String| text.chars().count();
-        let column = |at: usize| self.rows.iter().map(move |row| width(&row[at])).max();
-        self.header
-            .iter()
-            .enumerate()
-            .map(|(at, (title, _))| width(title).max(column(at).unwrap_or(0)).max(3))
-            .collect()
-    }
-
-    fn line(&self, text: &mut String, cells: &[String], widths: &[usize]) {
-        for ((cell, &width), (_, align)) in cells.iter().zip(widths).zip(&self.header) {
-            // Writing to a String cannot fail.
-            let _ = match align {
-                Align::Left => write!(text, "| {cell:<width$} "),
-                Align::Right => write!(text, "| {cell:>width$} "),
-            };
-        }
-        text.push_str("|\n");
-    }
-}
-
-fn rule(((_, align), &width): (&(String, Align), &usize)) -> String {
-    match align {
-        Align::Left => "-".repeat(width),
-        Align::Right => format!("{}:", "-".repeat(width - 1)),
+        table
     }
 }
 
