@@ -19,8 +19,10 @@ use sha2::{Digest, Sha256};
 use crate::store::{SnapshotStatus, StoreError, snapshot_status};
 
 mod restore;
+mod target;
 
 pub use restore::{Restoration, RestoreError, Restored, restore};
+pub(crate) use target::is_incomplete;
 
 /// etcd's clients accept a backup if its length is a multiple of this, plus the hash.
 const BLOCK_BYTES: u64 = 512;

@@ -73,7 +73,7 @@ enum Command {
     /// Save, check and restore backups
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Copy a running etcd, or a snapshot of it, into a backup file that starts a new cluster
+    /// Copy a running etcd, or a file of it, into a backup file that starts a new cluster
     Import(import::ImportArgs),
     /// Turn a stopped node into a new cluster, after the permanent loss of a majority
     Recover(recover::RecoverArgs),
@@ -112,7 +112,7 @@ pub fn main() -> ExitCode {
         Command::User(command) => users::user(command),
         Command::Role(command) => roles::run(command),
         Command::Snapshot(command) => snapshot::run(command),
-        Command::Import(args) => import::run(&args),
+        Command::Import(args) => import::run(args),
         Command::Recover(args) => recover::run(args),
         Command::Cert(command) => cert::run(command),
         Command::Timeouts(args) => timeouts::run(args),

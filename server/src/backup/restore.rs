@@ -4,13 +4,9 @@
 //! own cluster id. Otherwise a node of an earlier restore could join with a different history.
 //!
 //! The log of the new cluster starts after entry 1, which represents the backup. Members that join
-//! later therefore receive its contents as a snapshot. The directory is written under a temporary
-//! name and renamed at the end, so a crash leaves nothing at the target path.
+//! later therefore receive its contents as a snapshot. [`Target`] makes an interruption safe.
 
-use std::ffi::OsString;
-use std::fs::{File, Permissions};
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use kontiki::kontiki_core::{
@@ -19,6 +15,7 @@ use kontiki::kontiki_core::{
 };
 use kontiki::kontiki_storage::{self, Identity, Wal};
 
+use super::target::{LOG, STORE, Target};
 use super::{Backup, BackupError, Origin};
 use crate::config::{Member, UrlList, restored_cluster_id};
 use crate::store::{self, RevisionBump, SnapshotStatus, Store, StoreError};
@@ -30,7 +27,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// The parameters of a restore.
 #[derive(Clone, Debug)]
 pub struct Restoration {
-    /// The data directory to create. It must not exist.
+    /// The data directory. It must be missing or empty, apart from `lost+found`.
     pub data_dir: PathBuf,
     /// The id of the member.
     pub member_id: NodeId,
@@ -54,14 +51,14 @@ pub struct Restored {
     pub revision: i64,
 }
 
-/// An error that prevented a restore. The target directory was not created.
+/// An error that prevented a restore. The target directory has no new data.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The backup is invalid.
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// The target directory exists already.
-    #[error("{} already exists; choose another --data-dir", .0.display())]
+    /// The target directory is not empty.
+    #[error("{} already exists and is not empty; choose another --data-dir", .0.display())]
     AlreadyExists(PathBuf),
     /// The store cannot be created.
     #[error(transparent)]
@@ -69,7 +66,7 @@ pub enum RestoreError {
     /// The log cannot be created.
     #[error("cannot create the log: {0}")]
     Log(String),
-    /// A directory cannot be created, renamed or synced.
+    /// A directory cannot be read, created or synced.
     #[error("cannot write directory {}: {error}", path.display())]
     Disk {
         /// The directory.
@@ -82,42 +79,25 @@ pub enum RestoreError {
 /// Creates the data directory of a member.
 ///
 /// # Errors
-/// Fails if the backup is invalid, the directory exists, or it cannot be written. The target
-/// directory is not created then.
+/// Fails if the backup is invalid, or if the directory is not empty or cannot be written. The
+/// directory has no new data then.
 pub fn restore(backup: &Path, wanted: &Restoration) -> Result<Restored, RestoreError> {
-    let target = &wanted.data_dir;
-    if target.symlink_metadata().is_ok() {
-        return Err(RestoreError::AlreadyExists(target.clone()));
-    }
+    // Verifying a large backup takes long, so report a wrong directory first.
+    Target::check(&wanted.data_dir)?;
     let mut backup = Backup::open(backup)?;
     let status = backup.status;
     let bump = bump(backup.origin, wanted);
     let cluster_id = new_cluster_id(&status, wanted, bump);
 
-    let parent = match target.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent.to_owned(),
-        Some(_) | None => PathBuf::from("."),
-    };
-    let failed = |path: &Path, error| RestoreError::Disk { path: path.to_owned(), error };
-    std::fs::create_dir_all(&parent).map_err(|error| failed(&parent, error))?;
-    let mut name = OsString::from(".restoring-");
-    name.push(target.file_name().unwrap_or_default());
-    // An interrupted restore has left its directory.
-    let left = parent.join(&name);
-    match std::fs::remove_dir_all(&left) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(&left, error)),
-        Ok(()) | Err(_) => {}
+    let target = Target::claim(&wanted.data_dir)?;
+    match write_member(&wanted.data_dir, &mut backup, cluster_id, wanted, bump) {
+        Ok(revision) => target.finish().map(|()| Restored { status, cluster_id, revision }),
+        Err(error) => {
+            // Report the first error. The next attempt removes what is left.
+            drop(target.abandon());
+            Err(error)
+        }
     }
-    let mut builder = tempfile::Builder::new();
-    builder.prefix(&name).rand_bytes(0).permissions(Permissions::from_mode(0o700));
-    let temporary = builder.tempdir_in(&parent).map_err(|error| failed(&parent, error))?;
-    let revision = write_member(temporary.path(), &mut backup, cluster_id, wanted, bump)?;
-    sync(temporary.path()).map_err(|error| failed(temporary.path(), error))?;
-    std::fs::rename(temporary.path(), target).map_err(|error| failed(target, error))?;
-    // Disable the cleanup: the directory has its final name now.
-    drop(temporary.keep());
-    sync(&parent).map_err(|error| failed(&parent, error))?;
-    Ok(Restored { status, cluster_id, revision })
 }
 
 fn bump(origin: Origin, wanted: &Restoration) -> RevisionBump {
@@ -153,10 +133,10 @@ fn write_member(
     wanted: &Restoration,
     bump: RevisionBump,
 ) -> Result<i64, RestoreError> {
-    let path = dir.join("store");
+    let path = dir.join(STORE);
     Store::restore_for_new_cluster(&path, backup.snapshot()?, bump)?;
     let (store, reader) = Store::open(&path, &store::Options::default())?;
-    create_log(&dir.join("raft"), cluster_id, wanted, store.snapshot()?)
+    create_log(&dir.join(LOG), cluster_id, wanted, store.snapshot()?)
         .map_err(|error| RestoreError::Log(error.to_string()))?;
     Ok(reader.revision())
 }
@@ -198,8 +178,4 @@ fn create_log(
     }])?;
     log.close()?;
     Ok(())
-}
-
-fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }

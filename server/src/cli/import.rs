@@ -1,23 +1,30 @@
-//! The command `kontiki import`: copies a running etcd, or a snapshot of it, into a backup file.
+//! The command `kontiki import`: copies a running etcd, or a file of it, into a backup file.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use kontiki_client::Client;
 use tokio::task::JoinSet;
 
-use super::snapshot::{fetch, temporary_file_beside, write_backup};
+use super::snapshot::{fetch, follow_link, temporary_file_beside, write_backup};
 use super::{Connect, Failure, block_on, show};
 use crate::backup::{Backup, Origin, Sealed};
-use crate::import::EtcdFile;
+use crate::import::{EtcdFile, EtcdFileError};
 use crate::proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
 
 /// The exit code if etcd has accepted writes after the copied revision.
 const BEHIND: u8 = 3;
 /// The maximum number of concurrent requests for the remaining time of leases.
 const LEASE_REQUESTS_MAX: usize = 64;
+/// The name of the backup if only its directory is given.
+const BACKUP_NAME: &str = "etcd.backup";
+/// The limits of a copy from the database of a stopped etcd.
+const WITHOUT_LOG: &str = "\
+    This is the database of one member, without a hash to verify it. Its log (member/wal) was not \
+    read: if etcd did not stop cleanly, the last acknowledged writes may be missing, and more if \
+    this member lagged behind. Import from each member, and keep the highest revision.\n";
 
 #[derive(Args)]
 #[command(
@@ -25,21 +32,37 @@ const LEASE_REQUESTS_MAX: usize = 64;
     accepted writes after the copied revision"
 )]
 pub(super) struct ImportArgs {
-    /// Backup file to write for kontiki snapshot restore; an existing file is replaced
+    /// Backup file to write for kontiki snapshot restore, or a directory for etcd.backup; an
+    /// existing file is replaced
     file: PathBuf,
-    /// Read this file of etcdctl snapshot save instead of a running etcd
+    /// Read a file of etcdctl snapshot save, or the data directory or member/snap/db of a stopped
+    /// etcd, instead of a running etcd
     #[arg(long, value_name = "SNAPSHOT")]
     from_file: Option<PathBuf>,
     #[command(flatten)]
     connect: Connect,
 }
 
-pub(super) fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
-    let Some(path) = &args.from_file else { return block_on(copy_running(args))? };
+pub(super) fn run(mut args: ImportArgs) -> Result<ExitCode, Failure> {
+    args.file = follow_link(file_in(&args.file, BACKUP_NAME));
+    let Some(path) = &args.from_file else { return block_on(copy_running(&args))? };
+    let path = file_in(path, "member/snap/db");
     let failed = |error| Failure::new(format!("cannot import {}: {error}", path.display()));
-    let etcd = EtcdFile::open(path).map_err(failed)?;
-    let backup = write(args, &etcd)?;
-    show(summary(args, &etcd, &backup, "").as_bytes())
+    let etcd = EtcdFile::open(&path).map_err(failed)?;
+    if args.file.canonicalize().is_ok_and(|file| path.canonicalize().is_ok_and(|it| it == file)) {
+        let path = path.display();
+        return Err(Failure::usage(format!(
+            "the backup would replace {path}; choose another name"
+        )));
+    }
+    let backup = write(&args, &etcd)?;
+    let limits = if etcd.is_verified() { "" } else { WITHOUT_LOG };
+    show(summary(&args, &etcd, &backup, limits).as_bytes())
+}
+
+/// Returns `path`, or the file `name` in it if it is a directory.
+fn file_in(path: &Path, name: &str) -> PathBuf {
+    if path.is_dir() { path.join(name) } else { path.to_owned() }
 }
 
 /// Copies a running etcd, and compares the copy with it.
@@ -49,6 +72,9 @@ async fn copy_running(args: &ImportArgs) -> Result<ExitCode, Failure> {
     fetch(&client, downloaded.as_file_mut()).await?;
     let failed = |error| Failure::new(format!("cannot import the snapshot of etcd: {error}"));
     let mut etcd = EtcdFile::open(downloaded.path()).map_err(failed)?;
+    if !etcd.is_verified() {
+        return Err(failed(EtcdFileError::NoHash));
+    }
     let is_compared = compare_hash(&client, &etcd).await?;
     read_lease_times(&client, &mut etcd).await?;
     let backup = write(args, &etcd)?;
@@ -135,7 +161,7 @@ async fn read_lease_times(client: &Client, etcd: &mut EtcdFile) -> Result<(), Fa
     }
 }
 
-/// Returns what was copied. `comparison` is a line about the comparison with etcd, or empty.
+/// Returns what was copied. `comparison` tells how far the copy was verified, or is empty.
 fn summary(args: &ImportArgs, etcd: &EtcdFile, backup: &Backup, comparison: &str) -> String {
     let (file, status) = (args.file.display(), backup.status);
     let history = match status.compacted {

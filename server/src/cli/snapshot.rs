@@ -55,7 +55,7 @@ pub(super) struct RestoreArgs {
     /// Name of this member, unique in the new cluster [default: default]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Data directory to create; it must not exist yet [default: ${name}.kontiki]
+    /// Data directory to fill; it must be missing or empty [default: ${name}.kontiki]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Members of the new cluster as NAME=URL,NAME=URL; identical on every member [default: this
@@ -80,7 +80,9 @@ pub(super) struct RestoreArgs {
 
 pub(super) fn run(command: SnapshotCommand) -> Result<ExitCode, Failure> {
     match command {
-        SnapshotCommand::Save(args) => block_on(save(&args))?,
+        SnapshotCommand::Save(args) => {
+            block_on(save(&SaveArgs { file: follow_link(args.file), ..args }))?
+        }
         SnapshotCommand::Status(args) => status(&args),
         SnapshotCommand::Restore(args) => restore(args),
     }
@@ -118,11 +120,18 @@ pub(super) fn write_backup(
 
 fn begin_backup(path: &Path) -> Result<NamedTempFile, Failure> {
     if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
-        // Renaming would replace a device or a symbolic link.
+        // Renaming would replace a device, or a link to nothing.
         let path = path.display();
         return Err(Failure::usage(format!("{path} is not a regular file; choose another name")));
     }
     temporary_file_beside(path, ".part")
+}
+
+/// Returns the file that `path` links to, or else `path`. Replacing the link would leave the backup
+/// on another disk than intended.
+pub(super) fn follow_link(path: PathBuf) -> PathBuf {
+    let is_link_to_file = path.is_symlink() && path.is_file();
+    is_link_to_file.then(|| path.canonicalize().ok()).flatten().unwrap_or(path)
 }
 
 fn finish_backup(part: NamedTempFile, path: &Path) -> Result<Backup, Failure> {

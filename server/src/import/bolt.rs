@@ -59,6 +59,8 @@ pub struct Bolt {
     page_size: u64,
     /// The number of pages in the file.
     pages: u64,
+    /// The number of pages that the database has written.
+    pages_used: u64,
     root: u64,
 }
 
@@ -76,12 +78,26 @@ impl Bolt {
             file.read_exact_at(&mut meta, at)?;
             Ok::<_, BoltError>(Meta::decode(&meta[HEADER_BYTES..]))
         };
-        let first = meta_at(0)?.ok_or(BoltError::NotBolt)?;
-        let second = meta_at(first.page_size)?;
-        let second = second.filter(|second| second.page_size == first.page_size);
-        let newer = second.filter(|second| second.transaction > first.transaction);
-        let Meta { page_size, root, .. } = newer.unwrap_or(first);
-        Ok(Self { file, page_size, pages: len / page_size, root })
+        let first = meta_at(0)?;
+        // A power cut may have torn the first page, which tells where the second one is.
+        let mut second = None;
+        for page_size in (9..=16).map(|power| 1 << power) {
+            if second.is_none() && first.as_ref().is_none_or(|it| it.page_size == page_size) {
+                second = meta_at(page_size)?.filter(|second| second.page_size == page_size);
+            }
+        }
+        let newest = second.into_iter().chain(first).max_by_key(|meta| meta.transaction);
+        let Meta { page_size, root, pages_used, .. } = newest.ok_or(BoltError::NotBolt)?;
+        Ok(Self { file, page_size, pages: len / page_size, pages_used, root })
+    }
+
+    /// Returns false if the file is truncated.
+    pub(super) fn is_complete(&self) -> bool {
+        self.pages_used <= self.pages
+    }
+
+    pub(super) fn has_bucket(&self, name: &[u8]) -> Result<bool, BoltError> {
+        self.rows(self.root).try_fold(false, |found, row| Ok(found || row?.key == name))
     }
 
     /// Returns the rows of a top-level bucket, ordered by key. A missing bucket has none.
@@ -133,6 +149,7 @@ impl Bolt {
 struct Meta {
     page_size: u64,
     root: u64,
+    pages_used: u64,
     transaction: u64,
 }
 
@@ -145,8 +162,8 @@ impl Meta {
             && number(4) == VERSION
             && checksum.get_u64_le() == fnv1a(hashed)
             && PAGE_SIZES.contains(&page_size);
-        let (root, transaction) = ((&hashed[16..]).get_u64_le(), (&hashed[48..]).get_u64_le());
-        is_valid.then_some(Self { page_size, root, transaction })
+        let [root, pages_used, transaction] = [16, 40, 48].map(|at| (&hashed[at..]).get_u64_le());
+        is_valid.then_some(Self { page_size, root, pages_used, transaction })
     }
 }
 

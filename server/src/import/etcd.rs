@@ -1,4 +1,4 @@
-//! The snapshot files of etcd: a bbolt database, followed by its SHA-256.
+//! The files of etcd: a bbolt database, which in a snapshot is followed by its SHA-256.
 //!
 //! | bucket | key | value |
 //! |---|---|---|
@@ -11,7 +11,7 @@
 //! Numbers are big-endian.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
@@ -40,7 +40,7 @@ pub enum EtcdFileError {
     /// Reading the file failed.
     #[error(transparent)]
     Read(#[from] io::Error),
-    /// There is no hash at the end.
+    /// The file has neither a hash at its end nor a complete database.
     #[error("it is truncated, or not a snapshot of etcd; take one with etcdctl snapshot save")]
     NoHash,
     /// The hash does not match the content.
@@ -54,10 +54,11 @@ pub enum EtcdFileError {
     Content(io::Error),
 }
 
-/// An open snapshot of etcd, whose hash is valid.
+/// An open snapshot of etcd whose hash is valid, or the database of a stopped member.
 #[derive(Debug)]
 pub struct EtcdFile {
     bolt: Bolt,
+    is_verified: bool,
     /// The revisions and leases. The remaining time of the leases is that of the last checkpoint.
     pub state: ForeignState,
     /// The number of keys.
@@ -67,11 +68,11 @@ pub struct EtcdFile {
 }
 
 impl EtcdFile {
-    /// Opens a snapshot, and reads all of it once to verify it.
+    /// Opens a snapshot or a database, and reads all of it once to verify it.
     ///
     /// # Errors
-    /// Fails if the file cannot be read, is damaged, or contains a key that Kontiki does not
-    /// support.
+    /// Fails if the file cannot be read, is damaged, belongs to a running etcd, or contains a key
+    /// that Kontiki does not support.
     pub fn open(path: &Path) -> Result<Self, EtcdFileError> {
         let mut file = File::open(path)?;
         let len = file.metadata()?.len();
@@ -79,17 +80,25 @@ impl EtcdFile {
         if file.read_exact(&mut magic).is_ok() && magic == *b"KONTIKIV" {
             return Err(EtcdFileError::Kontiki);
         }
-        if len <= HASH_BYTES || len % BLOCK_BYTES != HASH_BYTES {
-            return Err(EtcdFileError::NoHash);
-        }
-        if !has_valid_hash(&mut file, len - HASH_BYTES)? {
-            return Err(EtcdFileError::Damaged);
-        }
-        let bolt = Bolt::open(file, len - HASH_BYTES).map_err(io::Error::other);
-        bolt.and_then(Self::read).map_err(EtcdFileError::Content)
+        let is_verified = len > HASH_BYTES && len % BLOCK_BYTES == HASH_BYTES;
+        let bolt = if is_verified {
+            if !has_valid_hash(&mut file, len - HASH_BYTES)? {
+                return Err(EtcdFileError::Damaged);
+            }
+            Bolt::open(file, len - HASH_BYTES)
+                .map_err(|error| EtcdFileError::Content(io::Error::other(error)))?
+        } else {
+            open_database(file, len)?
+        };
+        Self::read(bolt, is_verified).map_err(EtcdFileError::Content)
     }
 
-    fn read(bolt: Bolt) -> io::Result<Self> {
+    /// Returns true for a snapshot, whose hash was verified, and false for a database.
+    pub fn is_verified(&self) -> bool {
+        self.is_verified
+    }
+
+    fn read(bolt: Bolt, is_verified: bool) -> io::Result<Self> {
         let (compacted, leases) = (compacted(&bolt)?, leases(&bolt)?);
         // If the newest changes were compacted, the compacted revision is the newest.
         let mut revision = compacted.max(1);
@@ -101,7 +110,7 @@ impl EtcdFile {
         )?;
         let hash = if live.is_empty() { None } else { Some(hash(&bolt, compacted, &live)?) };
         let state = ForeignState { revision, compacted, leases, auth: auth(&bolt)? };
-        Ok(Self { bolt, state, keys: live.len(), hash })
+        Ok(Self { bolt, is_verified, state, keys: live.len(), hash })
     }
 
     /// Returns the content as a snapshot of Kontiki.
@@ -110,6 +119,30 @@ impl EtcdFile {
     /// Fails if the file cannot be read.
     pub fn snapshot(&self) -> Result<impl Read, StoreError> {
         foreign_snapshot(&self.state, || changes(&self.bolt))
+    }
+}
+
+/// Opens the file `member/snap/db`. A running etcd holds an exclusive lock on it.
+fn open_database(file: File, len: u64) -> Result<Bolt, EtcdFileError> {
+    let refused = |reason| EtcdFileError::Content(io::Error::other(reason));
+    file.try_lock_shared().map_err(|error| match error {
+        TryLockError::WouldBlock => {
+            refused("etcd is running on it; stop etcd, or copy it with --endpoints instead")
+        }
+        TryLockError::Error(error) => error.into(),
+    })?;
+    let bolt = match Bolt::open(file, len) {
+        Err(BoltError::Read(error)) => return Err(error.into()),
+        Ok(bolt) if bolt.is_complete() && len.is_multiple_of(BLOCK_BYTES) => bolt,
+        Ok(_) | Err(_) => return Err(EtcdFileError::NoHash),
+    };
+    // Another program's database would give an empty store.
+    match bolt
+        .has_bucket(b"key")
+        .map_err(|error| EtcdFileError::Content(io::Error::other(error)))?
+    {
+        true => Ok(bolt),
+        false => Err(refused("it is a bbolt database, but not one of etcd")),
     }
 }
 

@@ -116,7 +116,7 @@ fn refuses_damaged_truncated_and_foreign_files() {
     let mut damaged = SAMPLE.to_vec();
     damaged[30_000] ^= 1;
     assert!(error(&damaged).contains("its hash does not match"), "{}", error(&damaged));
-    for len in [0, 31, 32, 512, SAMPLE.len() - 32, SAMPLE.len() - 1] {
+    for len in [0, 31, 32, 512, SAMPLE.len() - 32 - 4096, SAMPLE.len() - 1] {
         assert!(error(&SAMPLE[..len]).contains("truncated"), "{len}: {}", error(&SAMPLE[..len]));
     }
     assert!(error(&SAMPLE[..SAMPLE.len() - 512]).contains("its hash does not match"));

@@ -40,6 +40,10 @@ async fn a_backup_of_several_chunks_is_saved_verified_and_restored() {
     let restore = ["snapshot", "restore", &file, &format!("--data-dir={}", dir.display())];
     kontiki(&restore).await.failed(2, "Builder::restore");
     assert!(!dir.exists());
+    // The directory is a link to a new volume.
+    let volume = group.dir.path().join("volume");
+    fs::create_dir_all(volume.join("lost+found")).expect("created");
+    std::os::unix::fs::symlink(volume, &dir).expect("linked");
     let restored = Node::builder(2).data_dir(dir).restore(&path).start(Text::default());
     let restored = restored.await.expect("restores");
     assert!(until("it serves", async || restored.read(|it| it.0 == text).await.ok()).await);
