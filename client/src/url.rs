@@ -12,7 +12,8 @@ use std::path::Path;
 use std::str::FromStr;
 
 /// A URL of the form `http://host:port` or `https://host:port`. The host is not empty; an IPv6
-/// address has no brackets here.
+/// address has no brackets here. Parsing normalizes the case, a trailing slash and the form of an
+/// IPv6 address. Port 0 lets a server choose a free port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HttpUrl {
     is_https: bool,
@@ -53,7 +54,7 @@ pub enum UrlError {
     /// The host is missing or invalid.
     #[error("{0}: the host is missing; write it as http://HOST:PORT")]
     Host(String),
-    /// The port is missing, not a number, or zero.
+    /// The port is missing or not a number, or it is zero in an endpoint.
     #[error("{0}: the port is missing or not between 1 and 65535; write it as http://HOST:PORT")]
     Port(String),
     /// There is a path, query or user name.
@@ -79,6 +80,12 @@ impl HttpUrl {
     #[must_use]
     pub fn with_tls(self) -> Self {
         Self { is_https: true, ..self }
+    }
+
+    /// Returns this URL with another port.
+    #[must_use]
+    pub fn with_port(self, port: u16) -> Self {
+        Self { port, ..self }
     }
 
     /// Returns whether the scheme is `https`.
@@ -133,7 +140,8 @@ impl FromStr for HttpUrl {
 
     fn from_str(text: &str) -> Result<Self, UrlError> {
         let refuse = |why: fn(String) -> UrlError| Err(why(text.to_owned()));
-        let (is_https, rest) = match text.split_once("://") {
+        let lower_case = text.to_ascii_lowercase();
+        let (is_https, rest) = match lower_case.split_once("://") {
             Some(("http", rest)) => (false, rest),
             Some(("https", rest)) => (true, rest),
             Some(_) | None => return refuse(UrlError::Scheme),
@@ -145,17 +153,18 @@ impl FromStr for HttpUrl {
         let Some((host, port)) = rest.rsplit_once(':') else {
             return refuse(if rest.is_empty() { UrlError::Host } else { UrlError::Port });
         };
-        let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-            Some(host) if host.parse::<Ipv6Addr>().is_ok() => host,
-            None if !host.contains([':', '[', ']']) && !host.is_empty() => host,
+        let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let host = match bracketed.map(str::parse::<Ipv6Addr>) {
+            Some(Ok(address)) => address.to_string(),
+            None if !host.contains([':', '[', ']']) && !host.is_empty() => host.to_owned(),
             _ => return refuse(UrlError::Host),
         };
         if host.contains(|c: char| c.is_whitespace() || c.is_control()) {
             return refuse(UrlError::Host);
         }
         match port.parse() {
-            Ok(number @ 1..) if port.bytes().all(|byte| byte.is_ascii_digit()) => {
-                Ok(Self { is_https, host: host.to_ascii_lowercase(), port: number })
+            Ok(number) if port.bytes().all(|byte| byte.is_ascii_digit()) => {
+                Ok(Self { is_https, host, port: number })
             }
             _ => refuse(UrlError::Port),
         }
@@ -252,7 +261,10 @@ impl FromStr for ClientUrl {
     fn from_str(text: &str) -> Result<Self, UrlError> {
         let has_scheme = ["://", "unix:", "unixs:"].iter().any(|scheme| text.contains(scheme));
         let url = if has_scheme { text.parse() } else { format!("http://{text}").parse() };
-        url.map(|url| Self { url, has_scheme })
+        match url? {
+            ServerUrl::Http(HttpUrl { port: 0, .. }) => Err(UrlError::Port(text.to_owned())),
+            url => Ok(Self { url, has_scheme }),
+        }
     }
 }
 
@@ -281,6 +293,7 @@ mod tests {
             assert_eq!(url.url_with_tls().to_string(), text);
         }
         assert!("127.0.0.1".parse::<ClientUrl>().is_err());
+        assert!("127.0.0.1:0".parse::<ClientUrl>().is_err());
     }
 
     #[test]
@@ -289,6 +302,7 @@ mod tests {
             ("http://localhost:2379", "localhost", 2379, "http://localhost:2379"),
             ("https://10.0.0.1:1", "10.0.0.1", 1, "https://10.0.0.1:1"),
             ("http://[::1]:65535", "::1", 65535, "http://[::1]:65535"),
+            ("HTTP://[0:0::0A]:0", "::a", 0, "http://[::a]:0"),
             ("http://Node-1.Example:80/", "node-1.example", 80, "http://node-1.example:80"),
         ] {
             let url: HttpUrl = text.parse().expect(text);
@@ -314,7 +328,7 @@ mod tests {
             ("http://[a]:2379", UrlError::Host),
             ("http://a b:2379", UrlError::Host),
             ("http://localhost", UrlError::Port),
-            ("http://localhost:0", UrlError::Port),
+            ("http://localhost:", UrlError::Port),
             ("http://localhost:+80", UrlError::Port),
             ("https://localhost:65536", UrlError::Port),
             ("http://localhost:2379/path", UrlError::Path),

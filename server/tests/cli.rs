@@ -153,6 +153,94 @@ fn accepts_the_settings_of_etcd() {
     }
 }
 
+/// Returns the lines of `--print-config` with this file, and the warnings.
+fn printed(name: &str, content: impl AsRef<[u8]>) -> (String, String) {
+    let dir = directory();
+    std::fs::write(dir.path().join(name), content).expect("written");
+    let ran = kontiki(dir.path(), &["serve", "--print-config", "--config-file", name], &[]);
+    assert_eq!(ran.code, Some(0), "{}", ran.stderr);
+    (ran.stdout, ran.stderr)
+}
+
+#[test]
+fn reads_yaml_as_etcd_does() {
+    let text = "\
+x-first: &first {max-txn-ops: 0x10, snapshot-count: 1, election-timeout: 1}
+x-second: &second {max-txn-ops: 2, heartbeat-interval: 0100}
+x-third: &third {auto-compaction-mode: revision}
+snapshot-count: 2
+<<: [*first, *second]
+<<: *third
+election-timeout: 2e+03
+Name: first
+NAME: no
+strict-reconfig-check: off
+initial-corrupt-check: Yes
+quota-backend-bytes: 8_589_934_592
+auto-compaction-retention: 10000
+grpc-keepalive-timeout: 5_000_000_000
+initial-cluster-token: !!str 010
+listen-client-urls: ''
+self-signed-cert-validity: 0
+peer-transport-security:
+---
+";
+    let (shown, warnings) = printed("etcd.conf", text);
+    for line in [
+        "max-txn-ops = 16",
+        "snapshot-count = 1",
+        "heartbeat-interval = 64",
+        "election-timeout = 2000",
+        "name = \"no\"",
+        "strict-reconfig-check = false",
+        "initial-corrupt-check = true",
+        "quota-backend-bytes = 8589934592",
+        "auto-compaction-mode = \"revision\"",
+        "auto-compaction-retention = \"10000\"",
+        "grpc-keepalive-timeout = \"5s\"",
+        "initial-cluster-token = \"010\"",
+        "listen-client-urls = \"http://localhost:2379\"",
+    ] {
+        assert!(shown.lines().any(|shown| shown == line), "no line {line} in\n{shown}");
+    }
+    assert_eq!(warnings.matches("is not a known setting").count(), warnings.lines().count());
+
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    assert_eq!(printed("a.yml", &windows).0, shown);
+    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(printed("a.yml", utf16).0, shown);
+    let (same, warnings) = printed("a.yml", format!("{text}name: other\n"));
+    assert_eq!(same, shown);
+    assert!(warnings.contains("after the first YAML document is ignored"), "{warnings}");
+}
+
+#[test]
+fn serve_rejects_a_file_without_settings() {
+    let dir = directory();
+    for name in ["a.toml", "a.yaml", "a.conf"] {
+        for text in ["", "\u{feff}", "\r\n  # name = 'a'\n"] {
+            std::fs::write(dir.path().join(name), text).expect("written");
+            let args = ["serve", "--print-config", "--config-file", name];
+            assert_fails(dir.path(), &args, &[], 2, "it has no settings");
+        }
+    }
+}
+
+/// `KONTIKI_BLESS=1` writes the page.
+#[test]
+fn the_reference_of_the_settings_is_the_help() {
+    const BEGIN: &str = "```text output\n";
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/settings.md");
+    let page = std::fs::read_to_string(path).expect("the page");
+    let (before, _) = page.split_once(BEGIN).expect("a block for the help");
+    let help = succeed(directory().path(), &["serve", "--help"]);
+    let expected = format!("{before}{BEGIN}{help}```\n");
+    match std::env::var_os("KONTIKI_BLESS") {
+        Some(_) => std::fs::write(path, expected).expect("written"),
+        None => assert_eq!(page, expected, "run this test with KONTIKI_BLESS=1"),
+    }
+}
+
 #[test]
 fn cluster_rejects_invalid_flags_before_it_starts_nodes() {
     let dir = directory();
@@ -253,10 +341,8 @@ fn a_node_that_reaches_no_member_creates_no_log() {
 fn restores_an_etcd_for_members_with_tls() {
     let dir = directory();
     let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/src/import/sample/etcd.db");
-    // An interrupted import and restore have left their files.
+    // An interrupted import has left its file.
     std::fs::write(dir.path().join("backup.part"), "part").expect("written");
-    std::fs::create_dir(dir.path().join(".restoring-made")).expect("created");
-    std::fs::write(dir.path().join(".restoring-made/store"), "part").expect("written");
     let output = kontiki(dir.path(), &["import", "backup", "--from-file", sample], &[]);
     assert!(output.stdout.contains("users: 2, roles: 1"), "{output:?}");
     let url = "--initial-advertise-peer-urls=https://a:1";
@@ -271,7 +357,7 @@ fn restore_rejects_invalid_files_and_creates_nothing() {
     let dir = directory();
     std::fs::write(dir.path().join("foreign"), vec![0xed; 20_512]).expect("written");
     std::fs::write(dir.path().join("short"), "KONTIKIV").expect("written");
-    std::fs::create_dir(dir.path().join("there")).expect("created");
+    std::fs::create_dir_all(dir.path().join("there/data")).expect("created");
     for (file, expected) in [
         ("foreign", "foreign: not a snapshot of the key-value store"),
         ("short", "short: the snapshot is truncated after 8 bytes"),

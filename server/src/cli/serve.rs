@@ -8,11 +8,14 @@
 //! | 3 | removed from the cluster | delete the data directory; do not restart |
 //! | 4 | the cluster knows this member with another data directory, or contradicts its data | replace the member |
 
+mod ports;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use crate::backup;
 use crate::config::{
     ETCD_PREFIX, ServeConfig, Settings, Translated, etcd_variable, is_ignored_variable, long_names,
     translate,
@@ -78,12 +81,19 @@ pub(super) fn translate_args(args: Vec<OsString>) -> Result<Translated, Failure>
 
 pub(super) fn run(mut args: ServeArgs, warnings: Vec<String>) -> Result<ExitCode, Failure> {
     args.settings.warnings = warnings;
-    let settings = match &args.config_file {
+    let mut settings = match &args.config_file {
         Some(path) => args.settings.or(Settings::from_file(path)?),
         None => args.settings,
     };
+    let _reserved = (!args.print_config).then(|| ports::choose(&mut settings)).transpose()?;
     let mut config = ServeConfig::resolve(settings)?;
     config.is_restored = args.restored;
+    if backup::is_incomplete(&config.data_dir) {
+        return Err(Failure::new(format!(
+            "{} contains an incomplete restore; run kontiki snapshot restore again",
+            config.data_dir.display()
+        )));
+    }
     server::check_initial(&config).map_err(failure)?;
     if args.print_config {
         for warning in &config.warnings {

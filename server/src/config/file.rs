@@ -8,6 +8,7 @@ use toml::de::{DeTable, Deserializer, ValueDeserializer};
 
 use super::flags::translate_pairs;
 use super::ignored::IgnoredFlag;
+use super::yaml::Document;
 use super::{ConfigError, Settings, yaml};
 
 /// A setting of the first release, whose `--print-config` wrote it into every file.
@@ -18,18 +19,24 @@ impl Settings {
     /// extension, or else on the content.
     ///
     /// # Errors
-    /// Fails if the file cannot be read, if a value is invalid, or if a TOML file has an unknown
-    /// key.
+    /// Fails if the file cannot be read or has no settings, if a value is invalid, or if a TOML file
+    /// has an unknown key.
     pub fn from_file(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|error| ConfigError::FileUnreadable {
-            path: path.to_owned(),
-            reason: error.to_string(),
-        })?;
+        let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(decode);
+        let text =
+            text.map_err(|reason| ConfigError::FileUnreadable { path: path.to_owned(), reason })?;
         let extension = path.extension().and_then(|extension| extension.to_str());
         let read = match extension {
+            // A failed export leaves such a file. A node with the defaults would be a new cluster.
+            _ if text
+                .lines()
+                .all(|line| line.trim().is_empty() || line.trim().starts_with('#')) =>
+            {
+                Err("it has no settings; write them into it, or omit --config-file".to_owned())
+            }
             Some("yaml" | "yml") => Self::from_yaml(&text),
             Some("toml") => Self::from_toml(&text).map_err(|error| error.to_string()),
-            _ if matches!(yaml::pairs(&text), Ok(Some(_))) => Self::from_yaml(&text),
+            _ if matches!(yaml::read(&text), Ok(Some(_))) => Self::from_yaml(&text),
             _ => Self::from_toml(&text).map_err(|error| error.to_string()),
         };
         read.map_err(|reason| ConfigError::FileInvalid {
@@ -43,7 +50,7 @@ impl Settings {
     /// # Errors
     /// Fails if `text` is not YAML or contains an invalid value.
     pub fn from_yaml(text: &str) -> Result<Self, String> {
-        let Some(pairs) = yaml::pairs(text)? else {
+        let Some(Document { pairs, has_more }) = yaml::read(text)? else {
             return Err("expected a mapping of settings".to_owned());
         };
         let command = Self::augment_args(Command::new("file"))
@@ -56,6 +63,9 @@ impl Settings {
             .and_then(|matches| Self::from_arg_matches(&matches));
         let mut settings = read.map_err(|error| first_line(&error))?;
         settings.warnings = translated.warnings;
+        if has_more {
+            settings.warnings.push("the text after the first YAML document is ignored".to_owned());
+        }
         Ok(settings)
     }
 
@@ -80,6 +90,21 @@ impl Settings {
             error
         })
     }
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes and etcd reads.
+fn decode(bytes: Vec<u8>) -> Result<String, String> {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let (pairs, []) = bytes.as_chunks() else { return None };
+        char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
+    };
+    let text: Option<String> = match bytes[..] {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let text = text.ok_or("its encoding is unknown; save it as UTF-8")?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 /// Returns clap's message without its hints, which only apply to a command line.

@@ -21,6 +21,7 @@ use clap::{Arg, ArgAction, Command};
 
 use super::Period;
 use super::ignored::{IGNORED, IgnoredFlag, Kind};
+use super::yaml::Value;
 
 const TRUE: [&str; 6] = ["1", "t", "T", "true", "TRUE", "True"];
 const FALSE: [&str; 6] = ["0", "f", "F", "false", "FALSE", "False"];
@@ -79,18 +80,20 @@ pub fn translate(
 /// because etcd ignores it.
 pub(super) fn translate_pairs(
     command: &Command,
-    pairs: impl IntoIterator<Item = (String, String)>,
+    pairs: impl IntoIterator<Item = (String, Value)>,
 ) -> Result<Translated, FlagError> {
     let mut translation = Translation::new(command);
     for (name, value) in pairs {
-        match translation.needs_value(&name) {
-            Some(_) => {
-                // In the file, a duration without a unit is in nanoseconds.
-                let has_no_unit = translation.is_duration(&name) && value.parse::<u64>().is_ok();
-                let value = if has_no_unit { format!("{value}ns") } else { value };
-                translation.add(&name, Some(value.into()), &name)?;
-            }
-            None => translation.output.warnings.push(format!("{name} is not a known setting")),
+        let Some(kind) = translation.kind(&name) else {
+            translation.output.warnings.push(format!("{name} is not a known setting"));
+            continue;
+        };
+        let value = value.as_flag(kind).ok_or_else(|| {
+            FlagError(format!("{name} must be a string, a number, a boolean or a list"))
+        })?;
+        // As in etcd, an empty value selects the default.
+        if !value.is_empty() && (&*name, &*value) != ("self-signed-cert-validity", "0") {
+            translation.add(&name, Some(value.into()), &name)?;
         }
     }
     Ok(translation.output)
@@ -133,10 +136,16 @@ impl<'a> Translation<'a> {
         }
     }
 
-    fn is_duration(&self, name: &str) -> bool {
-        let supported = self.supported(name).map(|arg| parses::<Period>(arg.get_value_parser()));
-        supported
-            .unwrap_or_else(|| IgnoredFlag::named(name).is_some_and(|it| it.kind == Kind::Time))
+    /// Returns the type of a flag's value, or `None` if the flag is unknown.
+    fn kind(&self, name: &str) -> Option<Kind> {
+        let Some(arg) = self.supported(name) else { return Some(IgnoredFlag::named(name)?.kind) };
+        let numbers = [parses::<u8>, parses::<u32>, parses::<u64>, parses::<i64>];
+        Some(match arg.get_value_parser() {
+            parser if parses::<bool>(parser) => Kind::Bool,
+            parser if parses::<Period>(parser) => Kind::Time,
+            parser if numbers.iter().any(|parses| parses(parser)) => Kind::Signed,
+            _ => Kind::Text,
+        })
     }
 
     /// Adds a known flag. `source` is its name in messages.

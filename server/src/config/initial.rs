@@ -5,8 +5,10 @@ use std::path::PathBuf;
 
 use kontiki::NodeId;
 
-use super::checks::{Urls, check_name, data_dir};
-use super::{ConfigError, HttpUrl, Member, MemberList, PEER_PORT, Settings, UrlList, member_id};
+use super::checks::{check_name, data_dir};
+use super::declare::given;
+use super::urls::{Urls, are_same};
+use super::{ConfigError, HttpUrl, Member, MemberList, Settings, UrlList, member_id};
 
 /// The settings that create a member of a new cluster.
 pub struct InitialCluster {
@@ -26,17 +28,14 @@ impl InitialCluster {
     /// # Errors
     /// Fails with the first invalid setting.
     pub fn resolve(settings: &Settings) -> Result<Self, ConfigError> {
-        let name = settings.name.clone().unwrap_or_else(|| "default".to_owned());
+        let name = given!(settings.name).value();
         check_name(&name)?;
         let peer = Urls::resolve(
-            ["listen-peer-urls", "initial-advertise-peer-urls"],
-            settings.listen_peer_urls.clone(),
-            settings.initial_advertise_peer_urls.clone(),
-            PEER_PORT,
+            given!(settings.listen_peer_urls),
+            given!(settings.initial_advertise_peer_urls),
         )?;
         peer.check_advertised("initial-advertise-peer-urls")?;
-        let token = settings.initial_cluster_token.clone();
-        let token = token.unwrap_or_else(|| "etcd-cluster".to_owned());
+        let token = given!(settings.initial_cluster_token).value();
         if token.is_empty() {
             return Err(ConfigError::Empty { setting: "initial-cluster-token" });
         }
@@ -91,9 +90,7 @@ pub(super) fn find_self(
         let names = members.iter().map(|member| member.name.clone()).collect();
         return Err(ConfigError::NotAMember { name: name.to_owned(), names });
     };
-    let mut advertised = advertise.to_vec();
-    advertised.sort_unstable();
-    if advertised != member.peer_urls {
+    if !are_same(advertise, &member.peer_urls) {
         return Err(ConfigError::PeerUrlMismatch {
             name: name.to_owned(),
             cluster: UrlList(member.peer_urls.clone()),

@@ -1,4 +1,6 @@
 //! Durations in the format of Go and etcd: `1h30m`, `10m`, `5s`, `500ms`, `0`.
+//!
+//! `jiff` has a similar format, but it refuses `.5s`, `1.5h30m` and `30s1m`, which Go accepts.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,10 +18,11 @@ pub struct Period(pub Duration);
 #[error("invalid duration {0:?}; use a format like 1h30m, 5s or 500ms")]
 pub struct PeriodError(String);
 
-const UNITS: [(&str, u64); 7] = [
+const UNITS: [(&str, u64); 8] = [
     ("ns", 1),
     ("us", 1_000),
-    ("µs", 1_000),
+    ("μs", 1_000), // The Greek letter.
+    ("µs", 1_000), // The micro sign.
     ("ms", 1_000_000),
     ("s", 1_000_000_000),
     ("m", 60_000_000_000),
@@ -31,6 +34,7 @@ impl FromStr for Period {
 
     fn from_str(text: &str) -> Result<Self, PeriodError> {
         let error = || PeriodError(text.to_owned());
+        let text = text.strip_prefix('+').unwrap_or(text);
         let (mut rest, mut total) = (text, Duration::ZERO);
         if text == "0" {
             return Ok(Self(total));
@@ -97,6 +101,10 @@ mod tests {
             ("1h30m", Duration::from_secs(5400)),
             ("1.5s", Duration::from_millis(1500)),
             ("1m0.5s", Duration::from_millis(60_500)),
+            (".5s", Duration::from_millis(500)),
+            ("1.5h30m", Duration::from_secs(7200)),
+            ("+30s1m", Duration::from_secs(90)),
+            ("2μs1µs", Duration::from_micros(3)),
             ("250us", Duration::from_micros(250)),
         ] {
             assert_eq!(period(text), Ok(expected), "{text}");

@@ -1,5 +1,7 @@
 //! Tests of defaults, precedence and validation.
 
+use std::path::PathBuf;
+
 use super::*;
 
 fn settings(toml: &str) -> Settings {
@@ -28,6 +30,12 @@ fn default_settings_give_a_single_node_cluster() {
     assert_eq!(config.max_request_bytes, 1_572_864);
     assert_eq!(config.max_txn_ops, 128);
     assert_eq!(config.quota_backend_bytes, Some(2 << 30));
+}
+
+#[test]
+fn the_defaults_in_the_help_are_those_in_force() {
+    let config = ServeConfig::resolve(table::DEFAULTS.clone()).expect("valid defaults");
+    assert_eq!(Ok(config), resolve(""));
 }
 
 #[test]
@@ -251,7 +259,7 @@ fn initial_cluster_must_contain_this_node_only_while_it_has_no_log() {
         ),
         ("initial-cluster = ''", "default is not a member in initial-cluster"),
         (
-            "initial-cluster = 'default=http://a:2380'",
+            "initial-cluster = 'default=http://127.0.0.2:2380'",
             "initial-advertise-peer-urls is http://localhost:2380; make them the same",
         ),
         (

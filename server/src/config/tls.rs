@@ -5,24 +5,19 @@ use std::str::FromStr;
 
 use kontiki::PeerTls;
 use kontiki::kontiki_grpc::AllowedNames;
-use kontiki_tls::{Authority, Identity, Pem, Protocol, Version};
+use kontiki_tls::{Authority, Identity, Pem, Protocol};
 
-use super::checks::Urls;
+use super::declare::{Given, given};
+use super::rules::years;
+use super::urls::Urls;
 use super::{ConfigError, HttpUrl, Settings, WordList};
 use crate::certificates::self_signed;
 
-/// The default and the maximum of `--self-signed-cert-validity`, in years.
-const VALIDITY_YEARS: u32 = 1;
-const VALIDITY_YEARS_MAX: u32 = 100;
-
 /// Returns the protocol versions and cipher suites for members and clients.
 pub(super) fn protocol(settings: &Settings) -> Result<Protocol, ConfigError> {
-    let version = |setting, value: &Option<String>, default| match value.as_deref() {
-        None | Some("") => Ok(default),
-        Some(text) => parse(setting, text),
-    };
-    let min = version("tls-min-version", &settings.tls_min_version, Version::Tls12)?;
-    let max = version("tls-max-version", &settings.tls_max_version, Version::Tls13)?;
+    let version = |version: Given<String>| parse(version.setting, &version.unless_zero());
+    let min = version(given!(settings.tls_min_version))?;
+    let max = version(given!(settings.tls_max_version))?;
     let names = settings.cipher_suites.iter().flat_map(|list| &list.0);
     let suites = names.map(|name| parse("cipher-suites", name)).collect::<Result<_, _>>()?;
     Protocol::new(min, max, suites).map_err(|error| ConfigError::Tls(error.to_string()))
@@ -111,7 +106,7 @@ fn automatic(
     urls: &[HttpUrl],
 ) -> Result<PeerTls, ConfigError> {
     let hosts = urls.iter().map(|url| url.host().to_owned()).collect();
-    let made = self_signed(hosts, validity_years(settings)?)
+    let made = self_signed(hosts, years(given!(settings.self_signed_cert_validity))?)
         .map_err(|error| ConfigError::Tls(format!("cannot generate a certificate: {error}")))?;
     Ok(PeerTls {
         node: None,
@@ -122,18 +117,6 @@ fn automatic(
         allowed: AllowedNames::Any,
         check_caller_host: false,
     })
-}
-
-pub(super) fn validity_years(settings: &Settings) -> Result<u32, ConfigError> {
-    let (setting, default) = ("self-signed-cert-validity", VALIDITY_YEARS.into());
-    match settings.self_signed_cert_validity.unwrap_or(VALIDITY_YEARS) {
-        0 => Err(ConfigError::Zero { setting, default }),
-        years if years > VALIDITY_YEARS_MAX => {
-            let (value, max) = (years.into(), VALIDITY_YEARS_MAX.into());
-            Err(ConfigError::TooLarge { setting, value, max })
-        }
-        years => Ok(years),
-    }
 }
 
 fn allowed_names(settings: &Settings) -> Result<AllowedNames, ConfigError> {

@@ -19,13 +19,13 @@ use http::Extensions;
 use kontiki::kontiki_grpc;
 use kontiki_tls::RevocationCheck;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, copy, sink};
-use tokio::net::{TcpListener, UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 use tokio_stream::Stream;
 
 use super::limits::CLOSE_TIME_MAX;
 use super::tls::Security;
-use crate::config::{ServeConfig, ServerUrl};
+use crate::config::{ServeConfig, ServerUrl, bound_address};
 use crate::server::ServeError;
 
 /// The first byte of a TLS connection: the type of a handshake record (RFC 8446 §5.1).
@@ -144,17 +144,14 @@ impl Group {
     ) -> Result<Vec<Listener>, ServeError> {
         let mut listeners: BTreeMap<String, Listener> = BTreeMap::new();
         for url in urls {
-            let address = match url {
-                ServerUrl::Http(url) => url.authority(),
-                ServerUrl::Unix(url) => url.path().display().to_string(),
-            };
+            let address = bound_address(url, urls);
             let mut listener = match listeners.remove(&address) {
                 Some(listener) => listener,
                 None => {
                     let (purpose, setting) = (self.purpose, self.setting);
                     let failed =
                         |error| ServeError::Listen { purpose, setting, url: url.clone(), error };
-                    let source = Source::bind(url).await.map_err(failed)?;
+                    let source = Source::bind(url, &address).await.map_err(failed)?;
                     let rules =
                         Rules { accepts_plain: false, security: None, traffic: self.traffic };
                     Listener { source, rules: Arc::new(rules) }
@@ -166,21 +163,16 @@ impl Group {
                 false => rules.accepts_plain = true,
             }
             listeners.insert(address, listener);
+            tracing::info!(purpose = self.purpose, %url, "listening");
         }
         Ok(listeners.into_values().collect())
     }
 }
 
 impl Source {
-    async fn bind(url: &ServerUrl) -> io::Result<Self> {
+    async fn bind(url: &ServerUrl, address: &str) -> io::Result<Self> {
         Ok(match url {
-            ServerUrl::Http(url) => {
-                let listener = match url.bind_address() {
-                    Some(address) => TcpListener::bind(address).await?,
-                    None => TcpListener::bind(url.authority()).await?,
-                };
-                Self::Tcp(listener.into())
-            }
+            ServerUrl::Http(_) => Self::Tcp(kontiki_grpc::listen(address).await?.into()),
             ServerUrl::Unix(url) => {
                 remove_unused(url.path()).await?;
                 Self::Unix(UnixListener::bind(url.path())?, url.path().to_owned())
@@ -217,7 +209,10 @@ impl Stream for Listener {
         let accepted: io::Result<(Box<dyn Socket>, _)> = match &mut self.source {
             Source::Tcp(connections) => match ready!(Pin::new(connections).poll_next(context)) {
                 Some(stream) => stream.map(|stream| {
+                    // A port for both protocols sees IPv4 clients as `::ffff:a.b.c.d`.
                     let address = stream.peer_addr().ok();
+                    let address =
+                        address.map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
                     (Box::new(stream) as _, address)
                 }),
                 None => return Poll::Ready(None),

@@ -1,17 +1,19 @@
 //! Determines the id of this node: from its log, from its settings, or from the cluster that it
 //! joins.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki::kontiki_core::{Membership, NodeId};
 use kontiki::kontiki_grpc::{self, Discovered};
 use kontiki::kontiki_storage::{self, Wal};
 use kontiki::{Builder, Node, StartError};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::backend::Backend;
 use super::data_dir::log_dir;
-use crate::config::{ClusterState, HttpUrl, ServeConfig, UrlList};
+use crate::config::{ClusterState, HttpUrl, ServeConfig, UrlList, are_same};
 use crate::server::ServeError;
 
 /// The maximum time for the members of an existing cluster to answer and to learn about this node.
@@ -95,6 +97,27 @@ pub(crate) fn alone_warning(config: &ServeConfig, members: &Membership) -> Optio
     ))
 }
 
+/// Logs a warning if the cluster knows this node at other peer URLs than its settings name.
+pub(crate) async fn check_peer_urls(backend: &Backend) {
+    let members = backend.node.membership().current().membership;
+    let known = members.member(backend.id).and_then(|own| own.address.parse::<UrlList>().ok());
+    let Some(known) = known.filter(|UrlList(urls)| !urls.is_empty()) else { return };
+    let (config, id) = (Arc::clone(&backend.config), backend.id);
+    let warning = move || {
+        let given = UrlList(config.initial_advertise_peer_urls.clone());
+        let is_same = are_same(&known.0, &given.0) || are_same(&known.0, &config.listen_peer_urls);
+        (!is_same).then(|| {
+            format!(
+                "the cluster knows this member at {known}, but its peer URL is set to {given}; if \
+                 it has moved, run kontiki member update {id} --peer-urls={given}"
+            )
+        })
+    };
+    if let Ok(Some(warning)) = spawn_blocking(warning).await {
+        tracing::warn!("{warning}");
+    }
+}
+
 /// Logs an error if this node was started as a member of a new cluster by mistake: it has no
 /// entries, and the other members belong to another cluster.
 pub(crate) async fn check_cluster(backend: &Backend) {
@@ -123,7 +146,8 @@ pub(crate) fn transport(config: &ServeConfig) -> kontiki_grpc::Config {
 
 /// Returns the peer URLs of the other members in the initial cluster.
 fn others(config: &ServeConfig) -> Vec<String> {
-    let urls = config.initial_cluster.iter().flat_map(|member| &member.peer_urls);
+    let members = config.initial_cluster.iter().filter(|member| member.name != config.name);
+    let urls = members.flat_map(|member| &member.peer_urls);
     let others = urls.filter(|url| !config.initial_advertise_peer_urls.contains(url));
     others.map(ToString::to_string).collect()
 }
@@ -141,7 +165,7 @@ async fn discover_id(addresses: &[String], config: &ServeConfig) -> Result<NodeI
         attempt += 1;
         let found = kontiki_grpc::discover(&rotated.join(","), &transport(config)).await;
         let failed = match found {
-            Ok(found) => match find(&found.membership, own) {
+            Ok(found) => match find(&found.membership, own).await {
                 Some(id) => return Ok(id),
                 None => not_added(&found, own, &config.name),
             },
@@ -156,18 +180,23 @@ async fn discover_id(addresses: &[String], config: &ServeConfig) -> Result<NodeI
     }
 }
 
-/// Returns the member with exactly these URLs.
-fn find(membership: &Membership, own: &[HttpUrl]) -> Option<NodeId> {
-    let sorted = |mut urls: Vec<HttpUrl>| {
-        urls.sort_unstable();
-        urls
+/// Returns the member with exactly these URLs, or else the only one whose URLs resolve to them.
+async fn find(membership: &Membership, own: &[HttpUrl]) -> Option<NodeId> {
+    let members = membership.members().iter();
+    let members = members.filter_map(|member| Some((member.id, member.address.parse().ok()?)));
+    let mut members: Vec<(NodeId, UrlList)> = members.collect();
+    let is_own =
+        |urls: &[HttpUrl]| urls.len() == own.len() && own.iter().all(|it| urls.contains(it));
+    if let Some((id, _)) = members.iter().find(|(_, UrlList(urls))| is_own(urls)) {
+        return Some(*id);
+    }
+    let own = own.to_vec();
+    let resolve = move || {
+        members.retain(|(_, UrlList(urls))| are_same(urls, &own));
+        let [(id, _)] = members[..] else { return None };
+        Some(id)
     };
-    let own = sorted(own.to_vec());
-    let has = |address: &str| {
-        let urls: Option<UrlList> = address.parse().ok();
-        urls.is_some_and(|urls| sorted(urls.0) == own)
-    };
-    membership.members().iter().find(|member| has(&member.address)).map(|member| member.id)
+    spawn_blocking(resolve).await.ok()?
 }
 
 fn not_added(found: &Discovered, own: &[HttpUrl], name: &str) -> ServeError {
@@ -206,20 +235,30 @@ mod tests {
         assert_eq!(alone_warning(&config(both), &Membership::unknown()), None);
     }
 
-    #[test]
-    fn finds_a_member_by_all_of_its_urls_in_any_order() {
+    #[tokio::test]
+    async fn finds_a_member_by_all_of_its_urls_in_any_order_and_spelling() {
         let id = |id| NodeId::new(id).expect("not zero");
-        let group = [(id(1), "http://a:1"), (id(2), "http://b:1,http://a:2"), (id(3), "")];
-        let group = Membership::founded(group).expect("voters");
+        let group = Membership::founded([
+            (id(1), "http://127.0.0.1:1"),
+            (id(2), "http://[::1]:3,http://127.0.0.1:2"),
+            (id(3), ""),
+            (id(4), "http://127.0.0.1:4"),
+            (id(5), "http://[::ffff:127.0.0.1]:4"),
+        ]);
+        let group = group.expect("voters");
         let urls = |text: &str| text.parse::<UrlList>().expect("URLs").0;
         for (own, expected) in [
-            ("http://a:1", Some(id(1))),
-            ("http://a:2,http://b:1", Some(id(2))),
-            ("http://b:1", None),
-            ("http://a:1,http://b:1", None),
-            ("http://c:1", None),
+            ("http://127.0.0.1:1", Some(id(1))),
+            ("http://localhost:1", Some(id(1))),
+            ("http://localhost:2,http://[0::1]:3", Some(id(2))),
+            ("http://127.0.0.1:4", Some(id(4))),
+            ("http://localhost:4", None),
+            ("https://localhost:1", None),
+            ("http://127.0.0.1:2", None),
+            ("http://127.0.0.1:1,http://127.0.0.1:2", None),
+            ("http://127.0.0.2:1", None),
         ] {
-            assert_eq!(find(&group, &urls(own)), expected, "{own}");
+            assert_eq!(find(&group, &urls(own)).await, expected, "{own}");
         }
     }
 }

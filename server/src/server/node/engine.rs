@@ -5,7 +5,7 @@ use kontiki::Builder;
 use super::backend;
 use super::bootstrap::Origin;
 use super::data_dir::log_dir;
-use crate::config::ServeConfig;
+use crate::config::{ServeConfig, ServerUrl, bound_address};
 
 /// The size of a log segment. Smaller segments are deleted sooner after a snapshot.
 const SEGMENT_BYTES: u64 = 64 << 20;
@@ -36,9 +36,10 @@ pub(crate) fn builder(config: &ServeConfig, origin: &Origin) -> Builder {
     if let Some(lease) = config.lease_reads {
         builder = builder.lease_reads(lease.clock_error_ppm, lease.margin);
     }
-    for url in &config.listen_peer_urls {
-        let address = url.bind_address().map_or_else(|| url.authority(), |at| at.to_string());
-        let scheme = if url.is_https() { "https" } else { "http" };
+    let urls: Vec<ServerUrl> = config.listen_peer_urls.iter().cloned().map(Into::into).collect();
+    for url in &urls {
+        let address = bound_address(url, &urls);
+        let scheme = if url.has_tls() { "https" } else { "http" };
         builder = builder.listen(format!("{scheme}://{address}"));
     }
     builder
