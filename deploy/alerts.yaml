@@ -1,0 +1,48 @@
+# Alert rules for Prometheus. They select the jobs whose name contains "kontiki".
+# `promtool test rules alerts.test.yaml` tests them.
+
+groups:
+  - name: kontiki
+    rules:
+      - alert: KontikiMemberDown
+        expr: up{job=~".*kontiki.*"} == 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Start it, or replace the member."
+
+      - alert: KontikiNoLeader
+        expr: etcd_server_has_leader{job=~".*kontiki.*"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has no leader. Check that it reaches a majority of the voters."
+
+      # A rolling restart of three members takes up to three changes.
+      - alert: KontikiFrequentLeaderChanges
+        expr: increase(etcd_server_leader_changes_seen_total{job=~".*kontiki.*"}[1h]) > 4
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} saw more than 4 leader changes in an hour. Check disks, network and --election-timeout."
+
+      - alert: KontikiSlowSync
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*kontiki.*"}[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "1 % of the log syncs on {{ $labels.instance }} take over 100 ms. Give it a faster disk, or one of its own."
+
+      # The quota is 0 if there is none.
+      - alert: KontikiQuotaNearlyFull
+        expr: etcd_mvcc_db_total_size_in_bytes{job=~".*kontiki.*"} / (etcd_server_quota_backend_bytes > 0) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. Compact and defragment, or raise the quota."
+
+      # Every member reports the alarms of all.
+      - alert: KontikiAlarm
+        expr: max without (instance, pod) (etcd_debugging_server_alarms{job=~".*kontiki.*"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Member {{ $labels.server_id }} raised {{ $labels.alarm_type }}, so writes are refused. Run kontiki status."
