@@ -1,5 +1,7 @@
-//! Checks of the architecture: which crate may depend on which, and which APIs each crate must not
-//! use.
+//! Checks of the architecture: which crate may depend on which, which APIs each crate must not
+//! use, and the order of the server's layers.
+
+mod layers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,0 +1,130 @@
+//! The order of the layers in `server/src/server`.
+
+use std::fs;
+
+use crate::{root, sources};
+
+/// The layers from the top. A layer may use those after it.
+const LAYERS: [&str; 6] = ["routing", "api", "node", "observe", "net", "error"];
+/// The items of `server.rs` that layers may use, because it only exports them from the bottom.
+const EXPORTED: [&str; 1] = ["ServeError"];
+
+#[test]
+fn the_layers_of_the_server_use_only_those_below() {
+    let source = root().join("server/src");
+    let mut wrong = Vec::new();
+    for file in sources(&source.join("server")) {
+        let module = file.strip_prefix(&source).expect("a file below").with_extension("");
+        let module: Vec<&str> = module.iter().filter_map(|name| name.to_str()).collect();
+        let text = fs::read_to_string(&file).expect("source files are UTF-8");
+        let paths = upward_paths(&module, &text).into_iter();
+        wrong.extend(paths.map(|path| format!("{} must not use {path}", file.display())));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn upward_paths_are_found_in_every_spelling() {
+    let api = &["server::api"][..];
+    for (code, expected) in [
+        ("use crate::server::api::Api;", api),
+        ("fn f() { crate::server::api::kv::run_read(g) }", api),
+        ("use crate::server::{net::{a, b}, api as upper, ServeError};", api),
+        ("use crate::{\n    store::Store,\n    server::{observe, api::*},\n};", api),
+        ("use super::super::api::Api;", api),
+        ("use self::super::{backend, super::routing};", &["server::routing"]),
+        ("mod tests { fn f() {} use super::super::super::api; } use super::api;", api),
+        ("use crate::server::run;", &["server::run"]),
+        ("use crate::server::*;", &["server::*"]),
+        ("use crate::server;", &["server"]),
+        ("use crate::server::{self as top};", &["server"]),
+        ("mod tests { use super::super::api; }", &[]),
+        ("pub(super) fn f() {} // crate::server::api", &[]),
+        ("pub(in crate::server) fn f() {}", &[]),
+    ] {
+        assert_eq!(upward_paths(&["server", "node", "lessor"], code), expected, "{code}");
+    }
+}
+
+/// Returns the items above its layer that the text of a module names.
+fn upward_paths(module: &[&str], text: &str) -> Vec<String> {
+    let layer = LAYERS.iter().position(|layer| *layer == module[1]);
+    let allowed = &LAYERS[layer.unwrap_or_else(|| panic!("{} is no layer", module[1]))..];
+    let is_upward = |path: &Vec<&str>| match path[..] {
+        ["server"] => true,
+        ["server", item, ..] => !allowed.contains(&item) && !EXPORTED.contains(&item),
+        _ => false,
+    };
+    let paths = paths(module, &tokens(text)).into_iter().filter(is_upward);
+    paths.map(|path| path[..path.len().min(2)].join("::")).collect()
+}
+
+/// Splits code without its comments into words and single signs.
+fn tokens(text: &str) -> Vec<&str> {
+    let is_sign = |it: char| !it.is_alphanumeric() && it != '_';
+    let lines = text.lines().filter_map(|line| line.split("//").next());
+    let pieces = lines.flat_map(|line| line.split_inclusive(is_sign));
+    let split = pieces.map(|it| it.split_at(it.trim_end_matches(is_sign).len()));
+    split.flat_map(<[&str; 2]>::from).filter(|token| !token.trim().is_empty()).collect()
+}
+
+/// Returns the paths that begin with `crate` or `super`, from the root of the crate.
+fn paths<'a>(module: &[&'a str], mut tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
+    let mut found = Vec::new();
+    // For each open brace, the name of the module that it begins, if any.
+    let mut braces: Vec<Option<&str>> = Vec::new();
+    while let [first, rest @ ..] = tokens {
+        tokens = match (*first, rest) {
+            ("crate" | "super" | "self", [":", ":", ..]) => {
+                let here = module.iter().chain(braces.iter().flatten()).copied().collect();
+                follow(here, tokens, &mut found)
+            }
+            ("(", ["in", rest @ ..]) => &rest[rest.iter().position(|it| *it == ")").unwrap_or(0)..],
+            ("mod", [name, "{", rest @ ..]) => {
+                braces.push(Some(name));
+                rest
+            }
+            ("{", _) => {
+                braces.push(None);
+                rest
+            }
+            ("}", _) => {
+                braces.pop();
+                rest
+            }
+            _ => rest,
+        };
+    }
+    found
+}
+
+/// Follows a path or a group of paths from the module `path`. Returns the tokens after it.
+fn follow<'a, 't>(
+    mut path: Vec<&'a str>,
+    tokens: &'t [&'a str],
+    found: &mut Vec<Vec<&'a str>>,
+) -> &'t [&'a str] {
+    let [first, rest @ ..] = tokens else { return tokens };
+    match *first {
+        "{" => {
+            let mut rest = rest;
+            loop {
+                rest = match rest {
+                    [] => return rest,
+                    ["}", rest @ ..] => return rest,
+                    [",", rest @ ..] | ["as", _, rest @ ..] => rest,
+                    _ => follow(path.clone(), rest, found),
+                };
+            }
+        }
+        "crate" => path.clear(),
+        "super" => drop(path.pop()),
+        "self" => {}
+        name => path.push(name),
+    }
+    if let [":", ":", rest @ ..] = rest {
+        return follow(path, rest, found);
+    }
+    found.push(path);
+    rest
+}
