@@ -11,6 +11,7 @@
 
 mod calls;
 mod engine;
+#[cfg(target_os = "linux")]
 mod process;
 
 use std::sync::Arc;
@@ -127,6 +128,7 @@ impl Metrics {
     pub(crate) fn families(&self, id: NodeId, node: &Handle<Response>) -> Vec<MetricFamily> {
         let mut families = self.registry.gather();
         families.extend(engine::families(id, node));
+        #[cfg(target_os = "linux")]
         families.extend(process::families());
         families
     }
