@@ -12,7 +12,9 @@ pub(super) mod kv;
 pub(super) mod lease;
 pub(super) mod lock;
 pub(super) mod maintenance;
+pub(super) mod questions;
 pub(super) mod streams;
+pub(super) mod time;
 pub(super) mod wait_queue;
 pub(super) mod watch;
 
@@ -23,6 +25,7 @@ use kontiki_client::Options;
 use tokio::task::JoinSet;
 
 use super::node::backend::Backend;
+use super::node::clock::ClusterClock;
 use super::node::corruption::Checks;
 use super::node::lessor::Lessor;
 use super::node::replica::Replica;
@@ -36,24 +39,35 @@ pub(crate) struct Api {
     backend: Backend,
     pub(crate) checks: Arc<Checks>,
     pub(crate) hub: Arc<Hub>,
+    clock: Arc<ClusterClock>,
     lessor: Lessor,
     lease_queries: Arc<LeaseQueries>,
     logins: Arc<Logins>,
 }
 
 impl Api {
-    /// Starts the tasks behind watches and leases. They end when the returned set is dropped.
-    /// `access` is for connections to the client port of a leader of an older release.
+    /// Starts the tasks behind watches, leases and tokens. They end when the returned set is
+    /// dropped. `access` is for connections to the client port of a leader of an older release.
     pub(crate) fn start(replica: Replica, logins: Logins, access: Options) -> (Self, JoinSet<()>) {
         let Replica { backend, lessor, checks } = replica;
         let hub = Hub::new(backend.reader.clone());
         let (lease_queries, lease_requests) = LeaseQueries::new(access);
         let lease_queries = Arc::new(lease_queries);
-        let api = Self { backend, checks, hub, lessor, lease_queries, logins: Arc::new(logins) };
+        let api = Self {
+            backend,
+            checks,
+            hub,
+            clock: Arc::default(),
+            lessor,
+            lease_queries,
+            logins: Arc::new(logins),
+        };
         let mut tasks = JoinSet::new();
         tasks.spawn(Arc::clone(&api.hub).run());
         tasks.spawn(api.lessor.clone().run(api.backend.clone()));
         tasks.spawn(api.clone().serve_leases(lease_requests));
+        tasks.spawn(api.clone().answer_questions());
+        tasks.spawn(api.clone().follow_time());
         (api, tasks)
     }
 }

@@ -5,6 +5,7 @@
 
 pub(super) mod backend;
 pub(super) mod bootstrap;
+pub(super) mod clock;
 pub(super) mod compactor;
 pub(super) mod corruption;
 pub(super) mod data_dir;

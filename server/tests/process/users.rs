@@ -3,6 +3,8 @@
 use std::io::{Seek, Write};
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use kontiki_client::{Client, Options, Timeouts, User};
 use kontiki_server::proto::authpb::Permission;
 use kontiki_server::proto::etcdserverpb::auth_client::AuthClient;
@@ -116,6 +118,20 @@ pub(crate) async fn enable(cluster: &Cluster) -> Session {
     let perm = Some(Permission { perm_type: 2, key: "a".into(), range_end: "b".into() });
     let grant = AuthRoleGrantPermissionRequest { name: "a".into(), perm };
     auth.role_grant_permission(grant).await.expect("granted");
+    auth.auth_enable(AuthEnableRequest {}).await.expect("enabled");
+    root.log_in("root", "root's password").await.expect("the right password");
+    root
+}
+
+/// Like [`enable`], with `root` alone and a hash that is quick to verify.
+pub(crate) async fn enable_root(cluster: &Cluster) -> Session {
+    let mut root = Session::to(cluster, 0);
+    let mut auth = root.auth();
+    let hashed_password = STANDARD.encode(bcrypt::hash("root's password", 4).expect("a hash"));
+    let add = AuthUserAddRequest { name: "root".into(), hashed_password, ..Default::default() };
+    auth.user_add(add).await.expect("added");
+    let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+    auth.user_grant_role(grant).await.expect("granted");
     auth.auth_enable(AuthEnableRequest {}).await.expect("enabled");
     root.log_in("root", "root's password").await.expect("the right password");
     root

@@ -226,7 +226,9 @@ impl Api {
 
     /// Returns the user who owns a token.
     async fn user_of(&self, token: &str) -> Result<Caller, Status> {
-        let verify = |auth: &Auth| self.logins.tokens.verify(token, auth, self.cluster_id);
+        let verify = |auth: &Auth| {
+            self.logins.tokens.verify(token, auth, self.cluster_id, self.clock.seconds())
+        };
         Ok(Caller::User(self.verify(verify).await?))
     }
 

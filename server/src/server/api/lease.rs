@@ -3,7 +3,7 @@
 
 mod client_port;
 mod forward;
-mod renewals;
+pub(super) mod renewals;
 
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;

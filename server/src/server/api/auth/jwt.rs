@@ -1,7 +1,7 @@
 //! JSON Web Tokens, which other services can verify or issue.
 //!
 //! The claims are those of etcd: `username`, `revision` (the auth revision at the login), `exp` and
-//! `nbf`. As in etcd, `iat` and all others are ignored, and the clocks must agree.
+//! `nbf`. As in etcd, `iat` and all others are ignored.
 //! Each node reads its key files again when they change, so keys can be replaced without a restart:
 //! add the new public key to all nodes, then replace the private key, and remove the old public key
 //! when its last token has expired.
@@ -30,6 +30,9 @@ struct Claims {
     /// Seconds since 1970. Tokens of other issuers need not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exp: Option<f64>,
+    /// Only in tokens of other issuers.
+    #[serde(default, skip_serializing)]
+    nbf: Option<f64>,
 }
 
 /// Issues and verifies JSON Web Tokens.
@@ -86,24 +89,28 @@ impl Jwt {
             username: user.name.as_ref().to_owned(),
             revision: user.verified_at.unwrap_or(0) as f64,
             exp: Some((now + self.options.time_to_live.as_secs()) as f64),
+            nbf: None,
         };
         let header = Header::new(self.options.method);
         encode(&header, &claims, keys.signing.as_ref()?).ok()
     }
 
-    /// Returns the user of a valid token, and the time at which it expires.
-    pub fn verify(&self, token: &str) -> Option<(UserId, u64)> {
+    /// Returns the user of a token that is valid at `now`, and the time at which it expires.
+    pub fn verify(&self, token: &str, now: u64) -> Option<(UserId, u64)> {
         let mut validation = Validation::new(self.options.method);
-        (validation.leeway, validation.validate_nbf, validation.validate_aud) = (0, true, false);
+        // The library would compare the times with the clock of this machine.
+        validation.validate_exp = false;
+        validation.validate_aud = false;
         validation.required_spec_claims.clear();
         let keys = self.keys();
         let mut verified = keys.verifying.iter().map(|key| decode(token, key, &validation));
-        let Claims { username, revision, exp } = verified.find_map(Result::ok)?.claims;
-        if username.is_empty() {
+        let Claims { username, revision, exp, nbf } = verified.find_map(Result::ok)?.claims;
+        let expires_at = exp.map_or(u64::MAX, |at| at as u64);
+        if username.is_empty() || expires_at < now || nbf.is_some_and(|at| at as u64 > now) {
             return None;
         }
         let user = UserId { name: username.into(), verified_at: Some(revision as u64) };
-        Some((user, exp.map_or(u64::MAX, |at| at as u64)))
+        Some((user, expires_at))
     }
 
     fn keys(&self) -> Arc<Keys> {
@@ -258,7 +265,7 @@ mod tests {
         let verifier = Jwt::new(options(&directory, Algorithm::EdDSA, ["", "public"]));
         let (signer, verifier) = (signer.expect("a key"), verifier.expect("a key"));
         let first = signer.issue(&alice(), NOW).expect("a token");
-        assert_eq!(verifier.verify(&first), Some((alice(), NOW + 60)));
+        assert_eq!(verifier.verify(&first, NOW), Some((alice(), NOW + 60)));
         assert_eq!(verifier.issue(&alice(), NOW), None, "it has no private key");
 
         write("public", &format!("{}{}", old[1], new[1]));
@@ -266,14 +273,14 @@ mod tests {
         write("private", &format!("{}\n", new[0]));
         assert!(signer.refresh());
         let second = signer.issue(&alice(), NOW).expect("a token");
-        assert!(verifier.verify(&first).is_some() && verifier.verify(&second).is_some());
+        assert!(verifier.verify(&first, NOW).is_some() && verifier.verify(&second, NOW).is_some());
 
         write("public", "no key");
         assert!(!verifier.refresh(), "the old keys stay in use");
-        assert!(verifier.verify(&first).is_some());
+        assert!(verifier.verify(&first, NOW).is_some());
         write("public", &new[1]);
         assert!(verifier.refresh());
-        assert!(verifier.verify(&first).is_none() && verifier.verify(&second).is_some());
+        assert!(verifier.verify(&first, NOW).is_none() && verifier.verify(&second, NOW).is_some());
     }
 
     #[test]
@@ -312,7 +319,7 @@ mod tests {
                 let verifier = Jwt::new(options(&directory, method, ["", "public"]));
                 let verifier = verifier.unwrap_or_else(|error| panic!("{public}: {error}"));
                 assert_eq!(
-                    verifier.verify(&token),
+                    verifier.verify(&token, NOW),
                     Some((alice(), NOW + 60)),
                     "{private}, {public}"
                 );
@@ -329,7 +336,7 @@ mod tests {
         std::fs::write(directory.path().join("private"), &keys()[0]).expect("written");
         let jwt = Jwt::new(options(&directory, Algorithm::EdDSA, ["private", ""])).expect("a key");
         let key = jwt.keys().signing.clone().expect("a key");
-        let now = jsonwebtoken::get_current_timestamp();
+        let now = NOW;
         for (nbf, iat, is_valid) in [
             (json!(now - 5), json!(now - 5), true),
             (json!(now + 1000), json!(now), false),
@@ -341,7 +348,7 @@ mod tests {
             let claims = json!({"username": "alice", "revision": 7, "nbf": nbf, "iat": iat});
             let token = encode(&Header::new(Algorithm::EdDSA), &claims, &key).expect("signed");
             let expected = is_valid.then(|| (alice(), u64::MAX));
-            assert_eq!(jwt.verify(&token), expected, "{claims}");
+            assert_eq!(jwt.verify(&token, NOW), expected, "{claims}");
         }
     }
 
@@ -354,14 +361,15 @@ mod tests {
         let jwt = |method, file| Jwt::new(options(&directory, method, [file, ""]));
         let signer = jwt(Algorithm::EdDSA, "private").expect("a key");
         let expired = signer.issue(&alice(), 1000).expect("a token");
-        assert_eq!(signer.verify(&expired), None);
+        assert_eq!(signer.verify(&expired, 1060), Some((alice(), 1060)));
+        assert_eq!(signer.verify(&expired, 1061), None);
         // The public key as the secret of a symmetric method.
         let forger = jwt(Algorithm::HS256, "secret").expect("a secret");
         let forged = forger.issue(&alice(), NOW).expect("a token");
-        assert!(forger.verify(&forged).is_some());
-        assert_eq!(signer.verify(&forged), None);
+        assert!(forger.verify(&forged, NOW).is_some());
+        assert_eq!(signer.verify(&forged, NOW), None);
         for text in ["", "a.b", "a.b.c"] {
-            assert_eq!(signer.verify(text), None);
+            assert_eq!(signer.verify(text, NOW), None);
         }
         let error = jwt(Algorithm::RS256, "private").err().expect("another kind of key");
         assert!(error.contains("no private key for RS256"), "{error}");

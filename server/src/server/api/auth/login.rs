@@ -122,7 +122,7 @@ impl Api {
         let user = UserId { name: name.into(), verified_at: Some(auth.revision()) };
         let tokens = &self.logins.tokens;
         let secret = if tokens.need_secret() { self.token_secret().await? } else { Vec::new() };
-        tokens.issue(&user, &secret, self.cluster_id).ok_or_else(|| {
+        tokens.issue(&user, &secret, self.cluster_id, self.clock.seconds()).ok_or_else(|| {
             Status::unknown(
                 "auth: this node has no key to sign tokens; add priv-key to --auth-token",
             )

@@ -3,10 +3,10 @@
 //! ```text
 //!   base64url( kind:1   issued at:8   verified at:8   user name   HMAC-SHA-256:32 )
 //! ```
-//! Numbers are big-endian: the time in seconds since 1970, and the auth revision at which the
-//! password was verified. The kind is 1 for a user, and 2 for a node that forwards the renewals of
-//! its clients to the leader. The key of the HMAC is replicated. It includes the id of the cluster,
-//! so that a cluster restored from a backup does not accept the tokens of the old one.
+//! Numbers are big-endian: the time of the cluster in seconds since 1970, and the auth revision at
+//! which the password was verified. The kind is 1 for a user, and 2 for a node that forwards the
+//! renewals of its clients to the leader. The key of the HMAC is replicated. It includes the id of
+//! the cluster, so that a cluster restored from a backup does not accept the tokens of the old one.
 //!
 //! A token expires when a node has not seen it for some time. Other nodes only know when it was
 //! issued; as in etcd, they may ask the client to log in again.

@@ -1,9 +1,11 @@
 //! Tokens of users, and the cache of those that were verified.
+//!
+//! Times are seconds since 1970 on the [clock of the cluster](crate::server::node::clock).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::jwt::Jwt;
 use super::simple;
@@ -38,7 +40,6 @@ struct Known {
 /// A verified token.
 struct Session {
     user: UserId,
-    /// In seconds since 1970.
     expires_at: AtomicU64,
 }
 
@@ -61,7 +62,7 @@ impl Tokens {
             AuthToken::Simple => Kind::Simple(idle_max),
             AuthToken::Jwt(options) => Kind::Jwt(Jwt::new(options.clone())?),
         };
-        Ok(Self { kind, known: RwLock::default(), refreshed_at: AtomicU64::new(now()) })
+        Ok(Self { kind, known: RwLock::default(), refreshed_at: AtomicU64::new(0) })
     }
 
     /// Returns true if the replicated secret signs the tokens of users.
@@ -70,19 +71,24 @@ impl Tokens {
     }
 
     /// Returns a token for a user, or `None` if this node cannot issue tokens.
-    pub fn issue(&self, user: &UserId, secret: &[u8], cluster_id: u64) -> Option<String> {
+    pub fn issue(&self, user: &UserId, secret: &[u8], cluster_id: u64, now: u64) -> Option<String> {
         match &self.kind {
-            Kind::Simple(_) => Some(simple::issue(user, secret, cluster_id, now())),
+            Kind::Simple(_) => Some(simple::issue(user, secret, cluster_id, now)),
             Kind::Jwt(jwt) => {
                 jwt.refresh();
-                jwt.issue(user, now())
+                jwt.issue(user, now)
             }
         }
     }
 
     /// Returns the user of a valid token.
-    pub fn verify(&self, token: &str, auth: &Auth, cluster_id: u64) -> Result<UserId, Rejected> {
-        let now = now();
+    pub fn verify(
+        &self,
+        token: &str,
+        auth: &Auth,
+        cluster_id: u64,
+        now: u64,
+    ) -> Result<UserId, Rejected> {
         self.refresh(now);
         let user = match self.find(token, now) {
             Some(user) => user,
@@ -92,7 +98,7 @@ impl Tokens {
                         let (user, issued_at) = simple::verify(token, auth, cluster_id)?;
                         (user, issued_at.saturating_add(idle_max.as_secs()))
                     }
-                    Kind::Jwt(jwt) => jwt.verify(token).ok_or(Rejected::Invalid)?,
+                    Kind::Jwt(jwt) => jwt.verify(token, now).ok_or(Rejected::Invalid)?,
                 };
                 if expires_at < now {
                     return Err(Rejected::Invalid);
@@ -146,9 +152,4 @@ impl Tokens {
         }
         known.newer.insert(token.into(), Session { user, expires_at: AtomicU64::new(expires_at) });
     }
-}
-
-/// Returns the time in seconds since 1970.
-fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
 }

@@ -18,9 +18,9 @@ use crate::server::node::backend::{no_leader, request_timeout, stopped, timed_ou
 use crate::server::node::lessor::Renewal;
 
 /// The maximum number of queued queries of a kind, and of new ones in a batch.
-pub(super) const BATCH_MAX: usize = 4096;
+pub(crate) const BATCH_MAX: usize = 4096;
 /// The number of queries waiting for a retry at which no new ones are taken.
-pub(super) const WAITING_MAX: usize = 16 << 10;
+pub(crate) const WAITING_MAX: usize = 16 << 10;
 /// The pause before a retry.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The minimum interval between warnings about failed queries.
@@ -125,13 +125,11 @@ impl Api {
         Some(renewals.into_iter().map(ttl).collect())
     }
 
-    /// Sends the queries of clients to the leader, and answers those of members, until the node
-    /// stops.
+    /// Sends the queries of clients to the leader until the node stops.
     pub(crate) async fn serve_leases(self, requests: LeaseRequests) {
         tokio::select! {
             () = self.serve_queries(LeaseQuery::Renew, requests.renewals) => {}
             () = self.serve_queries(LeaseQuery::Times, requests.times) => {}
-            () = self.answer_queries() => {}
             _ = self.node.stopped() => {}
         }
     }
