@@ -4,7 +4,7 @@
 //!   routing   finds the service or the page for a request
 //!   api       etcd's services
 //!   node      the replica: the engine, the store, and their upkeep
-//!   observe   metrics, the audit log and the trace
+//!   observe   metrics, the audit log, the trace, the service manager
 //!   net       ports, connections, and limits for clients
 //!   error     the reasons why a node does not run
 //! ```
@@ -38,8 +38,9 @@ use net::{limits, listener};
 use node::backend::Backend;
 use node::bootstrap::Origin;
 use node::replica::Replica;
-use node::{corruption, data_dir};
+use node::{corruption, data_dir, readiness};
 use observe::audit::AuditFile;
+use observe::service_manager::ServiceManager;
 use observe::trace::TraceFile;
 use routing::front::Front;
 use routing::stack::{self, SERVICES};
@@ -60,10 +61,30 @@ const CLIENTS_END_MAX: Duration = Duration::from_secs(1);
 /// # Errors
 /// Fails if the node cannot start or stops by itself; see [`ServeError`].
 pub async fn run(config: ServeConfig, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
-    let (config, mut stop) = (Arc::new(config), pin!(stop));
-    let mut ended = run_once(Arc::clone(&config), stop.as_mut(), None).await?;
+    run_under(&ServiceManager::default(), config, stop).await
+}
+
+/// Like [`run`], for a node that is the whole process: reports to its service manager.
+pub(crate) async fn run_as_service(
+    config: ServeConfig,
+    stop: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    run_under(&ServiceManager::from_environment(), config, stop).await
+}
+
+async fn run_under(
+    manager: &ServiceManager,
+    config: ServeConfig,
+    stop: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    let config = Arc::new(config);
+    let mut stop = pin!(async {
+        stop.await;
+        manager.stopping();
+    });
+    let mut ended = run_once(manager, Arc::clone(&config), stop.as_mut(), None).await?;
     while let Ended::Damaged(damage) = ended {
-        ended = run_once(Arc::clone(&config), stop.as_mut(), Some(damage)).await?;
+        ended = run_once(manager, Arc::clone(&config), stop.as_mut(), Some(damage)).await?;
     }
     Ok(())
 }
@@ -77,6 +98,7 @@ enum Ended {
 
 /// Starts the node, and runs it until it stops. `damage` has ended its previous run.
 async fn run_once(
+    manager: &ServiceManager,
     config: Arc<ServeConfig>,
     mut stop: Pin<&mut impl Future<Output = ()>>,
     damage: Option<StoreError>,
@@ -95,7 +117,8 @@ async fn run_once(
     let audit_file = config.audit.as_ref().map(AuditFile::open).transpose()?;
     let audit = audit_file.as_ref().map(AuditFile::log);
     let started = Replica::start(config, &origin, trace.as_ref(), damage, SERVICES, stop.as_mut());
-    let Some(replica) = started.await? else { return Ok(Ended::Requested) };
+    let started = manager.busy("opening the log and the store", started).await?;
+    let Some(replica) = started else { return Ok(Ended::Requested) };
     let upkeep = replica.spawn_upkeep();
     let (api, api_tasks) = Api::start(replica, logins, access);
 
@@ -110,11 +133,17 @@ async fn run_once(
     let mut pages = tokio::spawn(connections.clone().serve(pages, page, clients_stopped.clone()));
     let services = stack::for_clients(api.clone(), front, audit).await;
     let mut served = tokio::spawn({
-        let api = api.clone();
+        let (api, manager) = (api.clone(), manager.clone());
         async move {
-            corruption::check_at_start(&api, &api.checks).await?;
+            manager
+                .busy("checking the store", corruption::check_at_start(&api, &api.checks))
+                .await?;
             log_serving(&api);
-            connections.serve(listeners, services, clients_stopped).await;
+            let mut serving = pin!(connections.serve(listeners, services, clients_stopped));
+            tokio::select! {
+                () = &mut serving => {}
+                () = readiness::announce(&manager, &api, &api.checks) => serving.await,
+            }
             Ok(())
         }
     });

@@ -14,6 +14,7 @@ pub(super) mod lessor;
 pub(super) mod machine;
 pub(super) mod members;
 pub(super) mod publish;
+pub(super) mod readiness;
 pub(super) mod rebuild;
 pub(super) mod refusal;
 pub(super) mod replica;
