@@ -11,6 +11,8 @@ pub(super) mod framing;
 pub(super) mod h2_authority;
 pub(super) mod limits;
 pub(super) mod listener;
+pub(super) mod read_ahead;
 pub(super) mod request_body;
 pub(super) mod tls;
 pub(super) mod tracking;
+pub(super) mod websocket;

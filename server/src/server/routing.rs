@@ -7,6 +7,7 @@ pub(super) mod call_layer;
 pub(super) mod cors;
 pub(super) mod front;
 pub(super) mod gateway;
+pub(super) mod gzip;
 pub(super) mod health;
 pub(super) mod metrics_page;
 pub(super) mod page;

@@ -77,6 +77,11 @@ impl Share {
         self.amount = amount;
         Ok(())
     }
+
+    /// Like [`set`](Self::set), for an amount in addition to the current one.
+    pub(crate) fn add(&mut self, amount: usize) -> Result<(), Status> {
+        self.set(self.amount.saturating_add(amount))
+    }
 }
 
 impl Drop for Share {

@@ -6,6 +6,7 @@
 //! ```
 //! A connection is idle while it has no complete request. An incomplete TLS handshake, preface,
 //! header or body does not count. A watch is an open request, so its connection is never idle.
+//! A connection that becomes a [WebSocket](super::websocket) stays under the same limits.
 
 mod activity;
 mod intake;
@@ -212,11 +213,13 @@ impl Connections {
             intake: intake.clone(),
             extensions,
             is_client_streaming: self.hooks.is_client_streaming,
+            websocket: Arc::default(),
         };
         let socket = Corked::new(Box::new(WithValidAuthority::new(socket)));
         let connection =
             TokioIo::new(tokio::io::join(intake.reader(socket.clone()), socket.clone()));
-        let mut served = pin!(self.http.serve_connection(connection, tracked));
+        let mut served =
+            pin!(self.http.serve_connection_with_upgrades(connection, tracked.clone()));
         let mut is_intolerable = pin!(async {
             tokio::select! {
                 () = activity.unread_too_long() => {}
@@ -229,9 +232,27 @@ impl Connections {
             () = activity.close_due(self.idle_time_max) => None,
             _ = stop.changed() => None,
         };
-        let ended = match ended {
-            Some(ended) => ended,
-            None => {
+        let ended = match (ended, tracked.websocket.get().cloned()) {
+            (Some(Ok(())), Some(websocket)) => {
+                let going_away = async {
+                    tokio::select! {
+                        () = activity.close_due(self.idle_time_max) => {}
+                        _ = stop.changed() => {}
+                    }
+                    activity.close_timeout().await;
+                };
+                // Boxed, so that other connections need no memory for it.
+                let mut served = Box::pin(async {
+                    websocket.serve(tracked, going_away).await;
+                    Ok(())
+                });
+                tokio::select! {
+                    ended = intake.drive(socket.drive(served.as_mut())) => ended,
+                    () = is_intolerable => return,
+                }
+            }
+            (Some(ended), _) => ended,
+            (None, _) => {
                 served.as_mut().graceful_shutdown();
                 tokio::select! {
                     ended = intake.drive(socket.drive(served)) => ended,

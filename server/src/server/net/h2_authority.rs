@@ -2,9 +2,10 @@
 //!
 //! `etcdctl` 3.4 sends `http://127.0.0.1:2379` as `:authority` for commands such as
 //! `endpoint status`, and etcd's Go client 3.5.0 sends `#initially=[http://127.0.0.1:2379]`.
-//! Neither is a valid authority (RFC 3986 §3.2). Go servers accept such requests, but the HTTP/2
-//! library used here rejects them as malformed. This module replaces the value by a valid
-//! placeholder before the library reads it.
+//! Neither is a valid authority (RFC 3986 §3.2). Clients on the C core of gRPC, such as Python's,
+//! send the escaped path of a Unix socket, like `run%2Fetcd.sock`. Go servers accept such requests,
+//! but the HTTP/2 library used here rejects them as malformed. This module replaces the value by a
+//! valid placeholder before the library reads it.
 //!
 //! ```text
 //!   preface ──▶ frames ──▶ first HEADERS: valid authority? ──yes──▶ PassThrough

@@ -45,6 +45,8 @@ pub(crate) const REQUESTS_MAX: Scaled = Scaled(50_000);
 pub(crate) const HEADERS_BYTES_MAX: Scaled = Scaled(16 << 20);
 /// The maximum memory for all incomplete requests: 170 requests of the default maximum size.
 pub(crate) const INCOMPLETE_BYTES_MAX: Scaled = Scaled(256 << 20);
+/// The maximum memory for the decompressed requests of all open calls.
+pub(crate) const DECOMPRESSED_BYTES_MAX: Scaled = Scaled(128 << 20);
 /// The maximum memory for large unread responses. Without it, a client could request the whole
 /// store repeatedly without reading the responses.
 pub(crate) const UNREAD_BYTES_MAX: Scaled = Scaled(1 << 30);
@@ -66,14 +68,18 @@ pub(crate) const UNREAD_TIME_CROWDED: Duration = Duration::from_secs(30);
 pub(crate) const HTTP2_HEADERS_MAX: u32 = 16 << 10;
 pub(crate) const HTTP1_BUFFER_MAX: usize = 64 << 10;
 
-/// The HTTP/2 flow-control windows of a stream and of a connection.
-///
-/// For each small frame in a queue, the HTTP/2 library charges the difference to 256 bytes, and
-/// closes the connection when the sum exceeds half of the connection window. A single stream must
-/// not reach this limit. The smallest message, a lease renewal, has 7 bytes, and 65,535 / 7 × 249
-/// bytes are less than half of 5 MiB.
-pub(crate) const STREAM_WINDOW: u32 = 65_535;
+/// The HTTP/2 flow-control window of a stream. A request of the default maximum size needs no
+/// further round trip.
+pub(crate) const STREAM_WINDOW: u32 = 2 << 20;
+/// The window of a connection, which limits the data that waits in the HTTP/2 library. For each
+/// small frame there, the library charges the difference to 256 bytes, and closes the connection
+/// when the sum exceeds half of this window.
 pub(crate) const CONNECTION_WINDOW: u32 = 5 << 20;
+/// The maximum size of the requests that are [read ahead](super::read_ahead) in one stream: 280,000
+/// renewals of leases with random ids.
+pub(crate) const BACKLOG_BYTES_MAX: usize = 4 << 20;
+/// The same for all streams.
+pub(crate) const BACKLOGS_BYTES_MAX: Scaled = Scaled(64 << 20);
 
 /// The maximum number of concurrent reads on blocking threads.
 pub(crate) const READS_MAX: usize = 64;
@@ -82,6 +88,9 @@ pub(crate) const SCANS_MAX: usize = 2;
 /// The maximum number of concurrent JSON translations of large texts. Each can occupy a core for
 /// a second.
 pub(crate) const TRANSLATIONS_MAX: usize = 2;
+/// The maximum number of large messages that are compressed concurrently, and of those that are
+/// decompressed.
+pub(crate) const COMPRESSIONS_MAX: usize = 2;
 /// The maximum number of concurrent backups. Each keeps old versions on disk.
 pub(crate) const BACKUPS_MAX: usize = 8;
 /// The maximum number of concurrent streams of large ranges. Each takes up to 2 MiB, and keeps old
@@ -123,6 +132,8 @@ pub(crate) fn log_budgets(connections: usize) {
         large_responses_mib = UNREAD_BYTES_MAX.get() >> 20,
         small_responses_mib = UNREAD_SMALL_BYTES_MAX.get() >> 20,
         incomplete_requests_mib = INCOMPLETE_BYTES_MAX.get() >> 20,
+        decompressed_requests_mib = DECOMPRESSED_BYTES_MAX.get() >> 20,
+        waiting_requests_mib = BACKLOGS_BYTES_MAX.get() >> 20,
         headers_mib = HEADERS_BYTES_MAX.get() >> 20,
         requests = REQUESTS_MAX.get(),
         range_streams = RANGE_STREAMS_MAX.get(),
@@ -157,5 +168,6 @@ mod tests {
     fn the_largest_request_fits_with_the_least_memory() {
         // Base64 in JSON adds a third.
         assert!(INCOMPLETE_BYTES_MAX.with_memory(0) as u64 >= 2 * MAX_REQUEST_BYTES_MAX);
+        assert!(DECOMPRESSED_BYTES_MAX.with_memory(0) as u64 > MAX_REQUEST_BYTES_MAX);
     }
 }

@@ -7,11 +7,11 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::{Extensions, HeaderName, HeaderValue, Request, Response, StatusCode};
+use http::{Extensions, HeaderName, HeaderValue, Request, Response, StatusCode, Version, header};
 use http_body::{Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
@@ -24,7 +24,9 @@ use super::limits::{
     HEADERS_BYTES_MAX, LARGE_BYTES_MIN, REQUESTS_MAX, UNREAD_BYTES_MAX, UNREAD_BYTES_MIN,
     UNREAD_SMALL_BYTES_MAX,
 };
+use super::read_ahead::read_ahead;
 use super::request_body::{Content, RequestBody};
+use super::websocket::WebSocket;
 
 static REQUESTS: LazyLock<Budget> = LazyLock::new(|| Budget::new(REQUESTS_MAX.get()));
 static HEADERS_BYTES: LazyLock<Budget> = LazyLock::new(|| Budget::new(HEADERS_BYTES_MAX.get()));
@@ -40,6 +42,7 @@ pub(crate) fn is_crowded() -> bool {
 }
 
 /// The service of one connection, which tracks its requests.
+#[derive(Clone)]
 pub(crate) struct Tracked<S> {
     pub(crate) service: S,
     pub(crate) activity: Arc<Activity>,
@@ -47,6 +50,8 @@ pub(crate) struct Tracked<S> {
     /// The extensions of each request.
     pub(crate) extensions: Extensions,
     pub(crate) is_client_streaming: fn(&str) -> bool,
+    /// Set by the response that accepts a WebSocket.
+    pub(crate) websocket: Arc<OnceLock<WebSocket>>,
 }
 
 impl<S, B, C> hyper::service::Service<Request<C>> for Tracked<S>
@@ -82,13 +87,25 @@ where
             (true, false) => Content::JsonStream,
         };
         let arriving_request = Arc::clone(&open_request);
-        let wrap =
-            |body| Body::new(RequestBody::new(body, content, move || arriving_request.activate()));
+        let on_complete = move || arriving_request.activate();
+        let reads_ahead =
+            request.version() == Version::HTTP_2 && !matches!(content, Content::Single);
+        let wrap = |body| match reads_ahead {
+            true => Body::new(RequestBody::new(read_ahead(Body::new(body)), content, on_complete)),
+            false => Body::new(RequestBody::new(body, content, on_complete)),
+        };
+        let is_upgrade = !is_grpc && request.headers().contains_key(header::UPGRADE);
+        let websocket = is_upgrade.then(|| Arc::clone(&self.websocket));
         let responding = self.service.clone().oneshot(request.map(wrap));
         Box::pin(async move {
             unstarted.start().await;
             let Ok(response) = responding.await;
-            let (head, body) = response.into_parts();
+            let (mut head, body) = response.into_parts();
+            if let Some(websocket) = websocket
+                && let Some(accepted) = head.extensions.remove()
+            {
+                websocket.get_or_init(|| accepted);
+            }
             Ok(match TrackedBody::begin(body, open_request).await {
                 Ok(answer) => Response::from_parts(head, answer),
                 Err(status) => error_response(status, is_grpc),

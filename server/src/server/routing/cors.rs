@@ -2,17 +2,20 @@
 //!
 //! Any web page can make its visitor's browser send requests, even to a store on the visitor's own
 //! machine. The browser names the page's origin in them, so an origin needs permission (`--cors`).
-//! Other programs send no origin.
+//! Other programs send no origin, or, as some libraries for WebSockets do, that of the node.
 //!
 //! | request | etcd's default | here |
 //! |---|---|---|
 //! | without `Origin` | served | served |
 //! | with an `Origin` that is allowed | served | served |
+//! | with this node as `Origin`, named by an IP address, by `localhost` or over TLS | served | served |
 //! | with another `Origin` | served; the page cannot read the response | refused |
 //!
 //! DNS rebinding does not help an attacker: the host name that points to this machine is part of
 //! the page's origin. As in etcd, `--host-whitelist` refuses requests to other host names,
 //! except over TLS, where the certificate names the host.
+
+use std::net::IpAddr;
 
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use tonic::body::Body;
@@ -63,7 +66,11 @@ impl Access {
         let Some(origin) = request.headers().get(header::ORIGIN) else { return Ok(Allowed(None)) };
         let name = String::from_utf8_lossy(origin.as_bytes());
         if !is_listed(&self.origins, &name) {
-            return Err(Denied::Origin(name.into_owned()));
+            // Without TLS, any other name could have been pointed at this machine by its owner.
+            let is_fixed = is_encrypted || host == "localhost" || host.parse::<IpAddr>().is_ok();
+            let scheme = if is_encrypted { "https://" } else { "http://" };
+            let is_own = is_fixed && name.strip_prefix(scheme) == Some(authority(request));
+            return if is_own { Ok(Allowed(None)) } else { Err(Denied::Origin(name.into_owned())) };
         }
         let is_any = self.origins.iter().any(|allowed| allowed == ANY);
         Ok(Allowed(Some(if is_any { HeaderValue::from_static(ANY) } else { origin.clone() })))
@@ -74,10 +81,15 @@ fn is_listed(allowed: &[String], name: &str) -> bool {
     allowed.iter().any(|allowed| allowed == ANY || allowed.eq_ignore_ascii_case(name))
 }
 
+/// Returns the host name and the port in a request.
+fn authority<B>(request: &Request<B>) -> &str {
+    let header = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
+    request.uri().authority().map(|it| it.as_str()).or(header).unwrap_or_default()
+}
+
 /// Returns the host name in a request, without the port.
 fn host<B>(request: &Request<B>) -> &str {
-    let header = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    let host = request.uri().authority().map(|it| it.as_str()).or(header).unwrap_or_default();
+    let host = authority(request);
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         Some(_) | None => host,
@@ -86,6 +98,11 @@ fn host<B>(request: &Request<B>) -> &str {
 }
 
 impl Allowed {
+    /// Returns true if the request of a page is served only because all pages are.
+    pub(crate) fn is_any_page(&self) -> bool {
+        self.0.as_ref().is_some_and(|origin| origin == ANY)
+    }
+
     /// Adds the headers that let a page read the response.
     pub(crate) fn add_headers(self, headers: &mut HeaderMap) {
         let Some(origin) = self.0 else { return };
@@ -147,6 +164,26 @@ mod tests {
         ] {
             let found = access(origins, &["*"]).check(&request("store:2379", origin));
             assert_eq!(found, expected, "{origins:?} {origin:?}");
+        }
+    }
+
+    #[test]
+    fn the_node_is_an_allowed_origin_under_names_that_cannot_be_rebound() {
+        for (host, origin, is_encrypted, is_allowed) in [
+            ("127.0.0.1:2379", "http://127.0.0.1:2379", false, true),
+            ("[::1]:2379", "http://[::1]:2379", false, true),
+            ("localhost:2379", "http://localhost:2379", false, true),
+            ("store:2379", "https://store:2379", true, true),
+            ("store:2379", "http://store:2379", true, false),
+            ("store:2379", "https://store:2379", false, false),
+            ("127.0.0.1:2379", "http://127.0.0.1:8080", false, false),
+            ("127.0.0.1:2379", "http://127.0.0.1", false, false),
+        ] {
+            let mut request = request(host, Some(origin));
+            if is_encrypted {
+                request.extensions_mut().insert(Encrypted);
+            }
+            assert_eq!(access(&[], &["*"]).check(&request).is_ok(), is_allowed, "{host} {origin}");
         }
     }
 

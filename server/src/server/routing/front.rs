@@ -2,7 +2,7 @@
 //! the JSON gateway or to a page.
 //!
 //! ```text
-//!   HTTP/2, application/grpc ───────────────▶ services
+//!   HTTP/2, application/grpc ─▶ (gzip) ─────▶ services
 //!   /v3/…, /v3beta/… ─▶ gateway ────────────▶ services
 //!   /ui, /ui/… ─▶ ui
 //!   /metrics, /health, /livez, /readyz, /version ─▶ pages, also available on --listen-metrics-urls
@@ -24,6 +24,7 @@ use tower::{Layer, Service};
 use super::call_layer::CountedBody;
 use super::cors::{Access, Allowed, Denied};
 use super::gateway::{self, Gateway};
+use super::gzip::Gzip;
 use super::page::{self, JSON, page};
 use super::{health, metrics_page, ui};
 use crate::server::api::Api;
@@ -79,7 +80,7 @@ pub(crate) struct FrontService<S> {
 
 impl<S> Service<Request<Body>> for FrontService<S>
 where
-    S: Service<Request<Body>, Response = Response<CountedBody>, Error: std::fmt::Display>
+    S: Service<Request<Body>, Response = Response<CountedBody>, Error = Infallible>
         + Clone
         + Send
         + 'static,
@@ -98,12 +99,32 @@ where
             return ResponseFuture::Http(Box::pin(std::future::ready(refusal)));
         }
         if is_grpc(&request) {
-            let deadline = gateway::timeout(request.headers()).ok().flatten();
-            let deadline = deadline.map(|timeout| Box::pin(sleep(timeout)));
-            return ResponseFuture::Grpc(self.inner.call(request), deadline);
+            return self.call_grpc(request);
         }
         let (front, services) = (self.front.clone(), self.inner.clone());
         ResponseFuture::Http(Box::pin(async move { front.0.answer(request, services).await }))
+    }
+}
+
+impl<S> FrontService<S>
+where
+    S: Service<Request<Body>, Response = Response<CountedBody>, Error = Infallible>,
+    S::Future: Send + Unpin + 'static,
+{
+    fn call_grpc(&mut self, request: Request<Body>) -> ResponseFuture<S::Future> {
+        let deadline = gateway::timeout(request.headers()).ok().flatten();
+        let deadline = deadline.map(|timeout| Box::pin(sleep(timeout)));
+        match Gzip::of(&request, self.front.0.api.message_bytes_max()) {
+            Ok(None) => ResponseFuture::Grpc(self.inner.call(request), deadline),
+            Ok(Some(gzip)) => {
+                let plain = ResponseFuture::Grpc(self.inner.call(gzip.request(request)), deadline);
+                ResponseFuture::Http(Box::pin(async move {
+                    let Ok(response) = plain.await;
+                    gzip.response(response.map(Body::new))
+                }))
+            }
+            Err(status) => ResponseFuture::Http(Box::pin(std::future::ready(status.into_http()))),
+        }
     }
 }
 
@@ -154,7 +175,7 @@ where
 }
 
 impl Shared {
-    async fn answer<S, B>(&self, request: Request<Body>, services: S) -> Response<Body>
+    async fn answer<S, B>(&self, mut request: Request<Body>, services: S) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<B>, Error: std::fmt::Display>,
         B: http_body::Body<Data = Bytes, Error: std::fmt::Display> + Send + Unpin + 'static,
@@ -163,6 +184,10 @@ impl Shared {
             Ok(allowed) => allowed,
             Err(denied) => return denied.page(),
         };
+        if allowed.is_any_page() {
+            // A browser adds its cookies to the WebSockets of all pages.
+            request.headers_mut().remove(header::COOKIE);
+        }
         let mut response = if request.method() == Method::OPTIONS {
             Response::default()
         } else if Gateway::has(request.uri().path()) {

@@ -6,10 +6,11 @@
 //!   JSON ◀─ message ◀─ gRPC frame ◀─┘
 //! ```
 //! The gateway translates messages by their protobuf descriptors. A new method needs only an entry
-//! in the table of routes.
+//! in the table of routes. Each route can also be called over a WebSocket.
 
 mod call;
 mod encode;
+mod handshake;
 mod json;
 mod routes;
 mod scan;
@@ -52,6 +53,9 @@ impl Gateway {
         S: Service<Request<Body>, Response = Response<B>, Error: std::fmt::Display>,
         B: http_body::Body<Data = bytes::Bytes, Error: std::fmt::Display> + Send + Unpin + 'static,
     {
+        if handshake::is_handshake(&request) {
+            return handshake::answer(request);
+        }
         let route = routes::name(request.uri().path()).and_then(|name| self.routes.find(name));
         let Some(route) = route else { return error_response(&Status::not_found("Not Found")) };
         if request.method() != Method::POST {

@@ -37,11 +37,14 @@ pub(super) fn authority(block: &[u8]) -> Option<Literal<'_>> {
         if !is_literal {
             continue;
         }
+        let mut is_authority = number == AUTHORITY;
         if number == 0 {
-            at = string(block, at)?.place.end;
+            let name = string(block, at)?;
+            is_authority = name.text().is_some_and(|name| name == b":authority");
+            at = name.place.end;
         }
         let value = string(block, at)?;
-        if number == AUTHORITY {
+        if is_authority {
             return Some(value);
         }
         at = value.place.end;
@@ -150,6 +153,10 @@ mod tests {
         // After a table size update and a header with a literal name.
         let behind = authority(b"\x3f\xe1\x1f\x40\x01a\x01b\x01\x03c:d").expect("an authority");
         assert_eq!(behind.text().as_deref(), Some(&b"c:d"[..]));
+        // The C core of gRPC spells out the name.
+        let named =
+            authority(b"\x40\x05:path\x01/\x40\x0a:authority\x05a%2Fb").expect("an authority");
+        assert_eq!(named.text().as_deref(), Some(&b"a%2Fb"[..]));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full};
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -78,19 +78,17 @@ pub(super) async fn translate<T: Send + 'static>(
 }
 
 /// Collects a body of at most `bytes_max`.
-pub(super) async fn collect(body: Body, bytes_max: usize) -> Result<BytesMut, Status> {
-    match Limited::new(body, bytes_max).collect().await {
-        Ok(collected) => {
-            let mut bytes = BytesMut::new();
-            bytes.put(collected.aggregate());
-            Ok(bytes)
+pub(super) async fn collect(mut body: Body, bytes_max: usize) -> Result<BytesMut, Status> {
+    let mut bytes = BytesMut::new();
+    // Frames are copied, because a small one can keep a large buffer of its connection alive.
+    while let Some(frame) = body.frame().await {
+        let data = frame?.into_data().unwrap_or_default(); // Ignore trailers.
+        if bytes.len() + data.len() > bytes_max {
+            return Err(too_large());
         }
-        Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(too_large()),
-        Err(error) => match error.downcast::<Status>() {
-            Ok(status) => Err(*status), // From our own limits: too slow, or over budget.
-            Err(error) => Err(Status::invalid_argument(error.to_string())),
-        },
+        bytes.extend_from_slice(&data);
     }
+    Ok(bytes)
 }
 
 pub(super) fn too_large() -> Status {
