@@ -156,7 +156,7 @@ async fn serve(config: ServeConfig, stop_with_stdin: bool) -> Result<(), Failure
         }
         tracing::info!("stopping");
     };
-    server::run(config, stop).await.map_err(failure)
+    server::run_as_service(config, stop).await.map_err(failure)
 }
 
 fn failure(error: ServeError) -> Failure {
