@@ -550,7 +550,7 @@ fn bench_and_torture_run_their_programs_or_say_how_to_get_them() {
         let (code, _, stderr) = run(&[command]);
         assert_eq!(code, Some(1));
         assert!(
-            stderr.ends_with(&format!("cargo install --locked --path {package}\n")),
+            stderr.ends_with(&format!("cargo install --locked --profile dist --path {package}\n")),
             "{stderr}"
         );
 

@@ -39,7 +39,7 @@ impl Program {
         Err(Failure::new(match error.kind() {
             ErrorKind::NotFound => format!(
                 "cannot find {name} beside this program or in PATH; install it from a clone of \
-                 Kontiki: cargo install --locked --path {package}"
+                 Kontiki: cargo install --locked --profile dist --path {package}"
             ),
             _ => format!("cannot run {}: {error}; install it again", path.display()),
         }))
