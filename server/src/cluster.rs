@@ -155,6 +155,7 @@ fn announce(plan: &Plan) {
         );
     }
     print_line!("endpoints: {}", plan.endpoints().join(","));
+    print_line!("status page: {}/ui", plan.client_url(&plan.nodes[0]));
     if plan.has_tls {
         let (url, flags) = (plan.client_url(&plan.nodes[0]), plan.client_flags());
         print_line!("connect with:");

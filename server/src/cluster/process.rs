@@ -73,6 +73,8 @@ impl Program {
                 command.env_remove(name);
             }
         }
+        // A service manager listens to the supervisor, not to the nodes.
+        command.env_remove("NOTIFY_SOCKET");
         // Put the child into its own process group, so that Ctrl-C only reaches the supervisor,
         // which then stops the children in order.
         #[cfg(unix)]

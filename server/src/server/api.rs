@@ -12,6 +12,7 @@ pub(super) mod kv;
 pub(super) mod lease;
 pub(super) mod lock;
 pub(super) mod maintenance;
+pub(super) mod overview;
 pub(super) mod questions;
 pub(super) mod streams;
 pub(super) mod time;
@@ -31,6 +32,7 @@ use super::node::lessor::Lessor;
 use super::node::replica::Replica;
 use auth::Logins;
 use lease::LeaseQueries;
+use overview::Overview;
 use watch::Hub;
 
 /// The backend, with the state that the services keep beside it. Clones share them.
@@ -39,6 +41,7 @@ pub(crate) struct Api {
     backend: Backend,
     pub(crate) checks: Arc<Checks>,
     pub(crate) hub: Arc<Hub>,
+    pub(crate) overview: Arc<Overview>,
     clock: Arc<ClusterClock>,
     lessor: Lessor,
     lease_queries: Arc<LeaseQueries>,
@@ -46,8 +49,8 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    /// Starts the tasks behind watches, leases and tokens. They end when the returned set is
-    /// dropped. `access` is for connections to the client port of a leader of an older release.
+    /// Starts the tasks behind watches, leases, tokens and the overview. They end when the returned
+    /// set is dropped. `access` is for connections to the client port of a leader of an older release.
     pub(crate) fn start(replica: Replica, logins: Logins, access: Options) -> (Self, JoinSet<()>) {
         let Replica { backend, lessor, checks } = replica;
         let hub = Hub::new(backend.reader.clone());
@@ -57,6 +60,7 @@ impl Api {
             backend,
             checks,
             hub,
+            overview: Arc::default(),
             clock: Arc::default(),
             lessor,
             lease_queries,
@@ -68,6 +72,7 @@ impl Api {
         tasks.spawn(api.clone().serve_leases(lease_requests));
         tasks.spawn(api.clone().answer_questions());
         tasks.spawn(api.clone().follow_time());
+        tasks.spawn(api.clone().keep_overview());
         (api, tasks)
     }
 }

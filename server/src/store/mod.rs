@@ -42,6 +42,7 @@ mod manifest;
 mod merger;
 mod meter;
 mod pace;
+mod queues;
 mod range;
 mod reader;
 mod runs;
@@ -78,6 +79,7 @@ pub use flusher::Progress;
 pub use format::KEY_BYTES_MAX;
 pub use lease::{LEASE_TTL_MAX, Lease, Leases};
 pub use meter::StoreMeter;
+pub(crate) use queues::Queues;
 pub use range::RangeParts;
 pub use reader::{Events, HistoryLimits, Size, StateHash, StoreReader};
 pub use snapshot::{

@@ -27,6 +27,7 @@ impl Supervisor {
         cluster.args(["cluster", "--data-dir", data_dir, "--restart-after=0.2"]);
         cluster.arg(format!("--heartbeat-interval={HEARTBEAT_MS}"));
         cluster.arg(format!("--election-timeout={ELECTION_MS}")).args(more).current_dir(dir);
+        cluster.env("NOTIFY_SOCKET", dir.join("notify"));
         Self { process: Process::spawn_logging(&mut cluster, &output), output }
     }
 
@@ -103,8 +104,15 @@ async fn restarts_a_killed_leader_and_continues_the_cluster_in_a_later_run() {
     let ports = [base, base + 20_000, base + 30_000];
     let endpoints = ports.map(|port| format!("127.0.0.1:{port}")).join(",");
     assert_eq!(supervisor.wait_for_line("endpoints: ", "endpoints: ").await, endpoints);
+    let page = supervisor.wait_for_line("status page: ", "status page: ").await;
+    assert_eq!(page, format!("http://127.0.0.1:{base}/ui"));
     supervisor.wait_for_line("ready after ", "press Ctrl-C to stop").await;
     let (leader, pid) = supervisor.leader().await;
+    #[cfg(target_os = "linux")]
+    {
+        let variables = std::fs::read(format!("/proc/{}/environ", pid.as_raw_pid()));
+        assert!(!crate::kit::text(&variables.expect("a node")).contains("NOTIFY_SOCKET"));
+    }
     let mut client = Client::new(ports[leader % 3]);
     client.put_with_retry("before", "1").await;
 

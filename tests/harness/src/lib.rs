@@ -1,8 +1,10 @@
-//! The real world for tests: processes, nodes, free ports, faulty connections and certificates.
+//! The real world for tests: processes, nodes, free ports, faulty connections, certificates and a
+//! browser.
 //!
 //! This crate depends on no other crate of the workspace, so that the tests of each can use it.
 //! Its functions panic where the machine fails them, with the reason.
 
+pub mod browser;
 pub mod certificates;
 mod node;
 // `kontiki_server::ports`, without the time that it takes to compile the server. Each copy has its

@@ -1,8 +1,10 @@
 //! Requests over HTTP/1.1.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
+
+use crate::DEADLINE;
 
 /// Longer than the request timeout of a node.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
@@ -43,4 +45,23 @@ pub fn exchange(port: u16, request: &str) -> io::Result<(u16, String)> {
     let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(invalid)?;
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
     Ok((status.ok_or_else(invalid)?, body.to_owned()))
+}
+
+/// Like [`exchange`], for a server that keeps the connection open and states the length of the body.
+/// Waits up to [`DEADLINE`] for the answer.
+pub(crate) fn exchange_sized(port: u16, request: &str) -> io::Result<(u16, String)> {
+    let mut connection = connect(port)?;
+    connection.set_read_timeout(Some(DEADLINE))?;
+    connection.write_all(request.as_bytes())?;
+    let mut answer = BufReader::new(connection);
+    let head =
+        answer.by_ref().lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
+    let head: Vec<String> = head.collect::<io::Result<_>>()?;
+    let status = head.first().and_then(|line| line.split(' ').nth(1)?.parse().ok());
+    let len = head.iter().find_map(|line| {
+        line.to_ascii_lowercase().strip_prefix("content-length:")?.trim().parse().ok()
+    });
+    let invalid = || io::Error::new(io::ErrorKind::InvalidData, head.join("\n"));
+    let (status, len) = status.zip(len).ok_or_else(invalid)?;
+    Ok((status, io::read_to_string(answer.take(len))?))
 }

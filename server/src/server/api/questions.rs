@@ -8,6 +8,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::Api;
+use super::overview::is_report;
 use crate::server::node::refusal;
 
 /// The subject of a question. The values of the variants are part of the protocol between members.
@@ -60,12 +61,15 @@ impl Api {
         }
     }
 
-    /// Answers the questions of members until the node stops.
+    /// Answers the questions and the [reports](super::overview) of members until the node stops.
     pub(super) async fn answer_questions(self) {
         let api = self.clone();
-        let answer = move |from, question| {
+        let answer = move |from, question: Bytes| {
             let api = api.clone();
             async move {
+                if is_report(&question) {
+                    return api.answer_report(from, &question);
+                }
                 let answer = match api.answer(from, question).await {
                     Ok(numbers) => Answer { numbers, error: None },
                     Err(status) => {

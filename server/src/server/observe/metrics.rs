@@ -11,6 +11,7 @@
 
 mod calls;
 mod engine;
+mod latencies;
 #[cfg(target_os = "linux")]
 mod process;
 
@@ -25,6 +26,7 @@ use prometheus::{IntCounter, IntGauge, Registry};
 use tonic::Status;
 
 pub(crate) use calls::{Call, Calls, Frames, code_name};
+pub(crate) use latencies::Latencies;
 
 use crate::config::MetricsDetail;
 use crate::store::{Response, StoreReader};

@@ -175,11 +175,12 @@ where
 }
 
 impl Shared {
-    async fn answer<S, B>(&self, mut request: Request<Body>, services: S) -> Response<Body>
+    async fn answer<S, B>(&self, request: Request<Body>, services: S) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<B>, Error: std::fmt::Display>,
         B: http_body::Body<Data = Bytes, Error: std::fmt::Display> + Send + Unpin + 'static,
     {
+        let mut request = ui::admit(&self.api, request);
         let allowed = match self.check(&request) {
             Ok(allowed) => allowed,
             Err(denied) => return denied.page(),
@@ -193,7 +194,7 @@ impl Shared {
         } else if Gateway::has(request.uri().path()) {
             self.gateway.answer(request, services).await
         } else if ui::has(request.uri().path()) {
-            ui::answer(&self.api, request).await
+            ui::answer(&self.api, self.audit.as_ref(), request).await
         } else {
             self.page(request.method(), request.uri()).await
         };

@@ -9,7 +9,7 @@ use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterV
 use prost_reflect::DescriptorPool;
 use tonic::Code;
 
-use super::{Metrics, counter};
+use super::{Latencies, Metrics, counter};
 use crate::config::MetricsDetail;
 use crate::server::net::framing::Framing;
 
@@ -51,6 +51,8 @@ const HEALTH: (&str, [(&str, &str); 2]) =
 pub(crate) struct Calls {
     methods: HashMap<String, Arc<Method>>,
     families: Families,
+    /// The durations of the unary calls of the KV service. Other calls may wait on purpose.
+    pub(crate) latencies: Arc<Latencies>,
 }
 
 struct Families {
@@ -71,6 +73,7 @@ struct Method {
     received: IntCounter,
     sent: IntCounter,
     seconds: Option<Histogram>,
+    latencies: Option<Arc<Latencies>>,
     received_bytes: IntCounter,
     sent_bytes: IntCounter,
 }
@@ -78,9 +81,12 @@ struct Method {
 impl Calls {
     pub(super) fn new(services: &[&'static str], detail: MetricsDetail) -> Self {
         let families = Families::new(detail);
+        let latencies = Arc::new(Latencies::new());
         let mut methods = HashMap::new();
         let mut add = |service: &str, name: &str, kind: &str| {
-            let method = families.method(kind, service, name);
+            let mut method = families.method(kind, service, name);
+            let is_timed = (service, kind) == ("etcdserverpb.KV", "unary");
+            method.latencies = is_timed.then(|| Arc::clone(&latencies));
             methods.insert(format!("/{service}/{name}"), Arc::new(method));
         };
         let pool = DescriptorPool::decode(DESCRIPTORS).expect("valid descriptors from the build");
@@ -99,7 +105,7 @@ impl Calls {
         for (name, kind) in methods_of_health {
             add(health, name, kind);
         }
-        Self { methods, families }
+        Self { methods, families, latencies }
     }
 
     pub(super) fn register(&self, metrics: &Metrics) {
@@ -119,7 +125,7 @@ impl Calls {
     pub(crate) fn begin(&self, path: &str) -> Option<Call> {
         let method = self.methods.get(path)?;
         method.started.inc();
-        let began = method.seconds.as_ref().map(|_| Instant::now());
+        let began = (method.seconds.is_some() || method.latencies.is_some()).then(Instant::now);
         Some(Call { method: Arc::clone(method), began, has_ended: false })
     }
 }
@@ -177,6 +183,7 @@ impl Families {
             received: self.received.with_label_values(&labels),
             sent: self.sent.with_label_values(&labels),
             seconds: self.seconds.as_ref().map(|seconds| seconds.with_label_values(&labels)),
+            latencies: None,
             received_bytes: self.received_bytes.clone(),
             sent_bytes: self.sent_bytes.clone(),
         }
@@ -208,8 +215,12 @@ impl Call {
             return;
         }
         self.method.handled[code as usize].inc();
-        if let (Some(seconds), Some(began)) = (&self.method.seconds, self.began) {
-            seconds.observe(began.elapsed().as_secs_f64());
+        let Some(duration) = self.began.map(|began| began.elapsed()) else { return };
+        if let Some(seconds) = &self.method.seconds {
+            seconds.observe(duration.as_secs_f64());
+        }
+        if let Some(latencies) = &self.method.latencies {
+            latencies.observe(duration);
         }
     }
 }

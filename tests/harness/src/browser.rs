@@ -1,0 +1,147 @@
+//! Headless Chromium, driven through `chromedriver` with the WebDriver protocol.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::{Process, command, poll, ports, web};
+
+/// The flags that keep the browser from using a screen and from contacting anything but the page.
+const FLAGS: [&str; 7] = [
+    "--headless",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+];
+
+/// A browser with one tab and a new profile. Dropping it closes the browser.
+#[derive(Debug)]
+pub struct Browser {
+    port: u16,
+    /// The path of the WebDriver session.
+    session: String,
+    _driver: Process,
+    /// Declared after the driver, so that it is removed after the driver has ended.
+    _dir: TempDir,
+}
+
+impl Browser {
+    /// Starts the `chromium` and the `chromedriver` in `PATH`. If one is missing, prints a message
+    /// and returns `None`, or panics if the variable `CI` is set.
+    pub fn start() -> Option<Self> {
+        let (Some(chromium), Some(driver)) = (find("chromium"), find("chromedriver")) else {
+            let reason = "chromium and chromedriver must be in PATH";
+            assert!(std::env::var_os("CI").is_none(), "{reason}");
+            println!("skipped: {reason}");
+            return None;
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let port = ports::free(1)[0];
+        let mut driver = command(driver);
+        driver.arg(format!("--port={port}"));
+        let driver = Process::spawn_logging(&mut driver, &dir.path().join("driver.log"));
+        poll(|| web::connect(port).ok()).expect("chromedriver listens");
+
+        let mut args = FLAGS.map(str::to_owned).to_vec();
+        args.push(format!("--user-data-dir={}", dir.path().join("profile").display()));
+        // Chromium refuses to start its sandbox as root.
+        args.extend(rustix::process::geteuid().is_root().then(|| "--no-sandbox".to_owned()));
+        let wanted = json!({
+            "goog:chromeOptions": { "binary": chromium, "args": args },
+            "goog:loggingPrefs": { "browser": "SEVERE" },
+        });
+        let mut browser = Self { port, session: "/session".to_owned(), _driver: driver, _dir: dir };
+        let created = browser.post("", &json!({ "capabilities": { "alwaysMatch": wanted } }));
+        browser.session = format!("/session/{}", created["sessionId"].as_str().expect("an id"));
+        Some(browser)
+    }
+
+    /// Loads a page.
+    pub fn open(&self, url: &str) {
+        self.post("/url", &json!({ "url": url }));
+    }
+
+    /// Returns the value of a JavaScript expression in the page.
+    pub fn evaluate(&self, expression: &str) -> Value {
+        self.post("/execute/sync", &json!({ "script": format!("return {expression}"), "args": [] }))
+    }
+
+    /// Returns the text of each visible element that matches a CSS selector.
+    pub fn texts(&self, selector: &str) -> Vec<String> {
+        let all = format!("[...document.querySelectorAll({})]", json!(selector));
+        let texts = format!("{all}.filter(it => it.checkVisibility()).map(it => it.textContent)");
+        serde_json::from_value(self.evaluate(&texts)).expect("a list of texts")
+    }
+
+    /// Waits until [`texts`](Self::texts) returns `expected`. Panics after
+    /// [`DEADLINE`](crate::DEADLINE).
+    #[track_caller]
+    pub fn wait_for(&self, selector: &str, expected: &[&str]) {
+        let found = poll(|| (self.texts(selector) == expected).then_some(()));
+        assert!(found.is_some(), "{selector} is not {expected:?} in {:?}", self.texts("body"));
+    }
+
+    /// Replaces the text of an input field, key by key.
+    pub fn fill(&self, selector: &str, text: &str) {
+        let element = self.element(selector);
+        self.post(&format!("{element}/clear"), &json!({}));
+        self.post(&format!("{element}/value"), &json!({ "text": text }));
+    }
+
+    /// Clicks on an element.
+    pub fn click(&self, selector: &str) {
+        self.post(&format!("{}/click", self.element(selector)), &json!({}));
+    }
+
+    /// Sets the size of the page, in CSS pixels.
+    pub fn resize(&self, width: u32, height: u32) {
+        let params =
+            json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
+        let command = json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": params });
+        self.post("/goog/cdp/execute", &command);
+    }
+
+    /// Returns the errors of scripts and the violations of the content security policy since the last
+    /// call. Failed requests are left out.
+    pub fn errors(&self) -> Vec<String> {
+        let log = self.post("/se/log", &json!({ "type": "browser" }));
+        let errors = log.as_array().expect("a list").iter().filter(|it| it["source"] != "network");
+        errors.map(|error| error["message"].to_string()).collect()
+    }
+
+    /// Returns the path of the first element that matches a CSS selector.
+    fn element(&self, selector: &str) -> String {
+        let found = self.post("/element", &json!({ "using": "css selector", "value": selector }));
+        let id = found.as_object().and_then(|found| found.values().next()?.as_str());
+        format!("/element/{}", id.expect("the id of an element"))
+    }
+
+    fn post(&self, path: &str, body: &Value) -> Value {
+        let answer = self.send("POST", path, &body.to_string());
+        let (status, text) = answer.unwrap_or_else(|error| panic!("{path} {body}: {error}"));
+        assert_eq!(status, 200, "{path} {body}: {text}");
+        serde_json::from_str::<Value>(&text).expect("JSON")["value"].take()
+    }
+
+    fn send(&self, method: &str, path: &str, body: &str) -> std::io::Result<(u16, String)> {
+        let (session, len) = (&self.session, body.len());
+        let head = format!("{method} {session}{path} HTTP/1.1\r\nhost: localhost");
+        web::exchange_sized(self.port, &format!("{head}\r\ncontent-length: {len}\r\n\r\n{body}"))
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        // Killing the driver would leave the browser running. Ignore errors: both may have ended.
+        let _ = self.send("DELETE", "", "");
+    }
+}
+
+fn find(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
+}
