@@ -37,6 +37,7 @@ mod entry;
 mod event;
 mod follower;
 mod forwarded;
+mod group;
 mod id;
 mod invariants;
 mod knowledge;
@@ -63,6 +64,7 @@ pub use admin::{AdminOutcome, AdminRequest};
 pub use config::{Config, ConfigError, Lease};
 pub use entry::{Entries, Entry, Payload};
 pub use event::{Effect, Event, Outcome, Refusal, RoleChange, RoleKind, TransferError, Write};
+pub use group::{Founding, GroupChange, GroupId, GroupWrite, HostMessage, ReplicaId, SavedReplica};
 pub use id::{
     Incarnation, Index, Instant, LogPosition, NodeId, RequestId, Requests, Round, Term, Ticket,
 };
