@@ -63,6 +63,9 @@ pub struct Config {
     /// heartbeats are of no use. Default: 200 ms.
     pub stale_after: Duration,
     /// The most bytes queued for one peer on the bulk lane. Default: 32 MiB.
+    ///
+    /// This limit and the next two apply to the root group of a host. Its other groups have
+    /// [limits in proportion](crate::GrpcTransport::send_to_hosts) to the two sizes.
     pub bulk_bytes_max: usize,
     /// The most bytes queued for one peer on the control lane. Default: 1 MiB.
     pub control_bytes_max: usize,

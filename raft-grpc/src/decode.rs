@@ -41,21 +41,26 @@ impl From<DecodeError> for tonic::Status {
     }
 }
 
-/// Decodes a batch that was sent by `from` to `to`.
+/// Decodes the root group's messages in a batch that was sent by `from` to `to`.
 pub(crate) fn batch(
     batch: proto::Batch,
     from: NodeId,
     to: NodeId,
 ) -> Result<Vec<Envelope>, DecodeError> {
-    let envelope = |wire: proto::Envelope| {
-        if wire.group != 0 {
-            return Err(invalid("envelope.group", wire.group, "only group 0 is supported"));
-        }
-        let term = term("envelope.term", wire.term)?;
-        let message = message(wire.message.ok_or(DecodeError::Missing("envelope.message"))?)?;
-        Ok(Envelope { from, to, term, message })
-    };
-    batch.envelopes.into_iter().map(envelope).collect()
+    batch.envelopes.into_iter().map(|wire| envelope(wire, from, to)).collect()
+}
+
+pub(crate) fn envelope(
+    wire: proto::Envelope,
+    from: NodeId,
+    to: NodeId,
+) -> Result<Envelope, DecodeError> {
+    if wire.group != 0 {
+        return Err(invalid("envelope.group", wire.group, "only group 0 is supported"));
+    }
+    let term = term("envelope.term", wire.term)?;
+    let message = message(wire.message.ok_or(DecodeError::Missing("envelope.message"))?)?;
+    Ok(Envelope { from, to, term, message })
 }
 
 fn message(wire: Wire) -> Result<Message, DecodeError> {
@@ -249,6 +254,6 @@ pub(crate) fn requests(
     Ok(Requests { first: RequestId(first), count })
 }
 
-fn invalid(field: &'static str, value: u64, rule: &'static str) -> DecodeError {
+pub(crate) fn invalid(field: &'static str, value: u64, rule: &'static str) -> DecodeError {
     DecodeError::Invalid { field, value, rule }
 }

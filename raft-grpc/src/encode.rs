@@ -9,10 +9,10 @@ use crate::{admin, proto, reason};
 
 /// Encodes a batch of messages. The sender and the receiver are properties of the stream.
 pub(crate) fn batch(envelopes: impl ExactSizeIterator<Item = Envelope>) -> proto::Batch {
-    proto::Batch { envelopes: envelopes.map(envelope).collect(), probe_reply: 0 }
+    proto::Batch { envelopes: envelopes.map(envelope).collect(), ..Default::default() }
 }
 
-fn envelope(envelope: Envelope) -> proto::Envelope {
+pub(crate) fn envelope(envelope: Envelope) -> proto::Envelope {
     let message = message(envelope.message);
     proto::Envelope { group: 0, term: envelope.term.0, message: Some(message) }
 }

@@ -29,6 +29,8 @@ pub(crate) struct Hello {
     pub(crate) reason: ConnectReason,
     /// The protocol revision of the sender.
     pub(crate) revision: u32,
+    /// True if the sender takes the messages of other groups than the root.
+    pub(crate) is_host: bool,
 }
 
 /// The reason for a connection.
@@ -68,6 +70,7 @@ impl Hello {
             session: self.session,
             calls_back: self.reason == ConnectReason::CallBack,
             revision: self.revision,
+            is_host: self.is_host,
         };
         wire.encode_to_vec()
     }
@@ -107,7 +110,7 @@ impl Hello {
             false => ConnectReason::Peer,
         };
         let (session, revision) = (wire.session, wire.revision);
-        Ok(Self { from, to, stream, session, reason, revision })
+        Ok(Self { from, to, stream, session, reason, revision, is_host: wire.is_host })
     }
 
     /// Checks that this `Hello` was sent to `ours`, by a node of the same cluster.
@@ -153,6 +156,7 @@ mod tests {
             session: 11,
             reason: ConnectReason::CallBack,
             revision: REVISION,
+            is_host: true,
         }
     }
 
@@ -187,6 +191,7 @@ mod tests {
             session: 11,
             calls_back: true,
             revision: REVISION,
+            is_host: true,
         };
         assert_eq!(read(&good), Ok(hello()));
         let newer = read(&proto::Hello { version: 3, ..good }).expect_err("refused").to_string();

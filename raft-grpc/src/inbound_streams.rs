@@ -18,10 +18,11 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kontiki_core::{Envelope, Lane};
+use kontiki_core::{Envelope, HostMessage, Lane};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
+use crate::host;
 use crate::peer::PerLane;
 use crate::split::size_bytes;
 use crate::stats::RoundTrips;
@@ -76,9 +77,10 @@ pub(crate) struct Received {
 }
 
 impl Received {
-    pub(crate) fn of(envelopes: &[Envelope]) -> Self {
-        let bytes = envelopes.iter().map(|envelope| size_bytes(envelope) as u64).sum();
-        Self { messages: envelopes.len() as u64, bytes }
+    pub(crate) fn of(envelopes: &[Envelope], from_host: &[HostMessage]) -> Self {
+        let sizes = envelopes.iter().map(size_bytes);
+        let bytes: usize = sizes.chain(from_host.iter().map(host::encoding::size_bytes)).sum();
+        Self { messages: (envelopes.len() + from_host.len()) as u64, bytes: bytes as u64 }
     }
 }
 

@@ -7,6 +7,11 @@
 //! a broken connection. [Questions](GrpcTransport::ask) and their answers have a connection of their
 //! own, too.
 //!
+//! A [*host*](GrpcTransport::start_host) runs many groups. Their messages share the two streams to
+//! each peer with the *root* group, whose members are the nodes. The root group has priority and
+//! its own limits, and [the other groups take turns](GrpcTransport::send_to_hosts). A peer that is
+//! not a host receives only the messages of the root group.
+//!
 //! Every stream begins with a handshake, in which both sides check the other's cluster, node id and
 //! incarnation (the identity of its data directory). The transport also accepts a limited number of
 //! *guests*: members that this node does not know yet. It rejects nodes that were removed, that
@@ -67,7 +72,8 @@
 //! # }
 //! ```
 //!
-//! The payloads of received entries share their receive buffer. Copy a payload to keep it for long.
+//! The payloads of entries in [`Inbound`] share their receive buffer. Copy a payload to keep it for
+//! long.
 
 mod accept;
 mod address;
@@ -82,6 +88,7 @@ mod discovery;
 mod encode;
 mod event;
 mod hello;
+mod host;
 mod inbound_streams;
 mod incoming;
 mod link;
@@ -115,6 +122,7 @@ pub use config::{ClusterId, Config, ConfigError, Identity};
 pub use decode::DecodeError;
 pub use discovery::{DiscoverError, Discovered, discover};
 pub use event::PeerEvent;
+pub use host::HostInbound;
 pub use kontiki_core::Incarnation;
 pub use kontiki_tls;
 pub use questions::QuestionError;

@@ -100,6 +100,7 @@ async fn open(
     outgoing: Outgoing,
 ) -> Result<Streaming<proto::Probe>, Failure> {
     let mut client = call(shared, peer.id, address).await?;
+    let session = outgoing.session();
     let mut request = Request::new(outgoing);
     shared.hello(peer, StreamKind::Messages(lane)).write(request.metadata_mut());
     // The queue yields no message before it is opened, which is after the handshake.
@@ -108,7 +109,9 @@ async fn open(
         return Err("connected, but the handshake timed out".to_owned().into());
     };
     let response = response?;
-    shared.check_hello_reply(peer, response.metadata())?;
+    if shared.check_hello_reply(peer, response.metadata())?.is_host {
+        peer.queues.of(lane).on_host_reached(session);
+    }
     Ok(response.into_inner())
 }
 

@@ -114,19 +114,8 @@ struct LaneState {
 
 impl Peer {
     pub(crate) fn new(id: NodeId, kind: Kind, config: &Config) -> Self {
-        let queue = |bytes_max| {
-            Arc::new(Queue::new(Limits {
-                bytes_max,
-                messages_max: config.queue_messages_max,
-                batch_bytes_max: config.batch_bytes_max,
-                message_bytes_max: config.message_bytes_max,
-                stale_after: config.stale_after,
-            }))
-        };
-        let queues = PerLane {
-            control: queue(config.control_bytes_max),
-            bulk: queue(config.bulk_bytes_max),
-        };
+        let queue = |lane| Arc::new(Queue::new(Limits::new(config, lane)));
+        let queues = PerLane { control: queue(Lane::Control), bulk: queue(Lane::Bulk) };
         let state = State {
             kind,
             addresses: Vec::new(),

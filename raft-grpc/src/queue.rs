@@ -7,27 +7,54 @@
 //! ```
 //! Without an open connection, the queue keeps only recent messages. The first vote requests after
 //! a start are therefore not lost, and a reconnected peer is not flooded with outdated messages.
+//!
+//! The messages of a [host](crate::host) wait apart from those of the root group, and are sent when
+//! none of those waits.
 
 use std::collections::VecDeque;
+use std::ops::Add;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use kontiki_core::Envelope;
+use kontiki_core::{Envelope, HostMessage, Lane};
 use tokio_stream::Stream;
 
+use crate::host::{self, HostQueue};
 use crate::split::{self, size_bytes};
-use crate::{encode, proto};
+use crate::{Config, encode, proto};
 
 /// The limits of a queue and of the gRPC messages taken from it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) bytes_max: usize,
     pub(crate) messages_max: usize,
+    /// The limit for all other groups than the root together. A single group gets half of it, and
+    /// so do notes, in addition.
+    pub(crate) groups_bytes_max: usize,
     pub(crate) batch_bytes_max: usize,
     pub(crate) message_bytes_max: usize,
     pub(crate) stale_after: Duration,
+}
+
+impl Limits {
+    pub(crate) fn new(config: &Config, lane: Lane) -> Self {
+        let (bytes_max, groups_factor) = match lane {
+            // By default, this holds 65,536 heartbeats or votes.
+            Lane::Control => (config.control_bytes_max, 8),
+            // A single busy group gets as much as the root group.
+            Lane::Bulk => (config.bulk_bytes_max, 2),
+        };
+        Self {
+            bytes_max,
+            messages_max: config.queue_messages_max,
+            groups_bytes_max: bytes_max.saturating_mul(groups_factor),
+            batch_bytes_max: config.batch_bytes_max,
+            message_bytes_max: config.message_bytes_max,
+            stale_after: config.stale_after,
+        }
+    }
 }
 
 /// A bounded queue of messages.
@@ -48,14 +75,55 @@ pub(crate) struct Counts {
     pub(crate) too_large_messages: u64,
 }
 
+impl Counts {
+    /// Counts a message as sent, or returns false if it is too large to be sent.
+    pub(crate) fn try_count_sent(&mut self, size: usize, limits: &Limits) -> bool {
+        let max = limits.message_bytes_max;
+        if size > max {
+            self.too_large_messages += 1;
+            if self.too_large_messages == 1 {
+                tracing::error!(size, max, "entry exceeds message_bytes_max and cannot be sent");
+            }
+            return false;
+        }
+        self.sent_messages += 1;
+        self.sent_bytes += size as u64;
+        true
+    }
+
+    /// Counts all queued messages as dropped.
+    pub(crate) fn drop_queued(&mut self) {
+        self.dropped_messages += std::mem::take(&mut self.queued_messages) as u64;
+        self.queued_bytes = 0;
+    }
+}
+
+impl Add for Counts {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            queued_messages: self.queued_messages + other.queued_messages,
+            queued_bytes: self.queued_bytes + other.queued_bytes,
+            sent_messages: self.sent_messages + other.sent_messages,
+            sent_bytes: self.sent_bytes + other.sent_bytes,
+            dropped_messages: self.dropped_messages + other.dropped_messages,
+            too_large_messages: self.too_large_messages + other.too_large_messages,
+        }
+    }
+}
+
 /// Invariants: `counts.queued_*` describe `waiting`. `waker` belongs to the stream of `session`.
 #[derive(Debug, Default)]
 pub(crate) struct State {
     waiting: VecDeque<(Envelope, usize)>,
     counts: Counts,
+    for_host: HostQueue,
     /// The number of the current connection. Streams of earlier connections end.
     session: u64,
     open: bool,
+    /// The last connection on which the peer has said that it is a host.
+    host_session: Option<u64>,
     /// The time since which the oldest message waits. `None` while the queue is open.
     since: Option<Instant>,
     /// The peer's last probe, until the stream of `session` replies to it.
@@ -85,12 +153,20 @@ impl Queue {
         Outgoing { queue: Arc::clone(self), session: state.session, taken: Vec::new() }
     }
 
+    /// Records that the handshake of the connection `session` has found a host. Other connections
+    /// drop the messages for a host, because the peer may have been downgraded in between.
+    pub(crate) fn on_host_reached(&self, session: u64) {
+        let mut state = self.lock();
+        state.host_session = state.host_session.max(Some(session));
+    }
+
     /// Lets the stream send messages, after the handshake.
     pub(crate) fn open(&self) {
         let mut state = self.lock();
         state.drop_stale(Instant::now(), self.limits.stale_after);
         state.open = true;
         state.since = None;
+        state.for_host.end_waiting();
         wake(state);
     }
 
@@ -102,6 +178,7 @@ impl Queue {
         state.session += 1;
         if std::mem::take(&mut state.open) {
             state.drop_waiting();
+            state.for_host.drop_all();
         }
         wake(state);
     }
@@ -114,7 +191,8 @@ impl Queue {
     }
 
     pub(crate) fn counts(&self) -> Counts {
-        self.lock().counts
+        let state = self.lock();
+        state.counts + state.for_host.counts()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -154,12 +232,18 @@ impl Pusher<'_> {
         waiting.push_back((envelope, size));
     }
 
+    /// Queues a message for a host, or drops it if it exceeds a limit.
+    pub(crate) fn push_for_host(&mut self, message: HostMessage) {
+        self.state.for_host.push(message, self.limits);
+    }
+
     /// Unlocks the queue. Returns the waker of the stream if it has to be woken.
     pub(crate) fn into_waker(mut self) -> Option<Waker> {
         if !self.state.open {
             if self.state.since.is_none() && !self.state.waiting.is_empty() {
                 self.state.since = Some(Instant::now());
             }
+            self.state.for_host.begin_waiting();
             return None;
         }
         self.state.waker.take()
@@ -167,17 +251,17 @@ impl Pusher<'_> {
 }
 
 impl State {
-    /// Drops all messages if the oldest one is stale.
+    /// Drops the root group's messages if the oldest one is stale, and likewise those for a host.
     fn drop_stale(&mut self, now: Instant, stale_after: Duration) {
         if self.since.is_some_and(|since| now.duration_since(since) > stale_after) {
             self.drop_waiting();
         }
+        self.for_host.drop_stale(now, stale_after);
     }
 
     fn drop_waiting(&mut self) {
-        self.counts.dropped_messages += self.waiting.len() as u64;
+        self.counts.drop_queued();
         self.waiting.clear();
-        (self.counts.queued_messages, self.counts.queued_bytes) = (0, 0);
         self.since = None;
     }
 
@@ -190,15 +274,22 @@ impl State {
             }
             // A message larger than a batch is split. A single large entry is sent alone.
             let Some((part, size)) = self.take_front(limits.batch_bytes_max) else { return };
-            if size > limits.message_bytes_max {
-                self.count_too_large(size, limits);
-                continue;
+            if self.counts.try_count_sent(size, limits) {
+                bytes += size;
+                taken.push(part);
             }
-            self.counts.sent_messages += 1;
-            self.counts.sent_bytes += size as u64;
-            bytes += size;
-            taken.push(part);
         }
+    }
+
+    /// Takes a host's messages for one gRPC message. Drops all if the peer is not a host.
+    fn take_for_host(&mut self, limits: &Limits) -> Vec<HostMessage> {
+        if self.for_host.is_empty() {
+            return Vec::new();
+        }
+        if self.host_session != Some(self.session) {
+            self.for_host.drop_all();
+        }
+        self.for_host.take(limits)
     }
 
     /// Takes the first message, or the part of it that fits into `bytes_max`.
@@ -218,14 +309,6 @@ impl State {
         self.counts.queued_bytes -= size;
         Some((envelope, size))
     }
-
-    fn count_too_large(&mut self, size: usize, limits: &Limits) {
-        self.counts.too_large_messages += 1;
-        if self.counts.too_large_messages == 1 {
-            let max = limits.message_bytes_max;
-            tracing::error!(size, max, "entry exceeds message_bytes_max and cannot be sent");
-        }
-    }
 }
 
 /// The queued messages as a stream for one connection, in gRPC messages of bounded size.
@@ -239,6 +322,13 @@ pub(crate) struct Outgoing {
     taken: Vec<Envelope>,
 }
 
+impl Outgoing {
+    /// Returns the number of the connection.
+    pub(crate) fn session(&self) -> u64 {
+        self.session
+    }
+}
+
 impl Stream for Outgoing {
     type Item = proto::Batch;
 
@@ -249,11 +339,15 @@ impl Stream for Outgoing {
             return Poll::Ready(None);
         }
         let mut probe = None;
+        let mut for_host = Vec::new();
         if state.open {
             state.take(&this.queue.limits, &mut this.taken);
+            if this.taken.is_empty() {
+                for_host = state.take_for_host(&this.queue.limits);
+            }
             probe = state.probe.take();
         }
-        if this.taken.is_empty() && probe.is_none() {
+        if this.taken.is_empty() && for_host.is_empty() && probe.is_none() {
             match &mut state.waker {
                 Some(waker) => waker.clone_from(context.waker()),
                 none => *none = Some(context.waker().clone()),
@@ -261,7 +355,10 @@ impl Stream for Outgoing {
             return Poll::Pending;
         }
         drop(state);
-        let batch = encode::batch(this.taken.drain(..));
+        let batch = match for_host.is_empty() {
+            true => encode::batch(this.taken.drain(..)),
+            false => host::encoding::encode(for_host),
+        };
         Poll::Ready(Some(proto::Batch { probe_reply: probe.unwrap_or(0), ..batch }))
     }
 }

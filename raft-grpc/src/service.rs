@@ -3,10 +3,10 @@
 //! The response stream reads the request stream, so a stream of messages needs no task of its own
 //! and ends with its connection. When an inbound channel is full, reading stops and HTTP/2 flow
 //! control stops the sender. This affects one lane only, because each has its own channel and
-//! connection.
+//! connection. A full channel for the other groups of a host never stops reading; see [`Backlog`].
 
 use std::fmt;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -19,6 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::decode;
 use crate::event::PeerEvent;
 use crate::hello::StreamKind;
+use crate::host::{self, Backlog};
 use crate::inbound_streams::Received;
 use crate::peer::Peer;
 use crate::proto;
@@ -69,6 +70,8 @@ impl proto::peer_server::Peer for PeerService {
         };
         let open = peer.inbound.open(lane, hello.session).ok_or_else(closed)?;
         let answer = self.shared.hello(&peer, hello.stream);
+        let groups = self.shared.groups.as_ref().filter(|_| hello.is_host);
+        let backlog = groups.map(|it| Backlog::new(peer.id, lane, it, &self.shared.config));
         let reader = Reader {
             ended: open.ended,
             peer,
@@ -81,7 +84,7 @@ impl proto::peer_server::Peer for PeerService {
                 Lane::Bulk => self.inbound.bulk.clone(),
             },
         };
-        let reading = TalkResponse { reader: Box::pin(reader.run()), probes: open.probes };
+        let reading = TalkResponse { reader: Box::pin(reader.run(backlog)), probes: open.probes };
         let mut response = Response::new(reading);
         answer.write(response.metadata_mut());
         Ok(response)
@@ -115,22 +118,24 @@ struct Reader {
 }
 
 impl Reader {
-    /// Reads until the stream ends or must end.
-    async fn run(mut self) -> Result<(), Status> {
+    /// Reads until the stream ends or must end. `backlog` exists if both nodes are hosts.
+    async fn run(mut self, backlog: Option<Backlog>) -> Result<(), Status> {
+        // One future for the whole stream, so that it keeps its place in the channel's queue.
+        let mut delivery = pin!(async {
+            match &backlog {
+                Some(backlog) => backlog.deliver().await,
+                None => std::future::pending().await,
+            }
+        });
         loop {
             let batch = tokio::select! {
                 biased;
                 _ = &mut self.ended => return Err(closed()),
+                never = &mut delivery => match never {},
                 batch = self.batches.message() => batch?,
             };
             let Some(batch) = batch else { return Ok(()) };
-            let probe_reply = batch.probe_reply;
-            let envelopes = decode::batch(batch, self.peer.id, self.node)?;
-            if envelopes.iter().any(|it| it.message.lane() != self.lane) {
-                return Err(Status::invalid_argument("the message belongs to another lane"));
-            }
-            let received = Received::of(&envelopes);
-            self.peer.inbound.on_received(self.lane, self.session, received, probe_reply);
+            let envelopes = self.on_batch(batch, backlog.as_ref())?;
             if envelopes.is_empty() {
                 continue;
             }
@@ -140,8 +145,32 @@ impl Reader {
                     sent.map_err(|_| Status::unavailable("the node has stopped"))?;
                 }
                 _ = &mut self.ended => return Err(closed()),
+                never = &mut delivery => match never {},
             }
         }
+    }
+
+    /// Checks a batch, passes the messages of a host to `backlog`, and returns the root group's.
+    fn on_batch(
+        &self,
+        mut batch: proto::Batch,
+        backlog: Option<&Backlog>,
+    ) -> Result<Vec<Envelope>, Status> {
+        let probe_reply = batch.probe_reply;
+        let from_host = host::encoding::decode(&mut batch, self.peer.id, self.node)?;
+        let envelopes = decode::batch(batch, self.peer.id, self.node)?;
+        if envelopes.iter().any(|it| it.message.lane() != self.lane)
+            || from_host.iter().any(|it| it.lane() != self.lane)
+        {
+            return Err(Status::invalid_argument("the message belongs to another lane"));
+        }
+        let received = Received::of(&envelopes, &from_host);
+        if !from_host.is_empty() {
+            let no_hosts = || Status::invalid_argument("only hosts exchange notes and groups");
+            backlog.ok_or_else(no_hosts)?.accept(from_host);
+        }
+        self.peer.inbound.on_received(self.lane, self.session, received, probe_reply);
+        Ok(envelopes)
     }
 }
 
@@ -223,6 +252,7 @@ mod tests {
             session: 1,
             reason: ConnectReason::Peer,
             revision: REVISION,
+            is_host: true,
         };
         hello.write(request.metadata_mut());
         let path = PathAndQuery::from_static("/kontiki.raft.v1.Peer/Talk");
@@ -265,7 +295,7 @@ mod tests {
     }
 
     fn batch(envelope: proto::Envelope) -> proto::Batch {
-        proto::Batch { envelopes: vec![envelope], probe_reply: 0 }
+        proto::Batch { envelopes: vec![envelope], ..Default::default() }
     }
 
     #[tokio::test]
@@ -287,6 +317,18 @@ mod tests {
         let message = Some(Heartbeat(proto::Heartbeat::default()));
         let lane = send(vec![batch(proto::Envelope { group: 0, term: 1, message })]).await;
         assert_eq!(lane.message(), "the message belongs to another lane");
+    }
+
+    #[tokio::test]
+    async fn rejects_a_note_on_the_bulk_lane_and_a_group_if_it_is_no_host() {
+        let note = proto::Batch { notes: vec!["pulse".into()], ..Default::default() };
+        assert_eq!(send(vec![note]).await.message(), "the message belongs to another lane");
+
+        let message = Some(proto::envelope::Message::Commit(proto::Commit::default()));
+        let envelope = Some(proto::Envelope { group: 0, term: 1, message });
+        let groups = vec![proto::GroupEnvelope { group: 3, envelope, ..Default::default() }];
+        let status = send(vec![proto::Batch { groups, ..Default::default() }]).await;
+        assert_eq!(status.message(), "only hosts exchange notes and groups");
     }
 
     #[tokio::test]

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Instant;
 
-use kontiki_core::{Envelope, Index, Membership, NodeId};
+use kontiki_core::{Index, Lane, Membership, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tonic::metadata::MetadataMap;
@@ -16,10 +16,12 @@ use crate::caller::Callers;
 use crate::config::{Config, ConfigError, Identity};
 use crate::event::PeerEvent;
 use crate::hello::{ConnectReason, Hello, REVISION, StreamKind};
+use crate::host::HostInbound;
 use crate::log_limit::LogLimiter;
 use crate::operator::OperatedNode;
 use crate::peer::{CONFIRMING_MAX, Kind, Peer};
 use crate::questions::Answerer;
+use crate::queue::Pusher;
 use crate::refusal::HandshakeError;
 use crate::snapshot::{Incoming, RateLimit};
 use crate::tls::Tls;
@@ -37,6 +39,8 @@ pub(crate) struct Shared {
     pub(crate) confirming: Arc<Semaphore>,
     pub(crate) runtime: Handle,
     pub(crate) events: mpsc::Sender<PeerEvent>,
+    /// `None`: this node is not a host.
+    pub(crate) groups: Option<HostInbound>,
     peers: Mutex<Peers>,
     /// The rejections that were logged recently.
     refusals: Mutex<LogLimiter>,
@@ -71,6 +75,7 @@ impl Shared {
         identity: Identity,
         config: Config,
         events: mpsc::Sender<PeerEvent>,
+        groups: Option<HostInbound>,
     ) -> Result<Self, ConfigError> {
         let tls = config.load_tls()?;
         let seeds = match config.seeds.as_str() {
@@ -87,6 +92,7 @@ impl Shared {
             callers: Callers::new(config.handshake_timeout * 2),
             runtime: Handle::current(),
             events,
+            groups,
             peers: Mutex::default(),
             refusals: Mutex::default(),
             incoming: Incoming::default(),
@@ -130,22 +136,30 @@ impl Shared {
             Kind::Guest => ConnectReason::CallBack,
         };
         let (from, to, session) = (self.identity, peer.id, peer.session);
-        Hello { from, to, stream, session, reason, revision: REVISION }
+        Hello {
+            from,
+            to,
+            stream,
+            session,
+            reason,
+            revision: REVISION,
+            is_host: self.groups.is_some(),
+        }
     }
 
-    /// Checks the `Hello` in the response of `peer`.
+    /// Checks and returns the `Hello` in the response of `peer`.
     pub(crate) fn check_hello_reply(
         &self,
         peer: &Peer,
         answer: &MetadataMap,
-    ) -> Result<(), HandshakeError> {
+    ) -> Result<Hello, HandshakeError> {
         let (ours, node) = (&self.identity, self.identity.node);
         let theirs = Hello::read(answer, node)?;
         theirs.check(ours)?;
         theirs.check_sender(peer.id, node)?;
         peer.check_incarnation(theirs.from.incarnation, node, &self.events)?;
         peer.set_revision(theirs.revision);
-        Ok(())
+        Ok(theirs)
     }
 
     /// Returns whether to log this rejection. Repeated ones are logged once a minute.
@@ -156,22 +170,29 @@ impl Shared {
 }
 
 impl Peers {
-    /// Queues `envelopes`. Locks once per run of messages to the same peer and lane, and wakes the
-    /// streams after all messages are queued.
-    pub(crate) fn queue(&mut self, from: NodeId, envelopes: &mut Vec<Envelope>) {
-        let mut rest = envelopes.drain(..).peekable();
+    /// Queues `messages` with `push`. `route` returns the receiver and the lane of a message, or
+    /// `None` if this node must not send it.
+    ///
+    /// Locks once per run of messages to the same peer and lane, and wakes the streams after all
+    /// messages are queued.
+    pub(crate) fn queue<M>(
+        &mut self,
+        messages: &mut Vec<M>,
+        route: impl Fn(&M) -> Option<(NodeId, Lane)>,
+        push: impl Fn(&mut Pusher<'_>, M),
+    ) {
+        let mut rest = messages.drain(..).peekable();
         while let Some(first) = rest.next() {
-            let (to, lane) = (first.to, first.message.lane());
-            let peer = self.by_id.get(&to).filter(|_| first.from == from);
-            let Some(peer) = peer else {
+            let way = route(&first);
+            let queue = way.and_then(|(to, lane)| Some(self.by_id.get(&to)?.queues.of(lane)));
+            let Some(queue) = queue else {
                 self.misdirected += 1;
                 continue;
             };
-            let mut queue = peer.queues.of(lane).pusher();
-            queue.push(first);
-            let alike = |it: &Envelope| it.to == to && it.from == from && it.message.lane() == lane;
-            while let Some(next) = rest.next_if(alike) {
-                queue.push(next);
+            let mut queue = queue.pusher();
+            push(&mut queue, first);
+            while let Some(next) = rest.next_if(|it| route(it) == way) {
+                push(&mut queue, next);
             }
             self.wakers.extend(queue.into_waker());
         }

@@ -97,8 +97,8 @@ pub struct LaneStats {
     pub sent_messages: u64,
     /// The size of the sent messages.
     pub sent_bytes: u64,
-    /// The number of messages dropped because the queue was full, or because they were stale when a
-    /// connection was lost or opened.
+    /// The number of messages dropped because the queue was full, because they were stale when a
+    /// connection was lost or opened, or because they were for a host and the peer is none.
     pub dropped_messages: u64,
     /// The number of messages not sent because a single entry exceeds `message_bytes_max`.
     pub too_large_messages: u64,

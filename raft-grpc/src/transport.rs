@@ -16,6 +16,7 @@ use crate::address;
 use crate::config::{Config, ConfigError, Identity};
 use crate::discovery::DiscoveryService;
 use crate::hello::ADMIN_REVISION;
+use crate::host::HostInbound;
 use crate::incoming::Incoming;
 use crate::link;
 use crate::operator::{self, OperatorService};
@@ -69,8 +70,18 @@ impl GrpcTransport {
         peers: &BTreeMap<NodeId, String>,
         inbound: Inbound,
     ) -> Result<Self, ConfigError> {
+        Self::start_with(identity, config, peers, inbound, None)
+    }
+
+    pub(crate) fn start_with(
+        identity: Identity,
+        config: Config,
+        peers: &BTreeMap<NodeId, String>,
+        inbound: Inbound,
+        groups: Option<HostInbound>,
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
-        let shared = Arc::new(Shared::new(identity, config, inbound.events.clone())?);
+        let shared = Arc::new(Shared::new(identity, config, inbound.events.clone(), groups)?);
         let transport = Self { shared, inbound };
         for (&node, address) in peers {
             transport.set_peer(node, address)?;
@@ -315,7 +326,9 @@ impl GrpcTransport {
 impl Transport for GrpcTransport {
     fn send(&self, envelopes: &mut Vec<Envelope>) {
         self.refuse_for_older_peers(envelopes);
-        self.shared.peers().queue(self.shared.identity.node, envelopes);
+        let node = self.shared.identity.node;
+        let route = |it: &Envelope| (it.from == node).then(|| (it.to, it.message.lane()));
+        self.shared.peers().queue(envelopes, route, |queue, envelope| queue.push(envelope));
     }
 
     fn is_reachable(&self, peer: NodeId) -> bool {

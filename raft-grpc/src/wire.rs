@@ -1,11 +1,11 @@
 //! The encoding of messages without a stream, for tests and fuzzing.
 
 use bytes::Bytes;
-use kontiki_core::{Envelope, NodeId};
+use kontiki_core::{Envelope, HostMessage, NodeId};
 use prost::Message as _;
 
 use crate::hello::Hello;
-use crate::{DecodeError, decode, encode, proto, snapshot, split};
+use crate::{DecodeError, decode, encode, host, proto, snapshot, split};
 
 /// Encodes `envelopes` as one gRPC message. The sender and the receiver are not included.
 pub fn encode(envelopes: &[Envelope]) -> Bytes {
@@ -17,14 +17,39 @@ pub fn encode(envelopes: &[Envelope]) -> Bytes {
 /// # Errors
 /// Returns an error that names the first invalid field. Never panics.
 pub fn decode(bytes: Bytes, from: NodeId, to: NodeId) -> Result<Vec<Envelope>, DecodeError> {
-    let malformed = |error: prost::DecodeError| DecodeError::Malformed(error.to_string());
-    decode::batch(proto::Batch::decode(bytes).map_err(malformed)?, from, to)
+    decode::batch(batch(bytes)?, from, to)
 }
 
 /// Returns the size of `envelope` as counted by all size limits: at least its size in a gRPC
 /// message.
 pub fn size_bytes(envelope: &Envelope) -> usize {
     split::size_bytes(envelope)
+}
+
+/// Does the same as [`encode()`] for the messages of a host.
+pub fn encode_for_host(messages: &[HostMessage]) -> Bytes {
+    host::encoding::encode(messages.iter().cloned()).encode_to_vec().into()
+}
+
+/// Does the same as [`decode()`] for the messages of a host. Returns the notes first.
+///
+/// # Errors
+/// Returns an error that names the first invalid field. Never panics.
+pub fn decode_for_host(
+    bytes: Bytes,
+    from: NodeId,
+    to: NodeId,
+) -> Result<Vec<HostMessage>, DecodeError> {
+    host::encoding::decode(&mut batch(bytes)?, from, to)
+}
+
+/// Does the same as [`size_bytes`] for the message of a host.
+pub fn size_bytes_for_host(message: &HostMessage) -> usize {
+    host::encoding::size_bytes(message)
+}
+
+fn batch(bytes: Bytes) -> Result<proto::Batch, DecodeError> {
+    proto::Batch::decode(bytes).map_err(|error| DecodeError::Malformed(error.to_string()))
 }
 
 /// A part of the protocol other than Raft messages.

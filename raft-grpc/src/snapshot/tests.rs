@@ -125,6 +125,7 @@ impl Receiver {
             session: 1,
             reason: ConnectReason::Peer,
             revision: REVISION,
+            is_host: false,
         };
         hello.write(request.metadata_mut());
         let client = PeerClient::connect(self.address.clone()).await;

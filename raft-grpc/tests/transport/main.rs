@@ -6,6 +6,7 @@ mod conformance;
 mod discovery;
 mod duplicates;
 mod handshake;
+mod hosts;
 mod impersonation;
 mod members;
 mod operators;

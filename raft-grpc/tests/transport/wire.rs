@@ -6,8 +6,8 @@ use crate::common::id;
 use bytes::Bytes;
 use kontiki_core::{
     AdminOutcome, AdminRequest, Append, AppendReply, Change, ChangeError, ChangeSet, Entry,
-    Envelope, Incarnation, Index, Instant, LogPosition, Membership, Message, NewMember, NodeId,
-    Payload, Refusal, RequestId, Requests, Round, Term, TransferError,
+    Envelope, GroupId, HostMessage, Incarnation, Index, Instant, LogPosition, Membership, Message,
+    NewMember, NodeId, Payload, Refusal, RequestId, Requests, Round, Term, TransferError,
 };
 use kontiki_grpc::{DecodeError, wire};
 use proptest::collection::vec;
@@ -207,7 +207,50 @@ fn envelopes() -> impl Strategy<Value = Vec<Envelope>> {
     vec(envelope, 0..6)
 }
 
+/// Returns notes, and then messages of groups.
+fn host_messages() -> impl Strategy<Value = Vec<HostMessage>> {
+    let note = vec(any::<u8>(), 0..40).prop_map(|bytes| note(bytes.into()));
+    let fields = (1..=u64::MAX, any::<u64>(), any::<[u16; 2]>(), number(), message());
+    let raft = fields.prop_map(|(group, fingerprint, [from, to], term, message)| {
+        let (from, to) = (id(1).with_generation(from), id(2).with_generation(to));
+        let envelope = Envelope { from, to, term: Term(term), message };
+        HostMessage::Raft { group: GroupId(group), fingerprint, envelope }
+    });
+    (vec(note, 0..3), vec(raft, 0..5)).prop_map(|(notes, groups)| [notes, groups].concat())
+}
+
+fn note(bytes: Bytes) -> HostMessage {
+    HostMessage::Note { from: id(1), to: id(2), bytes }
+}
+
+fn decode_for_host(bytes: impl Into<Bytes>) -> Result<Vec<HostMessage>, DecodeError> {
+    wire::decode_for_host(bytes.into(), id(1), id(2))
+}
+
 proptest! {
+    #[test]
+    fn every_host_message_round_trips_within_its_counted_size(sent in host_messages()) {
+        let bytes = wire::encode_for_host(&sent);
+        prop_assert!(bytes.len() <= sent.iter().map(wire::size_bytes_for_host).sum());
+        prop_assert_eq!(decode_for_host(bytes), Ok(sent));
+    }
+
+    #[test]
+    fn corrupted_host_messages_never_panic_or_name_other_hosts(
+        sent in host_messages(),
+        damage in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
+    ) {
+        let mut bytes = wire::encode_for_host(&sent).to_vec();
+        prop_assume!(!bytes.is_empty());
+        for (place, value) in damage {
+            *place.get_mut(&mut bytes) = value;
+        }
+        if let Ok(received) = decode_for_host(bytes) {
+            prop_assert!(received.iter().all(|it| (it.from(), it.to()) == (id(1), id(2))));
+            prop_assert_eq!(decode_for_host(wire::encode_for_host(&received)), Ok(received));
+        }
+    }
+
     #[test]
     fn every_message_round_trips(sent in envelopes()) {
         let received = wire::decode(wire::encode(&sent), id(1), id(2));
@@ -216,6 +259,7 @@ proptest! {
 
     #[test]
     fn random_bytes_never_panic(bytes in vec(any::<u8>(), 0..200)) {
+        let _ = decode_for_host(bytes.clone());
         let _ = wire::decode(Bytes::from(bytes), id(1), id(2));
     }
 
@@ -281,4 +325,54 @@ fn errors_name_the_invalid_field() {
     }
     let error = wire::decode(Bytes::from_static(b"\xff"), id(1), id(2));
     assert!(matches!(error, Err(DecodeError::Malformed(_))));
+}
+
+#[test]
+fn notes_and_small_payloads_of_groups_are_copied() {
+    let append = crate::common::append(1, 2, 1, &[(64 << 10) - 1, 64 << 10]);
+    let entries = kontiki_core::Entries::proposal([Bytes::from("small")]);
+    let message = Message::Propose { session: 1, requests: Requests::one(RequestId(1)), entries };
+    let propose = Envelope { message, ..append.clone() };
+    let raft = |envelope| HostMessage::Raft { group: GroupId(3), fingerprint: 0, envelope };
+    let bytes = wire::encode_for_host(&[note("pulse".into()), raft(append), raft(propose)]);
+    let place = bytes.as_ptr_range();
+
+    let mut payloads = Vec::new();
+    for message in decode_for_host(bytes.clone()).expect("decodes") {
+        match message {
+            HostMessage::Note { bytes, .. } => payloads.push(Payload::Command(bytes)),
+            HostMessage::Raft { envelope, .. } => match envelope.message {
+                Message::Append(Append { entries, .. }) | Message::Propose { entries, .. } => {
+                    payloads.extend(entries.iter().map(|it| it.payload.clone()));
+                }
+                other => panic!("unexpected {other:?}"),
+            },
+            other => panic!("unexpected {other:?}"),
+        }
+    }
+    let is_shared = |it: &_| matches!(it, Payload::Command(it) if place.contains(&it.as_ptr()));
+    assert_eq!(payloads.iter().map(is_shared).collect::<Vec<_>>(), [false, false, true, false]);
+}
+
+#[test]
+fn errors_name_the_invalid_field_of_a_host_message() {
+    let note_of = |size| wire::encode_for_host(&[note(vec![0; size].into())]).to_vec();
+    assert!(decode_for_host(note_of(HostMessage::NOTE_BYTES_MAX)).is_ok());
+    for (bytes, named) in [
+        (note_of(HostMessage::NOTE_BYTES_MAX + 1), "batch.notes is 65537"),
+        // groups {}, groups { group: 3 }
+        (vec![0x1a, 0], "groups.group is 0"),
+        (vec![0x1a, 2, 0x08, 3], "groups.envelope is missing"),
+        // groups { group: 3, from_generation: 65536 }, and likewise to_generation
+        (vec![0x1a, 6, 0x08, 3, 0x18, 0x80, 0x80, 4], "groups.from_generation is 65536"),
+        (vec![0x1a, 6, 0x08, 3, 0x20, 0x80, 0x80, 4], "groups.to_generation is 65536"),
+    ] {
+        let error = decode_for_host(bytes).expect_err(named);
+        assert!(error.to_string().starts_with(named), "{error}");
+    }
+
+    // The members of this node would seem to be on host 1.
+    let bytes = Bytes::from_static(&[0x1a, 2, 0x08, 3]);
+    let error = wire::decode_for_host(bytes, id(1 << 48 | 1), id(2)).expect_err("refused");
+    assert!(error.to_string().ends_with("the id of the host exceeds 48 bits"), "{error}");
 }

@@ -14,7 +14,8 @@ use kontiki_core::{
     SnapshotStore, Term, Transport as _,
 };
 use kontiki_grpc::{
-    ClusterId, Config, GrpcTransport, Identity, Inbound, Incarnation, PeerEvent, PeerStats,
+    ClusterId, Config, GrpcTransport, HostInbound, Identity, Inbound, Incarnation, PeerEvent,
+    PeerStats,
 };
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -54,7 +55,7 @@ impl Node {
         peers: &[(u64, SocketAddr)],
         store: Arc<dyn SnapshotStore>,
     ) -> Self {
-        Self::begin(identity, config, peers, 1024, Some(store))
+        Self::begin(identity, config, peers, 1024, Some(store), None)
     }
 
     pub fn with_capacity(
@@ -63,7 +64,17 @@ impl Node {
         peers: &[(u64, SocketAddr)],
         capacity: usize,
     ) -> Self {
-        Self::begin(identity, config, peers, capacity, None)
+        Self::begin(identity, config, peers, capacity, None, None)
+    }
+
+    /// Starts a node that hosts groups. The channels of its root group hold one batch each.
+    pub fn with_groups(
+        identity: Identity,
+        config: Config,
+        peers: &[(u64, SocketAddr)],
+        groups: HostInbound,
+    ) -> Self {
+        Self::begin(identity, config, peers, 1, None, Some(groups))
     }
 
     fn begin(
@@ -72,6 +83,7 @@ impl Node {
         peers: &[(u64, SocketAddr)],
         capacity: usize,
         snapshots: Option<Arc<dyn SnapshotStore>>,
+        groups: Option<HostInbound>,
     ) -> Self {
         let (control_in, control) = mpsc::channel(capacity);
         let (bulk_in, bulk) = mpsc::channel(capacity);
@@ -80,8 +92,11 @@ impl Node {
         let config = without_default_timeouts(config);
         let peers: BTreeMap<_, _> =
             peers.iter().map(|(node, address)| (id(*node), address.to_string())).collect();
-        let transport = GrpcTransport::start(identity, config, &peers, inbound).expect("valid");
-        Self { transport, control, bulk, events }
+        let transport = match groups {
+            Some(groups) => GrpcTransport::start_host(identity, config, &peers, inbound, groups),
+            None => GrpcTransport::start(identity, config, &peers, inbound),
+        };
+        Self { transport: transport.expect("valid"), control, bulk, events }
     }
 
     pub fn serve(&self, listener: TcpListener) -> Serving {
@@ -199,7 +214,7 @@ pub async fn pair(config: Config) -> (Node, Node) {
 }
 
 /// Returns the next `count` messages of a lane.
-pub async fn receive(lane: &mut mpsc::Receiver<Vec<Envelope>>, count: usize) -> Vec<Envelope> {
+pub async fn receive<M>(lane: &mut mpsc::Receiver<Vec<M>>, count: usize) -> Vec<M> {
     let mut received = Vec::new();
     while received.len() < count {
         let batch = tokio::time::timeout(TIMEOUT, lane.recv()).await;

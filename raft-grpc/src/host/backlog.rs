@@ -1,0 +1,82 @@
+//! Holds the messages from another host while their channel is full, so that the stream is still
+//! read for the root group. The messages are lost with their stream.
+
+use std::convert::Infallible;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use kontiki_core::{HostMessage, Lane, NodeId};
+use tokio::sync::{Notify, mpsc};
+
+use super::{HostInbound, HostQueue};
+use crate::Config;
+use crate::log_limit::LogLimiter;
+use crate::queue::Limits;
+
+/// The received messages of one stream that wait for their channel.
+///
+/// One task calls both methods, so the order of messages needs no further synchronization.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    peer: NodeId,
+    channel: mpsc::Sender<Vec<HostMessage>>,
+    limits: Limits,
+    queue: Mutex<HostQueue>,
+    queued: Notify,
+    log_limiter: Mutex<LogLimiter>,
+}
+
+impl Backlog {
+    pub(crate) fn new(peer: NodeId, lane: Lane, groups: &HostInbound, config: &Config) -> Self {
+        let channel = match lane {
+            Lane::Control => groups.control.clone(),
+            Lane::Bulk => groups.bulk.clone(),
+        };
+        // A message that has arrived is not too large.
+        let limits = Limits { message_bytes_max: usize::MAX, ..Limits::new(config, lane) };
+        Self {
+            peer,
+            channel,
+            limits,
+            queue: Mutex::default(),
+            queued: Notify::new(),
+            log_limiter: Mutex::default(),
+        }
+    }
+
+    /// Delivers `messages` now, or queues those that fit for [`deliver`](Self::deliver).
+    pub(crate) fn accept(&self, messages: Vec<HostMessage>) {
+        let mut queue = lock(&self.queue);
+        if queue.is_empty()
+            && let Ok(permit) = self.channel.try_reserve()
+        {
+            return permit.send(messages);
+        }
+        let mut dropped = 0;
+        for message in messages {
+            dropped += usize::from(!queue.push(message, &self.limits));
+        }
+        self.queued.notify_one();
+        if dropped > 0 && lock(&self.log_limiter).should_log("overload", Instant::now()) {
+            tracing::warn!(peer = %self.peer, dropped, "groups are overloaded; messages dropped");
+        }
+    }
+
+    /// Moves queued messages to the channel whenever it has room. Drops them if it is closed.
+    pub(crate) async fn deliver(&self) -> Infallible {
+        loop {
+            self.queued.notified().await;
+            while !lock(&self.queue).is_empty() {
+                // Choose the messages after the wait, so that the latest notes go first.
+                match self.channel.reserve().await {
+                    Ok(permit) => permit.send(lock(&self.queue).take(&self.limits)),
+                    Err(_) => lock(&self.queue).drop_all(),
+                }
+            }
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
