@@ -127,6 +127,10 @@ impl Follower {
         }
     }
 
+    pub(crate) fn has_reads(&self) -> bool {
+        self.reads.expires_at().is_some()
+    }
+
     pub(crate) fn deadline(&self) -> Instant {
         let (election, reads) = (self.election_at.0, self.reads.expires_at());
         reads.map_or(election, |at| election.min(at))

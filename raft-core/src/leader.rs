@@ -2,6 +2,7 @@
 //! has lost its quorum.
 
 mod membership;
+mod quiet;
 mod replication;
 mod transfer;
 
@@ -36,6 +37,8 @@ pub(crate) struct Leader {
     commit_notice_at: Option<Untracked<Instant>>,
     /// The end of the election timeout within which a quorum has answered.
     pub(crate) quorum_until: Untracked<Instant>,
+    /// The last time at which the commit index or the log of a peer has advanced.
+    advanced_at: Untracked<Instant>,
     reads: LeaderReads,
     /// Batches that are not committed, or not durable on this node: the last index and the size of
     /// each. Entries of earlier leaders count as one batch.
@@ -87,6 +90,7 @@ impl Leader {
             heartbeat_at: Untracked(now + node.config.heartbeat_interval),
             commit_notice_at: None,
             quorum_until: Untracked(now + node.config.election_timeout),
+            advanced_at: Untracked(now),
             reads: LeaderReads::default(),
             uncommitted: VecDeque::from([(last, inherited)]),
             uncommitted_bytes: inherited,
@@ -248,6 +252,7 @@ impl Leader {
         match reply {
             AppendReply::Accept { matched } if matched > node.log.last_index() => {}
             AppendReply::Accept { matched } => {
+                self.advanced_at = node.now;
                 progress.on_accept(matched, &node.log, node.now.0);
                 if let Some(catch_up) = &mut progress.catch_up {
                     let (last, timeout) = (node.log.last_index(), node.config.election_timeout);
@@ -301,6 +306,7 @@ impl Leader {
             return self.release(node);
         }
         node.commit_up_to(held);
+        self.advanced_at = node.now;
         self.release(node);
         self.announce_commit(node);
         self.on_commit(node);

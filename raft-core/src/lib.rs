@@ -21,6 +21,7 @@
 //! | Leadership transfer (thesis §3.10) | `leader/transfer.rs` |
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
 //! | A disk that went back in time | `raft/reports.rs` |
+//! | Sleep of idle groups | `raft/sleep.rs`, `leader/quiet.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
@@ -74,6 +75,8 @@ pub use membership::{
     MembershipDecodeError, NewMember,
 };
 pub use message::{Append, AppendReply, Envelope, Lane, Message};
+#[doc(hidden)]
+pub use pauses::Pauses;
 pub use ports::{
     LogReader, LogStore, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
     SnapshotStoreError, Transport,

@@ -288,6 +288,17 @@ impl Log {
         }
     }
 
+    pub(crate) fn recent_bytes(&self) -> usize {
+        self.recent_bytes
+    }
+
+    /// Removes all durable entries from memory.
+    pub(crate) fn free_memory(&mut self) {
+        self.evict(0);
+        self.recent.shrink_to_fit();
+        self.writing.shrink_to_fit();
+    }
+
     /// Checks the invariants.
     pub(crate) fn check(&self) {
         assert!(self.base().index <= self.durable, "the log begins after a durable snapshot");

@@ -225,7 +225,28 @@ impl Node {
     }
 
     pub(crate) fn has_granted_lease(&self) -> bool {
-        self.lease_granted_until.is_some_and(|until| self.now.0 < until.0)
+        self.now.0 < self.lease_granted_until()
+    }
+
+    pub(crate) fn lease_granted_until(&self) -> Instant {
+        self.lease_granted_until.map_or(Instant(0), |until| until.0)
+    }
+
+    /// Returns whether every write is durable, every committed entry applied, and every request
+    /// ended.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.durable_ticket == self.newest_ticket
+            && self.applied >= self.commit
+            && self.proposals.is_empty()
+            && self.open_transfer.is_none()
+    }
+
+    pub(crate) fn free_memory(&mut self) {
+        self.log.free_memory();
+        self.outbox.shrink_to_fit();
+        if self.proposals.is_empty() {
+            self.proposals = Proposals::default();
+        }
     }
 
     /// Returns a random time between one and two election timeouts from now (Raft §5.2).
@@ -242,7 +263,7 @@ impl Node {
     pub(crate) fn early_election(&mut self) -> Option<Instant> {
         self.early_elections.0 = self.early_elections.0.checked_sub(1)?;
         let shortest = self.config.heartbeat_interval / 10;
-        let start = self.lease_granted_until.map_or(self.now.0, |until| until.0.max(self.now.0));
+        let start = self.lease_granted_until().max(self.now.0);
         Some(start + shortest + self.random_up_to(shortest * 2))
     }
 

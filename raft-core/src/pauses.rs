@@ -18,7 +18,7 @@ const MEMORY: u32 = 60;
 
 /// The longest pauses between the messages of a leader, in the current and the previous period.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pauses {
+pub struct Pauses {
     longest: Duration,
     longest_before: Duration,
     /// The end of the current period.
@@ -26,11 +26,12 @@ pub(crate) struct Pauses {
     /// The leader that has fallen silent, and the time of its last message.
     silent: Option<(NodeId, Instant)>,
     /// The pause after which the leader is lost: between a half and a whole election timeout.
-    pub(crate) allowed: Duration,
+    pub allowed: Duration,
 }
 
 impl Pauses {
-    pub(crate) fn new(config: &Config) -> Self {
+    /// Returns the state before the first message.
+    pub fn new(config: &Config) -> Self {
         let (none, until) = (Duration::ZERO, Instant::default());
         let allowed = allowed(none, config);
         Self { longest: none, longest_before: none, until, silent: None, allowed }
@@ -53,7 +54,7 @@ impl Pauses {
 
     /// Records a pause that has ended now.
     #[inline]
-    pub(crate) fn record(&mut self, pause: Duration, now: Instant, config: &Config) {
+    pub fn record(&mut self, pause: Duration, now: Instant, config: &Config) {
         if pause > self.longest || now > self.until {
             self.update(pause, now, config);
         }

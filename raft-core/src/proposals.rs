@@ -40,6 +40,10 @@ struct Appended {
 }
 
 impl Proposals {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.appended.is_empty() && self.orphaned.is_empty() && self.forwarded.is_empty()
+    }
+
     pub(crate) fn on_appended(&mut self, requests: Requests, first: Index, term: Term) {
         let appended = Appended { requests, first, term };
         if self.appended.back().is_none_or(|newest| newest.first <= first) {

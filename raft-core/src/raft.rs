@@ -3,6 +3,7 @@
 mod receive;
 mod reports;
 mod roles;
+mod sleep;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -171,6 +172,12 @@ impl Raft {
         self.node.released.0 = index;
     }
 
+    /// Removes the entries that the newest snapshot covers and that are no longer retained. An idle
+    /// group would keep them until its next snapshot.
+    pub fn compact(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.step(now, effects, |raft| raft.node.compact_again(raft.keep_after()));
+    }
+
     /// Returns when [`Event::Timer`] is due. `None` after a storage failure.
     pub fn deadline(&self) -> Option<Instant> {
         if self.node.failed {
@@ -243,11 +250,7 @@ impl Raft {
                 }
             }
             Event::SnapshotTaken(snapshot) => {
-                let keep_after = match &self.role {
-                    Role::Leader(role) => role.keep_after(&self.node),
-                    Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
-                };
-                self.node.on_snapshot_taken(snapshot, keep_after);
+                self.node.on_snapshot_taken(snapshot, self.keep_after());
             }
             Event::SnapshotReceived { from, term, snapshot } => {
                 self.on_snapshot_received(from, term, snapshot);
@@ -257,6 +260,13 @@ impl Raft {
                     role.on_snapshot_sent(&mut self.node, peer, last.map(|last| last.index));
                 }
             }
+        }
+    }
+
+    fn keep_after(&self) -> Option<Index> {
+        match &self.role {
+            Role::Leader(role) => role.keep_after(&self.node),
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
         }
     }
 

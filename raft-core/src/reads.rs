@@ -38,6 +38,10 @@ pub(crate) struct LeaderReads {
 }
 
 impl LeaderReads {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.confirming.is_empty()
+    }
+
     /// Adds a read. Duplicates of a follower's request are ignored: one reply serves all of them.
     pub(crate) fn add(&mut self, reader: Reader) -> Result<(), Refusal> {
         if let (Reader::Local(more), Some(Reader::Local(last))) = (reader, self.waiting.last_mut())

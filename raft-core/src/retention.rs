@@ -37,6 +37,7 @@ impl Retention {
             ends.map(|last| Stretch { last, bytes: None, since: now, until: now }).collect();
         let mut before = base;
         stretches.retain(|stretch| core::mem::replace(&mut before, stretch.last) < stretch.last);
+        stretches.shrink_to_fit();
         Self(stretches)
     }
 

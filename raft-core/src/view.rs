@@ -82,6 +82,11 @@ impl Raft {
         self.membership_index() <= self.node.commit && self.node.membership.was_removed(self.id())
     }
 
+    /// Returns the newest configuration that this node knows to be committed.
+    pub fn committed_membership(&self) -> Option<&Arc<Membership>> {
+        self.node.configurations.at(self.node.commit).map(|(_, membership)| membership)
+    }
+
     /// Returns the position before the first entry of the log.
     pub fn base(&self) -> LogPosition {
         self.node.log.base()

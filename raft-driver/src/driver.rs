@@ -14,6 +14,7 @@ mod observer;
 mod pending;
 mod reports;
 mod retry;
+mod sleep;
 mod snapshot_calls;
 mod snapshots;
 mod work;

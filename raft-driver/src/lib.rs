@@ -21,6 +21,8 @@ mod app;
 mod applier;
 pub mod codec;
 mod driver;
+#[doc(hidden)]
+pub mod host;
 mod machine;
 pub mod sessions;
 mod snapshot;

@@ -56,6 +56,11 @@ impl<W> Waiters<W> {
         self.open
     }
 
+    /// Frees unused slots.
+    pub(crate) fn shrink(&mut self) {
+        self.slots.shrink_to_fit();
+    }
+
     /// Removes all callers.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = W> + '_ {
         self.first = RequestId(self.first.0 + self.slots.len() as u64);

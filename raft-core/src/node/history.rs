@@ -57,7 +57,19 @@ impl Node {
             return; // A newer snapshot has replaced it.
         }
         assert!(last.index <= self.applying, "a snapshot covers only applied entries");
-        let begin = self.log.base().index;
+        self.compact(snapshot, keep_after);
+    }
+
+    /// Removes the entries before the newest snapshot that are no longer retained.
+    pub(crate) fn compact_again(&mut self, keep_after: Option<Index>) {
+        let is_due = !self.failed && self.log.base().index < self.snapshot.index;
+        if let Some(snapshot) = self.snapshot_at(self.snapshot.index).filter(|_| is_due) {
+            self.compact(snapshot, keep_after);
+        }
+    }
+
+    fn compact(&mut self, snapshot: Snapshot, keep_after: Option<Index>) {
+        let (begin, last) = (self.log.base().index, snapshot.last);
         let expired = self.retention.expired(begin, self.now.0, &self.config);
         let expired = expired.max(self.released.0).min(last.index);
         let base = keep_after.map_or(expired, |after| after.min(expired));

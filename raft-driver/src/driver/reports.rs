@@ -39,6 +39,18 @@ impl Exchanges {
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.ask_at.into_iter().chain(self.unwritten.map(|(_, at)| at)).min()
     }
+
+    /// Returns whether the commit index is written, and every live peer has answered.
+    pub(super) fn is_quiet(&self, raft: &Raft, is_live: impl Fn(NodeId) -> bool) -> bool {
+        self.unwritten.is_none() && (self.ask_at.is_none() || !self.unanswered(raft).any(is_live))
+    }
+
+    fn unanswered(&self, raft: &Raft) -> impl Iterator<Item = NodeId> {
+        let members = raft.membership().members().iter().map(|member| member.id);
+        let others = members.chain(self.last_sender).filter(|id| *id != raft.id());
+        let awaited = raft.awaited_voters().into_iter().flatten();
+        others.filter(|id| !self.answered.contains(id)).chain(awaited)
+    }
 }
 
 /// Protection against a disk that went back in time.
@@ -96,7 +108,7 @@ impl<W> Driver<W> {
     }
 
     /// Calls the core without an event. An observer sees a timer in its place.
-    fn change_core(
+    pub(super) fn change_core(
         &mut self,
         now: Instant,
         work: &mut Work<W>,
@@ -126,11 +138,7 @@ impl<W> Driver<W> {
     pub(super) fn exchange(&mut self, now: Instant, work: &mut Work<W>) {
         let (Some(exchanges), raft) = (&mut self.exchanges, &mut self.raft) else { return };
         if exchanges.ask_at.is_some_and(|at| at <= now) {
-            let members = raft.membership().members().iter().map(|member| member.id);
-            let others = members.chain(exchanges.last_sender).filter(|id| *id != raft.id());
-            let mut to: BTreeSet<_> =
-                others.filter(|id| !exchanges.answered.contains(id)).collect();
-            to.extend(raft.awaited_voters().into_iter().flatten());
+            let to: BTreeSet<_> = exchanges.unanswered(raft).collect();
             let continues = !to.is_empty() || raft.awaited_voters().is_some();
             exchanges.ask_at = continues.then_some(now + exchanges.interval);
             if !to.is_empty() {

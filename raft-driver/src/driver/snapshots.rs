@@ -341,6 +341,12 @@ impl Snapshots {
         (is_idle && is_spare && self.sending.is_empty()).then(|| self.idle_since + FILE_IDLE)
     }
 
+    /// Returns whether no snapshot is being built or sent, and no timer is needed.
+    pub(crate) fn is_quiet(&self, now: Instant) -> bool {
+        let is_idle = self.stage == Stage::Idle && self.wanted.is_empty();
+        is_idle && self.sending.is_empty() && self.deadline(now).is_none()
+    }
+
     /// Returns when the next retry or removal is due.
     pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
         let retry = (now < self.retry_at).then_some(self.retry_at);

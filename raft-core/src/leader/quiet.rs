@@ -1,0 +1,39 @@
+//! Decides whether a leader may stop sending heartbeats; see `raft/sleep.rs`.
+
+use super::Leader;
+use crate::NodeId;
+use crate::node::Node;
+use crate::progress::Progress;
+
+impl Leader {
+    /// Returns whether every live peer knows all that this leader knows, and no work is open or due.
+    pub(crate) fn is_quiet(&self, node: &Node, is_live: impl Fn(NodeId) -> bool) -> bool {
+        let last = node.log.last_index();
+        // Only the reply to a heartbeat proves that the peer has received the commit index.
+        let is_informed =
+            |peer: &Progress| peer.matched == last && peer.lease_start.0 > self.advanced_at.0;
+        let is_open = !self.reads.is_empty()
+            || self.pending_joint.is_some()
+            || self.open_change.is_some()
+            || self.transfer.is_some();
+        node.commit == last
+            && !is_open
+            && self
+                .peers
+                .iter()
+                .all(|(id, peer)| peer.untrack_at.is_none() && (is_informed(peer) || !is_live(id)))
+            && node.membership.has_quorum(&is_live)
+            && !self.has_duties(node, is_live)
+    }
+
+    /// Returns whether a timer will change the members, or transfer the leadership.
+    fn has_duties(&self, node: &Node, is_live: impl Fn(NodeId) -> bool) -> bool {
+        let membership = &node.membership;
+        let priority = |id| membership.member(id).map(|member| member.priority);
+        let is_preferred = |id| priority(id) > priority(node.id()) && is_live(id);
+        membership.is_joint()
+            || !membership.is_voter(node.id())
+            || membership.voters().any(is_preferred)
+            || membership.promoted(&is_live).is_some()
+    }
+}

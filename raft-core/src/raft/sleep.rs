@@ -1,0 +1,80 @@
+//! Lets an idle group sleep: its nodes get no timers, and send no heartbeats.
+//!
+//! The hosts of the nodes watch each other instead, once for all of their groups. A host
+//! [vouches](Raft::vouch) for the peers on a live host, as if it had heard from them.
+//!
+//! **Safety does not depend on the host.** Sleep delays timers, and vouching makes a node refuse
+//! votes; Raft tolerates both. Neither changes a term, a commit index or a read round. Neither
+//! touches a lease, which expires during sleep, so that the next read takes a round of heartbeats.
+
+use super::{Raft, Role};
+use crate::{Instant, NodeId};
+
+/// Sleep. The host in `kontiki-driver` calls these methods.
+impl Raft {
+    /// Returns whether timers have nothing to do, until there is an event or `is_live` changes.
+    pub fn is_quiet(&self, is_live: impl Fn(NodeId) -> bool) -> bool {
+        let node = &self.node;
+        let is_live = |id| id == node.id() || is_live(id);
+        node.is_settled()
+            && match &self.role {
+                Role::Leader(role) => role.is_quiet(node, is_live),
+                Role::Follower(role) if role.leader.is_some() => {
+                    role.leader.is_some_and(is_live) && !role.has_reads()
+                }
+                // No election can succeed.
+                Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
+                    !node.membership.has_quorum(is_live)
+                }
+            }
+    }
+
+    /// Counts each peer as heard at the time that `heard` returns for it. Call this before timers,
+    /// and before any event after sleep. Otherwise a leader steps down for lack of a quorum, and a
+    /// follower campaigns.
+    pub fn vouch(&mut self, heard: impl Fn(NodeId) -> Option<Instant>) {
+        match &mut self.role {
+            Role::Leader(role) => {
+                for (peer, progress) in role.peers.iter_mut() {
+                    progress.heard_at.0 = progress.heard_at.0.max(heard(peer).unwrap_or_default());
+                }
+            }
+            Role::Follower(role) => {
+                let Some(at) = role.leader.and_then(heard) else { return };
+                role.heard_at.0 = role.heard_at.0.max(at);
+                role.election_at.0 = role.election_at.0.max(at + self.node.config.election_timeout);
+            }
+            Role::PreCandidate(_) | Role::Candidate(_) => {}
+        }
+    }
+
+    /// Restarts the election timeout of a node without a leader. The voter with the highest
+    /// priority campaigns at once, so that the group need not transfer its leadership afterwards.
+    pub fn expect_election(&mut self, now: Instant) {
+        let node = &mut self.node;
+        node.now.0 = node.now.0.max(now);
+        let priority = |id| node.membership.member(id).map(|member| member.priority);
+        let is_preferred = node.config.pre_vote
+            && node
+                .membership
+                .voters()
+                .all(|id| id == node.id() || priority(id) < priority(node.id()));
+        let at =
+            if is_preferred { node.lease_granted_until().max(now) } else { node.next_election() };
+        match &mut self.role {
+            Role::Follower(role) if role.leader.is_none() => role.election_at.0 = at,
+            Role::PreCandidate(role) => role.retry_at.0 = at,
+            Role::Follower(_) | Role::Candidate(_) | Role::Leader(_) => {}
+        }
+    }
+
+    /// Returns the size of the entries in memory.
+    pub fn cached_bytes(&self) -> usize {
+        self.node.log.recent_bytes()
+    }
+
+    /// Removes the durable entries from memory, and frees unused buffers.
+    pub fn free_memory(&mut self) {
+        self.node.free_memory();
+    }
+}

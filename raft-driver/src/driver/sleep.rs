@@ -1,0 +1,42 @@
+//! The driver's part of the sleep of idle groups, and of the budgets of their host.
+
+use kontiki_core::{Instant, NodeId, Raft};
+
+use super::{Driver, Work};
+
+impl<W> Driver<W> {
+    /// Returns whether timers have nothing to do, until there is an input or `is_live` changes.
+    pub(crate) fn is_quiet(&self, now: Instant, is_live: impl Fn(NodeId) -> bool) -> bool {
+        self.is_idle()
+            && self.confirmed.is_empty()
+            && self.installs == 0
+            && self.snapshot_calls.len() == 0
+            && self.snapshots.is_quiet(now)
+            && self.exchanges.as_ref().is_none_or(|it| it.is_quiet(&self.raft, &is_live))
+            && self.raft.is_quiet(is_live)
+    }
+
+    /// Returns the core, for calls that have no effects.
+    pub(crate) fn raft_mut(&mut self) -> &mut Raft {
+        &mut self.raft
+    }
+
+    /// Frees the cache of entries and unused buffers.
+    pub(crate) fn free_memory(&mut self) {
+        self.raft.free_memory();
+        self.effects = Vec::new();
+        self.waiters.shrink();
+        self.committed.shrink_to_fit();
+        self.confirmed.shrink_to_fit();
+    }
+
+    /// Removes all applied entries from the log, after a snapshot if one is needed.
+    pub fn shed_log(&mut self, now: Instant, work: &mut Work<W>) {
+        let applied = self.raft.applied_index();
+        self.raft.release_log(applied);
+        if self.snapshots.request(applied).is_err() {
+            self.change_core(now, work, |raft, effects| raft.compact(now, effects));
+        }
+        self.follow_up(now, work);
+    }
+}

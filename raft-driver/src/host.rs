@@ -1,0 +1,408 @@
+//! The logic of a host with many groups, without I/O. The tokio engine and the simulator run it.
+//!
+//! A [`Host`] routes messages to its replicas, decides when each needs a turn, and collects their
+//! writes into one batch. The engine owns the [`Driver`](crate::Driver) of each replica, and repeats:
+//!
+//! ```text
+//!   receive, on_persisted, notify, on_timer      whatever has happened
+//!   take_changes                                 start and stop replicas
+//!   while next_ready:
+//!       begin_turn                               the host's inputs for this replica
+//!       ...                                      callers, completions, the timer, tasks
+//!       end_turn                                 takes writes and messages; sleep or a timer
+//!   take_sends, take_batch                       one send, one write to the log
+//! ```
+//! The root group, whose members are the hosts, is not among the replicas. It never sleeps.
+//!
+//! | Rule | File |
+//! |---|---|
+//! | When a replica is created, and when it is removed | `host/lifecycle.rs` |
+//! | When another host is live | `host/pulses.rs` |
+//! | When a replica falls asleep | `host/turn.rs`, and `raft/sleep.rs` of the core |
+//! | When a replica wakes | `host/waking.rs`, `host/claims.rs` |
+//! | The messages of the hosts themselves | `host/note.rs` |
+
+mod claims;
+mod lifecycle;
+mod note;
+mod pulses;
+mod turn;
+mod waking;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::mem;
+use std::sync::Arc;
+
+use kontiki_core::{
+    Config, Envelope, Founding, GroupChange, GroupId, GroupWrite, HostMessage, Instant, Membership,
+    Message, NodeId, ReplicaId, Ticket,
+};
+
+use claims::{Claim, Claims};
+pub use lifecycle::{CreateRefused, ReplicaChange};
+use note::{GroupNote, Note};
+use pulses::Pulses;
+use turn::Mail;
+use waking::Waking;
+
+/// The maximum number of messages that wait for a replica that is starting.
+const STARTING_MAIL_MAX: usize = 16;
+
+/// The limits of a host, for all of its groups together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HostLimits {
+    /// The number of replicas. Together with the tombstones of removed ones, the limit is ten times
+    /// as high. Default 100 000.
+    pub groups: usize,
+    /// The size of the entries that wait for the disk. Further entries from peers are dropped, and
+    /// sent again later. Default 64 MiB.
+    pub unsynced_bytes: usize,
+    /// The size of the durable entries that stay in memory. Default 64 MiB.
+    pub cached_bytes: usize,
+    /// The size of the entries in the log, above which the largest groups take snapshots. Default
+    /// 1 GiB.
+    pub log_bytes: u64,
+}
+
+impl Default for HostLimits {
+    fn default() -> Self {
+        Self {
+            groups: 100_000,
+            unsynced_bytes: 64 << 20,
+            cached_bytes: 64 << 20,
+            log_bytes: 1 << 30,
+        }
+    }
+}
+
+/// The replicas of one host, and what it knows of the other hosts.
+#[derive(Debug)]
+pub struct Host {
+    /// The settings of the root's core.
+    config: Config,
+    limits: HostLimits,
+    /// True if this run began on a disk that was restored from a copy.
+    is_restored: bool,
+    slots: BTreeMap<GroupId, Slot>,
+    /// The newest removed generation of each group.
+    tombstones: BTreeMap<GroupId, u16>,
+    pulses: Pulses,
+    claims: Claims,
+    waking: Waking,
+    ready: VecDeque<ReplicaId>,
+    /// Contains the timer of each slot, and outdated ones.
+    timers: BinaryHeap<Reverse<(Instant, GroupId)>>,
+    changes: Vec<ReplicaChange>,
+    sends: Vec<HostMessage>,
+    writes: Vec<GroupWrite>,
+    /// The batches that the log is writing, oldest first.
+    unsynced: VecDeque<Unsynced>,
+    next_batch: u64,
+    /// The size of the entries in `unsynced`.
+    unsynced_bytes: usize,
+    /// The size of the entries that were received since the last batch.
+    received_bytes: usize,
+    cached_bytes: usize,
+    is_root_stalled: bool,
+}
+
+/// The host's record of a replica.
+#[derive(Debug)]
+struct Slot {
+    member: NodeId,
+    founding: Founding,
+    fingerprint: u64,
+    state: ReplicaState,
+    /// True while the replica is in the queue for a turn.
+    is_ready: bool,
+    /// True while the replica is in the queue of those that wake at a limited rate.
+    is_waking: bool,
+    mail: Vec<Mail>,
+    timer: Option<Instant>,
+    claim: Claim,
+    /// The configuration in force, and the newest committed one.
+    membership: Arc<Membership>,
+    committed: Arc<Membership>,
+    /// True if a member's host was not live when the replica fell asleep.
+    misses_member: bool,
+    /// The time at which a replica without a leader asks whether it was removed, and the number of
+    /// times that it has asked.
+    ask_at: Option<(Instant, u32)>,
+    cached_bytes: usize,
+}
+
+/// The state of a replica on its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReplicaState {
+    /// The engine has not reported its start yet.
+    Starting,
+    /// The replica runs, with timers.
+    Awake,
+    /// The replica runs, and needs no timers.
+    Asleep,
+    /// The replica has stopped until the next start of the host. Its data stays.
+    Stopped,
+}
+
+#[derive(Debug)]
+struct Unsynced {
+    batch: u64,
+    since: Instant,
+    bytes: usize,
+    tickets: Vec<(ReplicaId, Ticket)>,
+}
+
+impl Host {
+    /// Creates a host without replicas. `config` is that of the root's core. `run` is a random
+    /// number that differs between the starts of the host.
+    ///
+    /// Call this only once the root has committed the identity of this host's disk. An empty disk
+    /// would otherwise accept invitations for members whose votes it has lost.
+    pub fn new(config: Config, limits: HostLimits, run: u64, now: Instant) -> Self {
+        Self {
+            limits,
+            is_restored: false,
+            slots: BTreeMap::new(),
+            tombstones: BTreeMap::new(),
+            pulses: Pulses::new(run, now),
+            claims: Claims::default(),
+            waking: Waking::default(),
+            ready: VecDeque::new(),
+            timers: BinaryHeap::new(),
+            changes: Vec::new(),
+            sends: Vec::new(),
+            writes: Vec::new(),
+            unsynced: VecDeque::new(),
+            next_batch: 1,
+            unsynced_bytes: 0,
+            received_bytes: 0,
+            cached_bytes: 0,
+            is_root_stalled: false,
+            config,
+        }
+    }
+
+    /// Returns the settings for the core of a replica.
+    pub fn config_of(&self, replica: ReplicaId) -> Config {
+        // The root alone knows the disks.
+        Config { id: replica.member, incarnation: None, ..self.config.clone() }
+    }
+
+    /// Returns the replica of a group, and the arguments with which the group was created.
+    pub fn replica(&self, group: GroupId) -> Option<(ReplicaId, &Founding)> {
+        self.slots
+            .get(&group)
+            .map(|slot| (ReplicaId { group, member: slot.member }, &slot.founding))
+    }
+
+    /// Returns all replicas, by ascending group.
+    pub fn replicas(&self) -> impl Iterator<Item = (ReplicaId, ReplicaState)> + '_ {
+        self.slots
+            .iter()
+            .map(|(&group, slot)| (ReplicaId { group, member: slot.member }, slot.state))
+    }
+
+    /// Returns the other hosts that are live.
+    pub fn live_hosts(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.pulses.live()
+    }
+
+    /// Handles a message of another host.
+    pub fn receive(&mut self, now: Instant, message: HostMessage) {
+        let from = message.from();
+        if message.to() != self.config.id || !self.pulses.knows(from) {
+            return;
+        }
+        match message {
+            HostMessage::Raft { group, fingerprint, envelope } => {
+                self.on_envelope(group, fingerprint, envelope);
+            }
+            // A note that cannot be decoded is of a later release.
+            HostMessage::Note { bytes, .. } => match Note::decode(&bytes) {
+                Some(Note::Pulse(pulse)) => self.on_pulse(now, from, pulse),
+                Some(Note::Following(following)) => self.on_following(from, &following),
+                Some(Note::NotLeading(claims)) => self.on_not_leading(from, &claims),
+                Some(Note::Invite { group, member, founding }) => {
+                    self.on_invite(group, member, &founding)
+                }
+                Some(Note::Group { group, fingerprint, note }) => {
+                    self.on_group_note(from, group, fingerprint, note);
+                }
+                None => {}
+            },
+            _ => {}
+        }
+    }
+
+    fn on_envelope(&mut self, group: GroupId, fingerprint: u64, envelope: Envelope) {
+        let replica = ReplicaId { group, member: envelope.to };
+        let Some(slot) = self.slot(replica) else {
+            return self.answer_absent(envelope.from.host(), replica, fingerprint);
+        };
+        if slot.fingerprint != fingerprint {
+            return; // The sender belongs to another group that was created with the same id.
+        }
+        let bytes = match &envelope.message {
+            Message::Append(append) => append.entries.size_bytes(),
+            Message::Propose { entries, .. } => entries.size_bytes(),
+            Message::PreVote { .. } | Message::Vote { .. } => {
+                self.tell_if_removed(group, envelope.from);
+                0
+            }
+            _ => 0,
+        };
+        if bytes == 0 || self.unsynced_bytes + self.received_bytes < self.limits.unsynced_bytes {
+            self.received_bytes += bytes;
+            self.deliver(replica, Mail::Envelope(envelope));
+        }
+    }
+
+    fn on_group_note(&mut self, from: NodeId, group: GroupId, fingerprint: u64, note: GroupNote) {
+        if self.slots.get(&group).is_none_or(|slot| slot.fingerprint != fingerprint) {
+            return;
+        }
+        match note {
+            GroupNote::Absent { member, other } if member.host() == from => {
+                self.on_absent(group, member, other);
+            }
+            GroupNote::WasRemoved(member) if member.host() == from => {
+                self.tell_if_removed(group, member)
+            }
+            GroupNote::Removed(member) => self.remove_replica(ReplicaId { group, member }),
+            GroupNote::Report(report) if report.from.host() == from => {
+                self.deliver(
+                    ReplicaId { group, member: report.to },
+                    Mail::Report(Box::new(report)),
+                );
+            }
+            GroupNote::Absent { .. } | GroupNote::WasRemoved(_) | GroupNote::Report(_) => {}
+        }
+    }
+
+    /// Requests a turn for a replica, because the engine has inputs for it.
+    pub fn notify(&mut self, replica: ReplicaId) {
+        let Some(slot) = self.slot(replica) else { return };
+        if slot.is_running() && !mem::replace(&mut slot.is_ready, true) {
+            self.ready.push_back(replica);
+        }
+    }
+
+    /// Returns the next replica that needs a turn.
+    pub fn next_ready(&mut self) -> Option<ReplicaId> {
+        while let Some(replica) = self.ready.pop_front() {
+            if self.slot(replica).is_some_and(|slot| slot.is_running()) {
+                return Some(replica);
+            }
+        }
+        None
+    }
+
+    /// Returns when [`on_timer`](Self::on_timer) is due.
+    pub fn deadline(&self) -> Instant {
+        let timer = self.timers.peek().map(|Reverse((at, _))| *at);
+        timer.into_iter().chain(self.waking.deadline()).fold(self.pulses.deadline(), Instant::min)
+    }
+
+    /// Does all that is due. Call it after the messages that have arrived by `now`.
+    pub fn on_timer(&mut self, now: Instant) {
+        self.keep_pulse(now);
+        self.wake_next(now);
+        while let Some(&Reverse((at, group))) = self.timers.peek().filter(|timer| timer.0.0 <= now)
+        {
+            self.timers.pop();
+            if let Some(slot) = self.slots.get_mut(&group).filter(|slot| slot.timer == Some(at)) {
+                slot.timer = None;
+                let member = slot.member;
+                self.notify(ReplicaId { group, member });
+            }
+        }
+    }
+
+    /// Sets whether a write of the root is [stalled](kontiki_core::Raft::is_stalled).
+    pub fn set_root_stalled(&mut self, is_stalled: bool) {
+        self.is_root_stalled = is_stalled;
+    }
+
+    /// Returns the messages for other hosts. They may be lost.
+    ///
+    /// A host whose log is stalled falls silent, so that all of its groups choose other leaders,
+    /// even those that have not tried to write.
+    pub fn take_sends(&mut self, now: Instant) -> Vec<HostMessage> {
+        let is_overdue = |it: &Unsynced| now.since(it.since) >= self.config.disk_stall_timeout;
+        if self.is_root_stalled || self.unsynced.front().is_some_and(is_overdue) {
+            self.sends.retain(|message| {
+                matches!(message, HostMessage::Raft { envelope, .. } if envelope.message == Message::TimeoutNow)
+            });
+        }
+        mem::take(&mut self.sends)
+    }
+
+    /// Returns the next batch for the log, and its number for [`on_persisted`](Self::on_persisted).
+    pub fn take_batch(&mut self, now: Instant) -> Option<(u64, Vec<GroupWrite>)> {
+        self.received_bytes = 0;
+        if self.writes.is_empty() {
+            return None;
+        }
+        let mut unsynced =
+            Unsynced { batch: self.next_batch, since: now, bytes: 0, tickets: vec![] };
+        for GroupWrite { replica, change } in &self.writes {
+            if let GroupChange::Write(write) = change {
+                unsynced.bytes += write.entries.size_bytes();
+                unsynced.tickets.push((*replica, write.ticket));
+            }
+        }
+        self.unsynced_bytes += unsynced.bytes;
+        self.unsynced.push_back(unsynced);
+        self.next_batch += 1;
+        Some((self.next_batch - 1, mem::take(&mut self.writes)))
+    }
+
+    /// Returns the number of the batch with which all changes so far become durable.
+    pub fn last_batch(&self) -> u64 {
+        self.next_batch - u64::from(self.writes.is_empty())
+    }
+
+    /// Handles the completion of this batch and all earlier ones.
+    pub fn on_persisted(&mut self, batch: u64) {
+        while let Some(synced) = self.unsynced.pop_front_if(|it| it.batch <= batch) {
+            self.unsynced_bytes -= synced.bytes;
+            for (replica, ticket) in synced.tickets {
+                self.deliver(replica, Mail::Persisted(ticket));
+            }
+        }
+    }
+
+    /// Returns the slot of exactly this replica, and never that of its successor.
+    fn slot(&mut self, replica: ReplicaId) -> Option<&mut Slot> {
+        self.slots.get_mut(&replica.group).filter(|slot| slot.member == replica.member)
+    }
+
+    fn deliver(&mut self, replica: ReplicaId, mail: Mail) {
+        let Some(slot) = self.slot(replica) else { return };
+        let waits = slot.state == ReplicaState::Starting && slot.mail.len() < STARTING_MAIL_MAX;
+        if slot.is_running() || waits {
+            slot.mail.push(mail);
+            self.notify(replica);
+        }
+    }
+
+    fn send_note(&mut self, to: NodeId, note: &Note) {
+        self.sends.push(HostMessage::Note { from: self.config.id, to, bytes: note.encode() });
+    }
+
+    /// Sends a note in the name of this host's replica of the group.
+    fn send_group_note(&mut self, to: NodeId, group: GroupId, note: GroupNote) {
+        if let Some(&Slot { fingerprint, .. }) = self.slots.get(&group) {
+            self.send_note(to, &Note::Group { group, fingerprint, note });
+        }
+    }
+}
+
+impl Slot {
+    fn is_running(&self) -> bool {
+        matches!(self.state, ReplicaState::Awake | ReplicaState::Asleep)
+    }
+}

@@ -1,0 +1,261 @@
+//! Creates and removes replicas.
+//!
+//! **Creation.** Votes and appends create nothing. A host answers them with `Absent`, and the sender
+//! replies with an *invitation* if its committed configuration names the member. A member that this
+//! disk neither has nor has removed never existed on it, so it has no vote to forget.
+//!
+//! **Removal.** A replica is removed when a committed configuration says so, its own or a peer's,
+//! or when the application does. A *tombstone* in the log keeps the generation, so that a stale
+//! member cannot invite it again and form a second majority with it.
+
+use std::mem;
+use std::sync::Arc;
+
+use kontiki_core::{
+    Founding, GroupChange, GroupId, GroupWrite, Instant, NodeId, ReplicaId, SavedReplica,
+};
+
+use super::claims::Claim;
+use super::note::{GroupNote, Note};
+use super::turn::Mail;
+use super::{Host, ReplicaState, Slot};
+
+/// The limit of replicas and tombstones together, as a multiple of the limit of replicas.
+const RECORDS_PER_GROUP: usize = 10;
+/// The pause before a replica without a leader first asks whether it was removed, in election
+/// timeouts, and the number of times that the pause doubles.
+const ASK_AFTER: u32 = 3;
+const ASK_DOUBLINGS: u32 = 4;
+
+/// A request to the engine.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ReplicaChange {
+    /// Start this replica once its predecessor has stopped, then call [`Host::on_started`], or
+    /// [`Host::on_stopped`] if that fails.
+    Start(Box<SavedReplica>),
+    /// Stop this replica, which was removed.
+    Stop(ReplicaId),
+}
+
+/// The reason why a host creates no replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CreateRefused {
+    /// The group is the root, or this host is not one of the founders.
+    NotFounder,
+    /// The host has a replica of a group with this id, which was created with these arguments.
+    Conflict(Founding),
+    /// The host has removed its replica of this group.
+    Removed,
+    /// The host has reached its limit of groups.
+    Full,
+}
+
+impl Host {
+    /// Adds what the log has recovered. `is_restored` says that the disk was restored from a copy.
+    /// Each replica then waits for its other voters, also one that is created during this run,
+    /// because the copy may be older than its creation.
+    #[must_use]
+    pub fn with_saved(
+        mut self,
+        replicas: Vec<SavedReplica>,
+        tombstones: &[ReplicaId],
+        is_restored: bool,
+    ) -> Self {
+        self.is_restored = is_restored;
+        self.tombstones.extend(tombstones.iter().map(|it| (it.group, it.member.generation())));
+        replicas.into_iter().for_each(|saved| self.add(saved));
+        self
+    }
+
+    /// Creates this host's replica of a new group, unless it exists, and invites the other founders.
+    /// It is durable with the [`last_batch`](Self::last_batch).
+    ///
+    /// # Errors
+    /// See [`CreateRefused`].
+    pub fn create(&mut self, group: GroupId, founding: &Founding) -> Result<(), CreateRefused> {
+        let member = self.config.id;
+        match self.slots.get(&group) {
+            Some(slot) if slot.founding == *founding => return Ok(()),
+            Some(slot) => return Err(CreateRefused::Conflict(slot.founding.clone())),
+            None if !founding.founders().contains(&member) => {
+                return Err(CreateRefused::NotFounder);
+            }
+            None => self.create_replica(ReplicaId { group, member }, founding)?,
+        }
+        for &other in founding.founders().iter().filter(|other| **other != member) {
+            self.send_note(
+                other,
+                &Note::Invite { group, member: other, founding: founding.encode() },
+            );
+        }
+        Ok(())
+    }
+
+    /// Removes this host's replica of a group permanently, with the [`last_batch`](Self::last_batch).
+    pub fn remove(&mut self, group: GroupId) {
+        if let Some((replica, _)) = self.replica(group) {
+            self.remove_replica(replica);
+        }
+    }
+
+    /// Returns whether this host has ever removed a replica of the group.
+    pub fn has_tombstone(&self, group: GroupId) -> bool {
+        self.tombstones.contains_key(&group)
+    }
+
+    /// Returns the replicas to start and to stop, in order.
+    pub fn take_changes(&mut self) -> Vec<ReplicaChange> {
+        mem::take(&mut self.changes)
+    }
+
+    /// Handles the start of a replica.
+    pub fn on_started(&mut self, replica: ReplicaId) {
+        if let Some(slot) = self.slot(replica).filter(|slot| slot.state == ReplicaState::Starting) {
+            slot.state = ReplicaState::Awake;
+            self.wake(replica.group, Some(Mail::ExpectElection));
+        }
+    }
+
+    /// Handles a replica that has stopped by itself, or could not start. End its last turn first.
+    pub fn on_stopped(&mut self, replica: ReplicaId) {
+        let Some(slot) = self.slot(replica) else { return };
+        slot.state = ReplicaState::Stopped;
+        slot.mail = Vec::new();
+        let claim = mem::replace(&mut slot.claim, Claim::NoLeader);
+        self.cached_bytes -= mem::take(&mut slot.cached_bytes);
+        self.claims.replace(replica.group, &claim, &Claim::NoLeader);
+    }
+
+    /// Answers a message for a replica that this host does not have.
+    pub(super) fn answer_absent(&mut self, to: NodeId, replica: ReplicaId, fingerprint: u64) {
+        let ReplicaId { group, member } = replica;
+        let other = self.slots.get(&group);
+        if self.may_create(replica).is_ok() && other.is_none_or(|it| it.fingerprint == fingerprint)
+        {
+            let note = GroupNote::Absent { member, other: other.map(|slot| slot.member) };
+            self.send_note(to, &Note::Group { group, fingerprint, note });
+        }
+    }
+
+    /// Invites a member that is absent. The `other` member on its host must be removed first.
+    pub(super) fn on_absent(&mut self, group: GroupId, member: NodeId, other: Option<NodeId>) {
+        let Some(slot) = self.slots.get(&group) else { return };
+        let founding = slot.committed.member(member).map(|_| slot.founding.encode());
+        if let Some(other) = other {
+            self.tell_if_removed(group, other);
+        }
+        if let Some(founding) = founding {
+            self.send_note(member.host(), &Note::Invite { group, member, founding });
+        }
+    }
+
+    pub(super) fn on_invite(&mut self, group: GroupId, member: NodeId, founding: &[u8]) {
+        if let Some(founding) = Founding::decode(founding)
+            && member.host() == self.config.id
+            && !self.slots.contains_key(&group)
+            && let Err(CreateRefused::Full) =
+                self.create_replica(ReplicaId { group, member }, &founding)
+        {
+            tracing::warn!(%group, limit = self.limits.groups, "cannot join a group: too many groups");
+        }
+    }
+
+    pub(super) fn tell_if_removed(&mut self, group: GroupId, member: NodeId) {
+        if self.slots.get(&group).is_some_and(|slot| slot.committed.was_removed(member)) {
+            self.send_group_note(member.host(), group, GroupNote::Removed(member));
+        }
+    }
+
+    /// Lets a replica without a leader ask now and then whether it was removed; a learner would
+    /// never hear of it otherwise. It asks every host, because all members that it knows may have
+    /// left too. Returns the time of the next question.
+    pub(super) fn ask_if_removed(&mut self, now: Instant, replica: ReplicaId) -> Option<Instant> {
+        let pause = self.config.election_timeout * ASK_AFTER;
+        let slot = self.slot(replica)?;
+        if slot.claim != Claim::NoLeader {
+            slot.ask_at = None;
+            return None;
+        }
+        let (at, asked) = *slot.ask_at.get_or_insert((now + pause, 0));
+        if now < at {
+            return Some(at);
+        }
+        let asked = ASK_DOUBLINGS.min(asked + 1);
+        let at = now + pause * (1 << asked);
+        slot.ask_at = Some((at, asked));
+        for host in self.pulses.live().collect::<Vec<_>>() {
+            self.send_group_note(host, replica.group, GroupNote::WasRemoved(replica.member));
+        }
+        Some(at)
+    }
+
+    pub(super) fn remove_replica(&mut self, replica: ReplicaId) {
+        if self.slot(replica).is_none() {
+            return;
+        }
+        self.on_stopped(replica);
+        self.slots.remove(&replica.group);
+        self.tombstones.insert(replica.group, replica.member.generation());
+        self.writes.push(GroupWrite { replica, change: GroupChange::Remove });
+        self.changes.push(ReplicaChange::Stop(replica));
+    }
+
+    fn may_create(&self, replica: ReplicaId) -> Result<(), CreateRefused> {
+        let removed = self.tombstones.get(&replica.group);
+        match replica.group {
+            GroupId::ROOT => Err(CreateRefused::NotFounder),
+            _ if removed.is_some_and(|it| replica.member.generation() <= *it) => {
+                Err(CreateRefused::Removed)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn create_replica(
+        &mut self,
+        replica: ReplicaId,
+        founding: &Founding,
+    ) -> Result<(), CreateRefused> {
+        self.may_create(replica)?;
+        let records = self.slots.len() + self.tombstones.len();
+        if self.slots.len() >= self.limits.groups
+            || records / RECORDS_PER_GROUP >= self.limits.groups
+        {
+            return Err(CreateRefused::Full);
+        }
+        self.writes.push(GroupWrite { replica, change: GroupChange::Create(founding.clone()) });
+        self.add(SavedReplica::new(replica, founding.clone()));
+        Ok(())
+    }
+
+    fn add(&mut self, mut saved: SavedReplica) {
+        let replica = saved.id;
+        if self.is_restored && !mem::replace(&mut saved.knowledge.is_restored, true) {
+            let change = GroupChange::Remember(Box::new(saved.knowledge.clone()));
+            self.writes.push(GroupWrite { replica, change });
+        }
+        // The first configuration is the snapshot's or the founders', so it is committed.
+        let first =
+            saved.saved.memberships.first().map(|(_, it)| Arc::clone(it)).unwrap_or_default();
+        let slot = Slot {
+            member: replica.member,
+            founding: saved.founding.clone(),
+            fingerprint: saved.founding.fingerprint(),
+            state: ReplicaState::Starting,
+            is_ready: false,
+            is_waking: false,
+            mail: Vec::new(),
+            timer: None,
+            claim: Claim::NoLeader,
+            membership: Arc::clone(&first),
+            committed: first,
+            misses_member: false,
+            ask_at: None,
+            cached_bytes: 0,
+        };
+        self.slots.insert(replica.group, slot);
+        self.changes.push(ReplicaChange::Start(Box::new(saved)));
+    }
+}

@@ -1,0 +1,166 @@
+//! The beginning and the end of a replica's turn.
+
+use std::cmp::Reverse;
+use std::mem;
+use std::sync::Arc;
+
+use kontiki_core::{
+    Envelope, GroupChange, GroupWrite, HostMessage, Instant, PeerReport, ReplicaId, Term, Ticket,
+};
+
+use super::claims::Claim;
+use super::note::{GroupNote, Report};
+use super::{Host, ReplicaState};
+use crate::{Driver, Input, Questions, Work};
+
+/// An input that waits for the next turn of its replica.
+#[derive(Debug)]
+pub(super) enum Mail {
+    Envelope(Envelope),
+    Persisted(Ticket),
+    Report(Box<Report>),
+    /// The host of the leader is no longer live.
+    HostLost,
+    /// The leader of this term no longer leads this replica.
+    LeaderResigned(Term),
+    /// The replica has started, or a host that it needs for an election has become live.
+    ExpectElection,
+}
+
+impl Host {
+    /// Passes the host's inputs to a replica. Call this before any other call of its driver in this
+    /// turn.
+    pub fn begin_turn<W>(
+        &mut self,
+        now: Instant,
+        replica: ReplicaId,
+        driver: &mut Driver<W>,
+        work: &mut Work<W>,
+    ) {
+        let Some(slot) = self.slot(replica) else { return };
+        slot.is_ready = false;
+        let mail = mem::take(&mut slot.mail);
+        driver.raft_mut().vouch(|member| self.pulses.heard_at(member));
+        for mail in mail {
+            let (leader, term) = (driver.raft().leader(), driver.raft().term());
+            let input = match mail {
+                Mail::Envelope(envelope) => Some(Input::Receive(envelope)),
+                Mail::Persisted(ticket) => Some(Input::Persisted(ticket)),
+                Mail::HostLost => {
+                    leader.filter(|id| !self.pulses.is_live(*id)).map(Input::PeerGone)
+                }
+                Mail::LeaderResigned(led) => leader.filter(|_| led == term).map(Input::PeerGone),
+                Mail::ExpectElection => {
+                    driver.raft_mut().expect_election(now);
+                    None
+                }
+                Mail::Report(report) => {
+                    self.on_report(now, replica, *report, driver, work);
+                    None
+                }
+            };
+            if let Some(input) = input {
+                driver.handle(now, input, work);
+            }
+        }
+    }
+
+    fn on_report<W>(
+        &mut self,
+        now: Instant,
+        replica: ReplicaId,
+        note: Report,
+        driver: &mut Driver<W>,
+        work: &mut Work<W>,
+    ) {
+        let Report { from, to, is_answer, question, report } = note;
+        let Some(report) = PeerReport::decode(&report).filter(|it| it.from() == from) else {
+            return;
+        };
+        if !is_answer {
+            let report = driver.answer(now, &report, work).encode().into();
+            let answer = Report { from: to, to: from, is_answer: true, question, report };
+            self.send_group_note(from.host(), replica.group, GroupNote::Report(answer));
+        } else if question.0 == self.pulses.run {
+            driver.on_answer(now, question.1, &report, work);
+        }
+    }
+
+    /// Takes the writes, messages, questions and knowledge of a replica. Then it falls asleep, or
+    /// gets a timer. If its group has removed it, the host removes it too.
+    pub fn end_turn<W>(
+        &mut self,
+        now: Instant,
+        replica: ReplicaId,
+        driver: &mut Driver<W>,
+        work: &mut Work<W>,
+    ) {
+        self.collect(replica, driver, work);
+        let raft = driver.raft();
+        let Some(slot) = self.slots.get_mut(&replica.group) else { return };
+        if slot.member != replica.member || !slot.is_running() {
+            return;
+        }
+        let claim = Claim::of(raft);
+        if raft.is_removed() && !matches!(claim, Claim::Leads(..)) {
+            return self.remove_replica(replica);
+        }
+        if claim != slot.claim {
+            self.claims.replace(replica.group, &slot.claim, &claim);
+            slot.claim = claim;
+        }
+        slot.membership = Arc::clone(raft.membership());
+        if let Some(committed) = raft.committed_membership() {
+            slot.committed = Arc::clone(committed);
+        }
+
+        let is_live = |id| id == replica.member || self.pulses.is_live(id);
+        let is_quiet = work.tasks.is_empty() && driver.is_quiet(now, is_live);
+        slot.state = if is_quiet { ReplicaState::Asleep } else { ReplicaState::Awake };
+        slot.misses_member = is_quiet && !slot.membership.members().iter().all(|it| is_live(it.id));
+        self.cached_bytes -= slot.cached_bytes;
+        if is_quiet || self.cached_bytes + driver.raft().cached_bytes() > self.limits.cached_bytes {
+            driver.free_memory();
+        }
+        slot.cached_bytes = driver.raft().cached_bytes();
+        self.cached_bytes += slot.cached_bytes;
+
+        let due = if is_quiet { None } else { driver.deadline(now) };
+        let due = due.into_iter().chain(self.ask_if_removed(now, replica)).min();
+        self.set_timer(replica, due);
+    }
+
+    fn collect<W>(&mut self, replica: ReplicaId, driver: &mut Driver<W>, work: &mut Work<W>) {
+        let (writes, sends) = (work.writes.drain(..), work.sends.drain(..));
+        let (knowledge, questions) = (driver.take_knowledge(), driver.take_questions());
+        // The work of a removed replica is dropped: its tombstone is in the log already.
+        let Some(slot) = self.slot(replica) else { return };
+        let (group, fingerprint) = (replica.group, slot.fingerprint);
+        let knowledge = knowledge.map(|it| GroupChange::Remember(Box::new(it)));
+        let changes = writes.map(GroupChange::Write).chain(knowledge);
+        self.writes.extend(changes.map(|change| GroupWrite { replica, change }));
+        self.sends.extend(sends.map(|envelope| HostMessage::Raft { group, fingerprint, envelope }));
+        let Some(Questions { to, report, round }) = questions else { return };
+        let (from, question) = (replica.member, (self.pulses.run, round));
+        let report = bytes::Bytes::from(report.encode());
+        for to in to {
+            if self.pulses.is_live(to) {
+                let note = Report { from, to, is_answer: false, question, report: report.clone() };
+                self.send_group_note(to.host(), group, GroupNote::Report(note));
+            }
+        }
+    }
+
+    /// Keeps an earlier timer, which causes at most an empty turn. Most turns then change nothing.
+    fn set_timer(&mut self, replica: ReplicaId, due: Option<Instant>) {
+        let Some(slot) = self.slot(replica) else { return };
+        match due {
+            Some(due) if slot.timer.is_none_or(|at| due < at) => {
+                slot.timer = Some(due);
+                self.timers.push(Reverse((due, replica.group)));
+            }
+            Some(_) => {}
+            None => slot.timer = None,
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Wakes the replicas that the loss or the return of a host concerns, at a limited rate.
+//!
+//! If thousands of groups began their elections at once, their messages would queue for longer than
+//! the random delays that keep candidates apart. A replica that gets a message or a caller does not
+//! wait for its place in the queue.
+
+use std::collections::VecDeque;
+use std::mem::discriminant;
+
+use kontiki_core::{GroupId, Instant, NodeId, ReplicaId};
+
+use super::claims::Claim;
+use super::turn::Mail;
+use super::{Host, ReplicaState};
+
+/// The number of replicas that wake in a tenth of a heartbeat interval.
+const WAKING_MAX: usize = 128;
+
+#[derive(Debug, Default)]
+pub(super) struct Waking {
+    queue: VecDeque<ReplicaId>,
+    next_at: Instant,
+}
+
+impl Waking {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        (!self.queue.is_empty()).then_some(self.next_at)
+    }
+}
+
+impl Host {
+    /// Followers of a lost host start elections. Leaders wake if they have lost their quorum, so
+    /// that they step down.
+    pub(super) fn on_host_lost(&mut self, host: NodeId) {
+        for (group, _) in self.claims.followed(host) {
+            self.wake(group, Some(Mail::HostLost));
+        }
+        for (group, _) in self.claims.led(host) {
+            let Some(slot) = self.slots.get(&group) else { continue };
+            if !slot.membership.has_quorum(|id| id == slot.member || self.pulses.is_live(id)) {
+                self.wake(group, None);
+            }
+        }
+    }
+
+    /// Replicas wake if they fell asleep without a member on this host, or have no leader.
+    pub(super) fn on_host_live(&mut self, host: NodeId) {
+        let mut concerned = Vec::new();
+        for (&group, slot) in &self.slots {
+            let is_leaderless = slot.claim == Claim::NoLeader;
+            let has_missed = slot.state == ReplicaState::Asleep && slot.misses_member;
+            if (is_leaderless || has_missed)
+                && slot.membership.members().iter().any(|member| member.id.host() == host)
+            {
+                concerned.push((group, is_leaderless.then_some(Mail::ExpectElection)));
+            }
+        }
+        concerned.into_iter().for_each(|(group, mail)| self.wake(group, mail));
+    }
+
+    /// Queues a replica for a turn. It gets `mail` in its next turn, whatever causes that.
+    pub(super) fn wake(&mut self, group: GroupId, mail: Option<Mail>) {
+        let Some(slot) = self.slots.get_mut(&group).filter(|slot| slot.is_running()) else {
+            return;
+        };
+        if let Some(mail) = mail {
+            slot.mail.retain(|other| discriminant(other) != discriminant(&mail));
+            slot.mail.push(mail);
+        }
+        if !std::mem::replace(&mut slot.is_waking, true) {
+            self.waking.queue.push_back(ReplicaId { group, member: slot.member });
+        }
+    }
+
+    pub(super) fn wake_next(&mut self, now: Instant) {
+        if self.waking.deadline().is_none_or(|at| now < at) {
+            return;
+        }
+        self.waking.next_at = now + self.config.heartbeat_interval / 10;
+        for _ in 0..WAKING_MAX {
+            let Some(replica) = self.waking.queue.pop_front() else { break };
+            if let Some(slot) = self.slot(replica) {
+                slot.is_waking = false;
+                self.notify(replica);
+            }
+        }
+    }
+}
