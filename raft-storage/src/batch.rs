@@ -7,16 +7,13 @@ use kontiki_core::{Entry, HardState, LogPosition, NodeId, Payload, SnapshotMark,
 
 use crate::check::link;
 use crate::frame::{Commit, Frame, Kind, Promise, encode_mark, is_within_limit};
-use crate::sector::{DATA_BYTES, HEAD_BYTES, SECTOR_BYTES, Salt, seal, stamp_of};
+use crate::sector::{Salt, Sectors};
 use crate::state::{State, Step};
-
-/// The largest buffer capacity that is kept for the next batch.
-const KEPT_BYTES: usize = 4 << 20;
 
 /// An encoded batch. The buffers are reused, so writing normally allocates no memory.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    sectors: Vec<u8>,
+    sectors: Sectors,
     steps: Vec<Step>,
     frames: u32,
     chain: u32,
@@ -42,7 +39,7 @@ impl Batch {
                 self.entry(entry, state);
             }
             if let Some(hard_state) = write.hard_state {
-                apply(state, &Step::HardState(hard_state));
+                state.apply_new(&Step::HardState(hard_state));
                 if newest == Some(number) {
                     self.hard_state(hard_state);
                 }
@@ -62,7 +59,7 @@ impl Batch {
 
     /// Returns the length of the batch in sectors.
     pub(crate) fn sectors(&self) -> u64 {
-        (self.sectors.len() / SECTOR_BYTES) as u64
+        self.sectors.count()
     }
 
     /// Returns the steps of the batch. Their stream offsets are relative to the start of the batch.
@@ -70,19 +67,16 @@ impl Batch {
         &self.steps
     }
 
-    /// Completes the sector headers for this position and returns the bytes of the batch.
-    pub(crate) fn sealed(&mut self, salt: Salt, first_sector: u64, batch: u64) -> &[u8] {
-        let stamp = stamp_of(batch);
-        for (sector, bytes) in (first_sector..).zip(self.sectors.chunks_exact_mut(SECTOR_BYTES)) {
-            seal(bytes, salt, sector, stamp);
-        }
-        &self.sectors
+    /// Completes the sector headers for this position.
+    pub(crate) fn seal(&mut self, salt: Salt, first_sector: u64, batch: u64) {
+        self.sectors.seal(salt, first_sector, batch);
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        self.sectors.bytes()
     }
 
     fn clear(&mut self, chain: u32) {
-        if self.sectors.capacity() > KEPT_BYTES {
-            self.sectors = Vec::new();
-        }
         self.sectors.clear();
         self.steps.clear();
         (self.frames, self.chain) = (0, chain);
@@ -90,21 +84,22 @@ impl Batch {
 
     fn truncate(&mut self, last: LogPosition, state: &mut State) {
         let step = Step::Truncate(last);
-        apply(state, &step);
+        state.apply_new(&step);
         self.steps.push(step);
         self.frame(Kind::Truncate, last, &[]);
     }
 
     fn entry(&mut self, entry: &Entry, state: &mut State) {
-        let step = Step::Entry { position: entry.position(), stream_offset: self.stream_offset() };
-        apply(state, &step);
+        let step =
+            Step::Entry { position: entry.position(), stream_offset: self.sectors.stream_offset() };
+        state.apply_new(&step);
         self.steps.push(step);
         match &entry.payload {
             Payload::Empty => self.frame(Kind::EmptyEntry, entry.position(), &[]),
             Payload::Command(bytes) => self.frame(Kind::CommandEntry, entry.position(), bytes),
             Payload::Membership(membership) => {
                 let step = Step::Members(Arc::clone(membership));
-                apply(state, &step);
+                state.apply_new(&step);
                 self.steps.push(step);
                 self.frame(Kind::MembershipEntry, entry.position(), &membership.encode());
             }
@@ -120,7 +115,7 @@ impl Batch {
 
     fn mark(&mut self, mark: &SnapshotMark, state: &mut State) {
         let step = Step::Mark(mark.clone());
-        apply(state, &step);
+        state.apply_new(&step);
         self.steps.push(step);
         self.frame(Kind::Mark, mark.base, &encode_mark(&mark.snapshot));
     }
@@ -130,8 +125,7 @@ impl Batch {
         let promise = Promise::of(&state.hard_state);
         let commit = Commit::linked(state.batch + 1, promise, self.frames, self.chain);
         self.frame(Kind::Commit, state.log.last(), &commit.encode());
-        let padding = self.sectors.len().next_multiple_of(SECTOR_BYTES);
-        self.sectors.resize(padding, 0);
+        self.sectors.pad();
         (state.batch, state.chain) = (commit.batch, commit.chain);
     }
 
@@ -140,36 +134,8 @@ impl Batch {
         let (header, check) = Frame::new(kind, position, payload).encode();
         self.chain = link(self.chain, check);
         self.frames += 1;
-        self.put(&header);
-        self.put(payload);
-    }
-
-    /// Returns the stream offset of the next byte.
-    fn stream_offset(&self) -> u64 {
-        let (sector, offset) =
-            (self.sectors.len() / SECTOR_BYTES, self.sectors.len() % SECTOR_BYTES);
-        (sector * DATA_BYTES + offset.saturating_sub(HEAD_BYTES)) as u64
-    }
-
-    fn put(&mut self, mut bytes: &[u8]) {
-        while !bytes.is_empty() {
-            let used = self.sectors.len() % SECTOR_BYTES;
-            let space = if used == 0 {
-                self.sectors.extend_from_slice(&[0; HEAD_BYTES]);
-                DATA_BYTES
-            } else {
-                SECTOR_BYTES - used
-            };
-            let (now, later) = bytes.split_at(space.min(bytes.len()));
-            self.sectors.extend_from_slice(now);
-            bytes = later;
-        }
-    }
-}
-
-fn apply(state: &mut State, step: &Step) {
-    if let Err(reason) = state.apply(step) {
-        panic!("the write does not fit the log: {reason}");
+        self.sectors.put(&header);
+        self.sectors.put(payload);
     }
 }
 
@@ -179,6 +145,7 @@ mod tests {
     use kontiki_core::{Index, Membership, Term, Ticket};
 
     use crate::frame::HEADER_BYTES;
+    use crate::sector::DATA_BYTES;
 
     fn state() -> State {
         State::initial(Arc::new(Membership::unknown()))

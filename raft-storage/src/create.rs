@@ -17,6 +17,7 @@ use crate::open::{CHUNK_BYTES, Recovered, WalParts, lock, newest_meta, prealloca
 use crate::options::{Identity, Options};
 use crate::sector::{SECTOR_BYTES, is_zero};
 use crate::segment::{Header, NEXT_NAME, header_bytes, publish};
+use crate::shared::{holds_catalog, remove_leftovers};
 use crate::state::State;
 use crate::wal::Wal;
 
@@ -70,7 +71,7 @@ impl Wal {
 
     /// Returns true if nothing was written since the log was created: no term, vote or entry.
     pub fn is_unused(&self) -> bool {
-        self.state.batch == 0
+        self.state.batch == 0 && !self.meta.has_groups
     }
 
     /// Removes an [unused](Self::is_unused) log, so that another one can be created in its
@@ -141,6 +142,7 @@ impl<'a> Vacant<'a> {
             repair_target: None,
             repair: None,
             knowledge: Default::default(),
+            has_groups: false,
         };
         meta.write(&**disk, dir)?;
         tracing::info!(dir = %dir.display(), %identity, "created a log");
@@ -157,6 +159,9 @@ impl<'a> Vacant<'a> {
 /// Returns whether any segment contains batches. A node with such a log may have voted.
 pub(crate) fn holds_batches(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     let names = list_or_empty(disk, dir).map_err(|error| DiskError::new("list", dir, 0, error))?;
+    if holds_catalog(&names) {
+        return Ok(true);
+    }
     let mut chunk = vec![0; CHUNK_BYTES as usize];
     for name in names.iter().filter(|name| name.ends_with(".wal")) {
         let path = dir.join(name);
@@ -185,6 +190,7 @@ pub(crate) fn holds_batches(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskErr
 /// Removes the remains of an interrupted `create`.
 fn remove_remains(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     let names = disk.list(dir).map_err(|error| DiskError::new("list", dir, 0, error))?;
+    remove_leftovers(disk, dir, &names)?;
     for name in names {
         if name.ends_with(".wal") || name == NEXT_NAME || NAMES.contains(&&*name) {
             remove(disk, dir.join(name))?;

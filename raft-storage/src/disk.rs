@@ -31,10 +31,16 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn remove_slowly(&self, path: &Path) -> io::Result<()> {
         self.remove(path)
     }
-    /// Returns the names of all files in a directory, in no particular order.
+    /// Returns the names of all files and directories in a directory, in no particular order.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Creates a directory and its missing parents. They are durable when this method returns.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Removes an empty directory. It may return after a power cut. The default leaves it in place,
+    /// which does no harm.
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        let _ = dir;
+        Ok(())
+    }
     /// Makes created, renamed and removed names in the directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Locks a file, which is created if it does not exist. Returns `None` if this or another

@@ -9,20 +9,23 @@ use kontiki_core::{Index, LogPosition, Membership, NodeId, SnapshotSource};
 
 use crate::create::holds_batches;
 use crate::disk::{Access, Disk, RealDisk, list_or_empty};
-use crate::error::{DiskError, OpenError, SnapshotError};
+use crate::error::{Damage, DiskError, OpenError, SnapshotError};
 use crate::meta::{Copies, Copy, Meta, NAMES};
 use crate::open::newest_meta;
 use crate::preamble::FORMAT;
-use crate::replay::{Failure, Replay, Tail};
+use crate::replay::{Failure, Replay, ReplayedSegment, Tail};
 use crate::sector::SECTOR_BYTES;
+use crate::shared::{FORMAT_SHARED, Survey};
 use crate::snapshots::{self, SnapshotFile};
+use crate::state::State;
 
 /// The number of attempts. A log can look damaged while its writer is active, so retry before
 /// reporting damage.
 const ATTEMPTS: u32 = 5;
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The result of inspecting a log.
+/// The result of inspecting a log. A log [with groups](crate::Wal::has_groups) has format 3. Its
+/// segments and its verdict cover all groups, and the other fields describe the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Report {
@@ -216,45 +219,59 @@ fn inspect_once(disk: &dyn Disk, dir: &Path) -> Result<Report, OpenError> {
     }
     let meta = newest_meta(&copies, dir)?;
     let names = disk.list(dir).map_err(|error| DiskError::new("list", dir, 0, error))?;
-    let mut replay = Replay::new(disk, dir, meta, Access::Read);
-    let verdict = match replay.run(&names) {
-        Ok(Tail::Clean) => Verdict::Clean,
-        Ok(Tail::Torn { first_sector, .. }) => {
-            let file = replay.found.last().map(|found| name_of(&found.segment.path));
-            let offset = first_sector * SECTOR_BYTES as u64;
-            Verdict::TornTail { file: file.unwrap_or_default(), offset }
+    let (state, found, ending) = if meta.has_groups {
+        match Survey::read(disk, dir, meta, Access::Read) {
+            Ok(survey) => {
+                let ending = survey.first_damage(dir).map_or(Ok(survey.tail.clone()), Err);
+                (survey.root(), survey.found, ending)
+            }
+            Err(OpenError::VoteLost(damage)) => {
+                (State::initial(Arc::clone(&meta.founders)), Vec::new(), Err(damage))
+            }
+            Err(other) => return Err(other),
         }
-        Err(Failure::Corrupt(damage)) => Verdict::Corrupt {
-            file: name_of(&damage.file),
-            offset: damage.offset,
-            reason: damage.reason,
-        },
-        Err(other) => return Err(other.into()),
+    } else {
+        let mut replay = Replay::new(disk, dir, meta, Access::Read);
+        let ending = match replay.run(&names) {
+            Ok(tail) => Ok(tail),
+            Err(Failure::Corrupt(damage)) => Err(damage),
+            Err(other) => return Err(other.into()),
+        };
+        (replay.state, replay.found, ending)
     };
-    let mut report = report(dir, &copies, meta, &replay, verdict);
+    let mut report = report(dir, &copies, meta, &state, verdict(ending, &found));
+    report.segments = found.iter().map(segment).collect();
     report.snapshots = snapshot_files(disk, dir, meta)?;
     report.set_aside = names.into_iter().filter(|name| name.ends_with(".damaged")).collect();
     report.set_aside.sort_unstable();
     Ok(report)
 }
 
-fn report(
-    dir: &Path,
-    copies: &Copies,
-    meta: &Meta,
-    replay: &Replay<'_>,
-    verdict: Verdict,
-) -> Report {
-    let (state, identity) = (&replay.state, meta.identity);
+fn verdict(ending: Result<Tail, Damage>, found: &[ReplayedSegment]) -> Verdict {
+    match ending {
+        Ok(Tail::Clean) => Verdict::Clean,
+        Ok(Tail::Torn { first_sector, .. }) => {
+            let file = found.last().map(|found| name_of(&found.segment.path));
+            let offset = first_sector * SECTOR_BYTES as u64;
+            Verdict::TornTail { file: file.unwrap_or_default(), offset }
+        }
+        Err(Damage { file, offset, reason, .. }) => {
+            Verdict::Corrupt { file: name_of(&file), offset, reason }
+        }
+    }
+}
+
+fn report(dir: &Path, copies: &Copies, meta: &Meta, state: &State, verdict: Verdict) -> Report {
+    let identity = meta.identity;
     Report {
         dir: dir.display().to_string(),
-        format: FORMAT,
+        format: if meta.has_groups { FORMAT_SHARED } else { FORMAT },
         cluster_id: identity.cluster_id,
         node_id: identity.node_id.get(),
         incarnation: identity.incarnation,
         voters: meta.founders.voters().map(NodeId::get).collect(),
         meta_copies: copies.0.iter().zip(NAMES).map(meta_copy).collect(),
-        segments: replay.segments(),
+        segments: Vec::new(),
         hard_state: HardStateReport {
             term: state.hard_state.term.0,
             vote: state.hard_state.vote.map(NodeId::get),
@@ -325,18 +342,15 @@ fn meta_copy((copy, name): (&Copy, &str)) -> MetaCopyReport {
     MetaCopyReport { file: name.to_owned(), generation, state: state.to_owned() }
 }
 
-impl Replay<'_> {
-    fn segments(&self) -> Vec<SegmentReport> {
-        let segment = |found: &crate::replay::ReplayedSegment| SegmentReport {
-            file: name_of(&found.segment.path),
-            bytes: found.segment.bytes(),
-            used_bytes: found.end * SECTOR_BYTES as u64,
-            batches: found.batches,
-            entries: found.entries,
-            first: found.span.map(|(first, _)| entry(first)),
-            last: found.span.map(|(_, last)| entry(last)),
-        };
-        self.found.iter().map(segment).collect()
+fn segment(found: &ReplayedSegment) -> SegmentReport {
+    SegmentReport {
+        file: name_of(&found.segment.path),
+        bytes: found.segment.bytes(),
+        used_bytes: found.end * SECTOR_BYTES as u64,
+        batches: found.batches,
+        entries: found.entries,
+        first: found.span.map(|(first, _)| entry(first)),
+        last: found.span.map(|(_, last)| entry(last)),
     }
 }
 

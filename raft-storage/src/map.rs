@@ -120,6 +120,10 @@ impl Map {
         std::mem::replace(&mut self.segments, used).into_values().collect()
     }
 
+    pub(crate) fn into_segments(self) -> impl Iterator<Item = Arc<Segment>> {
+        self.segments.into_values()
+    }
+
     /// Returns the first full segment whose number is at least `number`.
     pub(crate) fn full_segment(&self, number: u64) -> Option<Arc<Segment>> {
         let newest = self.segments.last_key_value().map(|(newest, _)| *newest)?;

@@ -45,11 +45,12 @@ use crate::error::DiskError;
 use crate::frame::{NUMBER_MAX, Promise, u32_at, u64_at};
 use crate::preamble::{self, Preamble};
 use crate::sector::SECTOR_BYTES;
+use crate::shared::FORMAT_SHARED;
 
 pub(crate) const MAGIC: [u8; 8] = *b"KONTMETA";
-/// The newest format of the meta file. It has the layout of format 1, and is written only while the
+/// A format of the meta file. It has the layout of format 1, and is written only while the
 /// node must not take part in its group. Releases that would ignore that refuse the directory.
-pub(crate) const FORMAT_HELD_BACK: u32 = 2;
+const FORMAT_HELD_BACK: u32 = 2;
 const MEMBERS_OFFSET: usize = 192;
 /// The maximum length of a meta file, enough for any realistic number of members.
 const BYTES_MAX: u64 = 16 << 20;
@@ -83,6 +84,8 @@ pub(crate) struct Meta {
     pub(crate) repair: Option<Repair>,
     /// The knowledge of the node, without its repair target. Releases without it drop it.
     pub(crate) knowledge: Box<Knowledge>,
+    /// Set if the directory has a shared log. The file then has that format, and the same layout.
+    pub(crate) has_groups: bool,
 }
 
 /// The plan to repair a damaged log. It is durable before any other file is changed, so an
@@ -213,7 +216,9 @@ impl Meta {
         let used = MEMBERS_OFFSET + parts.len() + 4;
         let length = used.next_multiple_of(SECTOR_BYTES);
         let mut bytes = vec![0; length];
-        if self.knowledge.is_restored || self.knowledge.contradiction.is_some() {
+        if self.has_groups {
+            preamble::put_format(&mut bytes, MAGIC, FORMAT_SHARED);
+        } else if self.knowledge.is_restored || self.knowledge.contradiction.is_some() {
             preamble::put_format(&mut bytes, MAGIC, FORMAT_HELD_BACK);
         } else {
             preamble::put(&mut bytes, MAGIC);
@@ -294,7 +299,7 @@ fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
 
 pub(crate) fn decode(bytes: &[u8]) -> Copy {
     match preamble::read(bytes, MAGIC) {
-        Preamble::Known | Preamble::Newer(FORMAT_HELD_BACK) => {
+        Preamble::Known | Preamble::Newer(FORMAT_HELD_BACK | FORMAT_SHARED) => {
             decode_known(bytes).map_or(Copy::Damaged, Copy::Valid)
         }
         Preamble::Newer(format) => Copy::Newer(format),
@@ -339,6 +344,7 @@ fn decode_known(bytes: &[u8]) -> Option<Meta> {
             .then_some(RepairTarget { last: repair_target }),
         repair: Repair::of(std::array::from_fn(|at| number(104 + 8 * at)), members)?,
         knowledge: Box::new(knowledge),
+        has_groups: u32_at(bytes, 8) == FORMAT_SHARED,
     })
 }
 
@@ -366,6 +372,7 @@ mod tests {
             repair_target: None,
             repair: None,
             knowledge: Box::default(),
+            has_groups: false,
         }
     }
 

@@ -20,7 +20,7 @@ use crate::batch::Batch;
 use crate::disk::{Access, Disk, DiskLock, read_full, write_full};
 use crate::error::{DiskError, OpenError, SnapshotError, WalError};
 use crate::map::Map;
-use crate::meta::{Copies, FORMAT_HELD_BACK, Meta, SyncMark};
+use crate::meta::{Copies, Meta, SyncMark};
 use crate::options::{Identity, Options, Owner, StateKept};
 use crate::preallocate::Preallocator;
 use crate::preamble::FORMAT;
@@ -28,6 +28,7 @@ use crate::repair::{self, DamagedLog};
 use crate::replay::{Failure, Replay, ReplayedSegment, Tail};
 use crate::sector::SECTOR_BYTES;
 use crate::segment::{NEXT_NAME, Segment, number_in};
+use crate::shared::{FORMAT_SHARED, GroupFiles, SharedLog, remove_leftovers};
 use crate::snapshots::Snapshots;
 use crate::state::State;
 use crate::wal::Wal;
@@ -102,6 +103,8 @@ impl WalParts {
             segment_bytes: options.segment_bytes,
             next_bytes: options.segment_bytes,
             snapshots: Snapshots::new(Arc::clone(disk), dir, meta.first_cluster_id),
+            files: GroupFiles::new(Arc::clone(disk), dir, meta.first_identity()),
+            shared: SharedLog::default(),
             meta,
             next_state: state.clone(),
             state,
@@ -126,6 +129,9 @@ impl Wal {
     /// to `*.damaged`, and the log continues from the intact part. [`Recovered::repair_target`]
     /// states how far the log reached. It is kept until the log reaches that entry again. A damaged
     /// or missing snapshot counts as damage of the log that starts after it.
+    ///
+    /// In a log [with groups](Self::has_groups), only the groups that have lost entries or their
+    /// snapshot are repaired; see [`saved_groups`](Self::saved_groups).
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -157,6 +163,9 @@ impl Wal {
         check(meta.identity)?;
 
         let mut repairs = copies.faults();
+        if meta.has_groups {
+            return Self::open_shared(dir, options, meta, lock, repairs);
+        }
         let stale = !repairs.is_empty();
         let mut is_planned = false;
         let (found, state, map) = loop {
@@ -178,9 +187,7 @@ impl Wal {
         };
         let Sound { found, tail, names } = found;
         let last = found.last().expect("replay fails for a log without segments");
-        rewrite_last_batch(last)?;
-        repairs.extend(zero_torn_tail(last, &tail)?);
-        last.segment.file.sync_data().map_err(|error| last.segment.error("sync", 0, error))?;
+        repairs.extend(make_tail_durable(last, &tail)?);
         remove_unused(&meta, dir, options, &names)?;
 
         let (segment, end) = (Arc::clone(&last.segment), last.end);
@@ -189,10 +196,17 @@ impl Wal {
             WalParts { preallocator, meta, state, map, segment, end, lock }.wal(dir, options);
         wal.finish_opening(stale)?;
         wal.snapshots.keep_only(wal.state.snapshot)?;
+        let recovered = wal.report_opened(repairs, found.len());
+        Ok((wal, recovered))
+    }
+
+    /// Logs and returns the content of a log that was just opened.
+    pub(crate) fn report_opened(&self, repairs: Vec<String>, segments: usize) -> Recovered {
+        let dir = &self.dir;
         for repair in &repairs {
             tracing::warn!(dir = %dir.display(), repair, "repaired the log");
         }
-        let recovered = Recovered::of(&wal, repairs);
+        let recovered = Recovered::of(self, repairs);
         tracing::info!(
             dir = %dir.display(),
             identity = %recovered.identity,
@@ -200,10 +214,10 @@ impl Wal {
             snapshot = ?recovered.snapshot,
             hard_state = ?recovered.hard_state,
             repair_target = ?recovered.repair_target,
-            segments = found.len(),
+            segments,
             "opened the log"
         );
-        Ok((wal, recovered))
+        recovered
     }
 
     /// Completes a repair and updates the meta file.
@@ -306,7 +320,7 @@ impl From<WalError> for OpenError {
 /// Returns the newest valid copy of the meta file.
 pub(crate) fn newest_meta<'a>(copies: &'a Copies, dir: &Path) -> Result<&'a Meta, OpenError> {
     if let Some((file, found)) = copies.newer(dir) {
-        return Err(OpenError::NewerFormat { file, found, known: FORMAT_HELD_BACK });
+        return Err(OpenError::NewerFormat { file, found, known: FORMAT_SHARED });
     }
     copies.newest().ok_or_else(|| OpenError::IdentityLost {
         dir: dir.to_owned(),
@@ -338,11 +352,23 @@ fn remove_unused(
     for name in unused {
         remove(&*options.disk, dir.join(name))?;
     }
+    remove_leftovers(&*options.disk, dir, names)?;
     options.disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))
 }
 
 pub(crate) fn remove(disk: &dyn Disk, path: PathBuf) -> Result<(), DiskError> {
     disk.remove(&path).map_err(|error| DiskError::new("remove", path, 0, error))
+}
+
+/// Performs the first three steps of the module comment. Returns a description of a torn tail.
+pub(crate) fn make_tail_durable(
+    last: &ReplayedSegment,
+    tail: &Tail,
+) -> Result<Option<String>, DiskError> {
+    rewrite_last_batch(last)?;
+    let repair = zero_torn_tail(last, tail)?;
+    last.segment.file.sync_data().map_err(|error| last.segment.error("sync", 0, error))?;
+    Ok(repair)
 }
 
 /// Rewrites the last batch unchanged; the module comment explains why.

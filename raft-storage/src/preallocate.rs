@@ -7,7 +7,7 @@
 //! syncs. If the writer needs the space early, it gets what is filled so far, and waits for at most
 //! one chunk more than its batch needs.
 //!
-//! The thread also removes old segments, because removing large files can block for a while.
+//! The thread also removes old files, because removing large files can block for a while.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,6 +21,7 @@ use crate::error::DiskError;
 use crate::options::Preparation;
 use crate::sector::SECTOR_BYTES;
 use crate::segment::{NEXT_NAME, PreallocatedFile};
+use crate::shared::remove_snapshots;
 
 const CHUNK_BYTES: u64 = 1 << 20;
 /// The units in which progress on a segment is measured.
@@ -43,9 +44,17 @@ struct Shared {
     work: Mutex<Work>,
     changed: Condvar,
     /// Files to remove, oldest first.
-    unused: Mutex<VecDeque<PathBuf>>,
+    unused: Mutex<VecDeque<Unused>>,
     /// The used part of the current segment, in steps.
     used: AtomicU64,
+}
+
+/// A path to remove.
+#[derive(Debug)]
+enum Unused {
+    Segment(PathBuf),
+    /// The directory with the snapshots of a removed replica.
+    Snapshots(PathBuf),
 }
 
 /// The state shared by the writer and the thread.
@@ -123,7 +132,16 @@ impl Preallocator {
     /// Removes files in the given order. Files left when the process ends are removed the next time
     /// the log is opened.
     pub(crate) fn remove(&self, paths: impl IntoIterator<Item = PathBuf>) {
-        self.shared.unused().extend(paths);
+        self.discard(paths.into_iter().map(Unused::Segment));
+    }
+
+    /// Removes a directory of snapshots in the same way.
+    pub(crate) fn remove_snapshots(&self, dir: PathBuf) {
+        self.discard([Unused::Snapshots(dir)]);
+    }
+
+    fn discard(&self, unused: impl IntoIterator<Item = Unused>) {
+        self.shared.unused().extend(unused);
         if self.thread.is_some() {
             self.wake();
         } else {
@@ -241,8 +259,15 @@ impl Shared {
 
     /// Removes one file. Returns whether there was one. Syncs the directory after the last one.
     fn remove_one(&self) -> bool {
-        let Some(path) = self.unused().pop_front() else { return false };
-        let is_last = self.unused().is_empty();
+        let Some(unused) = self.unused().pop_front() else { return false };
+        let path = match unused {
+            Unused::Segment(path) => path,
+            Unused::Snapshots(dir) => {
+                remove_snapshots(&*self.disk, &dir);
+                return true;
+            }
+        };
+        let is_last = !matches!(self.unused().front(), Some(Unused::Segment(_)));
         let removed = self.disk.remove(&path).and_then(|()| match path.parent() {
             Some(dir) if is_last => self.disk.sync_dir(dir),
             Some(_) | None => Ok(()),
@@ -253,7 +278,7 @@ impl Shared {
         true
     }
 
-    fn unused(&self) -> MutexGuard<'_, VecDeque<PathBuf>> {
+    fn unused(&self) -> MutexGuard<'_, VecDeque<Unused>> {
         self.unused.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -12,6 +12,7 @@ use crate::error::{Damage, DiskError, WalError};
 use crate::frame::Kind;
 use crate::map::{Map, Run};
 use crate::segment::Segment;
+use crate::shared::GroupFiles;
 use crate::stream::{Stop, Stream};
 
 /// Reads persisted entries. Cheap to clone, and usable from any thread while the log is written.
@@ -19,6 +20,7 @@ use crate::stream::{Stop, Stream};
 #[derive(Clone, Debug)]
 pub struct WalReader {
     map: Arc<Mutex<Map>>,
+    files: GroupFiles,
 }
 
 /// The state of one call to [`read`](LogReader::read).
@@ -35,8 +37,8 @@ struct Read<'a> {
 }
 
 impl WalReader {
-    pub(crate) fn new(map: Arc<Mutex<Map>>) -> Self {
-        Self { map }
+    pub(crate) fn new(map: Arc<Mutex<Map>>, files: GroupFiles) -> Self {
+        Self { map, files }
     }
 
     /// Returns the result for a missing entry: `Ok` if a snapshot has replaced it, an error
@@ -53,6 +55,24 @@ impl LogReader for WalReader {
     /// Reads from one consistent version of the log. If the log is truncated during the read,
     /// returns only the entries read before.
     fn read(
+        &self,
+        first: Index,
+        last: Index,
+        bytes_max: usize,
+        entries: &mut Vec<Entry>,
+    ) -> Result<(), WalError> {
+        let count = entries.len();
+        let read = self.read_unshared(first, last, bytes_max, entries);
+        // The map is empty once the log has groups, which may have happened during the read.
+        match self.files.root_reader() {
+            Some(shared) if entries.len() == count => shared.read(first, last, bytes_max, entries),
+            Some(_) | None => read,
+        }
+    }
+}
+
+impl WalReader {
+    fn read_unshared(
         &self,
         first: Index,
         last: Index,
@@ -164,11 +184,9 @@ impl Read<'_> {
             let reason = format!("{reason}, while reading entry {}", self.next);
             Damage { file: segment.path.clone(), offset, reason, intact }.into()
         };
-        match stop {
-            Stop::Hole { offset } => damage(offset, "the sector is all zeros"),
-            Stop::Bad { offset, reason } => damage(offset, reason),
-            Stop::Newer => damage(0, "a record has an unknown kind"),
-            Stop::Disk(error) => WalError::from(DiskError { verb: "read", ..error }),
+        match stop.into_damage() {
+            Ok((offset, reason)) => damage(offset, reason),
+            Err(error) => WalError::from(DiskError { verb: "read", ..error }),
         }
     }
 }

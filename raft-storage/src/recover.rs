@@ -2,6 +2,7 @@
 //! cluster is permanently lost. This is a manual, offline operation. Committed entries that this
 //! member lacks are lost.
 
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use kontiki_core::{
 };
 
 use crate::check::crc;
-use crate::error::{OpenError, RecoverError};
+use crate::error::{DiskError, OpenError, RecoverError};
 use crate::meta::Copies;
 use crate::open::Recovered;
 use crate::options::{Identity, OnDamage, Options, Owner};
@@ -44,7 +45,7 @@ pub struct Forced {
 /// cluster has issued without this node. [`force_new_cluster_at`] also passes those of an earlier
 /// recovery.
 ///
-/// If the call is interrupted, run it again.
+/// If the call is interrupted, run it again. A log [with groups](Wal::has_groups) is refused.
 ///
 /// # Errors
 /// See [`RecoverError`].
@@ -132,6 +133,13 @@ impl Survivor {
         options: &Options,
         check: impl FnOnce(Identity) -> Result<(), OpenError>,
     ) -> Result<Self, OpenError> {
+        // Each group would need a recovery of its own, from the host with its longest log.
+        if Copies::read(&*options.disk, dir)?.newest().is_some_and(|meta| meta.has_groups) {
+            let reason = "the directory belongs to a host with several groups, which cannot be \
+                          made a new cluster; restore each group from a backup instead";
+            let error = io::Error::new(io::ErrorKind::Unsupported, reason);
+            return Err(DiskError::new("recover", dir, 0, error).into());
+        }
         // A repaired log may lack entries that it has acknowledged.
         let strict = Options { on_damage: OnDamage::Refuse, ..options.clone() };
         let (wal, recovered) = Wal::open_checked(dir, &strict, check)?;

@@ -76,6 +76,13 @@ pub(crate) struct ReplayedSegment {
     pub(crate) end: u64,
 }
 
+impl ReplayedSegment {
+    pub(crate) fn empty(segment: Arc<Segment>) -> Self {
+        let start = segment.start;
+        Self { segment, batches: 0, entries: 0, span: None, last_batch: start, end: start }
+    }
+}
+
 /// The replay of a log. If replay fails, the fields contain the intact part before the damage.
 #[derive(Debug)]
 pub(crate) struct Replay<'a> {
@@ -174,15 +181,7 @@ impl<'a> Replay<'a> {
         let sectors = length / SECTOR_BYTES as u64;
         let segment = Arc::new(Segment { file, path, number, salt, start, sectors });
         self.map.add_segment(Arc::clone(&segment));
-        let (batches, entries, span) = (0, 0, None);
-        self.found.push(ReplayedSegment {
-            segment,
-            batches,
-            entries,
-            span,
-            last_batch: start,
-            end: start,
-        });
+        self.found.push(ReplayedSegment::empty(segment));
         Ok(())
     }
 

@@ -12,16 +12,19 @@ use crate::map::Map;
 use crate::reader::lock;
 use crate::sector::{SECTOR_BYTES, SectorState, state_of};
 use crate::segment::{Header, HeaderError, Segment};
+use crate::shared::{GroupFiles, segments};
 use crate::snapshots::{SnapshotFile, Snapshots};
 
 /// The size of one read in bytes.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Repeatedly verifies all full segments and the newest snapshot. Runs concurrently with the
-/// writer. Files being read stay open, so they may be removed at any time.
+/// writer. Files being read stay open, so they may be removed at any time. In a log with groups,
+/// it verifies the entries of all groups, and the snapshot of the root.
 #[derive(Debug)]
 pub struct Scrubber {
     map: Arc<Mutex<Map>>,
+    files: GroupFiles,
     snapshots: Snapshots,
     work: Work,
     chunk: Vec<u8>,
@@ -53,8 +56,8 @@ pub enum Scrubbed {
 }
 
 impl Scrubber {
-    pub(crate) fn new(map: Arc<Mutex<Map>>, snapshots: Snapshots) -> Self {
-        Self { map, snapshots, work: Work::Next(0), chunk: Vec::new() }
+    pub(crate) fn new(map: Arc<Mutex<Map>>, files: GroupFiles, snapshots: Snapshots) -> Self {
+        Self { map, files, snapshots, work: Work::Next(0), chunk: Vec::new() }
     }
 
     /// Verifies about `budget_bytes` of data. Blocks while reading from the disk.
@@ -92,7 +95,8 @@ impl Scrubber {
         if number == u64::MAX {
             return Ok(None);
         }
-        if let Some(segment) = lock(&self.map).full_segment(number) {
+        let unshared = lock(&self.map).full_segment(number);
+        if let Some(segment) = unshared.or_else(|| self.files.full_segment(number)) {
             return Ok(Some(Work::Segment { segment, sector: 0, is_past_end: false }));
         }
         match self.snapshots.newest_complete() {
@@ -147,6 +151,9 @@ impl Scrubber {
         match Header::read(&*segment.file) {
             Ok((header, _)) if header.number == segment.number => Ok(()),
             Err(HeaderError::Disk(error)) => Err(segment.error("read", 0, error).into()),
+            Err(HeaderError::Newer(_)) if segments::has_header(segment, self.files.identity())? => {
+                Ok(())
+            }
             Ok(_) | Err(HeaderError::Newer(_) | HeaderError::Bad) => {
                 Err(damage(segment.path.clone(), 0, "the segment header is corrupt"))
             }

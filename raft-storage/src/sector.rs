@@ -7,7 +7,8 @@
 //!   +--------+------+-------+-----------------------------------+
 //!   check  CRC-32C of the bytes 4..512, xor the sector number, xor a CRC-32C of the disk
 //!          incarnation and the segment number, so that a misplaced sector is invalid
-//!   tag    "K!": neither byte is zero
+//!   tag    "K!": neither byte is zero. In a shared log, a sector in which a record begins has
+//!          the offset of the first one instead: the low 7 bits, then the rest, each plus 0x80
 //!   stamp  the lowest 16 bits of the number of the batch that the sector belongs to
 //! ```
 //!
@@ -25,6 +26,8 @@ pub(crate) const HEAD_BYTES: usize = 8;
 pub(crate) const DATA_BYTES: usize = SECTOR_BYTES - HEAD_BYTES;
 
 const TAG: [u8; 2] = *b"K!";
+/// The largest buffer capacity that is kept for the next batch.
+const KEPT_BYTES: usize = 4 << 20;
 const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
 
 /// The state of a sector.
@@ -57,6 +60,79 @@ impl Salt {
     }
 }
 
+/// The sectors of a batch that is being encoded.
+#[derive(Debug, Default)]
+pub(crate) struct Sectors(Vec<u8>);
+
+impl Sectors {
+    pub(crate) fn clear(&mut self) {
+        if self.0.capacity() > KEPT_BYTES {
+            self.0 = Vec::new();
+        }
+        self.0.clear();
+    }
+
+    /// Returns the number of complete sectors.
+    pub(crate) fn count(&self) -> u64 {
+        (self.0.len() / SECTOR_BYTES) as u64
+    }
+
+    /// Returns the stream offset of the next byte.
+    pub(crate) fn stream_offset(&self) -> u64 {
+        let (sector, offset) = (self.0.len() / SECTOR_BYTES, self.0.len() % SECTOR_BYTES);
+        (sector * DATA_BYTES + offset.saturating_sub(HEAD_BYTES)) as u64
+    }
+
+    pub(crate) fn put(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let (now, later) = bytes.split_at(self.space().min(bytes.len()));
+            self.0.extend_from_slice(now);
+            bytes = later;
+        }
+    }
+
+    /// Records in the tag that a record begins at the next byte, unless an earlier one does.
+    pub(crate) fn point_here(&mut self) {
+        let offset = DATA_BYTES - self.space();
+        let start = self.0.len() - offset - HEAD_BYTES;
+        let head = &mut self.0[start..];
+        if first_record(head).is_none() {
+            head[4..6].copy_from_slice(&[0x80 | offset as u8, 0x80 | (offset >> 7) as u8]);
+        }
+    }
+
+    /// Fills the last sector with zeros.
+    pub(crate) fn pad(&mut self) {
+        self.0.resize(self.0.len().next_multiple_of(SECTOR_BYTES), 0);
+    }
+
+    /// Completes the sector headers for this position.
+    pub(crate) fn seal(&mut self, salt: Salt, first_sector: u64, batch: u64) {
+        let stamp = stamp_of(batch);
+        for (sector, bytes) in (first_sector..).zip(self.0.chunks_exact_mut(SECTOR_BYTES)) {
+            seal(bytes, salt, sector, stamp);
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Returns the free bytes of the last sector, after starting a new one if it is full.
+    fn space(&mut self) -> usize {
+        if self.0.len().is_multiple_of(SECTOR_BYTES) {
+            self.0.extend_from_slice(&[0; HEAD_BYTES]);
+        }
+        SECTOR_BYTES - self.0.len() % SECTOR_BYTES
+    }
+}
+
+/// Returns the offset in the data of a sector at which its tag says that a record begins.
+pub(crate) fn first_record(bytes: &[u8]) -> Option<usize> {
+    let (low, high) = (bytes[4].checked_sub(0x80)?, bytes[5].checked_sub(0x80)?);
+    Some(usize::from(low) | usize::from(high) << 7).filter(|offset| *offset < DATA_BYTES)
+}
+
 /// Returns the stamp of the sectors of a batch.
 pub(crate) fn stamp_of(batch: u64) -> u16 {
     batch as u16
@@ -65,7 +141,9 @@ pub(crate) fn stamp_of(batch: u64) -> u16 {
 /// Writes the header of a sector whose data is complete.
 pub(crate) fn seal(bytes: &mut [u8], salt: Salt, sector: u64, stamp: u16) {
     debug_assert_eq!(bytes.len(), SECTOR_BYTES);
-    bytes[4..6].copy_from_slice(&TAG);
+    if first_record(bytes).is_none() {
+        bytes[4..6].copy_from_slice(&TAG);
+    }
     bytes[6..8].copy_from_slice(&stamp.to_le_bytes());
     let check = salt.check(sector, &bytes[4..]);
     bytes[..4].copy_from_slice(&check.to_le_bytes());
@@ -75,7 +153,7 @@ pub(crate) fn seal(bytes: &mut [u8], salt: Salt, sector: u64, stamp: u16) {
 pub(crate) fn state_of(bytes: &[u8], salt: Salt, sector: u64) -> SectorState {
     debug_assert_eq!(bytes.len(), SECTOR_BYTES);
     let check = salt.check(sector, &bytes[4..]).to_le_bytes();
-    if bytes[..4] == check && bytes[4..6] == TAG {
+    if bytes[..4] == check && (bytes[4..6] == TAG || first_record(bytes).is_some()) {
         SectorState::Written(u16::from_le_bytes([bytes[6], bytes[7]]))
     } else if is_zero(bytes) {
         SectorState::Zero

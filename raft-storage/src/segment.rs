@@ -165,12 +165,14 @@ pub(crate) fn header_bytes(before: &State) -> u64 {
 /// Returns the segment number in a file name, or `None` if it is not the name of a segment.
 pub(crate) fn number_in(name: &str) -> Option<u64> {
     let (number, index) = name.strip_suffix(".wal")?.split_once('-')?;
-    let hex = |digits: &str| {
-        let lower = digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        (digits.len() == 16 && lower).then(|| u64::from_str_radix(digits, 16).ok()).flatten()
-    };
-    hex(index)?;
-    hex(number).filter(|number| *number <= NUMBER_MAX)
+    hex_number(index)?;
+    hex_number(number).filter(|number| *number <= NUMBER_MAX)
+}
+
+/// Parses exactly 16 lower-case hexadecimal digits.
+pub(crate) fn hex_number(digits: &str) -> Option<u64> {
+    let lower = digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    (digits.len() == 16 && lower).then(|| u64::from_str_radix(digits, 16).ok()).flatten()
 }
 
 /// A zero-filled file with the name [`NEXT_NAME`].
@@ -187,17 +189,30 @@ pub(crate) fn publish(
     space: PreallocatedFile,
     header: &Header,
 ) -> Result<Segment, DiskError> {
+    let Header { identity, number, .. } = *header;
+    publish_as(disk, dir, space, &header.file_name(), &header.encode(), identity, number)
+}
+
+/// Does the same as [`publish`], with this name and these bytes as the header.
+pub(crate) fn publish_as(
+    disk: &dyn Disk,
+    dir: &Path,
+    space: PreallocatedFile,
+    name: &str,
+    bytes: &[u8],
+    identity: Identity,
+    number: u64,
+) -> Result<Segment, DiskError> {
     let source = dir.join(NEXT_NAME);
-    let path = dir.join(header.file_name());
+    let path = dir.join(name);
     let error = |verb, path: &Path, error| DiskError::new(verb, path, 0, error);
-    let bytes = header.encode();
-    write_full(&*space.file, &bytes, 0).map_err(|e| error("write", &source, e))?;
+    write_full(&*space.file, bytes, 0).map_err(|e| error("write", &source, e))?;
     space.file.sync_data().map_err(|e| error("sync", &source, e))?;
     disk.rename(&source, &path).map_err(|e| error("rename", &source, e))?;
     disk.sync_dir(dir).map_err(|e| error("sync", dir, e))?;
-    let salt = Salt::new(header.identity.incarnation, header.number);
+    let salt = Salt::new(identity.incarnation, number);
     let (start, sectors) = (whole_sectors(bytes.len() as u64), whole_sectors(space.bytes));
-    Ok(Segment { file: space.file, path, number: header.number, salt, start, sectors })
+    Ok(Segment { file: space.file, path, number, salt, start, sectors })
 }
 
 fn whole_sectors(bytes: u64) -> u64 {

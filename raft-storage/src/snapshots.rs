@@ -33,7 +33,7 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use kontiki_core::{
     LogPosition, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
@@ -81,7 +81,21 @@ struct Directory {
     receiving: Mutex<u64>,
 }
 
+/// A reference to [`Snapshots`] that is valid while they or one of their sinks exist.
+#[derive(Debug, Default)]
+pub(crate) struct WeakSnapshots(Weak<Directory>);
+
+impl WeakSnapshots {
+    pub(crate) fn upgrade(&self) -> Option<Snapshots> {
+        self.0.upgrade().map(|place| Snapshots { place })
+    }
+}
+
 impl Snapshots {
+    pub(crate) fn downgrade(&self) -> WeakSnapshots {
+        WeakSnapshots(Arc::downgrade(&self.place))
+    }
+
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, first_cluster_id: u64) -> Self {
         let (busy, receiving) = (Mutex::default(), Mutex::new(0));
         let place = Directory { disk, dir: dir.to_owned(), first_cluster_id, busy, receiving };

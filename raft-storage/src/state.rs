@@ -98,6 +98,16 @@ impl State {
         Ok(())
     }
 
+    /// Applies a step of a write.
+    ///
+    /// # Panics
+    /// Panics if the step is invalid. Such a bug in the caller must not reach the disk.
+    pub(crate) fn apply_new(&mut self, step: &Step) {
+        if let Err(reason) = self.apply(step) {
+            panic!("the write does not fit the log: {reason}");
+        }
+    }
+
     /// Applies steps that have been validated before: a single step, or consecutive entries of one
     /// term at once.
     ///

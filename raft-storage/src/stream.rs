@@ -7,7 +7,7 @@ use crate::check::Crc32c;
 use crate::disk::read_full;
 use crate::error::DiskError;
 use crate::frame::{Frame, FrameError, HEADER_BYTES};
-use crate::sector::{DATA_BYTES, HEAD_BYTES, SECTOR_BYTES, SectorState, state_of};
+use crate::sector::{DATA_BYTES, HEAD_BYTES, SECTOR_BYTES, SectorState, first_record, state_of};
 use crate::segment::Segment;
 
 /// The size of one read in sectors. It starts small, because most readers need little, and doubles
@@ -26,6 +26,18 @@ pub(crate) enum Stop {
     Newer,
     /// The disk failed.
     Disk(DiskError),
+}
+
+impl Stop {
+    /// Returns the file offset and a description of the damage, or the error of the disk.
+    pub(crate) fn into_damage(self) -> Result<(u64, &'static str), DiskError> {
+        match self {
+            Self::Hole { offset } => Ok((offset, "the sector is all zeros")),
+            Self::Bad { offset, reason } => Ok((offset, reason)),
+            Self::Newer => Ok((0, "a record has an unknown kind")),
+            Self::Disk(error) => Err(error),
+        }
+    }
 }
 
 /// A reader of one segment.
@@ -66,6 +78,21 @@ impl<'a> Stream<'a> {
 
     pub(crate) fn stream_offset(&self) -> u64 {
         self.stream_offset
+    }
+
+    /// Moves to a stream offset.
+    pub(crate) fn seek(&mut self, stream_offset: u64) {
+        self.stream_offset = stream_offset;
+        if !(self.first..=self.end).contains(&self.sector()) {
+            self.chunk_sectors = CHUNK_SECTORS_MIN;
+        }
+    }
+
+    /// Returns the stream offset of the first record that begins in a valid sector of a shared log.
+    pub(crate) fn first_record(&mut self, sector: u64) -> Result<Option<u64>, DiskError> {
+        let is_valid = matches!(self.state(sector)?, SectorState::Written(_));
+        let offset = self.load(sector)?.filter(|_| is_valid).and_then(first_record);
+        Ok(offset.map(|offset| sector * DATA_BYTES as u64 + offset as u64))
     }
 
     /// Returns the sector of the next byte.
@@ -144,7 +171,8 @@ impl<'a> Stream<'a> {
         self.stream_offset += u64::from(frame.payload_bytes);
     }
 
-    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Stop> {
+    /// Reads the next bytes.
+    pub(crate) fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Stop> {
         let mut used = 0;
         self.read_data(bytes.len() as u64, |piece| {
             bytes[used..used + piece.len()].copy_from_slice(piece);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use kontiki_core::{Knowledge, LogStore, Membership, RepairTarget, Write};
+use kontiki_core::{GroupWrite, Knowledge, LogPosition, LogStore, Membership, RepairTarget, Write};
 
 use crate::batch::Batch;
 use crate::disk::{Disk, DiskLock, write_full};
@@ -17,6 +17,7 @@ use crate::reader::{WalReader, lock};
 use crate::scrub::Scrubber;
 use crate::sector::{DATA_BYTES, SECTOR_BYTES};
 use crate::segment::{Header, Segment, header_bytes, publish};
+use crate::shared::{GroupFiles, SharedLog};
 use crate::snapshots::Snapshots;
 use crate::state::{State, Step};
 use crate::{Identity, Options};
@@ -46,7 +47,8 @@ pub struct Wal {
     /// The size of the next segment in bytes.
     pub(crate) next_bytes: u64,
     pub(crate) meta: Meta,
-    /// The state of the log on disk.
+    /// The state of the log on disk. `shared` replaces it once the log has groups, and `files`
+    /// replaces `map`.
     pub(crate) state: State,
     /// The state of the log after the batch that is being written. Equal to `state` between calls.
     pub(crate) next_state: State,
@@ -57,6 +59,8 @@ pub struct Wal {
     pub(crate) batch: Batch,
     pub(crate) meter: Arc<WriteMeter>,
     pub(crate) snapshots: Snapshots,
+    pub(crate) shared: SharedLog,
+    pub(crate) files: GroupFiles,
     /// Set while writes are being encoded. If encoding panics, `next_state` is invalid, and the log
     /// refuses further writes.
     pub(crate) is_encoding: bool,
@@ -95,12 +99,51 @@ impl Wal {
 
     /// Returns a scrubber, which looks for damage while the log is in use.
     pub fn scrubber(&self) -> Scrubber {
-        Scrubber::new(Arc::clone(&self.map), self.snapshots())
+        Scrubber::new(Arc::clone(&self.map), self.groups(), self.snapshots())
     }
 
     /// Returns the directory of the log.
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// Returns true if the log has ever had another group than the root. Releases without groups
+    /// refuse its directory.
+    pub fn has_groups(&self) -> bool {
+        self.meta.has_groups
+    }
+
+    /// Returns the entries and snapshots of the other groups.
+    pub fn groups(&self) -> GroupFiles {
+        self.files.clone()
+    }
+
+    /// Writes the writes of the root and those of the other groups, in order, as one batch with one
+    /// sync. After a crash, the log contains either all or none of them. Changes of a removed
+    /// replica are ignored.
+    ///
+    /// The first write of another group converts the directory, which copies the entries of the
+    /// root. A call that leaves more than half of the log unused also copies entries, until the log
+    /// is within twice its [live bytes](GroupFiles::live_bytes) plus two segments.
+    ///
+    /// # Errors
+    /// Returns an error if the disk fails now or failed earlier, or an entry to copy is damaged.
+    ///
+    /// # Panics
+    /// Panics if a write does not fit its log, if a replica is written before it is created, or if
+    /// it is created after its removal or beside another replica of its group.
+    pub fn persist_groups(
+        &mut self,
+        root: &[Write],
+        groups: &[GroupWrite],
+    ) -> Result<(), WalError> {
+        self.check_usable()?;
+        let written = if self.meta.has_groups || !groups.is_empty() {
+            self.persist_shared(root, groups)
+        } else {
+            self.persist_alone(root)
+        };
+        self.poison_on_error(written)
     }
 
     /// Records that the whole log is synced, and closes it. Dropping a `Wal` also closes it and
@@ -111,16 +154,49 @@ impl Wal {
     /// Returns an error if the disk fails now or failed earlier. Acknowledged writes are durable in
     /// either case.
     pub fn close(mut self) -> Result<(), WalError> {
-        match self.poison.take() {
-            Some(error) => Err(error),
-            None => Ok(self.mark_synced()?),
+        if let Some(error) = self.poison.take() {
+            return Err(error);
         }
+        if self.meta.has_groups {
+            self.close_catalog()?;
+        }
+        Ok(self.mark_synced()?)
+    }
+
+    /// Returns the error of an earlier write.
+    pub(crate) fn check_usable(&self) -> Result<(), WalError> {
+        self.poison.clone().map_or(Ok(()), Err)?;
+        assert!(!self.is_encoding, "the log cannot be used after an earlier panic");
+        Ok(())
+    }
+
+    pub(crate) fn poison_on_error(
+        &mut self,
+        written: Result<(), WalError>,
+    ) -> Result<(), WalError> {
+        written.inspect_err(|error| {
+            // The state on disk is unknown now. A second sync could succeed although the kernel has
+            // dropped the dirty pages.
+            tracing::error!(%error, "the log accepts no more writes");
+            self.poison = Some(error.clone());
+        })
+    }
+
+    /// Returns the last entry of the root.
+    fn root_last(&self) -> LogPosition {
+        if self.meta.has_groups { self.shared.root_last() } else { self.state.log.last() }
+    }
+
+    /// Returns the size of a full-grown segment. It is at least that of the catalog, which is written
+    /// once for each segment.
+    pub(crate) fn full_segment_bytes(&self) -> u64 {
+        self.segment_bytes.max(self.shared.catalog_bytes.next_multiple_of(SECTOR_BYTES as u64))
     }
 
     /// Records in the meta file that the log is durable up to here.
     pub(crate) fn mark_synced(&mut self) -> Result<(), DiskError> {
-        let synced = SyncMark { batch: self.state.batch, segment: self.segment.number };
-        self.write_mark(synced)
+        let batch = if self.meta.has_groups { self.shared.last_batch() } else { self.state.batch };
+        self.write_mark(SyncMark { batch, segment: self.segment.number })
     }
 
     fn write_mark(&mut self, synced: SyncMark) -> Result<(), DiskError> {
@@ -133,19 +209,44 @@ impl Wal {
         self.meta.write(&*self.disk, &self.dir)
     }
 
-    /// Writes and syncs the encoded batch, then updates the state and the readers' map.
-    fn append(&mut self) -> Result<(), WalError> {
-        if self.end + self.batch.sectors() > self.segment.sectors {
-            self.rotate()?;
-        }
+    /// Writes a batch in format 1.
+    fn persist_alone(&mut self, writes: &[Write]) -> Result<(), WalError> {
+        self.is_encoding = true;
+        self.batch.encode(writes, &mut self.next_state);
+        self.is_encoding = false;
+        if self.batch.is_empty() { Ok(()) } else { self.append() }
+    }
+
+    /// Writes and syncs sealed sectors after the last batch.
+    pub(crate) fn write_batch(&self, bytes: &[u8]) -> Result<(), DiskError> {
         let (segment, offset) = (&*self.segment, self.end * SECTOR_BYTES as u64);
-        let bytes = self.batch.sealed(segment.salt, self.end, self.next_state.batch);
         write_full(&*segment.file, bytes, offset)
             .map_err(|error| segment.error("write", offset, error))?;
         self.meter.on_written(bytes.len());
         let began = Instant::now();
         segment.file.sync_data().map_err(|error| segment.error("sync", offset, error))?;
         self.meter.on_synced(began.elapsed());
+        Ok(())
+    }
+
+    /// Removes the repair target of the root once its log has reached it.
+    pub(crate) fn end_reached_repair(&mut self) -> Result<(), DiskError> {
+        if self.meta.repair_target.is_some_and(|target| self.root_last() >= target.last) {
+            tracing::info!(last = ?self.root_last(), "the log has reached its repair target");
+            self.meta.repair_target = None;
+            self.write_meta()?;
+        }
+        Ok(())
+    }
+
+    /// Writes and syncs the encoded batch, then updates the state and the readers' map.
+    fn append(&mut self) -> Result<(), WalError> {
+        if self.end + self.batch.sectors() > self.segment.sectors {
+            self.rotate()?;
+        }
+        let segment = &*self.segment;
+        self.batch.seal(segment.salt, self.end, self.next_state.batch);
+        self.write_batch(self.batch.bytes())?;
 
         let mut map = lock(&self.map);
         let mut is_marked = false;
@@ -169,15 +270,7 @@ impl Wal {
         if self.meta.repair.is_some() {
             return Ok(());
         }
-        if self
-            .meta
-            .repair_target
-            .is_some_and(|repair_target| self.state.log.last() >= repair_target.last)
-        {
-            tracing::info!(last = ?self.state.log.last(), "the log has reached its repair target");
-            self.meta.repair_target = None;
-            self.write_meta()?;
-        }
+        self.end_reached_repair()?;
         if is_marked { Ok(self.remove_compacted_segments()?) } else { Ok(()) }
     }
 
@@ -222,7 +315,7 @@ impl Wal {
 
     /// Requests the preallocation of the segment after one of this size.
     pub(crate) fn preallocate_next(&mut self, bytes: u64) {
-        self.next_bytes = bytes.saturating_mul(GROWTH).min(self.segment_bytes);
+        self.next_bytes = bytes.saturating_mul(GROWTH).min(self.full_segment_bytes());
         self.preallocator.report_used(self.end, self.segment.sectors);
         self.preallocator.request(self.next_bytes);
     }
@@ -235,22 +328,7 @@ impl LogStore for Wal {
     /// Writes all of `writes` as one batch, with one write and one sync. After a crash, the log
     /// contains either all or none of them.
     fn persist(&mut self, writes: &[Write]) -> Result<(), WalError> {
-        if let Some(error) = &self.poison {
-            return Err(error.clone());
-        }
-        assert!(!self.is_encoding, "the log cannot be used after an earlier panic");
-        self.is_encoding = true;
-        self.batch.encode(writes, &mut self.next_state);
-        self.is_encoding = false;
-        if self.batch.is_empty() {
-            return Ok(());
-        }
-        self.append().inspect_err(|error| {
-            // The state on disk is unknown now. A second sync could succeed although the kernel has
-            // dropped the dirty pages.
-            tracing::error!(%error, "the log accepts no more writes");
-            self.poison = Some(error.clone());
-        })
+        self.persist_groups(writes, &[])
     }
 
     /// Writes the knowledge to the meta files. Keeps an earlier repair target that is further.
@@ -261,7 +339,7 @@ impl LogStore for Wal {
         *self.meta.knowledge = knowledge.clone();
         let targets = [self.meta.repair_target, self.meta.knowledge.repair_target.take()];
         let target = targets.into_iter().flatten().max_by_key(|target| target.last);
-        self.meta.repair_target = target.filter(|target| target.last > self.state.log.last());
+        self.meta.repair_target = target.filter(|target| target.last > self.root_last());
         let written = self.write_meta().map_err(WalError::from);
         self.poison = written.clone().err();
         written
@@ -278,7 +356,7 @@ impl LogStore for Wal {
     }
 
     fn reader(&self) -> WalReader {
-        WalReader::new(Arc::clone(&self.map))
+        WalReader::new(Arc::clone(&self.map), self.groups())
     }
 }
 

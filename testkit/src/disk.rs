@@ -248,6 +248,10 @@ impl Disk for SimDisk {
         Ok(())
     }
 
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.begin(Operation::Remove)?.0.image.remove_dir(dir)
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.begin(Operation::SyncDir)?.0.image.sync_dir(dir);
         Ok(())

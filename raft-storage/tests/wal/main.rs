@@ -7,6 +7,7 @@ mod crash;
 mod damage;
 mod faults;
 mod golden;
+mod groups;
 mod model;
 mod opening;
 mod reading;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -69,6 +70,7 @@ impl Image {
             }
         }
         left.durable.clone_from(&left.live);
+        left.restore_dirs();
         for inode in left.live.values() {
             let file = self.inodes[inode].after_power_cut(seed, &mut random);
             left.inodes.insert(*inode, Arc::new(file));
@@ -115,9 +117,22 @@ impl Image {
         if !self.dirs.contains(dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let here = self.live.keys().filter(|path| path.parent() == Some(dir));
+        let from = (Bound::Excluded(dir), Bound::Unbounded);
+        let dirs = self.dirs.range::<Path, _>(from).take_while(|path| path.starts_with(dir));
+        let dirs = dirs.filter(|path| path.parent() == Some(dir));
+        let here = files_in(&self.live, dir).map(|(path, _)| path).chain(dirs);
         let names = here.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()));
         Ok(names.collect())
+    }
+
+    /// Removes an empty directory. A power cut may restore it with its files, unless their removal
+    /// was synced.
+    pub(super) fn remove_dir(&mut self, dir: &Path) -> io::Result<()> {
+        if !self.list(dir)?.is_empty() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+        self.dirs.remove(dir);
+        Ok(())
     }
 
     pub(super) fn create_dir(&mut self, dir: &Path) {
@@ -125,8 +140,11 @@ impl Image {
     }
 
     pub(super) fn sync_dir(&mut self, dir: &Path) {
-        self.durable.retain(|path, _| path.parent() != Some(dir));
-        let here = self.live.iter().filter(|(path, _)| path.parent() == Some(dir));
+        let old: Vec<_> = files_in(&self.durable, dir).map(|(path, _)| path.clone()).collect();
+        for path in old {
+            self.durable.remove(&path);
+        }
+        let here = files_in(&self.live, dir);
         self.durable.extend(here.map(|(path, inode)| (path.clone(), *inode)));
     }
 
@@ -187,6 +205,15 @@ impl Image {
         self.write(inode, bytes, 0);
         self.sync(inode);
         self.sync_dir(dir);
+    }
+
+    /// Restores the removed directories whose files have returned after a power cut.
+    fn restore_dirs(&mut self) {
+        for dir in self.live.keys().filter_map(|path| path.parent()) {
+            if !self.dirs.contains(dir) {
+                self.dirs.insert(dir.to_owned());
+            }
+        }
     }
 
     fn inode_mut(&mut self, inode: InodeId) -> &mut Inode {
@@ -258,6 +285,15 @@ impl Inode {
             _ => Mode::Except(one),
         }
     }
+}
+
+fn files_in<'a>(
+    files: &'a BTreeMap<PathBuf, InodeId>,
+    dir: &'a Path,
+) -> impl Iterator<Item = (&'a PathBuf, &'a InodeId)> {
+    let later = files.range::<Path, _>((Bound::Excluded(dir), Bound::Unbounded));
+    let inside = later.take_while(move |(path, _)| path.starts_with(dir));
+    inside.filter(move |(path, _)| path.parent() == Some(dir))
 }
 
 fn sector_of(bytes: &[u8], sector: u64) -> Sector {

@@ -100,6 +100,7 @@ impl NameSelection {
         left.dirs.clone_from(&image.dirs);
         left.live.clone_from(&self.names);
         left.durable.clone_from(&self.names);
+        left.restore_dirs();
         for (inode, states) in &self.files {
             let counts = states.iter().map(|it| it.count().expect("the outcomes are enumerable"));
             let count: u64 = counts.clone().sum();

@@ -1,0 +1,131 @@
+//! The two copies of the catalog file. They are written when a segment is added, and when the log
+//! is opened or closed. Each is replaced by a rename, so a power cut damages neither.
+//!
+//! ```text
+//!    0  preamble, magic "KONTCATA"      48  length of the segment   u64, in sectors
+//!   16  disk incarnation   u64          56  sector after the batch  u64
+//!   24  generation         u64          64  closed                  u64: 0 or 1
+//!   32  last batch         u64          72  a row for each group; see catalog.rs
+//!   40  newest segment     u64              a CRC-32C of all preceding bytes
+//! ```
+
+use std::io;
+use std::path::Path;
+
+use kontiki_core::{GroupId, LogPosition};
+
+use super::FORMAT_SHARED;
+use super::catalog::Catalog;
+use crate::check::crc;
+use crate::disk::{Access, Disk, read_full, write_full};
+use crate::error::{Damage, DiskError, OpenError};
+use crate::frame::{NUMBER_MAX, u64_at};
+use crate::preamble::{self, PREAMBLE_BYTES, Preamble};
+
+const MAGIC: [u8; 8] = *b"KONTCATA";
+const ROWS_OFFSET: usize = 72;
+
+pub(super) const NAMES: [&str; 2] = ["catalog.0", "catalog.1"];
+pub(super) const TEMPORARY_NAME: &str = "catalog.tmp";
+
+/// The position in the log at which a catalog file was written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bookmark {
+    /// The number of times the file was written. The copy with the higher number is used.
+    pub(super) generation: u64,
+    pub(super) segment: u64,
+    pub(super) sectors: u64,
+    /// The first sector of the next batch.
+    pub(super) end: u64,
+    /// Set if the log was closed here, so that no batch follows.
+    pub(super) is_closed: bool,
+}
+
+/// Writes and syncs both copies. Returns the size of one in bytes.
+pub(super) fn write(
+    disk: &dyn Disk,
+    dir: &Path,
+    incarnation: u64,
+    bookmark: Bookmark,
+    catalog: &mut Catalog,
+) -> Result<u64, DiskError> {
+    let Bookmark { generation, segment, sectors, end, is_closed } = bookmark;
+    let mut bytes = vec![0; PREAMBLE_BYTES];
+    preamble::put_format(&mut bytes, MAGIC, FORMAT_SHARED);
+    let numbers = [incarnation, generation, catalog.batch, segment, sectors, end, is_closed.into()];
+    bytes.extend(numbers.map(u64::to_le_bytes).as_flattened());
+    catalog.put_all(&mut bytes);
+    bytes.extend(crc(&bytes).to_le_bytes());
+
+    let path = &dir.join(TEMPORARY_NAME);
+    let error = |verb| move |error| DiskError::new(verb, path, 0, error);
+    for name in NAMES {
+        let file = disk.create(path).map_err(error("create"))?;
+        write_full(&*file, &bytes, 0).map_err(error("write"))?;
+        file.sync_data().map_err(error("sync"))?;
+        disk.rename(path, &dir.join(name)).map_err(error("rename"))?;
+    }
+    disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))?;
+    Ok(bytes.len() as u64)
+}
+
+/// Reads the newest valid copy, and describes the invalid ones in `faults`.
+pub(super) fn read(
+    disk: &dyn Disk,
+    dir: &Path,
+    incarnation: u64,
+    faults: &mut Vec<String>,
+) -> Result<(Bookmark, Catalog), OpenError> {
+    let mut newest: Option<(Bookmark, Catalog)> = None;
+    for name in NAMES {
+        let file = dir.join(name);
+        let bytes = match read_file(disk, &file) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                faults.push(format!("{name} is missing"));
+                continue;
+            }
+            Err(error) => return Err(DiskError::new("read", file, 0, error).into()),
+        };
+        if let Preamble::Newer(found) = preamble::read(&bytes, MAGIC)
+            && found > FORMAT_SHARED
+        {
+            return Err(OpenError::NewerFormat { file, found, known: FORMAT_SHARED });
+        }
+        match decode(&bytes, incarnation) {
+            Some(copy) => {
+                newest = newest.into_iter().chain([copy]).max_by_key(|(it, _)| it.generation);
+            }
+            None => faults.push(format!("{name} is damaged")),
+        }
+    }
+    newest.ok_or_else(|| {
+        let reason = faults.join(", ");
+        let intact = LogPosition::ZERO;
+        OpenError::VoteLost(Damage { file: dir.join(NAMES[0]), offset: 0, reason, intact })
+    })
+}
+
+fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
+    let file = disk.open(path, Access::Read)?;
+    let mut bytes = vec![0; file.len()? as usize];
+    let read = read_full(&*file, &mut bytes, 0)?;
+    bytes.truncate(read);
+    Ok(bytes)
+}
+
+fn decode(bytes: &[u8], incarnation: u64) -> Option<(Bookmark, Catalog)> {
+    let (checked, check) = bytes.split_last_chunk()?;
+    let (head, rows) = checked.split_at_checked(ROWS_OFFSET)?;
+    let numbers = [24, 32, 40, 48, 56, 64].map(|offset| u64_at(head, offset));
+    let [generation, batch, segment, sectors, end, closed] = numbers;
+    let is_valid = crc(checked) == u32::from_le_bytes(*check)
+        && preamble::read(head, MAGIC) == Preamble::Newer(FORMAT_SHARED)
+        && u64_at(head, 16) == incarnation
+        && numbers.iter().all(|number| *number <= NUMBER_MAX)
+        && (1..=sectors).contains(&end);
+    let mut catalog = Catalog::default();
+    is_valid.then(|| catalog.apply(batch, rows))??;
+    catalog.replica(GroupId::ROOT)?;
+    Some((Bookmark { generation, segment, sectors, end, is_closed: closed != 0 }, catalog))
+}

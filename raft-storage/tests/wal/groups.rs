@@ -1,0 +1,4 @@
+//! The shared log of a host with several groups.
+
+mod crash;
+mod world;
