@@ -41,6 +41,7 @@ use kontiki_core::{
 
 use claims::{Claim, Claims};
 pub use lifecycle::{CreateRefused, ReplicaChange};
+pub use note::is_pulse;
 use note::{GroupNote, Note};
 use pulses::Pulses;
 use turn::Mail;
@@ -48,6 +49,9 @@ use waking::Waking;
 
 /// The maximum number of messages that wait for a replica that is starting.
 const STARTING_MAIL_MAX: usize = 16;
+/// The maximum number of turns between two sends, so that busy groups delay neither the pulses nor
+/// the root.
+const TURNS_MAX: usize = 256;
 
 /// The limits of a host, for all of its groups together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +96,8 @@ pub struct Host {
     claims: Claims,
     waking: Waking,
     ready: VecDeque<ReplicaId>,
+    /// The number of turns since the last send.
+    turns: usize,
     /// Contains the timer of each slot, and outdated ones.
     timers: BinaryHeap<Reverse<(Instant, GroupId)>>,
     changes: Vec<ReplicaChange>,
@@ -100,10 +106,8 @@ pub struct Host {
     /// The batches that the log is writing, oldest first.
     unsynced: VecDeque<Unsynced>,
     next_batch: u64,
-    /// The size of the entries in `unsynced`.
+    /// The size of the entries in the mail, in `writes` and in `unsynced`.
     unsynced_bytes: usize,
-    /// The size of the entries that were received since the last batch.
-    received_bytes: usize,
     cached_bytes: usize,
     is_root_stalled: bool,
 }
@@ -171,6 +175,7 @@ impl Host {
             claims: Claims::default(),
             waking: Waking::default(),
             ready: VecDeque::new(),
+            turns: 0,
             timers: BinaryHeap::new(),
             changes: Vec::new(),
             sends: Vec::new(),
@@ -178,7 +183,6 @@ impl Host {
             unsynced: VecDeque::new(),
             next_batch: 1,
             unsynced_bytes: 0,
-            received_bytes: 0,
             cached_bytes: 0,
             is_root_stalled: false,
             config,
@@ -198,6 +202,11 @@ impl Host {
             .map(|slot| (ReplicaId { group, member: slot.member }, &slot.founding))
     }
 
+    /// Returns the state of the replica of a group.
+    pub fn state(&self, group: GroupId) -> Option<ReplicaState> {
+        self.slots.get(&group).map(|slot| slot.state)
+    }
+
     /// Returns all replicas, by ascending group.
     pub fn replicas(&self) -> impl Iterator<Item = (ReplicaId, ReplicaState)> + '_ {
         self.slots
@@ -208,6 +217,12 @@ impl Host {
     /// Returns the other hosts that are live.
     pub fn live_hosts(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.pulses.live()
+    }
+
+    /// Returns whether the entries that wait for the disk are within their
+    /// [limit](HostLimits::unsynced_bytes). Refuse the proposals of callers while they are not.
+    pub fn has_room(&self) -> bool {
+        self.unsynced_bytes < self.limits.unsynced_bytes
     }
 
     /// Handles a message of another host.
@@ -242,26 +257,20 @@ impl Host {
         let Some(slot) = self.slot(replica) else {
             return self.answer_absent(envelope.from.host(), replica, fingerprint);
         };
-        if slot.fingerprint != fingerprint {
+        if !slot.is_founded_as(fingerprint) {
             return; // The sender belongs to another group that was created with the same id.
         }
-        let bytes = match &envelope.message {
-            Message::Append(append) => append.entries.size_bytes(),
-            Message::Propose { entries, .. } => entries.size_bytes(),
-            Message::PreVote { .. } | Message::Vote { .. } => {
-                self.tell_if_removed(group, envelope.from);
-                0
-            }
-            _ => 0,
-        };
-        if bytes == 0 || self.unsynced_bytes + self.received_bytes < self.limits.unsynced_bytes {
-            self.received_bytes += bytes;
-            self.deliver(replica, Mail::Envelope(envelope));
+        if matches!(envelope.message, Message::PreVote { .. } | Message::Vote { .. }) {
+            self.tell_if_removed(group, envelope.from);
+        }
+        let mail = Mail::Envelope(envelope);
+        if mail.size_bytes() == 0 || self.has_room() {
+            self.deliver(replica, mail);
         }
     }
 
     fn on_group_note(&mut self, from: NodeId, group: GroupId, fingerprint: u64, note: GroupNote) {
-        if self.slots.get(&group).is_none_or(|slot| slot.fingerprint != fingerprint) {
+        if !self.slots.get(&group).is_some_and(|slot| slot.is_founded_as(fingerprint)) {
             return;
         }
         match note {
@@ -290,18 +299,23 @@ impl Host {
         }
     }
 
-    /// Returns the next replica that needs a turn.
+    /// Returns the next replica that needs a turn. After many turns, the others wait until
+    /// [`take_sends`](Self::take_sends) was called, and the [`deadline`](Self::deadline) is due.
     pub fn next_ready(&mut self) -> Option<ReplicaId> {
-        while let Some(replica) = self.ready.pop_front() {
+        while let Some(replica) = self.ready.pop_front_if(|_| self.turns < TURNS_MAX) {
             if self.slot(replica).is_some_and(|slot| slot.is_running()) {
+                self.turns += 1;
                 return Some(replica);
             }
         }
         None
     }
 
-    /// Returns when [`on_timer`](Self::on_timer) is due.
+    /// Returns when [`on_timer`](Self::on_timer) or a turn is due.
     pub fn deadline(&self) -> Instant {
+        if !self.ready.is_empty() {
+            return Instant(0);
+        }
         let timer = self.timers.peek().map(|Reverse((at, _))| *at);
         timer.into_iter().chain(self.waking.deadline()).fold(self.pulses.deadline(), Instant::min)
     }
@@ -331,6 +345,7 @@ impl Host {
     /// A host whose log is stalled falls silent, so that all of its groups choose other leaders,
     /// even those that have not tried to write.
     pub fn take_sends(&mut self, now: Instant) -> Vec<HostMessage> {
+        self.turns = 0;
         let is_overdue = |it: &Unsynced| now.since(it.since) >= self.config.disk_stall_timeout;
         if self.is_root_stalled || self.unsynced.front().is_some_and(is_overdue) {
             self.sends.retain(|message| {
@@ -342,7 +357,6 @@ impl Host {
 
     /// Returns the next batch for the log, and its number for [`on_persisted`](Self::on_persisted).
     pub fn take_batch(&mut self, now: Instant) -> Option<(u64, Vec<GroupWrite>)> {
-        self.received_bytes = 0;
         if self.writes.is_empty() {
             return None;
         }
@@ -354,7 +368,6 @@ impl Host {
                 unsynced.tickets.push((*replica, write.ticket));
             }
         }
-        self.unsynced_bytes += unsynced.bytes;
         self.unsynced.push_back(unsynced);
         self.next_batch += 1;
         Some((self.next_batch - 1, mem::take(&mut self.writes)))
@@ -384,7 +397,9 @@ impl Host {
         let Some(slot) = self.slot(replica) else { return };
         let waits = slot.state == ReplicaState::Starting && slot.mail.len() < STARTING_MAIL_MAX;
         if slot.is_running() || waits {
+            let bytes = mail.size_bytes();
             slot.mail.push(mail);
+            self.unsynced_bytes += bytes;
             self.notify(replica);
         }
     }
@@ -402,6 +417,10 @@ impl Host {
 }
 
 impl Slot {
+    fn is_founded_as(&self, fingerprint: u64) -> bool {
+        self.fingerprint == fingerprint
+    }
+
     fn is_running(&self) -> bool {
         matches!(self.state, ReplicaState::Awake | ReplicaState::Asleep)
     }

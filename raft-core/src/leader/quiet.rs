@@ -12,6 +12,12 @@ impl Leader {
         // Only the reply to a heartbeat proves that the peer has received the commit index.
         let is_informed =
             |peer: &Progress| peer.matched == last && peer.lease_start.0 > self.advanced_at.0;
+        // A live host is no proof of a follower: the whole group may have moved on.
+        let has_answered = |id| {
+            let is_recent =
+                |peer: &Progress| node.now.since(peer.lease_start.0) < node.config.election_timeout;
+            id == node.id() || is_live(id) && self.peers.get(id).is_some_and(is_recent)
+        };
         let is_open = !self.reads.is_empty()
             || self.pending_joint.is_some()
             || self.open_change.is_some()
@@ -22,7 +28,7 @@ impl Leader {
                 .peers
                 .iter()
                 .all(|(id, peer)| peer.untrack_at.is_none() && (is_informed(peer) || !is_live(id)))
-            && node.membership.has_quorum(&is_live)
+            && node.membership.has_quorum(has_answered)
             && !self.has_duties(node, is_live)
     }
 

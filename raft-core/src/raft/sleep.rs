@@ -7,7 +7,8 @@
 //! votes; Raft tolerates both. Neither changes a term, a commit index or a read round. Neither
 //! touches a lease, which expires during sleep, so that the next read takes a round of heartbeats.
 
-use super::{Raft, Role};
+use super::{EARLY_ELECTIONS_MAX, Raft, Role};
+use crate::node::Node;
 use crate::{Instant, NodeId};
 
 /// Sleep. The host in `kontiki-driver` calls these methods.
@@ -20,7 +21,7 @@ impl Raft {
             && match &self.role {
                 Role::Leader(role) => role.is_quiet(node, is_live),
                 Role::Follower(role) if role.leader.is_some() => {
-                    role.leader.is_some_and(is_live) && !role.has_reads()
+                    role.leader.is_some_and(is_live) && !role.has_reads() && node.is_informed()
                 }
                 // No election can succeed.
                 Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
@@ -32,6 +33,9 @@ impl Raft {
     /// Counts each peer as heard at the time that `heard` returns for it. Call this before timers,
     /// and before any event after sleep. Otherwise a leader steps down for lack of a quorum, and a
     /// follower campaigns.
+    ///
+    /// A follower that waits for entries, or for their commit, must hear from the leader itself. A
+    /// leader that has forgotten it then learns of it from its campaign.
     pub fn vouch(&mut self, heard: impl Fn(NodeId) -> Option<Instant>) {
         match &mut self.role {
             Role::Leader(role) => {
@@ -39,18 +43,21 @@ impl Raft {
                     progress.heard_at.0 = progress.heard_at.0.max(heard(peer).unwrap_or_default());
                 }
             }
-            Role::Follower(role) => {
+            Role::Follower(role) if self.node.is_informed() => {
                 let Some(at) = role.leader.and_then(heard) else { return };
                 role.heard_at.0 = role.heard_at.0.max(at);
                 role.election_at.0 = role.election_at.0.max(at + self.node.config.election_timeout);
             }
-            Role::PreCandidate(_) | Role::Candidate(_) => {}
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
         }
     }
 
     /// Restarts the election timeout of a node without a leader. The voter with the highest
     /// priority campaigns at once, so that the group need not transfer its leadership afterwards.
     pub fn expect_election(&mut self, now: Instant) {
+        if self.leader().is_some() {
+            return;
+        }
         let node = &mut self.node;
         node.now.0 = node.now.0.max(now);
         let priority = |id| node.membership.member(id).map(|member| member.priority);
@@ -59,12 +66,17 @@ impl Raft {
                 .membership
                 .voters()
                 .all(|id| id == node.id() || priority(id) < priority(node.id()));
-        let at =
-            if is_preferred { node.lease_granted_until().max(now) } else { node.next_election() };
+        let at = if is_preferred {
+            // A voter that has started a moment later still refuses, because of leases.
+            node.early_elections.0 = EARLY_ELECTIONS_MAX;
+            node.lease_granted_until().max(now)
+        } else {
+            node.next_election()
+        };
         match &mut self.role {
-            Role::Follower(role) if role.leader.is_none() => role.election_at.0 = at,
+            Role::Follower(role) => role.election_at.0 = at,
             Role::PreCandidate(role) => role.retry_at.0 = at,
-            Role::Follower(_) | Role::Candidate(_) | Role::Leader(_) => {}
+            Role::Candidate(_) | Role::Leader(_) => {}
         }
     }
 
@@ -76,5 +88,12 @@ impl Raft {
     /// Removes the durable entries from memory, and frees unused buffers.
     pub fn free_memory(&mut self) {
         self.node.free_memory();
+    }
+}
+
+impl Node {
+    /// Returns whether the whole log is committed, and is not known to lack entries.
+    fn is_informed(&self) -> bool {
+        self.commit == self.log.last_index() && !self.lacks_entries()
     }
 }

@@ -5,15 +5,21 @@ use kontiki_core::{Instant, NodeId, Raft};
 use super::{Driver, Work};
 
 impl<W> Driver<W> {
-    /// Returns whether timers have nothing to do, until there is an input or `is_live` changes.
-    pub(crate) fn is_quiet(&self, now: Instant, is_live: impl Fn(NodeId) -> bool) -> bool {
+    /// Returns whether the timers of Raft have nothing to do, until there is an input or `is_live`
+    /// changes.
+    pub(crate) fn is_quiet(&self, is_live: impl Fn(NodeId) -> bool) -> bool {
         self.is_idle()
             && self.confirmed.is_empty()
             && self.installs == 0
             && self.snapshot_calls.len() == 0
-            && self.snapshots.is_quiet(now)
+            && self.snapshots.is_quiet()
             && self.exchanges.as_ref().is_none_or(|it| it.is_quiet(&self.raft, &is_live))
             && self.raft.is_quiet(is_live)
+    }
+
+    /// Returns when [`Input::Timer`](super::Input::Timer) is due even during sleep.
+    pub(crate) fn quiet_deadline(&self, now: Instant) -> Option<Instant> {
+        self.snapshot_deadline(now)
     }
 
     /// Returns the core, for calls that have no effects.

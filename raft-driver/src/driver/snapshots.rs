@@ -336,15 +336,13 @@ impl Snapshots {
 
     fn file_goes_at(&self) -> Option<Instant> {
         let file = self.durable_state.file?;
-        let is_idle = self.stage == Stage::Idle && self.wanted.is_empty();
         let is_spare = self.durable_state.durable.is_some_and(|durable| file.index <= durable);
-        (is_idle && is_spare && self.sending.is_empty()).then(|| self.idle_since + FILE_IDLE)
+        (self.is_quiet() && is_spare).then(|| self.idle_since + FILE_IDLE)
     }
 
-    /// Returns whether no snapshot is being built or sent, and no timer is needed.
-    pub(crate) fn is_quiet(&self, now: Instant) -> bool {
-        let is_idle = self.stage == Stage::Idle && self.wanted.is_empty();
-        is_idle && self.sending.is_empty() && self.deadline(now).is_none()
+    /// Returns whether no snapshot is being built or sent.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.stage == Stage::Idle && self.wanted.is_empty() && self.sending.is_empty()
     }
 
     /// Returns when the next retry or removal is due.

@@ -122,9 +122,10 @@ impl Host {
     pub fn on_stopped(&mut self, replica: ReplicaId) {
         let Some(slot) = self.slot(replica) else { return };
         slot.state = ReplicaState::Stopped;
-        slot.mail = Vec::new();
+        let mail = mem::take(&mut slot.mail);
         let claim = mem::replace(&mut slot.claim, Claim::NoLeader);
         self.cached_bytes -= mem::take(&mut slot.cached_bytes);
+        self.unsynced_bytes -= mail.iter().map(Mail::size_bytes).sum::<usize>();
         self.claims.replace(replica.group, &claim, &Claim::NoLeader);
     }
 
@@ -132,7 +133,7 @@ impl Host {
     pub(super) fn answer_absent(&mut self, to: NodeId, replica: ReplicaId, fingerprint: u64) {
         let ReplicaId { group, member } = replica;
         let other = self.slots.get(&group);
-        if self.may_create(replica).is_ok() && other.is_none_or(|it| it.fingerprint == fingerprint)
+        if self.may_create(replica).is_ok() && other.is_none_or(|it| it.is_founded_as(fingerprint))
         {
             let note = GroupNote::Absent { member, other: other.map(|slot| slot.member) };
             self.send_note(to, &Note::Group { group, fingerprint, note });

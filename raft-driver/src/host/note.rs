@@ -81,6 +81,11 @@ pub(super) struct Report {
     pub(super) report: Bytes,
 }
 
+/// Returns whether a message is a pulse, which hosts exchange however many groups they have.
+pub fn is_pulse(message: &HostMessage) -> bool {
+    matches!(message, HostMessage::Note { bytes, .. } if bytes.first() == Some(&0))
+}
+
 impl Note {
     pub(super) fn encode(&self) -> Bytes {
         let config = bincode::config::standard();

@@ -5,7 +5,8 @@ use std::mem;
 use std::sync::Arc;
 
 use kontiki_core::{
-    Envelope, GroupChange, GroupWrite, HostMessage, Instant, PeerReport, ReplicaId, Term, Ticket,
+    Envelope, GroupChange, GroupWrite, HostMessage, Instant, Message, PeerReport, ReplicaId, Term,
+    Ticket,
 };
 
 use super::claims::Claim;
@@ -27,6 +28,18 @@ pub(super) enum Mail {
     ExpectElection,
 }
 
+impl Mail {
+    /// Returns the size of the entries that it carries.
+    pub(super) fn size_bytes(&self) -> usize {
+        let Self::Envelope(envelope) = self else { return 0 };
+        match &envelope.message {
+            Message::Append(append) => append.entries.size_bytes(),
+            Message::Propose { entries, .. } => entries.size_bytes(),
+            _ => 0,
+        }
+    }
+}
+
 impl Host {
     /// Passes the host's inputs to a replica. Call this before any other call of its driver in this
     /// turn.
@@ -40,7 +53,11 @@ impl Host {
         let Some(slot) = self.slot(replica) else { return };
         slot.is_ready = false;
         let mail = mem::take(&mut slot.mail);
-        driver.raft_mut().vouch(|member| self.pulses.heard_at(member));
+        // A leader that is awake hears from its followers, or else it must step down.
+        if slot.state == ReplicaState::Asleep || !matches!(slot.claim, Claim::Leads(..)) {
+            driver.raft_mut().vouch(|member| self.pulses.heard_at(member));
+        }
+        self.unsynced_bytes -= mail.iter().map(Mail::size_bytes).sum::<usize>();
         for mail in mail {
             let (leader, term) = (driver.raft().leader(), driver.raft().term());
             let input = match mail {
@@ -115,7 +132,7 @@ impl Host {
         }
 
         let is_live = |id| id == replica.member || self.pulses.is_live(id);
-        let is_quiet = work.tasks.is_empty() && driver.is_quiet(now, is_live);
+        let is_quiet = work.tasks.is_empty() && driver.is_quiet(is_live);
         slot.state = if is_quiet { ReplicaState::Asleep } else { ReplicaState::Awake };
         slot.misses_member = is_quiet && !slot.membership.members().iter().all(|it| is_live(it.id));
         self.cached_bytes -= slot.cached_bytes;
@@ -125,7 +142,7 @@ impl Host {
         slot.cached_bytes = driver.raft().cached_bytes();
         self.cached_bytes += slot.cached_bytes;
 
-        let due = if is_quiet { None } else { driver.deadline(now) };
+        let due = if is_quiet { driver.quiet_deadline(now) } else { driver.deadline(now) };
         let due = due.into_iter().chain(self.ask_if_removed(now, replica)).min();
         self.set_timer(replica, due);
     }
@@ -137,6 +154,7 @@ impl Host {
         let Some(slot) = self.slot(replica) else { return };
         let (group, fingerprint) = (replica.group, slot.fingerprint);
         let knowledge = knowledge.map(|it| GroupChange::Remember(Box::new(it)));
+        let writes = writes.inspect(|write| self.unsynced_bytes += write.entries.size_bytes());
         let changes = writes.map(GroupChange::Write).chain(knowledge);
         self.writes.extend(changes.map(|change| GroupWrite { replica, change }));
         self.sends.extend(sends.map(|envelope| HostMessage::Raft { group, fingerprint, envelope }));

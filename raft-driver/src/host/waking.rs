@@ -43,15 +43,15 @@ impl Host {
         }
     }
 
-    /// Replicas wake if they fell asleep without a member on this host, or have no leader.
+    /// Replicas wake if they fell asleep without a member on this host. Those that are awake keep
+    /// their timers, so that a host that comes and goes cannot postpone their elections.
     pub(super) fn on_host_live(&mut self, host: NodeId) {
         let mut concerned = Vec::new();
-        for (&group, slot) in &self.slots {
-            let is_leaderless = slot.claim == Claim::NoLeader;
+        for (&group, slot) in &mut self.slots {
             let has_missed = slot.state == ReplicaState::Asleep && slot.misses_member;
-            if (is_leaderless || has_missed)
-                && slot.membership.members().iter().any(|member| member.id.host() == host)
-            {
+            if has_missed && slot.membership.members().iter().any(|it| it.id.host() == host) {
+                slot.ask_at = None; // That host may know of a removal.
+                let is_leaderless = slot.claim == Claim::NoLeader;
                 concerned.push((group, is_leaderless.then_some(Mail::ExpectElection)));
             }
         }
