@@ -78,6 +78,7 @@ mod app;
 mod callers;
 mod complete;
 mod dispatch;
+pub(crate) mod hosts;
 mod machine;
 mod manual;
 mod marks;
@@ -113,6 +114,7 @@ pub use run::{Report, Violation, run, run_recorded, run_with_timeline};
 pub(crate) use shrink::remove_ranges;
 pub use shrink::shrink;
 pub use state_disk::StateMedium;
+pub(crate) use swarm::settings_of;
 pub use swarm::{Fault, Faults, plan};
 pub use workload::{CallOutcome, Request, Workload};
 

@@ -34,6 +34,8 @@
 //! Search::new(sum, |dice| dice.below(100)).seeds(1..=5).run();
 //! ```
 //!
+//! [`hosts`] does the same for many groups on shared hosts.
+//!
 //! # What is checked
 //!
 //! A *model* is one more copy of your service. It executes each committed command once, and never
@@ -47,9 +49,12 @@
 
 mod calls;
 mod diagram;
+mod faults;
 mod finding;
 mod group;
+pub mod hosts;
 mod model;
+mod outcome;
 mod release;
 mod search;
 mod service;
@@ -63,8 +68,8 @@ use kontiki_driver::sessions::Answer;
 use kontiki_driver::{App, StateMachine};
 use serde::Serialize;
 
-pub use calls::{Outcome, Refused};
 pub use group::{Call, Group};
+pub use outcome::{Outcome, Refused};
 #[cfg(feature = "proptest")]
 pub use search::strategy;
 pub use search::{Failure, Search, Summary};

@@ -13,13 +13,13 @@ use super::{Cluster, Mark, NodeEvent, Rejection, Scheduled};
 pub(super) const OPERATOR: Waiter = (u64::MAX, 0);
 
 /// The number of messages kept for duplicate delivery.
-const ARCHIVE_MAX: usize = 300;
+pub(super) const ARCHIVE_MAX: usize = 300;
 /// The number of snapshot packets kept for duplicate delivery.
 const PACKETS_MAX: usize = 40;
 /// The time a snapshot sender waits for an acknowledgement.
-const ACK_TIMEOUT: Duration = Duration::from_millis(400);
+pub(super) const ACK_TIMEOUT: Duration = Duration::from_millis(400);
 /// The interval at which a message on a held link checks whether the link was released.
-const HELD_LINK_POLL: Duration = Duration::from_millis(10);
+pub(super) const HELD_LINK_POLL: Duration = Duration::from_millis(10);
 
 impl<S: StateMachine> Cluster<S> {
     pub(super) fn dispatch(&mut self, id: NodeId, mut work: Work<Waiter>) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kontiki_core::{AdminRequest, Instant, NodeId, Raft};
 use kontiki_driver::protocol::Fingerprint;
 use kontiki_driver::trace::Sink;
-use kontiki_driver::{Applied, ReadKind, RequestResult, StateMachine};
+use kontiki_driver::{Applied, Driver, ReadKind, RequestResult, StateMachine, Work};
 
 use super::node::Waiter;
 use super::{Cluster, NodeEvent, Plan, Settings, workload};
@@ -22,6 +22,27 @@ pub(crate) enum Submission {
     Admin(AdminRequest),
     /// Takes a snapshot, and removes the log before it.
     Snapshot,
+}
+
+impl Submission {
+    pub(super) fn pass_to<W>(
+        self,
+        driver: &mut Driver<W>,
+        now: Instant,
+        reads: ReadKind,
+        waiter: W,
+        work: &mut Work<W>,
+    ) {
+        match self {
+            Self::Propose(entry) => driver.propose(now, &mut vec![(entry, waiter)], work),
+            Self::Read => driver.read(now, reads, &mut vec![waiter], work),
+            Self::Admin(request) => driver.admin(now, request, waiter, work),
+            Self::Snapshot => {
+                driver.release_log(driver.raft().last().index);
+                driver.take_snapshot(now, waiter, work);
+            }
+        }
+    }
 }
 
 /// The number of a submission, and its response or any other result.
@@ -94,15 +115,8 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     pub(super) fn on_submission(&mut self, id: NodeId, number: u64, submission: Submission) {
-        let waiter = (SCRIPT, number);
-        self.drive(id, |driver, now, work| match submission {
-            Submission::Propose(entry) => driver.propose(now, &mut vec![(entry, waiter)], work),
-            Submission::Read => driver.read(now, ReadKind::Confirmed, &mut vec![waiter], work),
-            Submission::Admin(request) => driver.admin(now, request, waiter, work),
-            Submission::Snapshot => {
-                driver.release_log(driver.raft().last().index);
-                driver.take_snapshot(now, waiter, work);
-            }
+        self.drive(id, |driver, now, work| {
+            submission.pass_to(driver, now, ReadKind::Confirmed, (SCRIPT, number), work);
         });
     }
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_core::{
-    Config, Incarnation, Index, Instant, Knowledge, LogPosition, LogReader as _, LogStore as _,
-    Membership, NodeId, Raft, Snapshot, Term, Write,
+    Config, Entry, Incarnation, Index, Instant, Knowledge, LogPosition, LogReader, LogStore as _,
+    Membership, NodeId, Raft, Saved, Snapshot, Term, Write,
 };
 use kontiki_driver::{
     Applier, Driver, DurableState, Load, Settings, SnapshotPolicy, StateMachine, Task, TaskResult,
@@ -28,7 +28,7 @@ use crate::clock::Clock;
 use crate::disk::SimDisk;
 
 /// The cluster ID of all nodes.
-const CLUSTER_ID: u64 = 0x51;
+pub(super) const CLUSTER_ID: u64 = 0x51;
 
 /// A pending call: the client and the number of its attempt.
 pub(super) type Waiter = (u64, u64);
@@ -129,7 +129,7 @@ pub(super) enum Applying<S: StateMachine> {
 /// An opened log.
 pub(super) struct Opened {
     pub(super) wal: Wal,
-    pub(super) saved: kontiki_core::Saved,
+    pub(super) saved: Saved,
     pub(super) repairs: Vec<String>,
     pub(super) is_snapshot_lost: bool,
 }
@@ -296,13 +296,13 @@ impl<S: StateMachine> Node<S> {
 }
 
 /// Reads all entries of an open log.
-pub(super) fn entries(opened: &Opened) -> Result<Vec<kontiki_core::Entry>, String> {
-    let (mut entries, log) = (Vec::new(), &opened.saved.log);
+pub(super) fn entries(reader: &impl LogReader, saved: &Saved) -> Result<Vec<Entry>, String> {
+    let (mut entries, log) = (Vec::new(), &saved.log);
     let (mut next, last) = (log.base().index.next(), log.last_index());
     while next <= last {
-        let read = opened.wal.reader().read(next, last, usize::MAX, &mut entries);
+        let read = reader.read(next, last, usize::MAX, &mut entries);
         read.map_err(|error| error.to_string())?;
-        let newest = entries.last().map(|entry: &kontiki_core::Entry| entry.index);
+        let newest = entries.last().map(|entry: &Entry| entry.index);
         match newest {
             Some(newest) if newest >= next => next = newest.next(),
             Some(_) | None => return Err(format!("the log does not return entry {next}")),
@@ -311,11 +311,11 @@ pub(super) fn entries(opened: &Opened) -> Result<Vec<kontiki_core::Entry>, Strin
     Ok(entries)
 }
 
-fn disk_failed(error: impl ToString) -> OpenFailure {
+pub(super) fn disk_failed(error: impl ToString) -> OpenFailure {
     OpenFailure::Disk(error.to_string())
 }
 
-fn open_failure(error: OpenError) -> OpenFailure {
+pub(super) fn open_failure(error: OpenError) -> OpenFailure {
     match error {
         OpenError::Disk(_) => OpenFailure::Disk(error.to_string()),
         _ => OpenFailure::Damage(error.to_string()),

@@ -1,6 +1,7 @@
 //! Executes the actions of a plan.
 
 use core::time::Duration;
+use std::path::{Path, PathBuf};
 
 use kontiki_core::{AdminRequest, ChangeSet, Membership, NodeId};
 use kontiki_driver::StateMachine;
@@ -196,19 +197,13 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// Selects a byte of the node's log or snapshots to damage. The damage shows at the next start.
-    fn damage(&mut self, id: NodeId, seed: u64) -> Option<(std::path::PathBuf, u64)> {
+    fn damage(&mut self, id: NodeId, seed: u64) -> Option<(PathBuf, u64)> {
         if !self.minority.contains(&id) {
             return None;
         }
-        let files = self.nodes[&id].disk.files();
-        let of_log =
-            |path: &std::path::Path| path.extension().is_some_and(|it| it == "wal" || it == "snap");
-        let files: Vec<_> = files.into_iter().filter(|(path, _)| of_log(path)).collect();
-        let (path, bytes) = files.get(seed as usize % files.len().max(1))?;
-        // Skip the zeros after the end of the file, because damage there has no effect.
-        let used = bytes.iter().rposition(|byte| *byte != 0)? as u64 + 1;
+        let place = used_byte(&self.nodes[&id].disk, seed)?;
         self.monitor.lock().shadow(id).is_damaged = true;
-        Some((path.clone(), (seed / 11) % used))
+        Some(place)
     }
 
     /// Replaces the disk by an empty one and restarts the node as a founder with a new log. This
@@ -271,6 +266,16 @@ impl<S: StateMachine> Cluster<S> {
         }
         stuck
     }
+}
+
+/// Selects a byte of a log or a snapshot.
+pub(super) fn used_byte(disk: &SimDisk, seed: u64) -> Option<(PathBuf, u64)> {
+    let of_log = |path: &Path| path.extension().is_some_and(|it| it == "wal" || it == "snap");
+    let files: Vec<_> = disk.files().into_iter().filter(|(path, _)| of_log(path)).collect();
+    let (path, bytes) = files.get(seed as usize % files.len().max(1))?;
+    // Skip the zeros after the end of the file, because damage there has no effect.
+    let used = bytes.iter().rposition(|byte| *byte != 0)? as u64 + 1;
+    Some((path.clone(), (seed / 11) % used))
 }
 
 const NAMES: &[&str] = &[

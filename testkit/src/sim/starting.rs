@@ -1,6 +1,6 @@
 //! Starts, stops and crashes nodes.
 
-use kontiki_core::{Incarnation, Index, Instant, NodeId};
+use kontiki_core::{Incarnation, Index, Instant, LogStore as _, NodeId};
 use kontiki_driver::trace::RecordKind;
 use kontiki_driver::{StateMachine, build_snapshot};
 
@@ -69,7 +69,7 @@ impl<S: StateMachine> Cluster<S> {
         opened: Opened,
         machine: CheckedMachine<S>,
     ) -> Result<(), String> {
-        let found = shadow::image(&opened.saved, entries(&opened)?);
+        let found = shadow::image(&opened.saved, entries(&opened.wal.reader(), &opened.saved)?);
         let is_damaged = found.repair_target().is_some();
         for repair in &opened.repairs {
             self.log_event(|| format!("{id:?} repairs its log: {repair}"));

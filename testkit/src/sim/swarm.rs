@@ -144,6 +144,11 @@ pub fn plan(seed: u64, faults: &Faults, nodes: Option<u64>) -> Plan {
     plan
 }
 
+/// Returns the settings that a seed chooses among all faults.
+pub(crate) fn settings_of(seed: u64) -> Settings {
+    settings(&mut Dice::new(seed), &Faults::all())
+}
+
 fn settings(dice: &mut Dice, faults: &Faults) -> Settings {
     let has = |fault| faults.0.contains(&fault);
     let check_quorum = dice.chance(850);

@@ -172,7 +172,7 @@ impl Packet {
 
 impl Incoming {
     /// Handles a packet.
-    pub(super) fn take(&mut self, packet: &Packet, store: &impl SnapshotStore) -> Received {
+    pub(super) fn take(&mut self, packet: &Packet, store: &dyn SnapshotStore) -> Received {
         match &packet.body {
             PacketBody::Offer(offer) => self.on_offer(offer, store),
             PacketBody::Chunk { transfer, offset, bytes } => {
@@ -182,7 +182,7 @@ impl Incoming {
         }
     }
 
-    fn on_offer(&mut self, offer: &Arc<SnapshotOffer>, store: &impl SnapshotStore) -> Received {
+    fn on_offer(&mut self, offer: &Arc<SnapshotOffer>, store: &dyn SnapshotStore) -> Received {
         let id = TransferId { term: offer.term, from: offer.from, transfer: offer.transfer };
         match &self.current {
             Some(current) if current.id.term > id.term => {

@@ -1,82 +1,26 @@
 //! The calls of a script. Commands go through the session client of their node, as in the engine.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kontiki_core::{Index, Instant, NodeId, Refusal};
+use bytes::Bytes;
+use kontiki_core::{Index, Instant, NodeId, Raft, Refusal};
+use kontiki_driver::protocol::Control;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::sessions::client::{self, Client, NoAnswer};
 use kontiki_driver::{Applied, NoSnapshot, RequestResult};
 
 use super::finding::{Finding, FindingKind};
+use super::model::SharedModel;
+use super::outcome::{Outcome, Refused};
+use super::release::Instance;
 use super::service::{Command, Kind, Reply};
-use super::world::World;
-use crate::sim::Submission;
+use super::world::Releases;
+use crate::sim::{Ended, Submission};
 
 /// The default call timeout of the engine.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(7);
-
-/// The outcome of a call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Outcome<R> {
-    /// The call has not ended yet.
-    Pending,
-    /// The call was executed, with this response.
-    Executed(R),
-    /// The call was not executed, and never will be.
-    NotExecuted(Refused),
-    /// The call may have been executed, or may be executed later.
-    Unknown,
-}
-
-/// The reason why a call was not executed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Refused {
-    /// The node has not reached a leader in time, or is paused.
-    Unavailable,
-    /// Too many calls were pending.
-    Overloaded,
-    /// The command exceeds the limit of an entry, 8 MiB.
-    TooLarge,
-    /// The node is down.
-    Stopped,
-    /// The command needs a version that the group has not activated.
-    Inactive,
-    /// This running node cannot read the command.
-    Unreadable(u64),
-    /// These members run a release below the version to activate.
-    Behind(Vec<u64>),
-    /// The request is invalid or has failed, for this reason.
-    Invalid(String),
-}
-
-impl<R> Outcome<R> {
-    /// Returns the response.
-    ///
-    /// # Panics
-    /// The outcome is not `Executed`.
-    #[track_caller]
-    pub fn response(self) -> R {
-        match self.try_map(Err::<(), R>) {
-            Err(response) => response,
-            Ok(other) => panic!("the call has no response; its outcome is {other:?}"),
-        }
-    }
-
-    pub(super) fn try_map<T, E>(
-        self,
-        map: impl FnOnce(R) -> Result<T, E>,
-    ) -> Result<Outcome<T>, E> {
-        Ok(match self {
-            Self::Executed(response) => Outcome::Executed(map(response)?),
-            Self::Pending => Outcome::Pending,
-            Self::NotExecuted(reason) => Outcome::NotExecuted(reason),
-            Self::Unknown => Outcome::Unknown,
-        })
-    }
-}
 
 #[derive(Default)]
 pub(super) struct Calls {
@@ -146,7 +90,50 @@ impl Calls {
     }
 }
 
-impl World {
+/// The nodes of one group: a whole cluster, or the replicas on some hosts.
+pub(super) trait Nodes {
+    fn now(&self) -> Instant;
+    /// Returns the number of the node's process and the time on its clock, if the process exists.
+    fn process(&self, node: NodeId) -> Option<(u64, Instant)>;
+    /// Returns the core of a node that runs and is not paused.
+    fn working(&self, node: NodeId) -> Option<&Raft>;
+    fn look<T>(&self, node: NodeId, look: impl FnOnce(&dyn Instance) -> T) -> Option<T>;
+    fn submit(&mut self, node: NodeId, number: u64, submission: Submission);
+    fn take_ended(&mut self) -> Vec<Ended<Reply>>;
+}
+
+/// The calls of one group, with everything that they need to make progress.
+pub(super) struct Callers<'a, N> {
+    pub(super) cluster: N,
+    pub(super) calls: &'a mut Calls,
+    pub(super) model: &'a SharedModel,
+    pub(super) releases: &'a RefCell<Releases>,
+}
+
+impl<N: Nodes> Callers<'_, N> {
+    /// Proposes the tick of the replicated clock, and on the leader the timers that are due.
+    pub(super) fn keep_time(&mut self, node: NodeId, leads: bool) -> Result<(), Finding> {
+        let process = self.cluster.process(node).filter(|_| self.cluster.working(node).is_some());
+        let Some((run, now)) = process.filter(|_| !self.calls.is_busy(node)) else { return Ok(()) };
+        let client = self.calls.client(node, run);
+        let (tick, clock_ms) = (client.tick(now, leads), client.clock_ms(now));
+        if let Some(tick) = tick {
+            self.begin(node, Request::InSession(tick), None)?;
+        } else if leads {
+            let overview = self.cluster.look(node, |it| it.overview()).flatten();
+            let timers_ms = overview.map(|it| it.next_timers_ms).unwrap_or_default();
+            for _ in timers_ms.iter().filter(|at_ms| **at_ms <= clock_ms) {
+                self.propose(node, Control::Fire { clock_ms }.encode())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Proposes an entry that the state machine tolerates twice.
+    pub(super) fn propose(&mut self, node: NodeId, entry: Bytes) -> Result<usize, Finding> {
+        self.begin(node, Request::InSession(client::Call::of_entry(entry)), None)
+    }
+
     pub(super) fn begin_command(
         &mut self,
         node: NodeId,
@@ -157,7 +144,7 @@ impl World {
         }
         let (label, bytes) =
             (&command.labelled[..command.label_len], command.labelled.slice(command.label_len..));
-        let request = match self.release_of(node).kind {
+        let request = match self.releases.borrow().of(node).kind {
             Kind::Plain => Request::Once(Submission::Propose(bytes)),
             Kind::App | Kind::Sessions => {
                 Request::InSession(client::Call::of_command(label, bytes))
@@ -215,7 +202,7 @@ impl World {
         }
         let releases = self.releases.borrow();
         let others = releases.all().filter(|(_, release)| release.id != command.release);
-        let mut running = others.filter(|(id, _)| self.cluster.is_up(*id));
+        let mut running = others.filter(|(id, _)| self.cluster.working(*id).is_some());
         let unable = running.find(|(_, release)| (release.read)(&command.labelled).is_err());
         unable.map(|(id, _)| Refused::Unreadable(id.get()))
     }
@@ -281,7 +268,7 @@ impl World {
         let invalid = |reason: String| Outcome::NotExecuted(Refused::Invalid(reason));
         let outcome = match result {
             RequestResult::Readable { .. } => {
-                let applied = self.cluster.look(open.node, |it| it.instance.applied());
+                let applied = self.cluster.look(open.node, |it| it.applied());
                 let Some(applied) = applied else {
                     return self.on_failure(call, NoAnswer::Stopped);
                 };
@@ -338,7 +325,7 @@ impl World {
             }
         }
         // Calls also pile up while there is no leader, and that is not overload.
-        let raft = self.cluster.raft(open.node).filter(|_| self.cluster.is_up(open.node));
+        let raft = self.cluster.working(open.node);
         let has_leader = raft.is_some_and(|raft| raft.leader().is_some());
         if matches!(outcome, Outcome::NotExecuted(Refused::Overloaded)) && !has_leader {
             outcome = Outcome::NotExecuted(Refused::Unavailable);

@@ -61,7 +61,7 @@ impl<S: Service> Group<S> {
     pub fn begin(&mut self, node: u64, command: S::Command) -> Call {
         let id = self.id(node);
         match S::encode(&command) {
-            Ok(command) => Call(self.step(|world| world.begin_command(id, command))),
+            Ok(command) => Call(self.step(|world| world.callers().begin_command(id, command))),
             Err(reason) => panic!("cannot send the command: {reason}"),
         }
     }

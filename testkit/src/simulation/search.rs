@@ -1,6 +1,7 @@
 //! The random search: each seed generates a script, and the first one that fails is shrunk.
 
 mod generate;
+mod hosts;
 mod script;
 mod shrink;
 
@@ -20,6 +21,7 @@ use super::world::panicked;
 use super::{Dice, Fault, Service, Simulation};
 use crate::panics;
 use crate::sim::Faults;
+pub use hosts::HostSearch;
 use script::Script;
 
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=40;

@@ -8,25 +8,25 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kontiki_core::{AdminRequest, Instant, NodeId};
+use kontiki_core::{AdminRequest, Instant, NodeId, Raft};
 use kontiki_driver::protocol::Control;
-use kontiki_driver::sessions::client::Call;
 
-use super::calls::{CALL_TIMEOUT, Calls, Outcome, Refused, Request};
+use super::calls::{CALL_TIMEOUT, Callers, Calls, Nodes, Request};
 use super::diagram::Diagram;
 use super::finding::{Finding, FindingKind};
 use super::model::{Hosted, SharedModel};
-use super::release::{Checks, Release};
-use super::service::Kind;
+use super::outcome::{Outcome, Refused};
+use super::release::{Checks, Instance, Release};
+use super::service::{Kind, Reply};
 use super::wall_clock::Stopwatch;
 use crate::cluster::node;
 use crate::panics;
-use crate::sim::{Action, Cluster, Submission, subject};
+use crate::sim::{Action, Cluster, Ended, Submission, subject};
 
 /// The interval at which nodes look at their clocks and timers.
-const KEEPER_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const KEEPER_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest time that a repaired group may take to converge, or a node to be elected.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// The number of replays at the end of a script. Each has an even chance to find an order of two.
 const REPLAYS: usize = 16;
 
@@ -49,6 +49,10 @@ pub(super) struct Releases {
 }
 
 impl Releases {
+    pub(super) fn new(latest: Release) -> Self {
+        Self { by_node: BTreeMap::new(), latest }
+    }
+
     pub(super) fn of(&self, id: NodeId) -> &Release {
         self.by_node.get(&id).unwrap_or(&self.latest)
     }
@@ -68,8 +72,7 @@ impl World {
     ) -> Result<Self, Finding> {
         let model = SharedModel::default();
         panics::catch(|| model.lock().add(&release, checks)).unwrap_or_else(|_| Err(panicked()))?;
-        let releases = Releases { by_node: BTreeMap::new(), latest: release };
-        let releases = Rc::new(RefCell::new(releases));
+        let releases = Rc::new(RefCell::new(Releases::new(release)));
         let (for_nodes, of_nodes) = (Rc::clone(&releases), model.clone());
         let make = move |id| {
             let Releases { by_node, latest } = &mut *for_nodes.borrow_mut();
@@ -96,6 +99,11 @@ impl World {
         let result = panics::catch(|| step(self).and_then(|done| self.settle().map(|()| done)));
         let result = result.unwrap_or_else(|_| Err(panicked()));
         result.inspect_err(|finding| self.finding = Some(finding.clone()))
+    }
+
+    pub(super) fn callers(&mut self) -> Callers<'_, &mut Cluster<Hosted>> {
+        let Self { cluster, calls, model, releases, .. } = self;
+        Callers { cluster, calls, model, releases }
     }
 
     pub(super) fn release_of(&self, id: NodeId) -> Release {
@@ -143,7 +151,7 @@ impl World {
 
     /// Makes a request that is not retried, and waits for its end.
     pub(super) fn ask(&mut self, id: NodeId, submission: Submission) -> Result<usize, Finding> {
-        let call = self.begin(id, Request::Once(submission), None)?;
+        let call = self.callers().begin(id, Request::Once(submission), None)?;
         self.finish(call)
     }
 
@@ -187,12 +195,12 @@ impl World {
         if !behind.is_empty() {
             return Ok(self.calls.add(Outcome::NotExecuted(Refused::Behind(behind))));
         }
-        let call = self.propose(id, &Control::Activate { version })?;
+        let call = self.callers().propose(id, Control::Activate { version }.encode())?;
         self.finish(call)?;
         if matches!(self.calls.outcome(call), Outcome::Executed(_)) {
             self.run_for(KEEPER_INTERVAL)?;
             for id in self.cluster.ids() {
-                self.begin(id, Request::Once(Submission::Snapshot), None)?;
+                self.callers().begin(id, Request::Once(Submission::Snapshot), None)?;
             }
         }
         Ok(call)
@@ -273,7 +281,7 @@ impl World {
         let entries =
             self.cluster.look(first, |it| it.instance.founding()).unwrap_or(Ok(Vec::new()));
         for entry in entries.map_err(|reason| Finding::new(FindingKind::Stop, reason))? {
-            let call = self.begin(first, Request::InSession(Call::of_entry(entry)), None)?;
+            let call = self.callers().propose(first, entry)?;
             self.finish(call)?;
         }
         if self.release_of(first).kind != Kind::Plain {
@@ -289,10 +297,13 @@ impl World {
     /// Handles everything that is due now, and returns the first failure.
     fn settle(&mut self) -> Result<(), Finding> {
         self.check()?;
-        self.continue_calls()?;
+        self.callers().continue_calls()?;
         if self.keeper_at.is_some_and(|at| at <= self.cluster.now()) {
             self.keeper_at = Some(self.cluster.now() + KEEPER_INTERVAL);
-            self.keep_time()?;
+            let leader = self.cluster.leader();
+            for id in self.cluster.ids() {
+                self.callers().keep_time(id, leader == Some(id))?;
+            }
         }
         self.check()
     }
@@ -310,30 +321,31 @@ impl World {
         outdated.iter().for_each(|(id, reason)| self.cluster.stop(*id, reason));
         violation.map_or(Ok(()), |text| Err(Finding::new(FindingKind::Rule, text)))
     }
+}
 
-    /// Proposes the ticks of the replicated clock, and on the leader the timers that are due.
-    fn keep_time(&mut self) -> Result<(), Finding> {
-        let leader = self.cluster.leader();
-        for id in self.cluster.ids() {
-            let process = self.cluster.process(id).filter(|_| self.cluster.is_up(id));
-            let Some((run, now)) = process.filter(|_| !self.calls.is_busy(id)) else { continue };
-            let client = self.calls.client(id, run);
-            let (tick, clock_ms) = (client.tick(now, leader == Some(id)), client.clock_ms(now));
-            if let Some(tick) = tick {
-                self.begin(id, Request::InSession(tick), None)?;
-            } else if leader == Some(id) {
-                let overview = self.cluster.look(id, |it| it.instance.overview()).flatten();
-                let timers_ms = overview.map(|it| it.next_timers_ms).unwrap_or_default();
-                for _ in timers_ms.iter().filter(|at_ms| **at_ms <= clock_ms) {
-                    self.propose(id, &Control::Fire { clock_ms })?;
-                }
-            }
-        }
-        Ok(())
+impl Nodes for &mut Cluster<Hosted> {
+    fn now(&self) -> Instant {
+        Cluster::now(self)
     }
 
-    fn propose(&mut self, id: NodeId, control: &Control) -> Result<usize, Finding> {
-        self.begin(id, Request::InSession(Call::of_entry(control.encode())), None)
+    fn process(&self, node: NodeId) -> Option<(u64, Instant)> {
+        Cluster::process(self, node)
+    }
+
+    fn working(&self, node: NodeId) -> Option<&Raft> {
+        self.raft(node).filter(|_| self.is_up(node))
+    }
+
+    fn look<T>(&self, node: NodeId, look: impl FnOnce(&dyn Instance) -> T) -> Option<T> {
+        Cluster::look(self, node, |machine| look(&*machine.instance))
+    }
+
+    fn submit(&mut self, node: NodeId, number: u64, submission: Submission) {
+        Cluster::submit(self, node, number, submission);
+    }
+
+    fn take_ended(&mut self) -> Vec<Ended<Reply>> {
+        Cluster::take_ended(self)
     }
 }
 

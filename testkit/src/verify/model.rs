@@ -7,7 +7,8 @@
 //! ```text
 //!   receive a packet            any packet that was ever sent, at any time, any number of times
 //!   time out                    any node at any time; a leader may send a heartbeat
-//!   advance a clock             without firing the node's timer
+//!   advance a clock             without firing the node's timer, as during sleep
+//!   vouch for a peer            any peer at any time, whether it is live or not
 //!   delay a write               later events arrive before the write is durable
 //!   crash and restart           any number of the oldest pending writes survives
 //!   damage a log                its end is lost, and the node knows how much is missing
@@ -30,6 +31,9 @@
 //! - **Time.** The core compares times only with timeouts. Clocks advance by a heartbeat interval
 //!   or by more than the longest timeout. The fingerprint of a state contains only whether each
 //!   instant has passed.
+//! - **Sleep.** A timer may fire at any time or never. That covers every decision to sleep or to
+//!   wake, and `expect_election`, which only moves timers. `PeerGone` leads to the same state as a
+//!   follower's timeout.
 //! - **Write and sync.** A crash may keep any number of the pending writes, so the write and the
 //!   sync need no separate actions.
 //! - **Symmetry.** States that differ only in the IDs of the nodes count as one, unless the bounds

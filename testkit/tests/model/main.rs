@@ -43,7 +43,7 @@ fn delayed_writes_are_safe_during_crashes() {
 }
 
 #[test]
-fn replacing_an_unreachable_leader_is_safe() {
+fn replacing_an_unreachable_or_sleeping_leader_is_safe() {
     let stable = Bounds { pre_vote: true, check_quorum: true, ..led() };
     assert_no_violation(Bounds { silence: true, timeouts: Some(1), ..stable });
 }

@@ -4,6 +4,8 @@ use std::panic;
 use std::process::ExitCode;
 use std::thread;
 
+use kontiki_driver::App;
+use kontiki_driver::sessions::Context;
 use kontiki_testkit::cluster::faults;
 use kontiki_testkit::cluster::partitions::{self, Break};
 use kontiki_testkit::conformance::wal::WalOnSimDisk;
@@ -11,6 +13,8 @@ use kontiki_testkit::conformance::{log_store, snapshot_store};
 use kontiki_testkit::hunt::{Found, Harness, hunt, words};
 use kontiki_testkit::mutations::{self, Mutation};
 use kontiki_testkit::sim::{self, Faults};
+use kontiki_testkit::simulation::Simulation;
+use kontiki_testkit::simulation::hosts::HostSearch;
 use kontiki_testkit::{cuts, model, rot};
 
 use super::{Arguments, NONE};
@@ -41,6 +45,8 @@ const CORE: Crates = &["raft-core/"];
 const STORAGE: Crates = &["raft-storage/"];
 /// The simulator also runs state machines of the kit, which use the session table.
 const ALL: Crates = &["raft-core/", "raft-storage/", "raft-driver/", "testkit/"];
+const HOSTS: Crates =
+    &["raft-driver/src/host", "raft-core/src/raft/sleep.rs", "raft-core/src/leader/quiet.rs"];
 
 /// The quick ones first.
 const SEARCHERS: &[Searcher] = &[
@@ -51,6 +57,7 @@ const SEARCHERS: &[Searcher] = &[
     seeds("snapshot-store", snapshot_store, STORAGE, 1),
     seeds("cuts", cuts, STORAGE, 20),
     seeds("sim", sim, ALL, 1000),
+    seeds("hosts", hosts, HOSTS, 1000),
     Searcher { name: "model", how: How::States, crates: CORE, most: u64::MAX },
 ];
 
@@ -83,6 +90,24 @@ fn cuts(seed: u64) {
 fn sim(seed: u64) {
     let plan = sim::plan(seed, &Faults::all(), None);
     sim::run(&plan).unwrap_or_else(|violation| panic!("{}", violation.reason));
+}
+
+fn hosts(seed: u64) {
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    struct Sum(u64);
+
+    impl App for Sum {
+        type Command = u64;
+        type Response = u64;
+
+        fn apply(&mut self, _: &Context, number: u64) -> u64 {
+            self.0 += number;
+            self.0
+        }
+    }
+
+    let mut search = HostSearch::new(|| Simulation::new(Sum::default), |dice| dice.below(100));
+    search.check_seed(seed).unwrap_or_else(|explanation| panic!("{explanation}"));
 }
 
 /// Runs the searches of the model checker one after the other, and counts their states together.
@@ -136,7 +161,11 @@ pub(super) fn run(mutation: &str, arguments: &Arguments) -> ExitCode {
     print!("{mutation:<31}");
     for &Searcher { name, how, crates, most } in searchers(arguments) {
         let width = name.len().max(6);
-        let runs = |edit: &Mutation| crates.iter().any(|name| edit.file.starts_with(name));
+        let is_in = |crates: Crates, file: &str| crates.iter().any(|name| file.starts_with(name));
+        // The other harnesses never run the code of hosts.
+        let runs = |edit: &Mutation| {
+            is_in(crates, edit.file) && (crates == HOSTS || !is_in(HOSTS, edit.file))
+        };
         let is_reached = mutation == NONE || edits.iter().any(runs);
         if !is_reached || (arguments.smoke && first.is_some()) {
             print!(" {:>width$}", "");

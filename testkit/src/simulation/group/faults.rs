@@ -6,86 +6,13 @@ use kontiki_core::{AdminRequest, Change, ChangeSet, NewMember, NodeId};
 
 use super::Group;
 use crate::sim::{Action, Submission, subject};
+use crate::simulation::faults::fault_steps;
 use crate::simulation::{Outcome, Service};
 
 const CATCH_UP: Duration = Duration::from_secs(1);
 
 impl<S: Service> Group<S> {
-    /// Kills the process of a node. Everything that it has written survives.
-    #[track_caller]
-    pub fn crash(&mut self, node: u64) {
-        self.act(Action::Crash(self.id(node)));
-    }
-
-    /// Cuts the power of a node. Writes that were not synced may be lost in part.
-    #[track_caller]
-    pub fn cut_power(&mut self, node: u64) {
-        self.act(Action::PowerCut(self.id(node)));
-    }
-
-    /// Starts a node from its disk, and kills it first if it runs. Does not wait until it has
-    /// caught up.
-    #[track_caller]
-    pub fn restart(&mut self, node: u64) {
-        self.act(Action::Restart(self.id(node)));
-    }
-
-    /// Stops scheduling a node. Its messages and calls wait until it is resumed.
-    #[track_caller]
-    pub fn pause(&mut self, node: u64) {
-        self.act(Action::Pause(self.id(node)));
-    }
-
-    /// Continues a paused node.
-    #[track_caller]
-    pub fn resume(&mut self, node: u64) {
-        self.act(Action::Resume(self.id(node)));
-    }
-
-    /// Cuts all links of a node.
-    #[track_caller]
-    pub fn isolate(&mut self, node: u64) {
-        self.act(Action::Isolate(self.id(node)));
-    }
-
-    /// Cuts all links between two sets of nodes.
-    #[track_caller]
-    pub fn partition(&mut self, left: &[u64], right: &[u64]) {
-        let both = left.iter().find(|node| right.contains(node));
-        assert!(both.is_none(), "a node is on both sides of {left:?} | {right:?}; leave it out");
-        let mut sides = [Vec::new(), Vec::new()];
-        for (side, nodes) in sides.iter_mut().zip([left, right]) {
-            for node in nodes {
-                side.push(self.id(*node));
-            }
-        }
-        let [left, right] = sides;
-        self.act(Action::Split(left, right));
-    }
-
-    /// Drops the messages from one node to another, but not those in the other direction.
-    #[track_caller]
-    pub fn cut(&mut self, from: u64, to: u64) {
-        self.act(Action::Cut((self.id(from), self.id(to))));
-    }
-
-    /// Repairs all links.
-    #[track_caller]
-    pub fn heal(&mut self) {
-        self.act(Action::Heal);
-    }
-
-    /// Blocks the writes to the log of a node until [`repair_disk`](Self::repair_disk).
-    #[track_caller]
-    pub fn stall_disk(&mut self, node: u64) {
-        self.act(Action::Stall(self.id(node)));
-    }
-
-    /// Gives a stalled or slow disk its normal speed.
-    #[track_caller]
-    pub fn repair_disk(&mut self, node: u64) {
-        self.act(Action::Work(self.id(node)));
-    }
+    fault_steps!();
 
     /// Kills a node, and flips a bit in its log or its snapshot. After a restart the node repairs
     /// that from its peers. A group whose majority is damaged may never elect a leader.
@@ -103,22 +30,6 @@ impl<S: Service> Group<S> {
             world.cluster.repair_all();
             Ok(())
         });
-    }
-
-    /// Performs any [`Action`] of the simulator, given as text: `"slow N2 50ms"`, `"fill N1 4096"`,
-    /// `"network lost=100 repeated=30 latency=20ms"`.
-    #[track_caller]
-    pub fn perform(&mut self, action: &str) {
-        let parsed = match action.parse() {
-            Ok(parsed) => parsed,
-            Err(reason) => {
-                panic!("cannot perform `{action}`: {reason}; see `kontiki_testkit::sim::Action`")
-            }
-        };
-        if let Some(id) = subject(&parsed).filter(|_| !matches!(parsed, Action::New(_))) {
-            self.id(id.get());
-        }
-        self.act(parsed);
     }
 
     /// Starts a new node with this number, and adds it as a voter once it has caught up. It runs

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use kontiki_core::NodeId;
 
 use super::script::{Script, Step};
-use super::{Search, Summary};
+use super::{Commands, Search, Summary};
 use crate::cluster::node;
 use crate::panics;
 use crate::sim::{Action, minority, plan};
@@ -15,10 +15,11 @@ use crate::simulation::Dice;
 use crate::simulation::finding::{Finding, FindingKind};
 use crate::simulation::model::SharedModel;
 use crate::simulation::release::Release;
+use crate::simulation::service::Command;
 use crate::simulation::world::World;
 
 /// The rounds of a run are this many, plus the last two digits of its seed.
-const ROUNDS_MIN: u64 = 5;
+pub(super) const ROUNDS_MIN: u64 = 5;
 /// The longest pause between two faults, in milliseconds.
 const PAUSE_MS_MAX: u64 = 2000;
 
@@ -123,16 +124,8 @@ impl Run<'_> {
             let is_early =
                 self.raises_version && self.is_upgraded(node) && self.dice.chance(EARLY_CHANCE);
             let release = self.release.max(is_early.into());
-            let generate = || (self.search.releases[release].commands)(&mut self.dice);
-            let command = match panics::catch(generate) {
-                Ok(Ok(command)) => command,
-                Ok(Err(reason)) => {
-                    panic!("seed {seed} generates a command that cannot be sent: {reason}")
-                }
-                Err(_) => {
-                    panic!("in seed {seed}, the generator of commands panicked{}", panics::last())
-                }
-            };
+            let command =
+                command_of(&mut self.search.releases[release].commands, &mut self.dice, seed);
             self.step(Step::Command { node, release, command, waits: waits && number == count })?;
         }
         match self.running_node().filter(|_| self.dice.chance(READ_CHANCE)) {
@@ -201,5 +194,14 @@ impl Run<'_> {
         }
         self.steps.push(step.clone());
         self.search.perform(&mut self.world, step)
+    }
+}
+
+/// Generates a command. A failure of the generator is no finding, so it panics.
+pub(super) fn command_of(commands: &mut Commands, dice: &mut Dice, seed: u64) -> Command {
+    match panics::catch(|| commands(dice)) {
+        Ok(Ok(command)) => command,
+        Ok(Err(reason)) => panic!("seed {seed} generates a command that cannot be sent: {reason}"),
+        Err(_) => panic!("in seed {seed}, the generator of commands panicked{}", panics::last()),
     }
 }

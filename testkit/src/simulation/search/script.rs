@@ -95,7 +95,7 @@ impl Search {
         world.guard(|world| {
             match step {
                 Step::Command { node, command, waits, .. } => {
-                    let call = world.begin_command(node, command)?;
+                    let call = world.callers().begin_command(node, command)?;
                     if waits {
                         world.finish(call)?;
                     }
@@ -124,19 +124,13 @@ impl Search {
         for step in &script.steps {
             let _ = writeln!(body, "    group.{};", self.call_of(step));
         }
-        let imports = [
-            ("parse(r", "    use kontiki_testkit::simulation::parse;\n"),
-            (".run_for(", "    use std::time::Duration;\n"),
-        ];
-        let imports: String =
-            imports.iter().filter(|it| body.contains(it.0)).map(|it| it.1).collect();
         let is_unnamed = self.releases.iter().any(Source::is_closure);
         let note = if is_unnamed {
             "// Move the closure that returns the simulation into a function.\n"
         } else {
             ""
         };
-        format!("{note}#[test]\nfn seed_{}() {{\n{imports}{body}}}\n", script.seed)
+        format!("{note}{}", test_of(script.seed, &body))
     }
 
     fn call_of(&self, step: &Step) -> String {
@@ -166,11 +160,20 @@ impl Search {
     }
 
     fn function(&self, release: usize) -> String {
-        match &self.releases[release] {
-            source if source.is_closure() => ["simulation", "next_release"][release].into(),
-            source => path(source.function).replacen('<', "::<", 1),
-        }
+        self.releases[release].function_or(["simulation", "next_release"][release])
     }
+}
+
+/// Returns a test with this body, and the imports that it needs.
+pub(super) fn test_of(seed: u64, body: &str) -> String {
+    let imports = [
+        (", Change::", "    use kontiki_testkit::simulation::hosts::Change;\n"),
+        ("= HostSimulation::", "    use kontiki_testkit::simulation::hosts::HostSimulation;\n"),
+        ("parse(r", "    use kontiki_testkit::simulation::parse;\n"),
+        (".run_for(", "    use std::time::Duration;\n"),
+    ];
+    let imports: String = imports.iter().filter(|it| body.contains(it.0)).map(|it| it.1).collect();
+    format!("#[test]\nfn seed_{seed}() {{\n{imports}{body}}}\n")
 }
 
 /// Returns the path of an item as the crate of the running program writes it.
@@ -187,12 +190,17 @@ fn path(name: &str) -> String {
 }
 
 impl Source {
+    /// Returns the path of the function that returns the simulation, or `name` for a closure.
+    pub(super) fn function_or(&self, name: &str) -> String {
+        if self.is_closure() { name.into() } else { path(self.function).replacen('<', "::<", 1) }
+    }
+
     fn is_closure(&self) -> bool {
         self.function.contains("{{closure}}")
     }
 }
 
-fn call_of_action(action: &Action) -> String {
+pub(super) fn call_of_action(action: &Action) -> String {
     let numbers = |ids: &[NodeId]| ids.iter().map(|id| id.get()).collect::<Vec<_>>();
     let (method, node) = match action {
         Action::Crash(node) => ("crash", node),

@@ -10,7 +10,7 @@ use crate::simulation::finding::{Cause, Finding};
 use crate::simulation::wall_clock::Stopwatch;
 
 /// The real time after which no further script is tried.
-const TIME_MAX: Duration = Duration::from_secs(30);
+pub(super) const TIME_MAX: Duration = Duration::from_secs(30);
 /// The most steps of which every pair is tried: a fault and its repair may be removable only together.
 const PAIRED_STEPS_MAX: usize = 24;
 

@@ -15,6 +15,8 @@ pub(super) enum Action {
     Heartbeat,
     /// The node's clock advances by more than all timeouts, but its timer has not fired yet.
     ClockJump,
+    /// The host vouches for this peer, whether that is true or not.
+    Vouch(NodeId),
     /// This many of the oldest pending writes become durable.
     Persisted(u8),
     /// The node crashes and restarts. The `kept` oldest pending writes survive.
@@ -59,7 +61,8 @@ pub(super) enum Cost {
 impl Action {
     pub(super) fn cost(self) -> Option<Cost> {
         match self {
-            Self::Receive(_) | Self::Heartbeat | Self::ClockJump | Self::Persisted(_) => None,
+            Self::Receive(_) | Self::Heartbeat | Self::Persisted(_) => None,
+            Self::ClockJump | Self::Vouch(_) => None,
             Self::Timeout => Some(Cost::Timeout),
             Self::Crash { .. } => Some(Cost::Crash),
             Self::Damage(_) | Self::Restore(_) => Some(Cost::Damage),

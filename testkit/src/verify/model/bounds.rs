@@ -39,6 +39,7 @@ pub struct Bounds {
     /// Packets can arrive more than once.
     pub repeats: bool,
     /// Clocks can advance without firing timers. A follower may then stop hearing its leader.
+    /// Any node may also be told that it has just heard any peer, as after sleep.
     pub silence: bool,
     /// The number of election timeouts on all nodes. `None` means no limit.
     pub timeouts: Option<u8>,

@@ -65,6 +65,17 @@ fn elections() -> Vec<Configuration> {
             Bounds { silence: true, timeouts: Some(2), opening: Opening::Led, ..stable() },
         ),
         small(
+            "sleep",
+            "a read while nodes sleep, hosts vouch for any peer, and a new leader is elected",
+            Bounds {
+                silence: true,
+                timeouts: Some(1),
+                reads: 1,
+                opening: Opening::Led,
+                ..stable()
+            },
+        ),
+        small(
             "slow-elections",
             "votes and entries with delayed writes",
             Bounds { stalls: 1, ..three() },

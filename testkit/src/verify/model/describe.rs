@@ -27,6 +27,7 @@ pub(super) fn last(space: &Space<'_>, state: &State, by: Transition) -> String {
         Action::Timeout => format!("{id:?} times out"),
         Action::Heartbeat => format!("the heartbeat timer of {id:?} fires"),
         Action::ClockJump => format!("the clock of {id:?} advances"),
+        Action::Vouch(peer) => format!("the host of {id:?} vouches for {peer:?}"),
         Action::Persisted(count) => format!("{count} writes of {id:?} become durable"),
         Action::Crash { kept, machine } => {
             let machine = match machine {

@@ -119,6 +119,8 @@ impl Local {
         }
         if bounds.silence && (leads || raft.leader().is_some()) {
             actions.push(Action::ClockJump);
+            let others = raft.membership().members().iter().filter(|it| it.id != raft.id());
+            actions.extend(others.map(|other| Action::Vouch(other.id)));
         }
         let pending = self.store.pending().len() as u8;
         actions.extend((1..=pending).map(Action::Persisted));
@@ -185,6 +187,7 @@ impl Local {
                 step.handle_event(bounds, Event::Timer);
             }
             Action::ClockJump => step.local.clock = step.local.clock + LONG,
+            Action::Vouch(peer) => step.local.raft.vouch(|id| (id == peer).then_some(self.clock)),
             Action::Persisted(count) => {
                 let ticket = self.store.pending().nth(usize::from(count) - 1);
                 step.persist(bounds, ticket.expect("the write is pending"));
