@@ -98,6 +98,32 @@
 //! The segment header is described in `segment.rs`, the meta file in `meta.rs`, and snapshots in
 //! `snapshots.rs`.
 //!
+//! # Groups
+//!
+//! A host writes all of its groups to one log with [`Wal::persist_groups`], still with one write and
+//! one sync for each batch. [`Wal::saved_groups`] returns them after a restart, and [`GroupFiles`]
+//! has their readers and snapshots. The first write of another group converts the directory to
+//! format 3, which releases without groups refuse:
+//!
+//! ```text
+//!   LOCK  meta.0  meta.1  meta.2  next.tmp  as above, and so are the snapshots of the root
+//!   catalog.0  catalog.1                    two copies of the state of every group: its vote, the
+//!                                           terms of its log, its memberships, its tombstone
+//!   0000000000000002.seg                    segment 2: entries of all groups, and changes of state
+//!   groups/0000000000000007-0000000000000001/   the snapshots of member 1 of group 7
+//! ```
+//!
+//! - After every write, the segments take at most twice the [live bytes](GroupFiles::live_bytes)
+//!   plus two segments. A segment has [`Options::segment_bytes`], or the size of the catalog or of
+//!   one batch if that is larger. `next.tmp` takes up to one more.
+//! - An idle log writes nothing. A replica without a snapshot has no file of its own.
+//! - Memory holds the encoded state of each replica, and 12 bytes for each of its entries.
+//! - Damage takes entries only from the groups that it touches, and no vote or tombstone. Opening
+//!   fails if both catalogs are lost, or if the log was not closed and the damage is at its end: in
+//!   the last batch, or larger than a page and in the block of 64 KiB or 1 MiB that is being filled.
+//!
+//! The module comment of `shared.rs` explains the design, and the files in `shared/` the layouts.
+//!
 //! # Snapshots
 //!
 //! A snapshot is published first and then marked in the log

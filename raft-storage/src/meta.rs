@@ -19,6 +19,8 @@
 //!         zeros up to a multiple of 512; the last four bytes are a CRC-32C of all preceding bytes
 //! ```
 //!
+//! The formats 1, 2 and 3 have this layout. The number tells older releases to refuse the directory.
+//!
 //! The *first cluster id* is the cluster id with which the log was created. Segments and snapshots
 //! contain it. It differs from the cluster id after
 //! [`force_new_cluster`](crate::force_new_cluster).

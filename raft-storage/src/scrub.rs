@@ -1,10 +1,11 @@
 //! Verifies old segments and the newest snapshot in small steps, so that damage is found while
 //! other members still have the data.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use kontiki_core::LogPosition;
+use kontiki_core::{LogPosition, ReplicaId};
 
 use crate::disk::read_full;
 use crate::error::{Damage, SnapshotError, WalError};
@@ -12,7 +13,7 @@ use crate::map::Map;
 use crate::reader::lock;
 use crate::sector::{SECTOR_BYTES, SectorState, state_of};
 use crate::segment::{Header, HeaderError, Segment};
-use crate::shared::{GroupFiles, segments};
+use crate::shared::{GroupFiles, SnapshotRound, segments};
 use crate::snapshots::{SnapshotFile, Snapshots};
 
 /// The size of one read in bytes.
@@ -20,7 +21,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// Repeatedly verifies all full segments and the newest snapshot. Runs concurrently with the
 /// writer. Files being read stay open, so they may be removed at any time. In a log with groups,
-/// it verifies the entries of all groups, and the snapshot of the root.
+/// it verifies the entries of all groups, and the newest snapshot of each.
 #[derive(Debug)]
 pub struct Scrubber {
     map: Arc<Mutex<Map>>,
@@ -28,6 +29,7 @@ pub struct Scrubber {
     snapshots: Snapshots,
     work: Work,
     chunk: Vec<u8>,
+    damaged: BTreeSet<ReplicaId>,
 }
 
 /// The position of a [`Scrubber`].
@@ -40,6 +42,8 @@ enum Work {
         sector: u64,
         is_past_end: bool,
     },
+    /// The snapshots of the other groups.
+    Groups(SnapshotRound),
     Snapshot {
         source: SnapshotFile,
         block: u64,
@@ -57,7 +61,14 @@ pub enum Scrubbed {
 
 impl Scrubber {
     pub(crate) fn new(map: Arc<Mutex<Map>>, files: GroupFiles, snapshots: Snapshots) -> Self {
-        Self { map, files, snapshots, work: Work::Next(0), chunk: Vec::new() }
+        Self {
+            map,
+            files,
+            snapshots,
+            work: Work::Next(0),
+            chunk: Vec::new(),
+            damaged: BTreeSet::new(),
+        }
     }
 
     /// Verifies about `budget_bytes` of data. Blocks while reading from the disk.
@@ -81,6 +92,12 @@ impl Scrubber {
                 Work::Segment { segment, sector, is_past_end } => {
                     self.segment(segment, sector, is_past_end)?
                 }
+                Work::Groups(mut round) => {
+                    let read = round.step(&mut self.chunk, &mut self.damaged);
+                    self.work =
+                        if read.is_some() { Work::Groups(round) } else { self.root_work()? };
+                    read.unwrap_or(0)
+                }
                 Work::Snapshot { source, block } => self.snapshot(source, block)?,
             };
             if left <= read {
@@ -90,7 +107,13 @@ impl Scrubber {
         }
     }
 
-    /// Returns the next full segment, then the snapshot, then `None`.
+    /// Returns the replicas whose newest snapshot was found unusable since the last call. They need
+    /// a new one. [`step`](Self::step) does not fail for them, because no other group is affected.
+    pub fn take_damaged_snapshots(&mut self) -> Vec<ReplicaId> {
+        std::mem::take(&mut self.damaged).into_iter().collect()
+    }
+
+    /// Returns the next full segment, then the snapshots, then `None`.
     fn next_work(&self, number: u64) -> Result<Option<Work>, WalError> {
         if number == u64::MAX {
             return Ok(None);
@@ -99,9 +122,14 @@ impl Scrubber {
         if let Some(segment) = unshared.or_else(|| self.files.full_segment(number)) {
             return Ok(Some(Work::Segment { segment, sector: 0, is_past_end: false }));
         }
+        Ok(Some(Work::Groups(SnapshotRound::new(&self.files)?)))
+    }
+
+    /// Returns the snapshot of the root, or the end of the round.
+    fn root_work(&self) -> Result<Work, WalError> {
         match self.snapshots.newest_complete() {
-            Ok(Some(source)) => Ok(Some(Work::Snapshot { source, block: 0 })),
-            Ok(None) | Err(SnapshotError::Missing { .. }) => Ok(None),
+            Ok(Some(source)) => Ok(Work::Snapshot { source, block: 0 }),
+            Ok(None) | Err(SnapshotError::Missing { .. }) => Ok(Work::Next(u64::MAX)),
             Err(error) => Err(error.into()),
         }
     }

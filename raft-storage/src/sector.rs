@@ -78,11 +78,13 @@ impl Sectors {
     }
 
     /// Returns the stream offset of the next byte.
+    #[inline]
     pub(crate) fn stream_offset(&self) -> u64 {
         let (sector, offset) = (self.0.len() / SECTOR_BYTES, self.0.len() % SECTOR_BYTES);
         (sector * DATA_BYTES + offset.saturating_sub(HEAD_BYTES)) as u64
     }
 
+    #[inline]
     pub(crate) fn put(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (now, later) = bytes.split_at(self.space().min(bytes.len()));
@@ -119,6 +121,7 @@ impl Sectors {
     }
 
     /// Returns the free bytes of the last sector, after starting a new one if it is full.
+    #[inline]
     fn space(&mut self) -> usize {
         if self.0.len().is_multiple_of(SECTOR_BYTES) {
             self.0.extend_from_slice(&[0; HEAD_BYTES]);

@@ -31,6 +31,7 @@ mod open;
 mod record;
 mod repair;
 mod scan;
+mod scrub;
 pub(crate) mod segments;
 mod slot;
 mod snapshots;
@@ -41,6 +42,7 @@ pub use files::{GroupFiles, GroupReader};
 pub use open::SavedGroups;
 
 pub(crate) use convert::{holds_catalog, remove_leftovers};
+pub(crate) use scrub::SnapshotRound;
 pub(crate) use snapshots::remove_snapshots;
 pub(crate) use survey::Survey;
 pub(crate) use writer::SharedLog;

@@ -76,7 +76,7 @@ pub(super) fn read(
     incarnation: u64,
     faults: &mut Vec<String>,
 ) -> Result<(Bookmark, Catalog), OpenError> {
-    let mut newest: Option<(Bookmark, Catalog)> = None;
+    let mut newest: Option<(Bookmark, Vec<u8>)> = None;
     for name in NAMES {
         let file = dir.join(name);
         let bytes = match read_file(disk, &file) {
@@ -92,15 +92,17 @@ pub(super) fn read(
         {
             return Err(OpenError::NewerFormat { file, found, known: FORMAT_SHARED });
         }
-        match decode(&bytes, incarnation) {
-            Some(copy) => {
+        match bookmark_of(&bytes, incarnation) {
+            Some(bookmark) => {
+                let copy = (bookmark, bytes);
                 newest = newest.into_iter().chain([copy]).max_by_key(|(it, _)| it.generation);
             }
             None => faults.push(format!("{name} is damaged")),
         }
     }
-    newest.ok_or_else(|| {
-        let reason = faults.join(", ");
+    let decoded = newest.and_then(|(bookmark, bytes)| Some((bookmark, catalog_of(&bytes)?)));
+    decoded.ok_or_else(|| {
+        let reason = "no copy of the catalog is valid".to_owned();
         let intact = LogPosition::ZERO;
         OpenError::VoteLost(Damage { file: dir.join(NAMES[0]), offset: 0, reason, intact })
     })
@@ -114,18 +116,24 @@ fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn decode(bytes: &[u8], incarnation: u64) -> Option<(Bookmark, Catalog)> {
+/// Returns `None` if the file is damaged.
+fn bookmark_of(bytes: &[u8], incarnation: u64) -> Option<Bookmark> {
     let (checked, check) = bytes.split_last_chunk()?;
-    let (head, rows) = checked.split_at_checked(ROWS_OFFSET)?;
+    let head = checked.get(..ROWS_OFFSET)?;
     let numbers = [24, 32, 40, 48, 56, 64].map(|offset| u64_at(head, offset));
-    let [generation, batch, segment, sectors, end, closed] = numbers;
+    let [generation, _, segment, sectors, end, closed] = numbers;
     let is_valid = crc(checked) == u32::from_le_bytes(*check)
         && preamble::read(head, MAGIC) == Preamble::Newer(FORMAT_SHARED)
         && u64_at(head, 16) == incarnation
         && numbers.iter().all(|number| *number <= NUMBER_MAX)
         && (1..=sectors).contains(&end);
+    is_valid.then_some(Bookmark { generation, segment, sectors, end, is_closed: closed != 0 })
+}
+
+/// Decodes the rows of a file that has a valid bookmark.
+fn catalog_of(bytes: &[u8]) -> Option<Catalog> {
     let mut catalog = Catalog::default();
-    is_valid.then(|| catalog.apply(batch, rows))??;
+    catalog.apply(u64_at(bytes, 32), &bytes[ROWS_OFFSET..bytes.len() - 4])?;
     catalog.replica(GroupId::ROOT)?;
-    Some((Bookmark { generation, segment, sectors, end, is_closed: closed != 0 }, catalog))
+    Some(catalog)
 }

@@ -26,7 +26,8 @@ impl Wal {
         let limit = |live_bytes| live_bytes + live_bytes / 2 + size + spared;
         // Each copied byte frees at least half a byte, so this keeps pace with the writer.
         let budget = (2 * own_bytes).max(STEP_BYTES.min(size / 4));
-        let is_sparse = |usage: &Usage| 3 * usage.live_bytes < 2 * usage.segment.bytes();
+        // A segment with a few huge entries may end in much free space, and so would its copy.
+        let is_sparse = |it: &Usage| is_half_empty(it) || 3 * it.live_bytes < 2 * it.used_bytes;
         self.copy(budget, limit, is_sparse).map(drop)
     }
 
@@ -34,9 +35,7 @@ impl Wal {
     pub(super) fn collect(&mut self) -> Result<(), WalError> {
         // Segments that this call fills are not copied again, so that it always ends.
         let newest = self.segment.number;
-        let is_sparse = |usage: &Usage| {
-            usage.segment.number <= newest && 2 * usage.live_bytes < usage.segment.bytes()
-        };
+        let is_sparse = |usage: &Usage| usage.segment.number <= newest && is_half_empty(usage);
         loop {
             let unused = self.files.index().space().take_unused();
             if !unused.is_empty() {
@@ -83,4 +82,8 @@ impl Wal {
         }
         Ok(runs.iter().any(|run| !run.entries.is_empty()))
     }
+}
+
+fn is_half_empty(usage: &Usage) -> bool {
+    2 * usage.live_bytes < usage.segment.bytes()
 }

@@ -89,7 +89,7 @@ impl GroupFiles {
 
     /// Returns the reader of the root, once its entries are in the shared log.
     pub(crate) fn root_reader(&self) -> Option<GroupReader> {
-        self.0.has_root.load(Ordering::Acquire).then(|| self.reader(self.root()))
+        self.has_root().then(|| self.reader(self.root()))
     }
 
     /// Returns the first full segment whose number is at least `number`.
@@ -101,6 +101,10 @@ impl GroupFiles {
 
     pub(super) fn root(&self) -> ReplicaId {
         ReplicaId { group: GroupId::ROOT, member: self.0.identity.node_id }
+    }
+
+    pub(super) fn has_root(&self) -> bool {
+        self.0.has_root.load(Ordering::Acquire)
     }
 
     pub(super) fn serve_root(&self) {

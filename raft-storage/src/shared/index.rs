@@ -73,6 +73,8 @@ pub(super) struct Space {
 pub(super) struct Usage {
     pub(super) segment: Arc<Segment>,
     pub(super) live_bytes: u64,
+    /// The stream offset of the last entry that was added.
+    pub(super) used_bytes: u64,
     /// For each group, indexes that include all of its live entries in this segment.
     spans: BTreeMap<GroupId, RangeInclusive<u64>>,
 }
@@ -137,6 +139,7 @@ impl EntryIndex {
         let usage = self.space.segments.get_mut(&origin).expect("a segment exists");
         let span = usage.spans.entry(group).or_insert(first.0..=last);
         *span = first.0.min(*span.start())..=last.max(*span.end());
+        usage.used_bytes = start + places.last().map_or(0, |place| place.address);
         usage.live_bytes += bytes;
         log.live_bytes += bytes;
         self.space.live_bytes += bytes;
@@ -228,7 +231,10 @@ impl Space {
         let origin = newest.map_or(0, |(origin, it)| origin + stream_bytes(&it.segment) + 1);
         self.bytes += segment.bytes();
         self.has_unused = true;
-        self.segments.insert(origin, Usage { segment, live_bytes: 0, spans: BTreeMap::new() });
+        self.segments.insert(
+            origin,
+            Usage { segment, live_bytes: 0, used_bytes: 0, spans: BTreeMap::new() },
+        );
     }
 
     /// Returns all segments but the newest with their origins, oldest first.
@@ -242,7 +248,7 @@ impl Space {
         if !std::mem::take(&mut self.has_unused) {
             return Vec::new();
         }
-        let unused = self.full().filter(|(_, usage)| usage.live_bytes == 0);
+        let unused = self.full().filter(|(_, it)| it.live_bytes == 0);
         let origins: Vec<u64> = unused.map(|(origin, _)| origin).collect();
         let taken = origins.iter().filter_map(|origin| self.segments.remove(origin));
         taken.map(|usage| usage.segment).inspect(|it| self.bytes -= it.bytes()).collect()

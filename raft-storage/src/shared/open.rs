@@ -145,7 +145,7 @@ impl Wal {
     }
 
     fn remove_unmarked_snapshots(&self) -> Result<(), DiskError> {
-        for id in snapshots::list(&*self.disk, &self.dir)?.into_iter().chain([self.files.root()]) {
+        for id in self.files.with_snapshots()?.into_iter().chain([self.files.root()]) {
             match self.shared.catalog.replica(id.group).filter(|it| it.member == id.member) {
                 Some(replica) => self.files.snapshots_of(id).keep_only(replica.state.snapshot)?,
                 None => snapshots::remove_snapshots(&*self.disk, &snapshots::dir_of(&self.dir, id)),

@@ -71,6 +71,9 @@ impl Replica {
         let snapshots = files.snapshots_of(id);
         snapshots.set_unusable_aside()?;
         let newer = snapshots.newest_from(self.state.snapshot)?;
+        if newer.is_some() {
+            files.create_dir(id)?;
+        }
         let first = self.founding.as_ref().map(|founding| founding.first_membership(id));
         let newer = newer.as_ref().map(|source| source as &dyn SnapshotSource);
         self.lose_snapshot(newer, first.unwrap_or_else(|| founders.clone()));

@@ -33,8 +33,7 @@ impl GroupSnapshots {
                 format!("member {member} of group {group} was removed from this host").into()
             );
         }
-        let dir = dir_of(&self.files.0.dir, self.replica);
-        self.files.0.disk.create_dir(&dir).map_err(|e| DiskError::new("create", dir, 0, e))?;
+        self.files.create_dir(self.replica)?;
         let snapshots = self.files.snapshots_of(self.replica);
         let mut open = self.files.open_snapshots();
         let shared = open.entry(self.replica).or_default();
@@ -66,6 +65,22 @@ impl SnapshotStore for GroupSnapshots {
 }
 
 impl GroupFiles {
+    /// Creates the directory of a replica, and makes it durable with its files. Another thread or a
+    /// killed process may have created them without a sync.
+    pub(super) fn create_dir(&self, replica: ReplicaId) -> Result<(), DiskError> {
+        let (disk, dir) = (&self.0.disk, dir_of(&self.0.dir, replica));
+        disk.create_dir(&dir).map_err(|error| DiskError::new("create", &dir, 0, error))?;
+        for dir in dir.ancestors().take_while(|it| it.starts_with(&self.0.dir)) {
+            disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the replicas that have a directory, in ascending order.
+    pub(super) fn with_snapshots(&self) -> Result<Vec<ReplicaId>, DiskError> {
+        list(&**self.0.disk, &self.0.dir)
+    }
+
     /// Returns the snapshots of a replica or of the root, without creating their directory.
     pub(super) fn snapshots_of(&self, replica: ReplicaId) -> Snapshots {
         let open = self.open_snapshots().get(&replica).and_then(|it| it.upgrade());

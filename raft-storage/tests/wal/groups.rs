@@ -1,4 +1,10 @@
 //! The shared log of a host with several groups.
 
+mod collection;
 mod crash;
+mod damage;
+mod golden;
+mod replicas;
+mod snapshots;
+mod tools;
 mod world;

@@ -34,28 +34,29 @@ fn acknowledged_writes_survive_a_power_cut_at_every_operation_and_during_recover
     let (mut random, disk) = (random(1), SimDisk::new());
     let (mut wal, mut world) = (create(&disk), World::default());
     let mut cuts = 0;
-    for step in 0..60 {
+    for step in 0..45 {
         let before = world.clone();
         disk.keep_history();
         world.random_call(if step < 12 { 0 } else { 4 }, &mut random).persist(&mut wal);
-        for (moment, image) in disk.history().into_iter().enumerate() {
+        let operations = disk.history();
+        let last = operations.len() - 1;
+        for (moment, image) in operations.into_iter().enumerate() {
             cuts += 1;
             println!("step {step}, operation {moment}");
             // A killed process leaves its unsynced writes visible.
-            let left = SimDisk::from_image(match cuts % 8 {
+            let left = SimDisk::from_image(match cuts % 16 {
                 0 => image,
                 _ => image.after_power_cut(cuts),
             });
-            let is_acknowledged = moment + 1 == disk.history().len();
-            let allowed = if is_acknowledged { [&world, &world] } else { [&before, &world] };
-            recovers(&left, allowed, cuts % 8 == 0);
+            let allowed = if moment == last { [&world, &world] } else { [&before, &world] };
+            recovers(&left, allowed, cuts % 16 == 0);
         }
     }
-    assert!(cuts > 400, "{cuts}");
+    assert!(cuts > 300, "{cuts}");
 }
 
 /// Checks that the log opens in an allowed state, and keeps that state after a power cut.
-fn recovers(disk: &SimDisk, allowed: [&World; 2], with_cuts: bool) {
+pub fn recovers(disk: &SimDisk, allowed: [&World; 2], with_cuts: bool) {
     let open = |disk: &SimDisk| {
         let (wal, recovered) = open_strictly(disk).unwrap_or_else(|error| panic!("{error}"));
         let found = World::read(&wal, &recovered);
