@@ -188,13 +188,19 @@ impl Wal {
         let Sound { found, tail, names } = found;
         let last = found.last().expect("replay fails for a log without segments");
         repairs.extend(make_tail_durable(last, &tail)?);
+        if stale {
+            // The newest copy may never have been synced, and the others may still need the segments
+            // that are removed next.
+            meta.generation += 1;
+            meta.write(disk, dir)?;
+        }
         remove_unused(&meta, dir, options, &names)?;
 
         let (segment, end) = (Arc::clone(&last.segment), last.end);
         let preallocator = preallocator(dir, options)?;
         let mut wal =
             WalParts { preallocator, meta, state, map, segment, end, lock }.wal(dir, options);
-        wal.finish_opening(stale)?;
+        wal.finish_opening()?;
         wal.snapshots.keep_only(wal.state.snapshot)?;
         let recovered = wal.report_opened(repairs, found.len());
         Ok((wal, recovered))
@@ -221,7 +227,8 @@ impl Wal {
     }
 
     /// Completes a repair and updates the meta file.
-    fn finish_opening(&mut self, mut stale: bool) -> Result<(), OpenError> {
+    fn finish_opening(&mut self) -> Result<(), OpenError> {
+        let mut stale = false;
         if let Some(repair) = self.meta.repair.clone() {
             self.persist_repair(&repair)?;
             self.meta.repair = None;

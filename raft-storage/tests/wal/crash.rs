@@ -6,7 +6,10 @@ use kontiki_storage::{OpenError, Wal};
 use kontiki_testkit::cuts;
 use kontiki_testkit::disk::SimDisk;
 
-use crate::model::{Model, create, dir, open, options, try_open};
+use crate::model::{
+    Model, at, command, create, dir, entries, mark, open, open_strictly, options, persist,
+    try_open, voters,
+};
 
 #[test]
 fn acknowledged_writes_survive_a_power_cut_at_every_operation() {
@@ -39,4 +42,26 @@ fn an_interrupted_creation_leaves_no_log_or_an_empty_one() {
         }
     }
     assert_eq!(try_open(&made).expect("a new log").1.log.last_index(), Index::ZERO);
+}
+
+/// The killed process leaves a meta file that is visible, but not durable.
+#[test]
+fn a_kill_during_compaction_and_a_power_cut_during_the_next_start_damage_nothing() {
+    let disk = SimDisk::new();
+    let mut wal = create(&disk);
+    for index in 1..=2 {
+        persist(&mut wal, &[entries([command(index, 1, &[7; 2000])])]).expect("a healthy disk");
+    }
+    disk.keep_history();
+    let write = mark(at(1, 1), at(1, 1), (Index(0), voters().into()));
+    persist(&mut wal, &[write]).expect("a healthy disk");
+    for killed in disk.history().into_iter().map(SimDisk::from_image) {
+        killed.keep_history();
+        drop(open(&killed));
+        for (image, seed) in killed.history().iter().flat_map(|it| [(it, 1), (it, 2)]) {
+            let left = SimDisk::from_image(image.after_power_cut(seed));
+            let (_, recovered) = open_strictly(&left).unwrap_or_else(|error| panic!("{error}"));
+            assert_eq!(recovered.log.last(), at(2, 1));
+        }
+    }
 }
