@@ -8,7 +8,7 @@ use kontiki_testkit::disk::SimDisk;
 use super::world::{Call, World, created, remembered, removed, replica, written};
 use crate::model::{at, command, create, dir, entries, hard, mark, voters};
 
-/// Writes every kind of record and row, in two segments and a catalog with groups.
+/// Writes every kind of record and row, and a catalog with groups.
 fn log() -> (SimDisk, World) {
     let disk = SimDisk::new();
     let (mut wal, mut world) = (create(&disk), World::default());
