@@ -3,7 +3,9 @@
 //! The store describes its nodes with the same function. This module is public only for that
 //! purpose, and is not part of the stable API.
 
-use std::sync::{Arc, OnceLock};
+mod groups;
+
+use std::sync::{Arc, OnceLock, Weak};
 
 use kontiki_core::{
     AfterLeaving, ChangeError, ChangeSet, Index, Member, MemberState, NodeId, SnapshotSource,
@@ -15,6 +17,7 @@ use tokio::time::timeout_at;
 
 use crate::error::{ChangeMembershipError, TransferLeadershipError};
 use crate::handle::{Handle, WeakHandle};
+use crate::host::Shared;
 use crate::reads::Consistency;
 use crate::status::{AppStatus, PeerStatus, Status};
 
@@ -23,11 +26,13 @@ pub(crate) struct Admin<R> {
     cluster: u64,
     /// Set when the node has started, which is after its peer port has opened.
     node: OnceLock<WeakHandle<R>>,
+    /// Empty unless the node is the root of a host.
+    host: Weak<Shared>,
 }
 
 impl<R: Send + 'static> Admin<R> {
-    pub(crate) fn new(cluster: u64) -> Self {
-        Self { cluster, node: OnceLock::new() }
+    pub(crate) fn new(cluster: u64, host: Weak<Shared>) -> Self {
+        Self { cluster, node: OnceLock::new(), host }
     }
 
     pub(crate) fn on_started(&self, node: &Handle<R>) {
@@ -42,8 +47,15 @@ impl<R: Send + 'static> Admin<R> {
 
 #[async_trait]
 impl<R: Send + 'static> Operated for Admin<R> {
-    fn inspect(&self) -> Result<NodeState, Failure> {
-        Ok(describe(self.cluster, &self.node()?.status()))
+    async fn inspect(&self) -> Result<NodeState, Failure> {
+        let node = self.node()?;
+        let mut state = describe(self.cluster, &node.status());
+        if let Some(host) = self.host.upgrade() {
+            let groups = host.groups().await;
+            let groups = groups.map_err(|error| Failure::Unavailable(error.to_string()))?;
+            state.host = Some(groups::describe(groups));
+        }
+        Ok(state)
     }
 
     async fn change_members(&self, set: ChangeSet) -> Result<Index, Failure> {
@@ -131,6 +143,7 @@ pub fn describe(cluster: u64, status: &Status) -> NodeState {
         release: env!("CARGO_PKG_VERSION").to_owned(),
         awaited_voters: status.awaited_voters.iter().flatten().map(|id| id.get()).collect(),
         app: status.app.as_ref().map(app_state),
+        host: None,
     }
 }
 

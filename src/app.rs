@@ -4,6 +4,8 @@ mod host;
 mod keeper;
 mod probe;
 mod reading;
+#[cfg(all(feature = "wal", feature = "grpc"))]
+mod relay;
 mod service;
 mod versions;
 
@@ -12,7 +14,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_driver::protocol::{Control, Prepared, Response, Standing};
+use kontiki_driver::protocol::{Control, Prepared, Response};
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{App, Rejected, Runner};
 use tokio::time::timeout;
@@ -110,7 +112,7 @@ impl<A: App> Node<A> {
         service.probe(&prepared, group.starts).await?;
         let response =
             service.session.execute_labelled(prepared.label(), &prepared.command, deadline).await?;
-        if matches!(service.facts.borrow().overview.standing, Standing::Diverged(_)) {
+        if service.has_diverged() {
             return Err(ExecuteError::Unknown); // The group may have responded differently.
         }
         let index = match prepared.response::<A>(&response).map_err(ExecuteError::Executed)? {

@@ -87,8 +87,7 @@ impl<R: Send + 'static> Link<R> {
 
     async fn build_snapshot_file(&self) -> Result<Index, SnapshotError> {
         let (answer, answered) = oneshot::channel();
-        let sent = self.requests.send(Request::SnapshotFile(answer)).await;
-        sent.map_err(|_| SnapshotError::Stopped)?;
+        self.send(Request::SnapshotFile(answer)).await;
         answered.await.unwrap_or(Err(SnapshotError::Stopped))
     }
 

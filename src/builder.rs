@@ -1,6 +1,7 @@
 //! Configures and starts a node on the write-ahead log and the gRPC transport of this project.
 
 mod disaster;
+mod host;
 mod join;
 mod lost_state;
 mod open;
@@ -18,6 +19,7 @@ use kontiki_grpc::PeerTls;
 use crate::app::{Node, OldEntries};
 use crate::error::StartError;
 use crate::handle::Handle;
+use crate::host::HostLimits;
 use crate::runtime::Config;
 
 pub use opened::Opened;
@@ -59,6 +61,7 @@ pub struct Builder {
     config: Settings,
     segment_bytes: Option<u64>,
     snapshot_bytes_per_second: Option<u64>,
+    host_limits: HostLimits,
 }
 
 /// The settings of the engine. `None` selects the default.
@@ -99,6 +102,7 @@ impl Builder {
             config: Settings::default(),
             segment_bytes: None,
             snapshot_bytes_per_second: None,
+            host_limits: HostLimits::default(),
         }
     }
 

@@ -77,6 +77,9 @@ error_from!(
     std::io::Error,
 );
 
+#[cfg(all(feature = "wal", feature = "grpc"))]
+error_from!(crate::host::HostError);
+
 /// The reason why a command has no response. Each variant says whether the command was executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

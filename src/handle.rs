@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{ChangeSet, Index, NodeId};
@@ -258,7 +258,7 @@ impl<R: Send + 'static> Handle<R> {
 
     /// Returns the state of this node: its role, its log and, on the leader, the other members.
     pub fn status(&self) -> Status {
-        self.link.status.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.link.current_status()
     }
 
     /// Returns the metrics of this node in the text format of Prometheus: its role, leader changes,

@@ -30,9 +30,10 @@ where
         }
     };
     // A node that stops keeps its last role, and may take long to close its log.
+    let mut running = link.leadership();
     tokio::select! {
         biased;
-        () = link.requests.closed() => {}
+        _ = running.wait_for(|_| false) => {}
         () = leading => {}
     }
     link.stopped().await

@@ -129,7 +129,6 @@
 #[doc(hidden)]
 pub mod admin;
 mod app;
-mod apply;
 mod backup;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 mod builder;
@@ -140,21 +139,25 @@ mod engine;
 mod error;
 mod former_names;
 mod handle;
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub mod host;
 mod leading;
 mod link;
 pub mod machine;
+mod mailbox;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 mod meters;
 #[doc(hidden)]
 pub mod metrics;
 mod persist;
+mod pool;
 mod reads;
 mod replace;
+mod replica;
 mod runtime;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 mod scrub;
 pub mod sessions;
-mod snapshot_builder;
 pub mod status;
 mod transfers;
 pub mod transport;
@@ -169,7 +172,9 @@ pub use error::{
 };
 #[doc(hidden)]
 pub use former_names::*;
-pub use kontiki_core::{Index, NodeId, Term};
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub use host::Host;
+pub use kontiki_core::{GroupId, Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::{App, Rejected, TimerId, Timers, codec, trace};
 pub use reads::Consistency;

@@ -2,13 +2,13 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{ChangeSet, Index, NodeId, SnapshotStore};
 use kontiki_driver::{Applied, ReadKind};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
@@ -16,8 +16,11 @@ use crate::error::{
     ChangeMembershipError, ProposeError, ReadError, Refused, SnapshotError, StopReason,
     TransferLeadershipError,
 };
+use crate::mailbox::{Mailbox, lock};
 use crate::metrics::Sources;
+use crate::pool::Blocking;
 use crate::reads::{Consistency, ReadPermit};
+use crate::sessions::Session;
 use crate::status::{FencingToken, Leadership, LeadershipWatch, Members, Status};
 use crate::transport::Questions;
 
@@ -25,7 +28,10 @@ use crate::transport::Questions;
 pub(crate) struct Link<R>(Arc<Shared<R>>);
 
 pub(crate) struct Shared<R> {
-    pub(crate) requests: mpsc::Sender<Request<R>>,
+    pub(crate) requests: Arc<Mailbox<Request<R>>>,
+    /// A permit for each request that may still wait for the engine, which returns it.
+    pub(crate) room: Arc<Semaphore>,
+    pub(crate) blocking: Blocking,
     /// A permit for each byte of commands that may still become pending.
     pub(crate) budget: Arc<Semaphore>,
     pub(crate) entry_bytes_max: usize,
@@ -41,6 +47,8 @@ pub(crate) struct Shared<R> {
     pub(crate) questions: Questions,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) metrics: Sources,
+    /// The session of the host's root, unless this replica is the root.
+    pub(crate) root: Option<Session>,
 }
 
 /// A request to the driver.
@@ -157,6 +165,8 @@ impl<R: Send + 'static> Link<R> {
         &self,
         set: ChangeSet,
     ) -> Result<Index, ChangeMembershipError> {
+        #[cfg(all(feature = "wal", feature = "grpc"))]
+        let set = crate::host::check_placement(self, set).await?;
         let answer = self.ask(|answer| Request::Change(set, answer), self.deadline()).await;
         answer.unwrap_or_else(|reason| match reason {
             NoAnswer::NotSent => Err(ChangeMembershipError::Busy),
@@ -184,8 +194,12 @@ impl<R: Send + 'static> Link<R> {
 
     /// Lets the next snapshot remove the entries up to `index`, although they are recent.
     pub(crate) async fn release_log(&self, index: Index) {
-        // Ignore the error: a node that has stopped takes no more snapshots.
-        let _ = self.requests.send(Request::ReleaseLog(index)).await;
+        self.send(Request::ReleaseLog(index)).await;
+    }
+
+    /// Waits for room, and sends a request. Returns false if the node has stopped.
+    pub(crate) async fn send(&self, request: Request<R>) -> bool {
+        send(&self.requests, &self.room, request).await
     }
 
     /// Returns when a call that begins now ends at the latest.
@@ -198,12 +212,11 @@ impl<R: Send + 'static> Link<R> {
         request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
         deadline: Instant,
     ) -> Result<T, NoAnswer> {
-        ask(&self.requests, request, deadline).await
+        ask(&self.requests, &self.room, request, deadline).await
     }
 
     pub(crate) async fn request_shutdown(&self) {
-        // Ignore the error: a node that has stopped takes no more requests.
-        let _ = self.requests.send(Request::Shutdown).await;
+        self.send(Request::Shutdown).await;
     }
 
     pub(crate) fn stopped(&self) -> impl Future<Output = StopReason> + Send + use<R> {
@@ -213,6 +226,20 @@ impl<R: Send + 'static> Link<R> {
             // The sender is dropped without a reason when the runtime shuts down.
             reason.ok().and_then(|reason| reason.clone()).unwrap_or(StopReason::Shutdown)
         }
+    }
+
+    pub(crate) fn current_status(&self) -> Status {
+        lock(&self.status).clone()
+    }
+
+    /// Returns the members after all changes that were committed before this call.
+    pub(crate) async fn newest_members(&self) -> Result<Members, ChangeMembershipError> {
+        self.read(Consistency::Linearizable).await.map_err(|error| match error {
+            ReadError::Stopped => ChangeMembershipError::Stopped,
+            ReadError::Overloaded => ChangeMembershipError::Busy,
+            _ => ChangeMembershipError::NotLeader { leader: None },
+        })?;
+        Ok(self.members.borrow().clone())
     }
 
     pub(crate) fn leadership(&self) -> LeadershipWatch {
@@ -234,16 +261,27 @@ fn deadline(call_timeout: Duration) -> Instant {
 /// Sends a request to the driver, and waits for its answer. The driver answers every request; the
 /// deadline is for a node that is overloaded, or whose disk or state machine hangs.
 async fn ask<R, T>(
-    requests: &mpsc::Sender<Request<R>>,
+    requests: &Mailbox<Request<R>>,
+    room: &Semaphore,
     request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
     deadline: Instant,
 ) -> Result<T, NoAnswer> {
-    let slot = timeout_at(deadline, requests.reserve()).await.map_err(|_| NoAnswer::NotSent)?;
-    let slot = slot.map_err(|_| NoAnswer::Stopped)?;
     let (answer, answered) = oneshot::channel();
-    slot.send(request(answer));
+    let sent = timeout_at(deadline, send(requests, room, request(answer))).await;
+    if !sent.map_err(|_| NoAnswer::NotSent)? {
+        return Err(NoAnswer::Stopped);
+    }
     let answered = timeout_at(deadline, answered).await.map_err(|_| NoAnswer::TimedOut)?;
     answered.map_err(|_| NoAnswer::Dropped)
+}
+
+async fn send<R>(requests: &Mailbox<Request<R>>, room: &Semaphore, request: Request<R>) -> bool {
+    let Ok(permit) = room.acquire().await else { return false };
+    let is_sent = requests.send(request);
+    if is_sent {
+        permit.forget();
+    }
+    is_sent
 }
 
 impl<R> Deref for Link<R> {
@@ -261,7 +299,7 @@ impl<R> Clone for Link<R> {
 
 impl<R> fmt::Debug for Link<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner).fmt(f)
+        lock(&self.status).fmt(f)
     }
 }
 
@@ -271,14 +309,16 @@ mod tests {
 
     #[tokio::test]
     async fn distinguishes_requests_that_were_not_sent() {
-        let (requests, mut requested) = mpsc::channel::<Request<()>>(1);
+        let (requests, room) =
+            (Mailbox::<Request<()>>::new(&Arc::default(), None), Semaphore::new(1));
         let read = |answer| Request::Read(ReadKind::Confirmed, answer);
         let now = Instant::now();
-        assert_eq!(ask(&requests, read, now).await.err(), Some(NoAnswer::TimedOut));
-        assert_eq!(ask(&requests, read, now).await.err(), Some(NoAnswer::NotSent));
-        assert!(requested.try_recv().is_ok() && requested.try_recv().is_err(), "one was sent");
-        drop(requested);
-        assert_eq!(ask(&requests, read, now).await.err(), Some(NoAnswer::Stopped));
+        assert_eq!(ask(&requests, &room, read, now).await.err(), Some(NoAnswer::TimedOut));
+        assert_eq!(ask(&requests, &room, read, now).await.err(), Some(NoAnswer::NotSent));
+        assert_eq!(requests.close().len(), 1, "one was sent");
+        room.add_permits(1);
+        assert_eq!(ask(&requests, &room, read, now).await.err(), Some(NoAnswer::Stopped));
+        assert_eq!(room.available_permits(), 1);
     }
 
     #[test]

@@ -5,10 +5,9 @@
 
 use kontiki_core::{Change, ChangeError, ChangeSet, MemberState, Membership, NewMember, NodeId};
 
-use crate::error::{ChangeMembershipError, ReadError};
+use crate::error::ChangeMembershipError;
 use crate::handle::Handle;
 use crate::link::Link;
-use crate::reads::Consistency;
 
 /// The difference between the id of a member and that of its replacement.
 pub(crate) const ID_STEP: u64 = 1 << 32;
@@ -35,13 +34,7 @@ impl<R: Send + 'static> Handle<R> {
 
 impl<R: Send + 'static> Link<R> {
     pub(crate) async fn replace_member(&self, id: NodeId) -> Result<NodeId, ChangeMembershipError> {
-        // This node may not know the newest members otherwise.
-        self.read(Consistency::Linearizable).await.map_err(|error| match error {
-            ReadError::Stopped => ChangeMembershipError::Stopped,
-            ReadError::Overloaded => ChangeMembershipError::Busy,
-            _ => ChangeMembershipError::NotLeader { leader: None },
-        })?;
-        let group = self.members.borrow().membership.clone();
+        let group = self.newest_members().await?.membership;
         let (new, changes) = replacement(&group, id).map_err(ChangeMembershipError::Refused)?;
         if !changes.is_empty() {
             self.change_membership(ChangeSet { changes, ..ChangeSet::default() }).await?;

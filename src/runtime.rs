@@ -1,28 +1,20 @@
 //! Starts the threads of a node and the task that runs its driver.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kontiki_core::{Envelope, Incarnation, Instant, LogStore, Raft, Saved, SnapshotStore};
+use kontiki_core::{Envelope, Incarnation, LogStore, Saved, SnapshotStore};
+use kontiki_driver::StateMachine;
 use kontiki_driver::trace::{Recorder, Run, Sink};
-use kontiki_driver::{Applier, Driver, DurableState, Settings, SnapshotPolicy, StateMachine};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
-use crate::apply;
 use crate::clock::Clock;
-use crate::completion::Completion;
-use crate::engine::{Engine, Views};
+use crate::engine::{Engine, Groups};
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
-use crate::link::{Link, Shared};
-use crate::metrics::{CommitTimer, Sources};
-use crate::persist;
-use crate::status::{Leadership, LeadershipWatch, Members, Status};
-use crate::transfers::Transfers;
-use crate::transport::{Notice, Peers, Questions, ReportReceiver};
-
-/// The maximum number of requests in the driver's queue. Further callers wait.
-const REQUESTS_MAX: usize = 4096;
+use crate::persist::{self, Persist};
+use crate::replica::{Facilities, Replica, Seed};
+use crate::transport::{Notice, Peers};
 
 /// The settings of a node: those of the core, and those of the engine.
 #[derive(Clone, Debug)]
@@ -124,105 +116,46 @@ where
     T: Peers,
     S: StateMachine,
 {
-    start_with(config, saved, parts, async {})
+    let persist: Persist<L> = |store, writes, _| store.persist(writes);
+    start_with(config, saved, parts, persist, |_| Ok(None), async {})
 }
 
-/// Starts a node. It counts as stopped only after `close` has completed.
-pub(crate) fn start_with<L, T, S>(
+/// Starts an engine. `groups` gets the facilities of the root. The node counts as stopped only after
+/// `close` has completed.
+pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
     config: Config,
     saved: Saved,
     parts: Parts<L, T, S>,
+    persist: Persist<L>,
+    groups: impl FnOnce(&Facilities) -> Result<Option<Box<dyn Groups>>, StartError>,
     close: impl Future<Output = ()> + Send + 'static,
-) -> Result<Handle<S::Response>, StartError>
-where
-    L: LogStore,
-    T: Peers,
-    S: StateMachine,
-{
+) -> Result<Handle<S::Response>, StartError> {
     let clock = Clock::start();
     config.validate()?;
-    let Parts { store, snapshots, transport, inbox, mut machine } = parts;
-    kontiki_driver::preview(&mut machine, &store.reader(), &saved);
-    let (applied, base) = (saved.applied, saved.log.base().index);
-    let durable_state = DurableState::at_start(&saved, machine.durable(), &*snapshots);
-    let durable_state =
-        durable_state.map_err(|reason| StartError::Snapshot { applied, base, reason })?;
-    let policy = SnapshotPolicy { entries: config.snapshot_entries, bytes: config.snapshot_bytes };
-    let (timeout, heartbeat) = (config.raft.election_timeout, config.raft.heartbeat_interval);
-    let (entry_bytes_max, most) = (config.raft.entry_bytes_max, config.proposing_bytes_max);
-    let disk = config.raft.incarnation.map(Incarnation::get);
-    let recorder = config.trace.map(|sink| Recorder::new(run(clock, disk), sink));
-    let raft = Raft::restore(config.raft, saved, rand::random(), Instant(0))?;
-    let raft = raft.with_knowledge(store.knowledge());
-    if let Some(contradiction) = raft.contradiction() {
-        return Err(StartError::Contradiction(contradiction));
-    }
-    if let Some(voters) = raft.awaited_voters() {
+    let Parts { store, snapshots, transport, inbox, machine } = parts;
+    let (raft, knowledge, reader) = (config.raft.clone(), store.knowledge(), store.reader());
+    let (id, disk) = (raft.id, raft.incarnation.map(Incarnation::get));
+    let recorder = config.trace.clone().map(|sink| Recorder::new(run(clock, disk), sink));
+    let (facilities, mut threads) =
+        Facilities::start(config, clock, Arc::default(), (1, usize::MAX))?;
+    let seed = Seed { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
+    let (mut root, link, stopped) = Replica::new(&facilities, seed)?;
+    if let Some(voters) = root.driver.raft().awaited_voters() {
         tracing::warn!(voters = ?voters.collect::<Vec<_>>(), "this node was restored from a copy; it \
             takes no part until these voters have reported");
     }
-
-    let (reports, completions) = mpsc::unbounded_channel();
-    let (requests, requested) = mpsc::channel(REQUESTS_MAX);
-    let (running, handles) = oneshot::channel();
-    let (leadership, leadership_seen) = watch::channel(Leadership::of(&raft));
-    let (members, members_seen) = watch::channel(Members::of(&raft));
-    let (applied, applied_seen) = watch::channel(raft.applied_index());
-    let (stopped, stopped_seen) = watch::channel(None);
-    let status = Arc::new(Mutex::new(Status::of(&raft, &Transfers::default())));
-    let reader = store.reader();
-    let applier = Arc::new(Applier::new(machine, reader.clone(), Arc::clone(&snapshots)));
-    let applying = apply::start(Arc::clone(&applier), reports.clone());
-    let (tasks, apply_thread) = applying.map_err(StartError::Thread)?;
-    let storage = persist::start(store, reports.clone());
+    let groups = groups(&facilities)?;
+    let storage = persist::start(store, persist, Arc::clone(root.completions()), clock);
     let (writes, storage_thread) = storage.map_err(StartError::Thread)?;
-    transport.on_membership_changed(raft.membership());
-    let views = Views { leadership, members, applied, status: Arc::clone(&status) };
-    let settings = Settings { election_timeout: timeout, policy, durable_state };
-    let id = raft.id();
-    let leader = LeadershipWatch(leadership_seen.clone());
-    let queue = reports.clone();
-    // Ignore the error: the driver has stopped.
-    let receiver =
-        ReportReceiver::new(move |report| drop(queue.send(Completion::Question(report))));
-    let questions = Questions::start(id, &transport, leader, config.call_timeout, receiver);
-    // Keep the last election timeout for the leader's answer.
-    let retry_timeout = config.call_timeout.saturating_sub(timeout);
-    let driver = Driver::new(raft, settings).with_retry_timeout(retry_timeout);
-    let mut driver = driver.with_reports(heartbeat);
+    threads.push(storage_thread);
     if let Some(mut recorder) = recorder.clone() {
-        recorder.start(clock.now(), driver.raft());
-        driver.observe(Box::new(recorder));
+        recorder.start(clock.now(), root.driver.raft());
+        root.driver.observe(Box::new(recorder));
     }
-    let commits = CommitTimer::new(driver.raft().last().index);
-    let metrics = Sources::new(&commits);
-    let engine = Engine {
-        driver,
-        work: Default::default(),
-        clock,
-        shutdown_grace: timeout,
-        send_grace: heartbeat,
-        report_timeout: timeout,
-        requested,
-        handles,
-        inbox,
-        completions,
-        reports,
-        transport,
-        reader,
-        writes,
-        applier,
-        tasks,
-        queued: 0,
-        snapshots: Arc::clone(&snapshots),
-        transfers: Transfers::default(),
-        builder: Default::default(),
-        shutting_down: None,
-        views,
-        commits,
-    };
+    let (running, handles) = oneshot::channel();
+    let engine = Engine { root, groups, handles, inbox, writes };
     tokio::spawn(async move {
-        let reason = engine.run([storage_thread, apply_thread]).await;
+        let reason = engine.run(threads).await;
         if let Some(recorder) = recorder {
             recorder.stop(clock.now(), id);
         }
@@ -233,21 +166,6 @@ where
         }
         // Ignore the error: no handle is left.
         let _ = stopped.send(Some(reason));
-    });
-    let link = Link::new(Shared {
-        requests,
-        budget: Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS))),
-        entry_bytes_max,
-        call_timeout: config.call_timeout,
-        leadership: leadership_seen,
-        members: members_seen,
-        applied: applied_seen,
-        stopped: stopped_seen,
-        clock,
-        status,
-        questions,
-        snapshots,
-        metrics,
     });
     Ok(Handle::new(link, running))
 }

@@ -1,6 +1,7 @@
 //! Scrubbing: reads the log and its snapshot slowly and repeatedly, to find damage while other
 //! members still have the data.
 
+use std::sync::Weak;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use kontiki_storage::{Scrubbed, Scrubber, SnapshotError, WalError};
 use tokio::sync::mpsc::WeakSender;
 
+use crate::host::Shared;
 use crate::transport::Notice;
 
 /// The size of a step and the pause after it, which limit scrubbing to 4 MiB per second.
@@ -26,6 +28,7 @@ pub(crate) struct Scrubbing(
 pub(crate) fn start(
     mut scrubber: Scrubber,
     notices: WeakSender<Notice>,
+    host: Weak<Shared>,
 ) -> std::io::Result<Scrubbing> {
     let (ending, ended) = mpsc::channel();
     thread::Builder::new().name("kontiki-scrub".into()).spawn(move || {
@@ -43,6 +46,9 @@ pub(crate) fn start(
                     tell(&notices, Notice::SnapshotDamaged);
                 }
                 Err(error) => tracing::warn!(%error, "cannot read part of the log"),
+            }
+            for replica in scrubber.take_damaged_snapshots() {
+                host.upgrade().inspect(|host| host.on_snapshot_damaged(replica));
             }
         }
     })?;

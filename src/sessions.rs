@@ -60,18 +60,21 @@
 //! }
 //! ```
 
+mod calls;
+
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
 pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
-use tokio::sync::Notify;
-use tokio::time::{self, Instant, timeout_at};
+use tokio::time::{self, Instant};
 
-use crate::error::{ExecuteError, NotExecuted, ProposeError, Refused};
+use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::Handle;
 use crate::link::Link;
+use calls::no_answer;
+pub(crate) use calls::{Calls, Route};
 
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
@@ -84,10 +87,7 @@ pub struct Session(Arc<Shared>);
 
 struct Shared {
     link: Link<Answer>,
-    /// Callers enter one by one. The first one opens the session, or waits for room.
-    entrance: tokio::sync::Mutex<()>,
-    has_room: Notify,
-    client: Mutex<Client>,
+    calls: Calls,
 }
 
 impl Session {
@@ -110,12 +110,12 @@ impl Session {
     /// Creates a session that proposes nothing by itself. Its owner must [keep the
     /// time](Self::keep_time).
     pub(crate) fn idle(link: Link<Answer>) -> Self {
-        Self(Arc::new(Shared {
-            link,
-            entrance: tokio::sync::Mutex::new(()),
-            has_room: Notify::new(),
-            client: Mutex::new(Client::new(Client::LIFETIME)),
-        }))
+        Self(Arc::new(Shared { link, calls: Calls::new() }))
+    }
+
+    #[cfg(all(feature = "wal", feature = "grpc"))]
+    pub(crate) fn link(&self) -> &Link<Answer> {
+        &self.0.link
     }
 
     /// Executes a command exactly once, and returns the response of the state machine. The command
@@ -150,106 +150,64 @@ impl Session {
         entry: Bytes,
         deadline: Instant,
     ) -> Result<Outcome, ExecuteError> {
-        self.run(Call::of_entry(entry), deadline).await
+        // Boxed, because every replica keeps a task that has many of these calls.
+        Box::pin(self.run(Call::of_entry(entry), deadline)).await
     }
 
-    /// Runs a call to its end. The [`Client`] makes all decisions.
     async fn run(&self, call: Call, deadline: Instant) -> Result<Outcome, ExecuteError> {
-        let Shared { link, entrance, has_room, .. } = &*self.0;
-        let late = |_| ExecuteError::NotExecuted(self.delay());
-        let Running(_, call) = &mut Running(&self.0, call);
-        let mut turn = None;
-        let end = loop {
-            if call.is_waiting() && turn.is_none() {
-                turn = Some(timeout_at(deadline, entrance.lock()).await.map_err(late)?);
-            }
-            while !self.0.client().prepare(call, link.clock.now()) {
-                timeout_at(deadline, has_room.notified()).await.map_err(late)?;
-            }
-            turn.take_if(|_| !call.is_waiting());
-            let failure = match link.propose_until(call.entry(), deadline).await {
-                Ok(it) => match self.0.client().on_answer(call, link.clock.now(), it.response) {
-                    Some(end) => break end,
-                    None => {
-                        has_room.notify_one(); // The call may have returned its number.
-                        continue;
-                    }
-                },
-                Err(error) => no_answer(&error),
-            };
-            match call.on_failure(failure, deadline.saturating_duration_since(Instant::now())) {
-                Ok(pause) => time::sleep(pause).await,
-                Err(end) => break Err(end),
-            }
-        };
-        end.map_err(|end| match end {
-            NoAnswer::Unknown => ExecuteError::Unknown,
-            NoAnswer::NoLeader | NoAnswer::LeaderChanged => NotExecuted::Unavailable.into(),
-            NoAnswer::Overloaded => self.delay().into(),
-            NoAnswer::TooLarge => NotExecuted::TooLarge.into(),
-            NoAnswer::Stopped => NotExecuted::Stopped.into(),
-        })
+        self.0.calls.run(&self.0.link, call, deadline).await
     }
 
-    /// Returns the reason why a call has waited behind others until it timed out. Calls also pile
-    /// up while there is no leader, and that is not overload.
     pub(crate) fn delay(&self) -> NotExecuted {
-        match self.0.link.leadership().current().leader {
-            Some(_) => NotExecuted::Overloaded,
-            None => NotExecuted::Unavailable,
-        }
+        self.0.link.delay()
     }
 
     /// Returns an estimate of the replicated clock, which is never ahead of it.
     pub(crate) fn clock_ms(&self) -> u64 {
-        self.0.client().clock_ms(self.0.link.clock.now())
+        let link = &self.0.link;
+        self.0.calls.client(link).clock_ms(link.now())
     }
 
-    /// Proposes the [ticks](Client::tick) of the replicated clock.
+    /// Proposes the [ticks](Client::tick) of the replicated clock. Returns at once for the groups
+    /// of a host, which take the time from its root and could not sleep otherwise.
     pub(crate) async fn keep_time(&self) {
         let link = &self.0.link;
-        loop {
-            let tick = self.0.client().tick(link.clock.now(), link.fencing_token().is_some());
+        while link.root.is_none() {
+            let tick = self.0.calls.client(link).tick(link.now(), link.fencing_token().is_some());
             if let Some(tick) = tick {
                 // Ignore the error: the clock is advanced later.
-                let _ = self.run(tick, link.deadline()).await;
+                let _ = Box::pin(self.run(tick, link.deadline())).await;
             }
             time::sleep(Client::TICK / 10).await;
         }
     }
 }
 
-impl Shared {
-    fn client(&self) -> MutexGuard<'_, Client> {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner)
+impl Route for Link<Answer> {
+    fn now(&self) -> kontiki_core::Instant {
+        self.clock.now()
+    }
+
+    fn root_clock_ms(&self) -> Option<u64> {
+        self.root.as_ref().map(Session::clock_ms)
+    }
+
+    /// Calls also pile up while there is no leader, and that is not overload.
+    fn delay(&self) -> NotExecuted {
+        match self.leadership().current().leader {
+            Some(_) => NotExecuted::Overloaded,
+            None => NotExecuted::Unavailable,
+        }
+    }
+
+    async fn propose(&self, entry: Bytes, deadline: Instant) -> Result<Answer, NoAnswer> {
+        let applied = self.propose_until(entry, deadline).await;
+        applied.map(|applied| applied.response).map_err(|error| no_answer(&error))
     }
 }
 
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session").finish_non_exhaustive()
-    }
-}
-
-/// A call that ends when it is dropped, also with the future of its caller.
-struct Running<'a>(&'a Shared, Call);
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        self.0.client().end(&self.1);
-        self.0.has_room.notify_one();
-    }
-}
-
-fn no_answer(error: &ProposeError) -> NoAnswer {
-    match error {
-        ProposeError::Unknown => NoAnswer::Unknown,
-        ProposeError::NotLeader { .. } => NoAnswer::NoLeader,
-        ProposeError::Refused(Refused::Superseded | Refused::Transferring) => {
-            NoAnswer::LeaderChanged
-        }
-        ProposeError::Refused(Refused::Overloaded) => NoAnswer::Overloaded,
-        ProposeError::Refused(Refused::TooLarge) => NoAnswer::TooLarge,
-        ProposeError::Stopped => NoAnswer::Stopped,
     }
 }

@@ -11,6 +11,8 @@ use bytes::Bytes;
 pub use kontiki_core::{Incarnation, Transport};
 use kontiki_core::{Index, LogPosition, Membership, NodeId, Snapshot, SnapshotSource, Term};
 
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) use questions::FOR_HOST;
 pub(crate) use questions::{AnswerFn, Questions};
 pub use questions::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
 pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};

@@ -37,7 +37,7 @@ pub use timers::{TimerId, Timers};
 
 /// The interface between a [`Runner`] and the engine or the simulator. It is not a stable API.
 pub mod protocol {
-    pub use super::command::{Prepared, Response, decode_command, decode_response};
+    pub use super::command::{Prepared, Response, command_of, decode_command, decode_response};
     pub use super::comparison::{Divergence, Remedy, Standing};
     pub use super::digest::Fingerprint;
     pub use super::entry::{Control, Roster};

@@ -105,7 +105,7 @@ struct Session {
 }
 
 /// The response of a state machine with sessions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Answer {
     /// The replicated clock at this entry.
     pub clock_ms: u64,
@@ -114,7 +114,8 @@ pub struct Answer {
 }
 
 /// The result of a request to a state machine with sessions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+// Hosts exchange it in bincode, so new variants go to the end.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum Outcome {
     /// The session with this number was opened.

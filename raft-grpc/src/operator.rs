@@ -20,8 +20,8 @@ use self::backup::BACKUPS_MAX;
 use crate::caller::{Caller, OPERATORS_MAX};
 use crate::proto::operator_server::Operator;
 pub use crate::proto::{
-    AppState, BackupPart, BackupRequest, InspectRequest, MemberView, NodeState, ReplaceRequest,
-    Replication, TransferRequest, operator_client::OperatorClient,
+    AppState, BackupPart, BackupRequest, GroupState, HostState, InspectRequest, MemberView,
+    NodeState, ReplaceRequest, Replication, TransferRequest, operator_client::OperatorClient,
 };
 use crate::shared::Shared;
 use crate::transport::GrpcTransport;
@@ -34,7 +34,7 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
 #[async_trait]
 pub trait Operated: Send + Sync + 'static {
     /// Returns the state of the node.
-    fn inspect(&self) -> Result<NodeState, Failure>;
+    async fn inspect(&self) -> Result<NodeState, Failure>;
 
     /// Changes the members, and returns the index of the new configuration.
     async fn change_members(&self, set: ChangeSet) -> Result<Index, Failure>;
@@ -171,7 +171,7 @@ impl Operator for OperatorService {
         &self,
         request: Request<InspectRequest>,
     ) -> Result<Response<NodeState>, Status> {
-        Ok(Response::new(self.admit(&request)?.node.inspect()?))
+        Ok(Response::new(self.admit(&request)?.node.inspect().await?))
     }
 
     async fn change_members(

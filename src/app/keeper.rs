@@ -306,7 +306,10 @@ impl<A: App> Service<A> {
             let changed_at = self
                 .until(|facts| {
                     facts.serving()?.ok()?;
-                    Some(facts.overview.changed_at).filter(|index| *index > covered())
+                    let Overview { changed_at, founded_at, .. } = facts.overview;
+                    // No release without versions can open a host, so a new group needs no file.
+                    let is_new_group = self.link.root.is_some() && changed_at == founded_at;
+                    Some(changed_at).filter(|index| *index > covered() && !is_new_group)
                 })
                 .await;
             if old_entries == OldEntries::Removed {

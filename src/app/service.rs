@@ -92,7 +92,7 @@ impl<A: App> Service<A> {
         job: impl FnOnce(&View<A>) -> T + Send + 'static,
     ) -> Result<T, String> {
         let view = self.view.clone();
-        tokio::task::spawn_blocking(move || job(&view)).await.map_err(|error| error.to_string())
+        self.link.blocking.run(move || job(&view)).await.map_err(|error| error.to_string())
     }
 
     /// Brings the facts and the status up to date.
@@ -142,6 +142,10 @@ impl<A: App> Service<A> {
             },
         };
         serving.map_err(NotExecuted::Diverged)
+    }
+
+    pub(super) fn has_diverged(&self) -> bool {
+        matches!(self.facts.borrow().overview.standing, Standing::Diverged(_))
     }
 
     /// Proposes a control entry, and returns whether it has taken effect.

@@ -1,7 +1,7 @@
 //! Decides how a node starts whose state machine is behind the start of its log.
 
 use kontiki_core::Index;
-use kontiki_storage::{SnapshotError, StateKept, Wal};
+use kontiki_storage::{SavedGroups, SnapshotError, StateKept, Wal};
 
 use super::Opened;
 use super::open::storage_error;
@@ -76,4 +76,21 @@ impl Opened {
         let (log, recovered) = opened.map_err(storage_error)?;
         Ok(Self { dir, options, log, recovered, seeds, ..self })
     }
+}
+
+/// Returns the other groups of a host. A replica whose log begins after a snapshot that is damaged or
+/// missing forgets that log, and gets the state from the other members.
+pub(super) fn usable_groups(log: &mut Wal) -> SavedGroups {
+    let mut groups = log.saved_groups();
+    for replica in groups.replicas.iter_mut().filter(|it| it.saved.log.base().index > Index::ZERO) {
+        match log.repair_snapshot(replica.id) {
+            Ok(None) => {}
+            Ok(Some(repaired)) => *replica = repaired,
+            // Only this replica fails, when it starts.
+            Err(error) => {
+                tracing::error!(group = %replica.id.group, %error, "cannot check a snapshot")
+            }
+        }
+    }
+    groups
 }

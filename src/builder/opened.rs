@@ -6,20 +6,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_core::{Incarnation, NodeId};
+use kontiki_core::{Incarnation, LogStore, NodeId};
 use kontiki_driver::StateMachine;
 use kontiki_grpc::operator::Access;
-use kontiki_grpc::{ClusterId, GrpcTransport, Identity, Inbound, PeerEvent, PeerTls, Refused};
+use kontiki_grpc::{
+    ClusterId, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerTls, Refused,
+};
 use kontiki_storage::{Options, Recovered, Wal};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::lost_state::usable_groups;
 use crate::admin::Admin;
+use crate::engine::Groups;
 use crate::error::StartError;
 use crate::handle::Handle;
+use crate::host::{Factory, HostGroups, HostLimits, Setup, Shared};
 use crate::meters::Meters;
+use crate::replica::Facilities;
 use crate::runtime::{self, Config, Inbox, Parts};
 use crate::scrub;
 use crate::transport::Notice;
@@ -31,6 +37,11 @@ const BULK_MESSAGES_MAX: usize = 64;
 const CLOSING_MAX: Duration = Duration::from_millis(500);
 /// The maximum number of waiting notices. The transport repeats notices that do not fit.
 const EVENTS_MAX: usize = 256;
+/// The capacity of the channels for other groups than the root. Pulses wait behind these batches.
+const GROUP_BATCHES_MAX: usize = 16;
+
+/// A node, its meters, and the state of its host.
+type Running<S> = (Handle<<S as StateMachine>::Response>, Meters, Option<Arc<Shared>>);
 
 /// A node that has opened its log and bound its address, but does not take part in the group yet.
 #[derive(Debug)]
@@ -92,8 +103,8 @@ impl Opened {
         self,
         machine: S,
     ) -> Result<(Handle<S::Response>, Meters), StartError> {
-        let access = if self.has_open_admin { Access::Anyone } else { Access::Certified };
-        self.start_for(machine, Some(access))
+        let access = self.access();
+        self.start_for(machine, Some(access), None).map(|(node, meters, _)| (node, meters))
     }
 
     /// Starts the node like [`start`](Self::start), but without the admin service on its peer port,
@@ -109,18 +120,40 @@ impl Opened {
         self,
         machine: S,
     ) -> Result<Handle<S::Response>, StartError> {
-        self.start_for(machine, None).map(|(node, _)| node)
+        self.start_for(machine, None, None).map(|(node, ..)| node)
     }
 
     /// Starts the node, with an admin service for these operators.
+    pub(super) fn start_host<S: StateMachine>(
+        self,
+        machine: S,
+        factory: Arc<Factory>,
+        limits: HostLimits,
+    ) -> Result<(Handle<S::Response>, Arc<Shared>), StartError> {
+        let access = self.access();
+        let (root, _, shared) = self.start_for(machine, Some(access), Some((factory, limits)))?;
+        Ok((root, shared.expect("a host was requested")))
+    }
+
+    fn access(&self) -> Access {
+        if self.has_open_admin { Access::Anyone } else { Access::Certified }
+    }
+
     fn start_for<S: StateMachine>(
         self,
         machine: S,
         operators: Option<Access>,
-    ) -> Result<(Handle<S::Response>, Meters), StartError> {
+        host: Option<(Arc<Factory>, HostLimits)>,
+    ) -> Result<Running<S>, StartError> {
+        if host.is_none() && self.log.has_groups() {
+            return Err(StartError::Settings(format!(
+                "{} belongs to a host with other groups; start it with start_host",
+                self.dir.display()
+            )));
+        }
         let opened = self.with_snapshot_for(machine.applied(), machine.durable())?;
         let Self { config, incarnation, listeners, others, seeds, tls, .. } = opened;
-        let Self { limit, log, recovered, .. } = opened;
+        let Self { limit, mut log, recovered, .. } = opened;
         let raft = &config.raft;
         let cluster = ClusterId(recovered.identity.cluster_id);
         let identity = Identity { cluster, node: raft.id, incarnation };
@@ -138,21 +171,49 @@ impl Opened {
         let (notices, told) = mpsc::channel(EVENTS_MAX);
         let snapshots = Arc::new(log.snapshots());
         let inbound = Inbound { control, bulk, events, snapshots: Some(snapshots.clone()) };
-        let transport = GrpcTransport::start(identity, settings, &others, inbound);
+        let (groups_control, control) = mpsc::channel(GROUP_BATCHES_MAX);
+        let (groups_bulk, bulk) = mpsc::channel(GROUP_BATCHES_MAX);
+        let transport = match host {
+            Some(_) => {
+                let groups = HostInbound::new(groups_control, groups_bulk);
+                GrpcTransport::start_host(identity, settings, &others, inbound, groups)
+            }
+            None => GrpcTransport::start(identity, settings, &others, inbound),
+        };
         let transport = Arc::new(transport.map_err(transport_error)?);
         let meters = Meters { log: log.meter(), transport: Arc::downgrade(&transport) };
-        let scrubbing = scrub::start(log.scrubber(), notices.downgrade());
+        let setup = host.map(|(factory, limits)| {
+            let (shared, calls) =
+                Shared::new(raft.id, raft.election_timeout, limit, meters.clone());
+            let (saved, files, is_restored) =
+                (usable_groups(&mut log), log.groups(), log.knowledge().is_restored);
+            Setup { shared, calls, factory, limits, saved, files, is_restored, control, bulk }
+        });
+        let shared = setup.as_ref().map(|setup| Arc::clone(&setup.shared));
+        let weak_host = shared.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let scrubbing = scrub::start(log.scrubber(), notices.downgrade(), weak_host.clone());
         let scrubbing = scrubbing.map_err(StartError::Thread)?;
         let saved = recovered.into_saved(machine.applied());
         let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
         let parts =
             Parts { store: log, snapshots, transport: Arc::clone(&transport), inbox, machine };
-        let admin = Arc::new(Admin::new(cluster.0));
+        let admin = Arc::new(Admin::new(cluster.0, weak_host));
         if let Some(access) = operators {
             transport.serve_operators(access, admin.clone());
         }
         let servers = Servers::start(&transport, listeners);
-        let node = runtime::start_with(config, saved, parts, servers.close())?;
+        let groups = |root: &Facilities| {
+            let groups = setup.map(|setup| HostGroups::start(setup, root)).transpose()?;
+            Ok(groups.map(|groups| Box::new(groups) as Box<dyn Groups>))
+        };
+        let node = runtime::start_with(
+            config,
+            saved,
+            parts,
+            Wal::persist_groups,
+            groups,
+            servers.close(),
+        )?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
         if opened.rejoins {
@@ -166,7 +227,7 @@ impl Opened {
             }
             drop(scrubbing);
         });
-        Ok((node, meters))
+        Ok((node, meters, shared))
     }
 }
 

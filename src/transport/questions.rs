@@ -5,21 +5,22 @@
 //!        └────────── if this node leads ──────────▲
 //! ```
 //! The limits and the errors are the same for every transport, which only carries bytes. The first
-//! byte of a question is [`FOR_LEADER`], or [`REPORT`] or [`FOR_REPLICA`] for the engine's own
-//! questions. The first byte of a reply to any but a report is [`ANSWERED`], or a [`Refusal`].
+//! byte of a question is [`FOR_LEADER`], or [`REPORT`], [`FOR_REPLICA`] or [`FOR_HOST`] for the
+//! engine's own questions. The first byte of a reply to any but a report is [`ANSWERED`], or a [`Refusal`].
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::NodeId;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::Peers;
 use super::reports::{REPORT, ReportReceiver};
+use crate::mailbox::lock;
 use crate::status::LeadershipWatch;
 
 /// The maximum size of a question, and of an answer: 1 MiB.
@@ -33,6 +34,8 @@ const ANSWERING_MAX: usize = 256;
 const FOR_LEADER: u8 = 0;
 /// The first byte of a question to the replica of an `App`, on any member.
 const FOR_REPLICA: u8 = 2;
+/// The first byte of a question to a host, which applies limits of its own.
+pub(crate) const FOR_HOST: u8 = 3;
 /// The first byte of a reply that contains an answer.
 const ANSWERED: u8 = 0;
 
@@ -87,9 +90,11 @@ struct Answering {
     leadership: LeadershipWatch,
     call_timeout: Duration,
     /// The function of the user. It is weak, because it may own a handle of the node.
-    function: watch::Sender<Option<Weak<AnswerFn>>>,
+    function: Mutex<Option<Weak<AnswerFn>>>,
     /// The function of the replica of an `App`.
-    replica: watch::Sender<Option<Weak<AnswerFn>>>,
+    replica: Mutex<Option<Weak<AnswerFn>>>,
+    /// The function of the host whose root this node is.
+    host: Mutex<Option<Weak<AnswerFn>>>,
     permits: Semaphore,
     reports: ReportReceiver,
 }
@@ -121,6 +126,13 @@ impl Answerer {
             }
             Some((&FOR_LEADER, _)) => self.call(&self.0.function, from, question.slice(1..)).await,
             Some((&FOR_REPLICA, _)) => self.call(&self.0.replica, from, question.slice(1..)).await,
+            Some((&FOR_HOST, _)) => {
+                let host = lock(&self.0.host).as_ref().and_then(Weak::upgrade);
+                match host.map(|host| host(from, question.slice(1..))) {
+                    Some(reply) => return reply.await,
+                    None => Err(Refusal::NotAnswering),
+                }
+            }
             Some(_) | None => Err(Refusal::NotAnswering),
         };
         match answer {
@@ -131,7 +143,7 @@ impl Answerer {
 
     async fn call(
         &self,
-        function: &watch::Sender<Option<Weak<AnswerFn>>>,
+        function: &Mutex<Option<Weak<AnswerFn>>>,
         from: NodeId,
         question: Bytes,
     ) -> Result<Bytes, Refusal> {
@@ -141,7 +153,7 @@ impl Answerer {
             _ => Err(Refusal::TooLarge),
         };
         let question = limited(question)?;
-        let function = function.borrow().as_ref().and_then(Weak::upgrade);
+        let function = lock(function).as_ref().and_then(Weak::upgrade);
         let function = function.ok_or(Refusal::NotAnswering)?;
         let _permit = permits.try_acquire().map_err(|_| Refusal::Busy)?;
         let answering = function(from, question);
@@ -177,8 +189,9 @@ impl Questions {
         let answerer = Answerer(Arc::new(Answering {
             leadership,
             call_timeout,
-            function: watch::Sender::new(None),
-            replica: watch::Sender::new(None),
+            function: Mutex::default(),
+            replica: Mutex::default(),
+            host: Mutex::default(),
             permits: Semaphore::new(ANSWERING_MAX),
             reports,
         }));
@@ -189,12 +202,23 @@ impl Questions {
 
     /// Answers questions with `function` until it is dropped or replaced.
     pub(crate) fn answer_with(&self, function: &Arc<AnswerFn>) {
-        self.answerer.0.function.send_replace(Some(Arc::downgrade(function)));
+        *lock(&self.answerer.0.function) = Some(Arc::downgrade(function));
     }
 
     /// Answers the questions of [`ask_replica`](Self::ask_replica) until `function` is dropped.
     pub(crate) fn answer_for_replica(&self, function: &Arc<AnswerFn>) {
-        self.answerer.0.replica.send_replace(Some(Arc::downgrade(function)));
+        *lock(&self.answerer.0.replica) = Some(Arc::downgrade(function));
+    }
+
+    /// Answers the questions of other hosts until `function` is dropped.
+    #[cfg(all(feature = "wal", feature = "grpc"))]
+    pub(crate) fn answer_for_host(&self, function: &Arc<AnswerFn>) {
+        *lock(&self.answerer.0.host) = Some(Arc::downgrade(function));
+    }
+
+    #[cfg(all(feature = "wal", feature = "grpc"))]
+    pub(crate) fn answerer(&self) -> &Answerer {
+        &self.answerer
     }
 
     pub(crate) async fn ask_replica(
@@ -267,6 +291,8 @@ mod tests {
     use std::task::Poll;
 
     use kontiki_core::{Envelope, RoleKind, Term, Transport};
+
+    use tokio::sync::watch;
 
     use super::*;
     use crate::status::Leadership;

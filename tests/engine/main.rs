@@ -5,6 +5,7 @@ mod apps;
 mod backup;
 mod builder;
 mod durable;
+mod hosts;
 mod in_memory;
 mod kit;
 mod leader_tasks;

@@ -9,11 +9,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::digest::{Digest, Survey};
-use super::entry::Label;
+use super::entry::{Contents, Label};
 use super::group::Phase;
 use super::image::SOME_NOTHING;
 use super::{App, Rejected};
 use crate::codec::{CodecError, Encoding, decode, encode};
+use crate::sessions::{Frame, Request};
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
 /// begin with the tag of their encoding.
@@ -147,8 +148,26 @@ fn encode_exactly<A: App, T: Serialize + DeserializeOwned>(
 pub fn decode_command<A: App>(labelled: &Bytes) -> Result<A::Command, CodecError> {
     let unknown = || CodecError::decoding("its format is unknown");
     let (label, bytes) = Label::decode(labelled).ok_or_else(unknown)?;
-    let command = label.encoding.decode(&bytes)?;
-    check_complete::<A>(label, &bytes, &command).map(|()| command)
+    decode_labelled::<A>(label, &bytes)
+}
+
+/// Decodes the command in an entry that another host has made. `None` if the entry has none.
+///
+/// # Errors
+/// This release could not apply the entry.
+pub fn command_of<A: App>(entry: &Bytes) -> Result<Option<A::Command>, CodecError> {
+    match Contents::decode(Index::ZERO, entry)? {
+        Contents::Request(label, Frame { request: Request::Execute { command, .. }, .. }) => {
+            let label = label.ok_or_else(|| CodecError::decoding("its format is unknown"))?;
+            decode_labelled::<A>(label, &command).map(Some)
+        }
+        Contents::Request(..) | Contents::Control(_) | Contents::Foreign => Ok(None),
+    }
+}
+
+fn decode_labelled<A: App>(label: Label, bytes: &[u8]) -> Result<A::Command, CodecError> {
+    let command = label.encoding.decode(bytes)?;
+    check_complete::<A>(label, bytes, &command).map(|()| command)
 }
 
 /// Checks that `command` has all data of the bytes from which it was decoded. Serde ignores unknown

@@ -54,6 +54,8 @@ pub struct Replica<A> {
     backlog: Backlog,
     /// The index up to which a fetched state already has the effects of the entries.
     fetched: Index,
+    /// The entry that has founded the group, if this run has applied it.
+    founded_at: Index,
     host: Option<Arc<dyn Host>>,
     /// The index of the last check.
     checked: Index,
@@ -73,6 +75,8 @@ pub struct Overview {
     pub active_version: u32,
     /// The index up to which a snapshot should replace the log soon.
     pub changed_at: Index,
+    /// The entry that has founded the group. Zero if this run began from a later snapshot.
+    pub founded_at: Index,
     /// The version that each member has last reported.
     pub versions: BTreeMap<u64, u32>,
     /// The result of the comparisons.
@@ -180,6 +184,7 @@ impl<A: App> Replica<A> {
             replay_end: Index::ZERO,
             backlog: Backlog::default(),
             fetched: Index::ZERO,
+            founded_at: Index::ZERO,
             host: None,
             checked: Index::ZERO,
             digest_time: Duration::ZERO,
@@ -197,6 +202,7 @@ impl<A: App> Replica<A> {
             phase: self.group.phase,
             active_version: self.group.active_version,
             changed_at: Index(self.group.changed_at).max(self.fetched),
+            founded_at: self.founded_at,
             versions: self.group.versions.clone(),
             standing,
             confirmed,

@@ -100,6 +100,12 @@ impl Host {
         }
     }
 
+    /// Returns whether the host has reached its limit of groups.
+    pub fn is_full(&self) -> bool {
+        let records = self.slots.len() + self.tombstones.len();
+        self.slots.len().max(records / RECORDS_PER_GROUP) >= self.limits.groups
+    }
+
     /// Returns whether this host has ever removed a replica of the group.
     pub fn has_tombstone(&self, group: GroupId) -> bool {
         self.tombstones.contains_key(&group)
@@ -220,10 +226,7 @@ impl Host {
         founding: &Founding,
     ) -> Result<(), CreateRefused> {
         self.may_create(replica)?;
-        let records = self.slots.len() + self.tombstones.len();
-        if self.slots.len() >= self.limits.groups
-            || records / RECORDS_PER_GROUP >= self.limits.groups
-        {
+        if self.is_full() {
             return Err(CreateRefused::Full);
         }
         self.writes.push(GroupWrite { replica, change: GroupChange::Create(founding.clone()) });

@@ -66,7 +66,8 @@ enum Stage {
 }
 
 /// The reason why an attempt has no answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// Hosts exchange it in bincode, so the order of the variants is fixed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum NoAnswer {
     /// The entry may be applied, now or later.
     Unknown,
@@ -123,7 +124,7 @@ impl Client {
         now: Instant,
         answer: Answer,
     ) -> Option<Result<Outcome, NoAnswer>> {
-        self.offset_ms = self.offset_ms.max(i128::from(answer.clock_ms) - millis(now));
+        self.on_clock(now, answer.clock_ms);
         self.heard_at = Some(now);
         match (call.stage, answer.outcome) {
             (Stage::Entry, outcome) | (Stage::Numbered { .. }, outcome @ Outcome::Executed(_)) => {
@@ -148,6 +149,11 @@ impl Client {
         call.stage = Stage::New;
         call.is_retry = false;
         None
+    }
+
+    /// Notes that the replicated clock has reached `clock_ms` by `now`.
+    pub fn on_clock(&mut self, now: Instant, clock_ms: u64) {
+        self.offset_ms = self.offset_ms.max(i128::from(clock_ms) - millis(now));
     }
 
     /// Releases the number of a call that has ended or was abandoned.

@@ -21,7 +21,7 @@ struct Large(Arc<Source>);
 
 #[async_trait]
 impl Operated for Large {
-    fn inspect(&self) -> Result<NodeState, Failure> {
+    async fn inspect(&self) -> Result<NodeState, Failure> {
         Ok(NodeState::default())
     }
 

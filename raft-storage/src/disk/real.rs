@@ -73,6 +73,10 @@ impl Disk for RealDisk {
         self.sync_dir(parent)
     }
 
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        fs::remove_dir(dir)
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         os::sync_dir(dir)
     }

@@ -2,6 +2,7 @@
 //! leader sees them.
 
 mod embedded;
+mod groups;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -25,6 +26,9 @@ pub(super) struct StatusArgs {
     /// Print JSON instead of tables
     #[arg(long)]
     json: bool,
+    /// List the groups of embedded hosts: up to 1000 of each, those with problems first
+    #[arg(long)]
+    groups: bool,
     #[command(flatten)]
     connect: Connect,
 }
@@ -64,7 +68,8 @@ pub(super) fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
         let statuses: Vec<_> = answers.iter().map(answer_json).collect();
         show(format!("{:#}\n", json!(statuses)).as_bytes())?;
     } else if !answers.is_empty() {
-        show(tables(&answers).as_bytes())?;
+        let list = args.groups.then(|| groups::list(&answers).boxed());
+        show((tables(&answers) + &list.unwrap_or_default()).as_bytes())?;
     }
     for problem in &problems {
         print_error(problem);
@@ -92,6 +97,7 @@ fn tables(answers: &[Answer]) -> String {
         has_store.then(|| status_table(answers)),
         has_embedded.then(|| embedded::table(answers)),
         if has_store { members } else { members.map(Table::without_empty_columns) },
+        groups::summary(answers),
     ];
     tables.iter().flatten().map(Table::boxed).collect()
 }
@@ -242,6 +248,7 @@ fn answer_json(answer: &Answer) -> serde_json::Value {
     if let (Some(node), Some(fields)) = (embedded, json.as_object_mut()) {
         fields.retain(|name, _| !STORE_FIELDS.contains(&name.as_str()));
         fields.insert("app".to_owned(), node.app.as_ref().map(embedded::app_json).into());
+        fields.extend(node.host.as_ref().map(|host| ("host".to_owned(), groups::host_json(host))));
     }
     json
 }

@@ -5,7 +5,7 @@ mod backups;
 mod group;
 mod members;
 
-use kontiki::StopReason;
+use kontiki::{GroupId, StartError, StopReason};
 
 use self::group::{Group, Sum, kontiki};
 use crate::kit::with_deadline;
@@ -39,6 +39,32 @@ async fn status_shows_every_node_and_fails_if_one_is_down() {
     let ran = group.run(&["status"]).await;
     assert!(ran.stdout.contains(&group.addresses[0]), "{ran:?}");
     ran.failed(1, &group.addresses[2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_shows_the_groups_of_a_host_and_those_that_have_failed() {
+    let group = Group::planned(1);
+    let host = group.founder(1).start_host(Sum::default(), |group| match group.kind() {
+        "sum" => group.start(Sum::default()),
+        other => Err(StartError::Settings(format!("unknown kind {other}"))),
+    });
+    let host = host.await.expect("starts");
+    host.create(GroupId(7), [1], "sum").await.expect("created");
+    host.open::<Sum>(GroupId(7)).await.expect("opens").execute(1).await.expect("executed");
+    let text = group.run(&["status", "--groups"]).await.succeeded().replace(' ', "");
+    let address = &group.addresses[0];
+    assert!(text.contains(&format!("|{address}|1|1|")), "one group, which it leads: {text}");
+    assert!(text.contains(&format!("|7|sum|{address}|leader|1|")), "{text}");
+
+    host.create(GroupId(8), [1], "product").await.expect("created");
+    host.open::<Sum>(GroupId(8)).await.expect_err("cannot start");
+    let ran = group.run(&["status", "--json"]).await;
+    let json: serde_json::Value = serde_json::from_str(&ran.stdout).expect("JSON");
+    assert_eq!(
+        (&json[0]["host"]["failed"], &json[0]["host"]["listed"][0]["id"]),
+        (&1.into(), &8.into())
+    );
+    ran.failed(1, "group 8: unknown kind product");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

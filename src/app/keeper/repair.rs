@@ -15,7 +15,7 @@ use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::App;
 use kontiki_driver::protocol::{Image, Remedy, Standing};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::app::service::{Facts, Service};
@@ -49,7 +49,7 @@ impl<A: App> Service<A> {
             loop {
                 let Some(remedy) = remedy_of(&self.facts.borrow()) else { break };
                 let is_due = remedy == Remedy::Repair && Instant::now() >= earliest;
-                if (is_due || remedy == Remedy::Adopt) && self.fetch_from_any().await {
+                if (is_due || remedy == Remedy::Adopt) && Box::pin(self.fetch_from_any()).await {
                     earliest = Instant::now() + REPAIR_INTERVAL;
                     break;
                 }
@@ -133,7 +133,10 @@ impl Read for Parts {
 
 /// The one snapshot that this node is sending to a diverged replica.
 #[derive(Default)]
-pub(super) struct Source(Mutex<Option<Transfer>>);
+pub(super) struct Source {
+    transfer: Mutex<Option<Transfer>>,
+    was_used: Notify,
+}
 
 struct Transfer {
     to: NodeId,
@@ -211,6 +214,7 @@ impl Source {
     /// Drops a snapshot whose receiver has gone.
     pub(super) async fn expire(&self) {
         loop {
+            self.was_used.notified().await;
             sleep(IDLE_MAX).await;
             self.transfer().take_if(|transfer| transfer.used_at.elapsed() >= IDLE_MAX);
         }
@@ -218,9 +222,10 @@ impl Source {
 
     fn keep(&self, to: NodeId, offset: u64, snapshot: Option<Box<dyn Read + Send>>) {
         *self.transfer() = Some(Transfer { to, offset, snapshot, used_at: Instant::now() });
+        self.was_used.notify_one();
     }
 
     fn transfer(&self) -> MutexGuard<'_, Option<Transfer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.transfer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

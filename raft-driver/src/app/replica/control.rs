@@ -105,6 +105,7 @@ impl<A: App> Replica<A> {
             self.replace_state(at, state, &survey)?;
         }
         self.group = Group::new(Phase::Founded, version, at.0);
+        self.founded_at = at;
         Ok(())
     }
 

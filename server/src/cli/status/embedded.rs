@@ -4,7 +4,7 @@ use kontiki::kontiki_grpc::operator::{AppState, NodeState};
 use kontiki_client::ClientUrl;
 use serde_json::json;
 
-use super::{Answer, size};
+use super::{Answer, groups, size};
 use crate::admin::inspected;
 use crate::cli::{Align, Table};
 use crate::proto::etcdserverpb::{ResponseHeader, StatusResponse};
@@ -39,6 +39,7 @@ fn problems(node: &NodeState) -> Vec<String> {
         problems.push(format!("restored, and waiting for the voters {}", voters.join(", ")));
     }
     problems.extend(node.app.as_ref().and_then(|app| app.divergence.clone()));
+    problems.extend(node.host.iter().flat_map(groups::problems));
     problems
 }
 

@@ -1,17 +1,14 @@
 //! Handles the reports of the worker threads and of the transport.
 
-use std::sync::Arc;
+use kontiki_core::{Instant, LogReader, PeerReport};
+use kontiki_driver::{BuildFailed, Input, StateMachine, TaskError, TaskOutput};
 
-use kontiki_core::{Instant, LogReader, NodeId, Term};
-use kontiki_driver::{BuildFailed, Captured, Input, StateMachine, TaskError, TaskOutput};
-
-use super::{AnswerOf, Engine};
-use crate::completion::{Completion, Opened};
+use super::{AnswerOf, Replica};
+use crate::completion::Completion;
 use crate::error::StopReason;
-use crate::transfers::TransferId;
-use crate::transport::{IncomingReport, Notice, OutgoingSnapshot, Peers};
+use crate::transport::{IncomingReport, Notice, Peers};
 
-impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
+impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     /// Handles a completed or failed operation. Returns the reason if the node must stop.
     pub(super) fn complete(
         &mut self,
@@ -46,8 +43,14 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
                 tracing::warn!(last = ?snapshot.last, reason, "cannot write a snapshot");
                 Input::Built(Err(BuildFailed))
             }
-            Completion::Opened { transfer, peer, term, source } => {
-                return self.open_transfer(now, (transfer, peer), term, source);
+            Completion::Opened { transfer, peer, term, source, place } => {
+                self.on_opened(now, (transfer, peer, term), source, place);
+                return None;
+            }
+            Completion::Notice(notice) => return self.on_notice(now, notice),
+            Completion::LogIsFull => {
+                self.driver.shed_log(now, &mut self.work);
+                return None;
             }
             Completion::SnapshotSent { transfer, peer, last } => {
                 if !self.transfers.end(peer, transfer) {
@@ -94,46 +97,15 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         reason
     }
 
-    fn build(&mut self, now: Instant, captured: Result<Captured, String>) {
-        let captured = captured.map_err(|reason| {
-            tracing::warn!(reason, "cannot capture the state machine");
-        });
-        let index = captured.as_ref().ok().map(|captured| captured.index);
-        let snapshot = self.driver.captured(now, index);
-        if let (Some(snapshot), Ok(captured)) = (snapshot, captured) {
-            let (store, reports) = (Arc::clone(&self.snapshots), self.reports.clone());
-            self.builder.start(store, snapshot, captured.state, reports, self.clock.hold());
+    fn on_answer(&mut self, now: Instant, round: u64, report: &PeerReport) {
+        let has_waited = self.driver.raft().awaited_voters().is_some();
+        self.driver.on_answer(now, round, report, &mut self.work);
+        if has_waited && self.driver.raft().awaited_voters().is_none() {
+            tracing::info!("all voters have reported; this restored node takes part again");
         }
     }
 
-    fn open_transfer(
-        &mut self,
-        now: Instant,
-        (transfer, peer): (TransferId, NodeId),
-        term: Term,
-        source: Opened,
-    ) -> Option<StopReason> {
-        match source {
-            Ok(source) => {
-                let source = self.transfers.watch(peer, transfer, source)?;
-                let reports = self.reports.clone();
-                let ended = move |last| {
-                    let _ = reports.send(Completion::SnapshotSent { transfer, peer, last });
-                };
-                self.transport.send_snapshot(OutgoingSnapshot::new(peer, term, source, ended));
-            }
-            Err(reason) => {
-                tracing::warn!(%peer, reason, "cannot open a snapshot to send");
-                if self.transfers.end(peer, transfer) {
-                    let input = Input::SnapshotSent { peer, last: None };
-                    self.driver.handle(now, input, &mut self.work);
-                }
-            }
-        }
-        None
-    }
-
-    pub(super) fn on_notice(&mut self, now: Instant, notice: Notice) -> Option<StopReason> {
+    pub(crate) fn on_notice(&mut self, now: Instant, notice: Notice) -> Option<StopReason> {
         let input = match notice {
             Notice::Identified { peer, incarnation } => Input::Identified { peer, incarnation },
             Notice::PeerGone(peer) => Input::PeerGone(peer),

@@ -1,0 +1,75 @@
+//! Proposes the entries of a session on another host.
+
+use std::any::Any;
+use std::pin::Pin;
+
+use bytes::Bytes;
+use kontiki_driver::App;
+use kontiki_driver::codec::CodecError;
+use kontiki_driver::protocol::{Phase, Prepared, command_of};
+use kontiki_driver::sessions::client::NoAnswer;
+use tokio::time::Instant;
+
+use super::Node;
+use crate::error::NotExecuted;
+use crate::host::{Attempt, Relay};
+use crate::sessions::{Route, Session};
+
+impl<A: App> Relay for Node<A> {
+    fn node(&self) -> &dyn Any {
+        self
+    }
+
+    fn propose(&self, entry: Bytes) -> Pin<Box<dyn Future<Output = Attempt> + Send + '_>> {
+        Box::pin(async move {
+            let service = &self.service;
+            let deadline = service.link.deadline();
+            match self.admit(&entry, deadline).await {
+                Ok(()) => {}
+                Err(NotExecuted::Inactive { needed, active }) => {
+                    return Attempt::Inactive { needed, active };
+                }
+                Err(NotExecuted::Unreadable { node, reason }) => {
+                    return Attempt::Unreadable { node, reason };
+                }
+                Err(_) => return Attempt::Failed(NoAnswer::NoLeader),
+            }
+            match Route::propose(&service.link, entry, deadline).await {
+                // The group may have responded differently.
+                Ok(_) if service.has_diverged() => Attempt::Failed(NoAnswer::Unknown),
+                Ok(answer) => Attempt::Answered(answer),
+                Err(failure) => Attempt::Failed(failure),
+            }
+        })
+    }
+}
+
+impl<A: App> Node<A> {
+    pub(crate) fn session(&self) -> Session {
+        self.service.session.clone()
+    }
+
+    /// Makes the checks of [`execute`](Self::execute). The caller may run another release, or even
+    /// another `App`, and a command that the replicas cannot read would stop all of them.
+    async fn admit(&self, entry: &Bytes, deadline: Instant) -> Result<(), NotExecuted> {
+        let service = &self.service;
+        let group = service.serving(deadline).await?;
+        let unreadable = |error: CodecError| NotExecuted::Unreadable {
+            node: service.id,
+            reason: error.to_string(),
+        };
+        let Some((needed, prepared)) = prepare::<A>(entry).map_err(unreadable)? else {
+            return Ok(());
+        };
+        if needed > group.active_version {
+            service.check_active(needed, deadline).await?;
+        }
+        service.probe(&prepared, group.starts).await
+    }
+}
+
+/// Returns the version that the command in an entry needs, and the command as this release encodes it.
+fn prepare<A: App>(entry: &Bytes) -> Result<Option<(u32, Prepared)>, CodecError> {
+    let Some(command) = command_of::<A>(entry)? else { return Ok(None) };
+    Ok(Some((A::version_of(&command), Prepared::new::<A>(&command, Phase::Founded)??)))
+}

@@ -1,0 +1,55 @@
+//! Starts a host.
+
+use std::sync::Arc;
+
+use kontiki_core::NodeId;
+use kontiki_driver::App;
+
+use super::Builder;
+use crate::app::{Node, OldEntries};
+use crate::error::StartError;
+use crate::host::{Group, Host, HostLimits, Started};
+
+/// Many groups in one process; see [`host`](crate::host).
+impl Builder {
+    /// Sets the limits that the groups of a host share. All other settings apply to each group.
+    #[must_use]
+    pub fn host_limits(mut self, limits: HostLimits) -> Self {
+        self.host_limits = limits;
+        self
+    }
+
+    /// Starts a host, whose root group runs `root` like [`start`](Self::start). The directory of a
+    /// node can become that of a host. Once it has another group, it cannot go back.
+    ///
+    /// The host calls `start_group` for each of its replicas, on another thread: when the group is
+    /// created, when it moves to this host, and after a restart. If the function fails, only that
+    /// replica stays stopped.
+    ///
+    /// # Errors
+    /// See [`StartError`]. The id of a host is below 2^48.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub async fn start_host<R: App>(
+        self,
+        root: R,
+        start_group: impl Fn(Group) -> Result<Started, StartError> + Send + Sync + 'static,
+    ) -> Result<Host<R>, StartError> {
+        if self.id > NodeId::HOST_MAX {
+            let (id, max) = (self.id, NodeId::HOST_MAX);
+            return Err(StartError::Settings(format!(
+                "a host cannot have the id {id}; choose one up to {max}"
+            )));
+        }
+        let limits = self.host_limits;
+        let opened = self.open().await?;
+        let mut shared = None;
+        let root = Node::launch(root, OldEntries::Removed, |machine| {
+            let (root, host) = opened.start_host(machine, Arc::new(start_group), limits)?;
+            shared = Some(host);
+            Ok(root)
+        })?;
+        Ok(Host::new(root, shared.expect("the root has started")))
+    }
+}

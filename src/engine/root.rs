@@ -1,0 +1,78 @@
+//! The turn of the root, which uses the transport and the log directly.
+
+use std::sync::Arc;
+
+use kontiki_core::{Instant, LogReader};
+use kontiki_driver::{Input, Questions, StateMachine};
+use tokio::time::timeout;
+
+use super::{Drained, Engine};
+use crate::completion::Completion;
+use crate::error::StopReason;
+use crate::persist::Job;
+use crate::transport::{Notice, Peers, ask_for_report};
+
+impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
+    /// Passes the inputs to the root. Returns the reason if it must stop.
+    pub(super) fn root_turn(&mut self, now: Instant, drained: &mut Drained) -> Option<StopReason> {
+        let root = &mut self.root;
+        for envelope in drained.control.drain(..).chain(drained.bulk.drain(..)).flatten() {
+            let (from, term) = (envelope.from, envelope.term);
+            if !root.driver.raft().accepts_term(term) {
+                tracing::error!(%from, %term, "ignored a message whose term is too far ahead");
+            }
+            root.driver.handle(now, Input::Receive(envelope), &mut root.work);
+        }
+        let mut reason = None;
+        drained.gone.clear();
+        for notice in drained.notices.drain(..) {
+            if let Notice::PeerGone(peer) = notice {
+                drained.gone.push(peer);
+            }
+            reason = root.on_notice(now, notice).or(reason);
+        }
+        reason = root.take_mail(now).or(reason);
+        self.route(); // Before entries are applied, because other nodes wait for the messages.
+        reason = self.root.perform_tasks(now).or(reason);
+        self.route();
+        reason.or_else(|| self.root.has_finished(now))
+    }
+
+    /// Distributes the work of the root.
+    pub(super) fn route(&mut self) {
+        let root = &mut self.root;
+        if !root.work.sends.is_empty() {
+            root.transport.send(&mut root.work.sends);
+        }
+        if !root.work.writes.is_empty() {
+            self.writes.send(Job::Write(std::mem::take(&mut root.work.writes)));
+        }
+        if let Some(knowledge) = root.driver.take_knowledge() {
+            let known = root.status().repair_target;
+            if let Some(target) = knowledge.repair_target.filter(|it| Some(*it) != known) {
+                tracing::warn!(last = ?target.last, "this node lacks entries that it may have \
+                    acknowledged, as after a restore; it does not campaign until it has them again");
+            }
+            self.writes.send(Job::Remember(knowledge));
+        }
+        if let Some(questions) = root.driver.take_questions() {
+            self.ask(questions);
+        }
+        self.root.dispatch();
+    }
+
+    /// Sends this node's report, which protects the group from a disk that went back in time.
+    /// Failures are ignored, because the driver asks again.
+    fn ask(&self, Questions { to, report, round, .. }: Questions) {
+        let patience = self.root.config().raft.election_timeout;
+        for peer in to {
+            let asking = timeout(patience, ask_for_report(&*self.root.transport, peer, &report));
+            let completions = Arc::clone(self.root.completions());
+            tokio::spawn(async move {
+                if let Ok(Some(report)) = asking.await {
+                    completions.send(Completion::Answer { round, report });
+                }
+            });
+        }
+    }
+}

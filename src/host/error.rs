@@ -1,0 +1,99 @@
+//! The errors of a host's calls.
+
+use kontiki_core::{Founding, GroupId};
+
+use crate::error::ChangeMembershipError;
+
+/// The reason why a call of a [`Host`](super::Host) has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HostError {
+    /// The call names group 0.
+    #[error("group 0 is the root; use Host::root, or another id")]
+    Root,
+    /// The hosts or the kind of a new group are invalid.
+    #[error(
+        "cannot create group {0}: give 1 to {hosts} different hosts, and a kind of at most {kind} \
+         bytes",
+        hosts = Founding::FOUNDERS_MAX,
+        kind = Founding::KIND_BYTES_MAX
+    )]
+    InvalidGroup(GroupId),
+    /// The call names a host that is not a member of the root.
+    #[error("there is no host {0}; add it to the members of the root first")]
+    UnknownHost(u64),
+    /// The group exists, and was created with other arguments.
+    #[error(
+        "group {group} was created on the hosts {hosts:?} with the kind {kind:?}; use these \
+         arguments, or another id"
+    )]
+    Conflict {
+        /// The group.
+        group: GroupId,
+        /// The hosts with which it was created.
+        hosts: Vec<u64>,
+        /// The kind with which it was created.
+        kind: String,
+    },
+    /// A host has removed its replica of this group, so the id cannot be created again.
+    #[error("host {host} has removed group {group}; create the new group with another id")]
+    Removed {
+        /// The group.
+        group: GroupId,
+        /// The host.
+        host: u64,
+    },
+    /// A host has reached [`HostLimits::groups`](super::HostLimits::groups).
+    #[error(
+        "cannot create group {group}: host {host} has reached its limit of groups; choose other \
+         hosts, or raise the limit with Builder::host_limits"
+    )]
+    TooManyGroups {
+        /// The group.
+        group: GroupId,
+        /// The host.
+        host: u64,
+    },
+    /// A host has no replica of the group.
+    #[error(
+        "host {host} has no replica of group {group}; use a host that has one, or Host::remote"
+    )]
+    NoReplica {
+        /// The group.
+        group: GroupId,
+        /// The host.
+        host: u64,
+    },
+    /// The group runs another `App` than the requested one.
+    #[error(
+        "group {group} of the kind {kind:?} does not run {requested}; open it with its own type"
+    )]
+    OtherApp {
+        /// The group.
+        group: GroupId,
+        /// The kind with which it was created.
+        kind: String,
+        /// The name of the requested type.
+        requested: &'static str,
+    },
+    /// The replica could not start. Its data is unchanged.
+    #[error("the replica of group {group} could not start: {reason}")]
+    Failed {
+        /// The group.
+        group: GroupId,
+        /// The error of its start.
+        reason: String,
+    },
+    /// The group has not changed its members.
+    #[error(transparent)]
+    Members(#[from] ChangeMembershipError),
+    /// The call has timed out. It may still take effect.
+    #[error(
+        "a call for group {0} has timed out, and may still take effect; check that a majority of \
+         the hosts and of the group runs, and repeat it"
+    )]
+    TimedOut(GroupId),
+    /// This host has stopped.
+    #[error("this host has stopped; use another one")]
+    Stopped,
+}

@@ -1,0 +1,385 @@
+//! The engine's turn for all groups besides the root. The rules are in `kontiki_driver::host`; this
+//! module connects them to the log, the transport and the threads.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::panic::{self, AssertUnwindSafe};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::thread::{JoinHandle, available_parallelism};
+
+use kontiki_core::{
+    GroupId, HostMessage, Instant, Membership, NodeId, Raft, ReplicaId, SavedReplica,
+};
+use kontiki_driver::describe;
+use kontiki_driver::host::{Host, HostLimits, ReplicaChange, ReplicaState};
+use kontiki_storage::{GroupFiles, SavedGroups};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+
+use super::factory::{Factory, Group, Hosted, Started};
+use super::shared::{CALLS_MAX, Call, Shared};
+use super::transfer::TRANSFERS_MAX;
+use crate::completion::Completion;
+use crate::engine::{Groups, drain};
+use crate::error::{StartError, StopReason};
+use crate::mailbox::Mailbox;
+use crate::persist::{Job, Writes};
+use crate::replica::Facilities;
+
+/// The maximum number of batches that are taken from each channel in one turn.
+const DRAIN_MAX: usize = 64;
+/// The bounds of the number of threads for the state machines, which is that of the cores.
+const THREADS: (usize, usize) = (2, 16);
+/// The number of groups that take a snapshot in one heartbeat interval while the log is too large.
+const SHEDDING_MAX: usize = 8;
+
+/// All that the groups of a host need, besides the facilities of the root.
+pub(crate) struct Setup {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) calls: mpsc::Receiver<Call>,
+    pub(crate) factory: Arc<Factory>,
+    pub(crate) limits: HostLimits,
+    pub(crate) saved: SavedGroups,
+    pub(crate) files: GroupFiles,
+    pub(crate) is_restored: bool,
+    pub(crate) control: mpsc::Receiver<Vec<HostMessage>>,
+    pub(crate) bulk: mpsc::Receiver<Vec<HostMessage>>,
+}
+
+pub(crate) struct HostGroups {
+    pub(super) host: Host,
+    shared: Arc<Shared>,
+    factory: Arc<Factory>,
+    facilities: Arc<Facilities>,
+    threads: Vec<JoinHandle<()>>,
+    files: GroupFiles,
+    log_bytes_max: u64,
+    shed_at: Instant,
+    /// False until the root has committed the identity of this disk. Until then, the host knows no
+    /// other hosts, and creates no group.
+    pub(super) is_open: bool,
+    hosts: Arc<Membership>,
+    control: mpsc::Receiver<Vec<HostMessage>>,
+    bulk: mpsc::Receiver<Vec<HostMessage>>,
+    calls: mpsc::Receiver<Call>,
+    received: Vec<Vec<HostMessage>>,
+    called: Vec<Call>,
+    events: Arc<Mailbox<Event>>,
+    running: BTreeMap<GroupId, Running>,
+    /// The groups whose replica is starting or stopping on other threads.
+    changing: BTreeMap<GroupId, Changing>,
+    stopping: JoinSet<()>,
+    /// The last durable batch, and the callers that wait for later ones.
+    persisted: u64,
+    waiting: VecDeque<(u64, oneshot::Sender<()>)>,
+}
+
+struct Running {
+    id: ReplicaId,
+    hosted: Box<dyn Hosted>,
+    stopped: watch::Sender<Option<StopReason>>,
+}
+
+#[derive(Default)]
+struct Changing {
+    /// The successor, which starts once no job of the present replica is left.
+    next: Option<Box<SavedReplica>>,
+    /// Dropped when the change has ended.
+    callers: Vec<oneshot::Sender<Infallible>>,
+}
+
+enum Event {
+    Persisted(u64),
+    Started(ReplicaId, Box<Result<Started, String>>),
+    Stopped(GroupId),
+}
+
+impl HostGroups {
+    pub(crate) fn start(setup: Setup, root: &Facilities) -> Result<Self, StartError> {
+        let Setup { shared, calls, factory, limits, saved, files, is_restored, control, bulk } =
+            setup;
+        let threads = available_parallelism().map_or(0, usize::from).clamp(THREADS.0, THREADS.1);
+        let (config, bell) = (root.config.clone(), Arc::clone(&root.bell));
+        let (facilities, threads) =
+            Facilities::start(config, root.clock, bell, (threads, TRANSFERS_MAX))?;
+        if !saved.damaged.is_empty() {
+            tracing::warn!(groups = ?saved.damaged, "the log was damaged; these groups are repaired \
+                from their other members");
+        }
+        let is_open = !saved.replicas.is_empty();
+        let host = Host::new(root.config.raft.clone(), limits, rand::random(), root.clock.now());
+        Ok(Self {
+            host: host.with_saved(saved.replicas, &saved.tombstones, is_restored),
+            shared,
+            factory,
+            facilities,
+            threads,
+            files,
+            log_bytes_max: limits.log_bytes,
+            shed_at: Instant(0),
+            is_open,
+            hosts: Arc::default(),
+            control,
+            bulk,
+            calls,
+            received: Vec::new(),
+            called: Vec::new(),
+            events: Mailbox::new(&root.bell, None),
+            running: BTreeMap::new(),
+            changing: BTreeMap::new(),
+            stopping: JoinSet::new(),
+            persisted: 0,
+            waiting: VecDeque::new(),
+        })
+    }
+
+    /// Returns a receiver that completes when all changes so far are durable.
+    pub(super) fn durable(&mut self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.waiting.push_back((self.host.last_batch(), sender));
+        receiver
+    }
+
+    /// Returns a receiver that closes when the group's replica may have started. `None` if this host
+    /// has none.
+    pub(super) fn start_of(&mut self, group: GroupId) -> Option<oneshot::Receiver<Infallible>> {
+        self.host.replica(group)?;
+        self.start_and_stop();
+        let (sender, receiver) = oneshot::channel();
+        if let Some(Changing { callers, .. }) = self.changing.get_mut(&group) {
+            callers.retain(|caller| !caller.is_closed());
+            callers.push(sender);
+        }
+        Some(receiver)
+    }
+
+    pub(super) fn list(&self) -> Vec<(GroupId, String, ReplicaState)> {
+        let kind = |group| self.host.replica(group).map_or("", |(_, founding)| founding.kind());
+        self.host
+            .replicas()
+            .map(|(id, state)| (id.group, kind(id.group).to_owned(), state))
+            .collect()
+    }
+
+    /// Follows the root's members, which are the hosts.
+    fn follow(&mut self, now: Instant, root: &Raft) {
+        if !self.is_open {
+            let own = root.committed_membership().and_then(|hosts| hosts.member(root.id()));
+            let disk = self.facilities.config.raft.incarnation;
+            self.is_open = own.is_some_and(|own| own.incarnation == disk);
+        }
+        if self.is_open && !Arc::ptr_eq(&self.hosts, root.membership()) {
+            self.hosts = Arc::clone(root.membership());
+            self.host.set_hosts(now, &self.hosts);
+        }
+        self.host.set_root_stalled(root.is_stalled());
+    }
+
+    fn on_event(&mut self, now: Instant, event: Event) {
+        match event {
+            Event::Persisted(batch) => {
+                self.persisted = batch;
+                self.host.on_persisted(batch);
+                self.shed_log(now);
+            }
+            Event::Started(id, started) => self.on_started(id, *started),
+            Event::Stopped(group) => self.end_change(group),
+        }
+    }
+
+    fn shed_log(&mut self, now: Instant) {
+        if now >= self.shed_at && self.files.live_bytes() > self.log_bytes_max {
+            self.shed_at = now + self.facilities.config.raft.heartbeat_interval;
+            // A stopped group cannot take a snapshot, and must not take the place of one that can.
+            let stopped = self.host.replicas().count().saturating_sub(self.running.len());
+            let largest = self.files.largest(SHEDDING_MAX + stopped).into_iter();
+            let running = largest.filter(|(id, _)| self.running.contains_key(&id.group));
+            for (id, _) in running.take(SHEDDING_MAX) {
+                if let Some(Ok(replica)) = self.shared.replica(id.group) {
+                    replica.completions.send(Completion::LogIsFull);
+                }
+            }
+        }
+    }
+
+    fn start_and_stop(&mut self) {
+        if !self.shared.has_root() {
+            return;
+        }
+        for change in self.host.take_changes() {
+            match change {
+                ReplicaChange::Start(saved) => match self.changing.get_mut(&saved.id.group) {
+                    Some(changing) => changing.next = Some(saved),
+                    None => self.start_replica(*saved),
+                },
+                ReplicaChange::Stop(id) => {
+                    self.shared.set_replica(id.group, None);
+                    self.stop_replica(id.group, StopReason::Removed);
+                    self.changing.entry(id.group).and_modify(|changing| changing.next = None);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Calls the factory on the pool, because it runs the application's code and reads the disk.
+    fn start_replica(&mut self, saved: SavedReplica) {
+        let id = saved.id;
+        self.changing.insert(id.group, Changing::default());
+        let group = Group {
+            saved,
+            config: self.host.config_of(id),
+            facilities: Arc::clone(&self.facilities),
+            files: self.files.clone(),
+            shared: Arc::clone(&self.shared),
+        };
+        let (factory, events) = (Arc::clone(&self.factory), Arc::clone(&self.events));
+        let runtime = tokio::runtime::Handle::current();
+        self.facilities.pool.run(self.facilities.clock.hold(), move || {
+            let _runtime = runtime.enter();
+            let started = match panic::catch_unwind(AssertUnwindSafe(|| factory(group))) {
+                Ok(Ok(started)) if started.running.id == id => Ok(started),
+                Ok(Ok(_)) => Err("the function of start_host returned another group".to_owned()),
+                Ok(Err(error)) => Err(format!("{:?}", crate::Error::from(error))),
+                Err(panic) => Err(describe(&*panic)),
+            };
+            events.send(Event::Started(id, Box::new(started)));
+        });
+    }
+
+    fn on_started(&mut self, id: ReplicaId, started: Result<Started, String>) {
+        let is_removed = self.host.replica(id.group).is_none_or(|(present, _)| present != id);
+        match started {
+            Ok(Started { hosted, running, stopped }) => {
+                self.running.insert(id.group, Running { id, hosted, stopped });
+                if is_removed {
+                    return self.stop_replica(id.group, StopReason::Removed);
+                }
+                self.shared.set_replica(id.group, Some(Ok(Arc::new(running))));
+                self.host.on_started(id);
+            }
+            Err(_) if is_removed => {}
+            Err(reason) => {
+                tracing::error!(group = %id.group, reason, "cannot start a replica");
+                self.shared.set_replica(id.group, Some(Err(reason)));
+                self.host.on_stopped(id);
+            }
+        }
+        self.end_change(id.group);
+    }
+
+    fn stop_replica(&mut self, group: GroupId, reason: StopReason) {
+        let Some(Running { id, hosted, stopped }) = self.running.remove(&group) else { return };
+        self.changing.entry(group).or_default();
+        let (jobs_ended, events) = (hosted.stop(id, &mut self.host), Arc::clone(&self.events));
+        self.stopping.spawn(async move {
+            jobs_ended.await;
+            stopped.send_replace(Some(reason));
+            events.send(Event::Stopped(group));
+        });
+    }
+
+    fn end_change(&mut self, group: GroupId) {
+        while self.stopping.try_join_next().is_some() {}
+        if let Some(saved) = self.changing.remove(&group).and_then(|changing| changing.next) {
+            self.start_replica(*saved);
+        }
+    }
+
+    fn give_turn(&mut self, now: Instant, id: ReplicaId) {
+        let Some(running) = self.running.get_mut(&id.group).filter(|it| it.id == id) else {
+            return;
+        };
+        let Some(reason) = running.hosted.turn(now, id, &mut self.host) else { return };
+        if !matches!(reason, StopReason::Shutdown | StopReason::Removed) {
+            tracing::error!(group = %id.group, %reason, "a replica has stopped");
+        }
+        self.stop_replica(id.group, reason);
+    }
+
+    /// Ends a turn with one send and one write.
+    fn flush(&mut self, now: Instant, writes: &Writes) {
+        let mut sends = self.host.take_sends(now);
+        if !sends.is_empty()
+            && let Some(transport) = self.shared.transport().upgrade()
+        {
+            transport.send_to_hosts(&mut sends);
+        }
+        if let Some((batch, changes)) = self.host.take_batch(now) {
+            let events = Arc::clone(&self.events);
+            writes.send(Job::Groups(
+                changes,
+                Box::new(move || _ = events.send(Event::Persisted(batch))),
+            ));
+        }
+        while let Some((_, caller)) =
+            self.waiting.pop_front_if(|(batch, _)| *batch <= self.persisted)
+        {
+            let _ = caller.send(()); // Ignore the error: the call has timed out.
+        }
+    }
+}
+
+impl Groups for HostGroups {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        for lane in [&mut self.control, &mut self.bulk] {
+            if let Poll::Ready(Some(messages)) = lane.poll_recv(context) {
+                self.received.push(messages);
+                return Poll::Ready(());
+            }
+        }
+        if let Poll::Ready(Some(call)) = self.calls.poll_recv(context) {
+            self.called.push(call);
+            return Poll::Ready(());
+        }
+        Poll::Pending
+    }
+
+    fn deadline(&self) -> Instant {
+        self.host.deadline()
+    }
+
+    fn turn(&mut self, now: Instant, root: &Raft, gone: &[NodeId], writes: &Writes) -> bool {
+        self.follow(now, root);
+        drain(&mut self.control, &mut self.received, DRAIN_MAX);
+        drain(&mut self.bulk, &mut self.received, 2 * DRAIN_MAX);
+        self.received.drain(..).flatten().for_each(|message| self.host.receive(now, message));
+        gone.iter().for_each(|host| self.host.on_host_gone(now, *host));
+        self.events.take().into_iter().for_each(|event| self.on_event(now, event));
+        drain(&mut self.calls, &mut self.called, CALLS_MAX);
+        std::mem::take(&mut self.called).into_iter().for_each(|call| call(self));
+        self.facilities.bell.take_replicas().into_iter().for_each(|id| self.host.notify(id));
+        self.host.on_timer(now);
+        let mut has_worked = false;
+        while let Some(id) = self.host.next_ready() {
+            self.give_turn(now, id);
+            has_worked = true;
+        }
+        self.start_and_stop();
+        self.flush(now, writes);
+        has_worked
+    }
+
+    fn stop(
+        mut self: Box<Self>,
+        reason: &StopReason,
+        writes: &Writes,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        for group in self.running.keys().copied().collect::<Vec<_>>() {
+            self.stop_replica(group, reason.clone());
+        }
+        self.flush(self.facilities.clock.now(), writes);
+        self.shared.clear_replicas();
+        // Replicas that are starting hold the pool, whose threads end without it.
+        self.events.close();
+        let (stopping, threads) =
+            (std::mem::take(&mut self.stopping), std::mem::take(&mut self.threads));
+        Box::pin(async move {
+            stopping.join_all().await;
+            let join = || threads.into_iter().for_each(|thread| drop(thread.join()));
+            drop(tokio::task::spawn_blocking(join).await);
+        })
+    }
+}

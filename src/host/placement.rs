@@ -1,0 +1,126 @@
+//! Changes the members of a group in terms of hosts.
+
+use std::sync::Arc;
+
+use kontiki_core::{
+    Change, ChangeError, ChangeSet, GroupId, Member, MemberState, Membership, NewMember, NodeId,
+};
+use kontiki_driver::sessions::Answer;
+
+use super::HostError;
+use super::shared::Shared;
+use crate::error::{ChangeMembershipError, StopReason};
+use crate::link::Link;
+use crate::status::Members;
+
+/// Refuses to add a member on an unknown host, or a second one on any host. The result is refused in
+/// turn if the members change before it is executed.
+pub(crate) async fn check_placement<R: Send + 'static>(
+    link: &Link<R>,
+    mut set: ChangeSet,
+) -> Result<ChangeSet, ChangeMembershipError> {
+    let added = set.changes.iter().filter_map(|change| match change {
+        Change::AddVoter(member) | Change::AddLearner(member) => Some(member.id),
+        _ => None,
+    });
+    let added: Vec<NodeId> = added.collect();
+    let Some(root) = link.root.as_ref().filter(|_| !added.is_empty()) else { return Ok(set) };
+    let is_host = |hosts: &Members, id: NodeId| hosts.membership.member(id.host()).is_some();
+    let mut hosts = root.link().members.borrow().clone();
+    if !added.iter().all(|id| is_host(&hosts, *id)) {
+        hosts = root.link().newest_members().await?;
+    }
+    let group = link.newest_members().await?;
+    let mut members: Vec<NodeId> = group.membership.members().iter().map(|it| it.id).collect();
+    for id in added {
+        if !is_host(&hosts, id) {
+            return Err(ChangeMembershipError::Refused(ChangeError::UnknownMember(id.host())));
+        }
+        if let Some(other) = members.iter().find(|it| **it != id && it.host() == id.host()) {
+            return Err(ChangeMembershipError::Refused(ChangeError::DuplicateMember(*other)));
+        }
+        members.push(id);
+    }
+    set.expected.get_or_insert(group.index);
+    Ok(set)
+}
+
+impl Shared {
+    pub(super) async fn move_replica(
+        &self,
+        group: GroupId,
+        from: u64,
+        to: u64,
+    ) -> Result<(), HostError> {
+        let link = self.started(group).await?.link.clone();
+        if self.known_host(to).is_err() {
+            self.root().link().newest_members().await?;
+        }
+        let target = self.known_host(to)?;
+        let Members { index, membership } = link.newest_members().await?;
+        let is_moving =
+            |old: &Member| !matches!(old.state, MemberState::VOTER | MemberState::LEARNER);
+        match (on_host(&membership, from), on_host(&membership, to)) {
+            (None, None) => return Err(HostError::NoReplica { group, host: from }),
+            (Some(old), Some(new)) if !is_moving(old) => {
+                return Err(
+                    ChangeMembershipError::Refused(ChangeError::DuplicateMember(new.id)).into()
+                );
+            }
+            (_, Some(_)) => {} // An earlier call has begun the move.
+            (Some(old), None) => {
+                let changes = replacement(&membership, old, target);
+                let set = ChangeSet { changes, expected: Some(index), force: false };
+                match link.change_membership(set).await {
+                    // This replica may be gone before it hears the outcome.
+                    Err(ChangeMembershipError::Unknown) if from == self.id.get() => {}
+                    changed => drop(changed?),
+                }
+            }
+        }
+        has_left(&link, from).await
+    }
+
+    pub(super) async fn prefer_leader(&self, group: GroupId, host: u64) -> Result<(), HostError> {
+        let link = self.started(group).await?.link.clone();
+        let membership = link.newest_members().await?.membership;
+        let preferred = on_host(&membership, host).ok_or(HostError::NoReplica { group, host })?.id;
+        let priority = |it: &Member| Change::SetPriority(it.id, (it.id == preferred).into());
+        let changes = membership.members().iter().map(priority).collect();
+        match link.change_membership(ChangeSet { changes, ..ChangeSet::default() }).await {
+            Ok(_) | Err(ChangeMembershipError::Refused(ChangeError::NothingChanges)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn on_host(membership: &Arc<Membership>, host: u64) -> Option<&Member> {
+    membership.members().iter().find(|member| member.id.host().get() == host)
+}
+
+/// Returns the changes that replace `old` by the next generation on `host`.
+fn replacement(membership: &Membership, old: &Member, host: NodeId) -> Vec<Change> {
+    let earlier = membership.removed().iter().filter(|id| id.host() == host);
+    let generation = earlier.map(|id| id.generation().saturating_add(1)).max().unwrap_or(0);
+    let new = NewMember { id: host.with_generation(generation), address: String::new() };
+    let id = new.id;
+    let add = if old.state == MemberState::LEARNER { Change::AddLearner } else { Change::AddVoter };
+    vec![Change::Remove(old.id), add(new), Change::SetPriority(id, old.priority)]
+}
+
+/// Waits until the committed configuration has no member on `host`.
+async fn has_left(link: &Link<Answer>, host: u64) -> Result<(), HostError> {
+    let mut members = link.members.clone();
+    let left =
+        members.wait_for(|it| on_host(&it.membership, host).is_none()).await.map(|it| it.index);
+    let mut applied = link.applied.clone();
+    if let Ok(index) = left
+        && applied.wait_for(|applied| *applied >= index).await.is_ok()
+    {
+        return Ok(());
+    }
+    match link.stopped().await {
+        StopReason::Removed => Ok(()),
+        _ => Err(HostError::Stopped),
+    }
+}

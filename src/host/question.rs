@@ -1,0 +1,148 @@
+//! The requests that one host makes of another. They travel as questions of the root.
+//!
+//! They are part of the peer protocol, in bincode. Append variants, and never change one: a host
+//! that cannot decode a question replies [`Reply::Refused`], and so, in effect, does a node that is
+//! not a host. The transport limits their size, and their number to 32 for each pair of hosts.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kontiki_core::{Founding, GroupId, NodeId, ReplicaId, Transport};
+use kontiki_driver::codec::{decode, encode};
+use serde::{Deserialize, Serialize};
+
+use super::creating::{Creation, Presence};
+use super::remote::Attempt;
+use super::shared::Shared;
+use super::transfer::Offer;
+use crate::transport::{AnswerFn, FOR_HOST};
+
+/// The first byte of a reply. Earlier releases refuse the question with another one.
+const REPLY: u8 = 0;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Question {
+    /// Asks what the host knows of a group.
+    Find(GroupId),
+    Create {
+        group: GroupId,
+        founding: Vec<u8>,
+    },
+    /// Asks the host's replica to propose an entry of a session.
+    Propose {
+        group: GroupId,
+        entry: Bytes,
+    },
+    /// Passes a question of one replica to another.
+    ForReplica {
+        address: Address,
+        question: Bytes,
+    },
+    Offer {
+        address: Address,
+        offer: Offer,
+    },
+    Chunk {
+        transfer: u64,
+        offset: u64,
+        bytes: Bytes,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Reply {
+    /// The question had no effect, for this reason.
+    Refused(String),
+    Found(Presence),
+    Created(Creation),
+    /// The result of the proposal, and the leader that the replica knows.
+    Proposed(Attempt, Option<NodeId>),
+    OfReplica(Bytes),
+    /// The host receives as many snapshots as it may.
+    Busy,
+    /// The host has this many bytes of the snapshot. If that is all, the snapshot is durable.
+    Received(u64),
+}
+
+/// The two replicas between which a question travels.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Address {
+    pub(super) group: GroupId,
+    pub(super) fingerprint: u64,
+    pub(super) from: NodeId,
+    pub(super) to: NodeId,
+}
+
+impl Shared {
+    pub(super) fn is_reachable(&self, host: NodeId) -> bool {
+        host == self.id || self.transport().upgrade().is_some_and(|it| it.is_reachable(host))
+    }
+
+    /// Asks a host, which may be this one. Has no timeout.
+    ///
+    /// # Errors
+    /// The connection has failed. The question may have been delivered.
+    pub(super) async fn ask(&self, host: NodeId, question: Question) -> Result<Reply, String> {
+        if host == self.id {
+            return Ok(Box::pin(self.answer(host, question)).await);
+        }
+        let question = encode(&(FOR_HOST, question)).map_err(|error| error.to_string())?;
+        let asking = self.transport().upgrade().ok_or("this host has stopped")?.ask(host, question);
+        match asking.await {
+            Ok(reply) if reply.first() == Some(&REPLY) => {
+                decode(&reply[1..]).map_err(|it| it.to_string())
+            }
+            Ok(_) | Err(kontiki_grpc::QuestionError::Unsupported) => {
+                Ok(Reply::Refused(format!("node {host} is not a host; start it with start_host")))
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    pub(super) fn answer_fn(self: &Arc<Self>) -> Arc<AnswerFn> {
+        let shared = Arc::downgrade(self);
+        Arc::new(move |from, question| {
+            let shared = shared.upgrade();
+            Box::pin(async move {
+                let reply = match (shared, decode(&question)) {
+                    (Some(shared), Ok(question)) => shared.answer(from, question).await,
+                    (None, _) => Reply::Refused("the host has stopped".to_owned()),
+                    (_, Err(error)) => Reply::Refused(error.to_string()),
+                };
+                encode(&(REPLY, reply)).expect("a reply is plain data")
+            })
+        })
+    }
+
+    async fn answer(&self, from: NodeId, question: Question) -> Reply {
+        let member = |Address { group, fingerprint, from: sender, to }| {
+            let replica = self.member(ReplicaId { group, member: to }, fingerprint);
+            replica.filter(|_| sender.host() == from).ok_or("the replica does not run".to_owned())
+        };
+        let reply = async {
+            Ok(match question {
+                Question::Find(group) => {
+                    Reply::Found(self.find(group).await.map_err(|it| it.to_string())?)
+                }
+                Question::Create { group, founding } => {
+                    let founding = Founding::decode(&founding).ok_or("the group is invalid")?;
+                    Reply::Created(
+                        self.create_here(group, founding).await.map_err(|it| it.to_string())?,
+                    )
+                }
+                Question::Propose { group, entry } => self.propose_for_remote(group, entry).await?,
+                Question::ForReplica { address, question } => {
+                    let answerer = member(address)?.answerer().clone();
+                    Reply::OfReplica(answerer.answer(address.from, question).await)
+                }
+                Question::Offer { address, offer } => {
+                    self.receiving.on_offer(member(address)?, address.from, offer).await?
+                }
+                Question::Chunk { transfer, offset, bytes } => {
+                    self.receiving.on_chunk(from, transfer, offset, bytes).await?
+                }
+            })
+        };
+        reply.await.unwrap_or_else(Reply::Refused)
+    }
+}

@@ -1,0 +1,230 @@
+//! Executes commands in a group from a host that may have no replica of it.
+//!
+//! The session stays with the caller, and any replica proposes its entries. So a retry through
+//! another replica is recognised like any other.
+
+use std::any::Any;
+use std::fmt;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use kontiki_core::{GroupId, Instant, NodeId};
+use kontiki_driver::protocol::{Control, Phase, Prepared, Response};
+use kontiki_driver::sessions::client::{Call, NoAnswer};
+use kontiki_driver::sessions::{Answer, Outcome};
+use kontiki_driver::{App, Rejected};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::{self, timeout_at};
+
+use super::question::{Question, Reply};
+use super::shared::Shared;
+use crate::error::{ExecuteError, NotExecuted};
+use crate::mailbox::lock;
+use crate::sessions::{Calls, Route};
+
+/// The maximum number of calls in flight to one host. It leaves room for other questions.
+const CALLS_MAX: usize = 24;
+
+/// Executes commands in a group through any host that has a replica of it; see
+/// [`Host::remote`](super::Host::remote). Clones are cheap, and share one session.
+///
+/// A function cannot travel, so read from another host with a command that changes nothing.
+pub struct Remote<A> {
+    caller: Arc<RemoteCaller>,
+    app: PhantomData<fn(A)>,
+}
+
+struct RemoteCaller {
+    shared: Arc<Shared>,
+    group: GroupId,
+    calls: Calls,
+    /// The hosts to try first, the most promising one at the front.
+    hosts: Mutex<Vec<NodeId>>,
+}
+
+/// One call on its way through the hosts.
+struct RemoteRoute<'a> {
+    caller: &'a RemoteCaller,
+    /// The reason why a replica has refused the command.
+    refusal: Mutex<Option<NotExecuted>>,
+}
+
+/// The result of a proposal on behalf of another host.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Attempt {
+    Answered(Answer),
+    Failed(NoAnswer),
+    Inactive { needed: u32, active: u32 },
+    Unreadable { node: NodeId, reason: String },
+}
+
+/// The node of a replica, of any `App`.
+pub(crate) trait Relay: Send + Sync {
+    fn node(&self) -> &dyn Any;
+
+    /// Checks the command in an entry like one of its own, and proposes the entry once.
+    fn propose(&self, entry: Bytes) -> Pin<Box<dyn Future<Output = Attempt> + Send + '_>>;
+}
+
+impl<A: App> Remote<A> {
+    pub(super) fn new(shared: Arc<Shared>, group: GroupId, hosts: Vec<NodeId>) -> Self {
+        let caller = RemoteCaller { shared, group, calls: Calls::new(), hosts: Mutex::new(hosts) };
+        Self { caller: Arc::new(caller), app: PhantomData }
+    }
+
+    /// Executes a command exactly once, like [`Node::execute`](crate::Node::execute).
+    ///
+    /// # Errors
+    /// [`ExecuteError`] says whether the command was executed. It is
+    /// [`Unavailable`](NotExecuted::Unavailable) also if no reachable host has a replica.
+    pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
+        let caller = &self.caller;
+        let deadline = caller.shared.root().link().deadline();
+        let prepared = Prepared::new::<A>(&command, Phase::Founded).map_err(NotExecuted::Encode)?;
+        let prepared = prepared.map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))?;
+        let call = Call::of_command(prepared.label(), prepared.command.clone());
+        let Outcome::Executed(response) = caller.run(call, deadline).await? else {
+            return Err(ExecuteError::Unknown);
+        };
+        let index = match prepared.response::<A>(&response).map_err(ExecuteError::Executed)? {
+            Response::Executed(response) => return Ok(response),
+            Response::Rejected(reason) => return Err(NotExecuted::Rejected(reason).into()),
+            Response::Panicked(index) => index.0,
+        };
+        match caller.run(Call::of_entry(Control::Reject { index }.encode()), deadline).await {
+            Ok(Outcome::Ticked) => Err(NotExecuted::Rejected(Rejected::Panicked).into()),
+            Ok(_) | Err(_) => Err(ExecuteError::Unknown),
+        }
+    }
+}
+
+impl RemoteCaller {
+    async fn run(&self, call: Call, deadline: time::Instant) -> Result<Outcome, ExecuteError> {
+        let route = RemoteRoute { caller: self, refusal: Mutex::default() };
+        let outcome = self.calls.run(&route, call, deadline).await;
+        match (outcome, lock(&route.refusal).take()) {
+            (Err(ExecuteError::NotExecuted(_)), Some(refusal)) => Err(refusal.into()),
+            (outcome, _) => outcome,
+        }
+    }
+
+    /// Returns all hosts in the order in which they are tried.
+    fn candidates(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let first = lock(&self.hosts).clone();
+        let all = Arc::clone(&self.shared.root().link().members.borrow().membership);
+        let rest = (0..all.members().len()).map(move |at| all.members()[at].id);
+        first.clone().into_iter().chain(rest.filter(move |host| !first.contains(host)))
+    }
+
+    fn try_first(&self, host: NodeId) {
+        let mut hosts = lock(&self.hosts);
+        hosts.retain(|other| *other != host);
+        hosts.insert(0, host);
+    }
+
+    /// Lets all other hosts come before this one.
+    fn try_last(&self, host: NodeId) {
+        let others = self.candidates().filter(|other| *other != host);
+        let hosts = others.chain([host]).collect();
+        *lock(&self.hosts) = hosts;
+    }
+
+    /// Proposes an entry through one host. `None` if it has no replica that runs.
+    async fn propose_at(
+        &self,
+        host: NodeId,
+        entry: Bytes,
+        deadline: time::Instant,
+    ) -> Option<Attempt> {
+        let shared = &self.shared;
+        let new = || Arc::new(Semaphore::new(CALLS_MAX));
+        let places = Arc::clone(lock(&shared.calling).entry(host).or_insert_with(new));
+        let Ok(_place) = timeout_at(deadline, places.acquire()).await else {
+            return Some(Attempt::Failed(NoAnswer::Overloaded));
+        };
+        // A host may be frozen, or cut off from its group. Another one can then take over.
+        let patience = deadline.min(time::Instant::now() + 2 * shared.election_timeout);
+        let question = Question::Propose { group: self.group, entry };
+        match timeout_at(patience, shared.ask(host, question)).await {
+            Ok(Ok(Reply::Proposed(attempt, leader))) => {
+                match attempt {
+                    Attempt::Failed(_) => self.try_last(host),
+                    _ => self.try_first(leader.map_or(host, NodeId::host)),
+                }
+                Some(attempt)
+            }
+            Ok(Ok(_)) => None,
+            Ok(Err(_)) | Err(_) => {
+                self.try_last(host);
+                Some(Attempt::Failed(NoAnswer::Unknown))
+            }
+        }
+    }
+}
+
+impl Route for RemoteRoute<'_> {
+    fn now(&self) -> Instant {
+        self.caller.shared.root().link().clock.now()
+    }
+
+    fn root_clock_ms(&self) -> Option<u64> {
+        Some(self.caller.shared.root().clock_ms())
+    }
+
+    fn delay(&self) -> NotExecuted {
+        NotExecuted::Unavailable
+    }
+
+    async fn propose(&self, entry: Bytes, deadline: time::Instant) -> Result<Answer, NoAnswer> {
+        let (caller, root) = (self.caller, self.caller.shared.root().link());
+        if entry.len() > root.entry_bytes_max {
+            return Err(NoAnswer::TooLarge);
+        }
+        if root.stopped.borrow().is_some() {
+            return Err(NoAnswer::Stopped);
+        }
+        for host in caller.candidates().filter(|host| caller.shared.is_reachable(*host)) {
+            let refusal = match caller.propose_at(host, entry.clone(), deadline).await {
+                None | Some(Attempt::Failed(NoAnswer::Stopped | NoAnswer::NoLeader)) => continue,
+                Some(Attempt::Answered(answer)) => return Ok(answer),
+                Some(Attempt::Failed(failure)) => return Err(failure),
+                Some(Attempt::Inactive { needed, active }) => {
+                    NotExecuted::Inactive { needed, active }
+                }
+                Some(Attempt::Unreadable { node, reason }) => {
+                    NotExecuted::Unreadable { node, reason }
+                }
+            };
+            *lock(&self.refusal) = Some(refusal);
+            return Err(NoAnswer::Stopped); // Ends the call.
+        }
+        Err(NoAnswer::LeaderChanged) // A replica may be starting or moving, so retry.
+    }
+}
+
+impl Shared {
+    pub(super) async fn propose_for_remote(
+        &self,
+        group: GroupId,
+        entry: Bytes,
+    ) -> Result<Reply, String> {
+        let replica = self.replica(group).ok_or("the host has no replica")??;
+        let attempt = replica.service.propose(entry).await;
+        Ok(Reply::Proposed(attempt, replica.link.leadership().current().leader))
+    }
+}
+
+impl<A> Clone for Remote<A> {
+    fn clone(&self) -> Self {
+        Self { caller: Arc::clone(&self.caller), app: PhantomData }
+    }
+}
+
+impl<A> fmt::Debug for Remote<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Remote").field(&self.caller.group).finish()
+    }
+}

@@ -1,0 +1,193 @@
+//! The state that the engine shares with the callers of a host, and their way to the engine.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
+
+use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
+use kontiki_driver::sessions::Answer;
+use kontiki_driver::{Applied, host};
+use kontiki_grpc::GrpcTransport;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::HostError;
+use super::groups::HostGroups;
+use super::remote::Relay;
+use super::transfer::Receiving;
+use crate::callers::Caller;
+use crate::completion::{Completion, Completions};
+use crate::link::Link;
+use crate::mailbox::lock;
+use crate::meters::Meters;
+use crate::sessions::Session;
+use crate::transport::{AnswerFn, Answerer, Notice};
+
+/// The maximum number of calls that wait for the engine. Further callers wait.
+pub(super) const CALLS_MAX: usize = 1024;
+
+/// A function that the engine calls in its next turn.
+pub(crate) type Call = Box<dyn FnOnce(&mut HostGroups) + Send>;
+
+/// It keeps neither the host running nor its connections open.
+pub(crate) struct Shared {
+    pub(super) id: NodeId,
+    pub(super) election_timeout: Duration,
+    pub(super) snapshot_bytes_per_second: Option<u64>,
+    pub(super) meters: Meters,
+    /// The session of the root, and the function that answers other hosts. Set at the start.
+    root: OnceLock<(Session, Arc<AnswerFn>)>,
+    calls: mpsc::Sender<Call>,
+    /// The replicas that have started, and the errors of those that could not.
+    replicas: Mutex<BTreeMap<GroupId, Result<Arc<Running>, String>>>,
+    pub(super) receiving: Receiving,
+    /// For each host, a permit for each remote call that may still be in flight.
+    pub(super) calling: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+}
+
+/// A replica that has started.
+pub(super) struct Running {
+    pub(super) id: ReplicaId,
+    pub(super) founding: Founding,
+    pub(super) link: Link<Answer>,
+    pub(super) completions: Completions<(Caller<Answer>, Option<Applied<Answer>>)>,
+    pub(super) service: Box<dyn Relay>,
+}
+
+impl Running {
+    pub(super) fn answerer(&self) -> &Answerer {
+        self.link.questions.answerer()
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        self.link.stopped.borrow().as_ref().map(ToString::to_string)
+    }
+}
+
+impl Shared {
+    pub(crate) fn new(
+        id: NodeId,
+        election_timeout: Duration,
+        snapshot_bytes_per_second: Option<u64>,
+        meters: Meters,
+    ) -> (Arc<Self>, mpsc::Receiver<Call>) {
+        let (calls, called) = mpsc::channel(CALLS_MAX);
+        let shared = Self {
+            id,
+            election_timeout,
+            snapshot_bytes_per_second,
+            meters,
+            root: OnceLock::new(),
+            calls,
+            replicas: Mutex::default(),
+            receiving: Receiving::default(),
+            calling: Mutex::default(),
+        };
+        (Arc::new(shared), called)
+    }
+
+    pub(super) fn on_root_started(self: &Arc<Self>, root: Session) {
+        let answer = self.answer_fn();
+        root.link().questions.answer_for_host(&answer);
+        self.root.get_or_init(|| (root, answer));
+        // Replicas wait for the root, so cause a turn. If there is no room, one is due anyway.
+        let _ = self.calls.try_send(Box::new(|_| {}));
+    }
+
+    pub(super) fn has_root(&self) -> bool {
+        self.root.get().is_some()
+    }
+
+    pub(super) fn root(&self) -> &Session {
+        &self.root.get().expect("neither callers nor replicas exist before the root").0
+    }
+
+    pub(super) fn transport(&self) -> &Weak<GrpcTransport> {
+        &self.meters.transport
+    }
+
+    /// Returns the id of a member of the root.
+    pub(super) fn known_host(&self, number: u64) -> Result<NodeId, HostError> {
+        let hosts = self.root().link().members.borrow();
+        let id = NodeId::new(number).filter(|id| hosts.membership.member(*id).is_some());
+        id.ok_or(HostError::UnknownHost(number))
+    }
+
+    /// Calls a function in the engine's next turn, unless this future is dropped before.
+    pub(super) async fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut HostGroups) -> T + Send + 'static,
+    ) -> Result<T, HostError> {
+        let (answer, answered) = oneshot::channel();
+        let call = move |groups: &mut HostGroups| {
+            if !answer.is_closed() {
+                drop(answer.send(call(groups)));
+            }
+        };
+        self.calls.send(Box::new(call)).await.map_err(|_| HostError::Stopped)?;
+        answered.await.map_err(|_| HostError::Stopped)
+    }
+
+    /// Changes the replicas of the host, and waits until that is durable.
+    pub(super) async fn change<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut host::Host) -> T + Send + 'static,
+    ) -> Result<T, HostError> {
+        let (result, durable) =
+            self.call(|groups| (change(&mut groups.host), groups.durable())).await?;
+        durable.await.map(|()| result).map_err(|_| HostError::Stopped)
+    }
+
+    /// Returns the replica of a group, as soon as it has started.
+    pub(super) async fn started(&self, group: GroupId) -> Result<Arc<Running>, HostError> {
+        if group == GroupId::ROOT {
+            return Err(HostError::Root);
+        }
+        loop {
+            if let Some(replica) = self.replica(group) {
+                return replica.map_err(|reason| HostError::Failed { group, reason });
+            }
+            let start = self.call(move |groups| groups.start_of(group)).await?;
+            // The sender is dropped when the start has ended, in whichever way.
+            drop(start.ok_or(HostError::NoReplica { group, host: self.id.get() })?.await);
+        }
+    }
+
+    pub(super) fn replica(&self, group: GroupId) -> Option<Result<Arc<Running>, String>> {
+        lock(&self.replicas).get(&group).cloned()
+    }
+
+    /// Returns exactly this replica, if it belongs to the group with this fingerprint.
+    pub(super) fn member(&self, id: ReplicaId, fingerprint: u64) -> Option<Arc<Running>> {
+        let replica = self.replica(id.group)?.ok()?;
+        (replica.id == id && replica.founding.fingerprint() == fingerprint).then_some(replica)
+    }
+
+    /// Lets a replica take another snapshot.
+    pub(crate) fn on_snapshot_damaged(&self, id: ReplicaId) {
+        if let Some(replica) = self.replica(id.group).and_then(Result::ok).filter(|it| it.id == id)
+        {
+            replica.completions.send(Completion::Notice(Notice::SnapshotDamaged));
+        }
+    }
+
+    pub(super) fn links(&self) -> Vec<Link<Answer>> {
+        lock(&self.replicas).values().flatten().map(|replica| replica.link.clone()).collect()
+    }
+
+    pub(super) fn set_replica(
+        &self,
+        group: GroupId,
+        replica: Option<Result<Arc<Running>, String>>,
+    ) {
+        let mut replicas = lock(&self.replicas);
+        let _old = match replica {
+            Some(replica) => replicas.insert(group, replica),
+            None => replicas.remove(&group),
+        };
+        drop(replicas); // Before the old state is dropped, which may take long.
+    }
+
+    pub(super) fn clear_replicas(&self) {
+        let _old = std::mem::take(&mut *lock(&self.replicas));
+    }
+}

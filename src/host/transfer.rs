@@ -1,0 +1,210 @@
+//! Sends the snapshots of groups between hosts, as an offer and its chunks.
+//!
+//! A host sends at most two snapshots at once, and receives at most two. A sender that finds no
+//! place waits without a timeout, so that a long queue delays every group and fails none.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::{
+    Index, LogPosition, Membership, NodeId, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource,
+    Term,
+};
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::question::{Address, Question, Reply};
+use super::shared::{Running, Shared};
+use crate::completion::Completion;
+use crate::mailbox::lock;
+use crate::transport::Notice;
+
+/// The maximum number of transfers of a host, in each direction.
+pub(super) const TRANSFERS_MAX: usize = 2;
+const CHUNK_BYTES: u64 = 512 << 10;
+/// The time after which either side gives up a transfer that makes no progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause before an offer to a busy host is repeated.
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
+
+/// A [`SnapshotOffer`] on the wire.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Offer {
+    transfer: u64,
+    term: Term,
+    last: LogPosition,
+    membership: Vec<u8>,
+    membership_index: Index,
+    len_bytes: u64,
+    check: u32,
+}
+
+/// The snapshots that a host is receiving.
+#[derive(Default)]
+pub(super) struct Receiving(Mutex<Vec<Arc<Incoming>>>);
+
+struct Incoming {
+    replica: Arc<Running>,
+    offer: SnapshotOffer,
+    active_at: Mutex<Instant>,
+    /// Locked while the disk works. `None` before the offer is accepted, and after the end.
+    sink: Mutex<Option<Box<dyn SnapshotSink>>>,
+}
+
+impl Shared {
+    pub(super) async fn send_snapshot(
+        &self,
+        address: Address,
+        term: Term,
+        source: &Arc<dyn SnapshotSource>,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<(), String> {
+        let Snapshot { last, ref membership, membership_index } = *source.snapshot();
+        let (transfer, len_bytes) = (rand::random(), source.len_bytes());
+        let (membership, check) = (membership.encode(), source.check());
+        let offer = Offer { transfer, term, last, membership, membership_index, len_bytes, check };
+        let mut offset = None;
+        while !is_cancelled() {
+            let question = match offset {
+                None => Question::Offer { address, offer: offer.clone() },
+                Some(offset) => {
+                    let bytes = self.read_chunk(source, offset).await?;
+                    Question::Chunk { transfer, offset, bytes }
+                }
+            };
+            let reply = timeout(STALL_TIMEOUT, self.ask(address.to.host(), question)).await;
+            match reply.map_err(|_| "the receiver does not answer")?? {
+                // Only the reply to a chunk follows a publication; the last one may be empty.
+                Reply::Received(bytes) if bytes >= len_bytes && offset.is_some() => return Ok(()),
+                Reply::Received(bytes) => offset = Some(bytes.min(len_bytes)),
+                Reply::Busy => sleep(BUSY_PAUSE).await,
+                Reply::Refused(reason) => return Err(reason),
+                other => return Err(format!("the receiver replied {other:?}")),
+            }
+        }
+        Err("it was cancelled".to_owned())
+    }
+
+    async fn read_chunk(
+        &self,
+        source: &Arc<dyn SnapshotSource>,
+        offset: u64,
+    ) -> Result<Bytes, String> {
+        let source = Arc::clone(source);
+        // The transfers of a host share the limit. A chunk takes at most a second.
+        let rate = self.snapshot_bytes_per_second.map(|it| (it / TRANSFERS_MAX as u64).max(1));
+        let len = CHUNK_BYTES.min(source.len_bytes() - offset).min(rate.unwrap_or(u64::MAX));
+        if let Some(rate) = rate {
+            sleep(Duration::from_secs_f64(len as f64 / rate as f64)).await;
+        }
+        blocking(move || {
+            let mut chunk = vec![0; len as usize];
+            match source.read_at(offset, &mut chunk)? {
+                0 if len > 0 => return Err("the end of the snapshot is missing".into()),
+                count => chunk.truncate(count),
+            }
+            Ok(chunk.into())
+        })
+        .await
+    }
+}
+
+impl Receiving {
+    pub(super) async fn on_offer(
+        &self,
+        replica: Arc<Running>,
+        from: NodeId,
+        offer: Offer,
+    ) -> Result<Reply, String> {
+        let Offer { transfer, term, last, membership, membership_index, len_bytes, check } = offer;
+        let membership = Membership::decode(&membership).map_err(|error| error.to_string())?;
+        if term < replica.link.leadership().current().term || membership.voters().len() == 0 {
+            return Err("the offer is outdated or invalid".to_owned());
+        }
+        let snapshot = Snapshot { last, membership: Arc::new(membership), membership_index };
+        let offer = SnapshotOffer { from, term, transfer, snapshot, len_bytes, check };
+        let active_at = Mutex::new(Instant::now());
+        let incoming = Arc::new(Incoming { replica, offer, active_at, sink: Mutex::default() });
+        let Some(replaced) = self.admit(&incoming) else { return Ok(Reply::Busy) };
+        let accepting = Arc::clone(&incoming);
+        let accepted = blocking(move || {
+            replaced.iter().for_each(|old| drop(lock(&old.sink).take()));
+            let sink = accepting.replica.link.snapshots.receive(&accepting.offer)?;
+            Ok(lock(&accepting.sink).insert(sink).offset())
+        });
+        accepted.await.map(Reply::Received).inspect_err(|_| self.end(&incoming))
+    }
+
+    /// Takes a place. Returns the transfers that end for it: stalled ones, and one of the same group
+    /// from no later term.
+    fn admit(&self, new: &Arc<Incoming>) -> Option<Vec<Arc<Incoming>>> {
+        let is_same_group = |it: &Incoming| it.replica.id.group == new.replica.id.group;
+        let gives_way = |it: &Incoming| {
+            (is_same_group(it) && it.offer.term <= new.offer.term)
+                || lock(&it.active_at).elapsed() >= STALL_TIMEOUT
+        };
+        let mut all = lock(&self.0);
+        let staying: Vec<_> = all.iter().filter(|it| !gives_way(it)).collect();
+        if staying.len() >= TRANSFERS_MAX || staying.iter().any(|it| is_same_group(it)) {
+            return None;
+        }
+        let replaced = all.extract_if(.., |it| gives_way(it)).collect();
+        all.push(Arc::clone(new));
+        Some(replaced)
+    }
+
+    pub(super) async fn on_chunk(
+        &self,
+        host: NodeId,
+        transfer: u64,
+        offset: u64,
+        bytes: Bytes,
+    ) -> Result<Reply, String> {
+        let is_it =
+            |it: &&Arc<Incoming>| (it.offer.from.host(), it.offer.transfer) == (host, transfer);
+        let incoming = lock(&self.0).iter().find(is_it).cloned().ok_or("the transfer has ended")?;
+        *lock(&incoming.active_at) = Instant::now();
+        let writing = Arc::clone(&incoming);
+        let received = blocking(move || writing.write(offset, &bytes)).await;
+        if !received.as_ref().is_ok_and(|bytes| *bytes < incoming.offer.len_bytes) {
+            self.end(&incoming);
+        }
+        received.map(Reply::Received)
+    }
+
+    fn end(&self, incoming: &Arc<Incoming>) {
+        lock(&self.0).retain(|other| !Arc::ptr_eq(other, incoming));
+    }
+}
+
+impl Incoming {
+    /// Writes a chunk, and publishes the snapshot after the last one. Returns the bytes so far.
+    fn write(&self, offset: u64, bytes: &[u8]) -> Result<u64, Failure> {
+        let SnapshotOffer { from, term, ref snapshot, len_bytes, .. } = self.offer;
+        let mut slot = lock(&self.sink);
+        let mut sink = slot.take().ok_or("the transfer has ended")?;
+        if offset != sink.offset() || bytes.len() as u64 > len_bytes.saturating_sub(offset) {
+            return Err("the chunk does not continue the snapshot".into());
+        }
+        sink.write(bytes)?;
+        let received = sink.offset();
+        if received < len_bytes {
+            *slot = Some(sink);
+        } else {
+            sink.publish()?;
+            let notice = Notice::SnapshotReceived { from, term, snapshot: snapshot.clone() };
+            self.replica.completions.send(Completion::Notice(notice));
+        }
+        Ok(received)
+    }
+}
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+async fn blocking<T: Send + 'static>(
+    job: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, String> {
+    spawn_blocking(job).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+}
