@@ -1,7 +1,7 @@
 //! cargo run --example leader -- anna
 //!
 //! Elects one leader among processes that are not part of a group, and protects a database from
-//! former leaders. It needs the store: start it with `cargo run --release -- cluster`. Then start this
+//! former leaders. It needs the store: start it with `cargo run --profile quick -- cluster`. Then start this
 //! program several times, each with a name of its own, and end the leader.
 //!
 //! A process may be paused at any time and still believe that it leads when it continues. So every

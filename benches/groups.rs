@@ -1,0 +1,267 @@
+//! Three hosts with many groups, each in its own process: the cost of idle groups, the throughput of
+//! busy ones, failovers and a restart. Needs Linux.
+//!
+//! ```text
+//!   cargo bench --profile dist --bench groups [-- --groups COUNT]     10,000 by default
+//! ```
+
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use kontiki::{App, Context, GroupId, Host, Node};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// The groups up to this id are led by host 1, and take the load.
+const BUSY: u64 = 64;
+/// The number of calls at once while groups are created.
+const CREATING: u64 = 32;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Counter(u64);
+
+impl App for Counter {
+    type Command = String;
+    type Response = u64;
+
+    fn apply(&mut self, _: &Context, text: String) -> u64 {
+        self.0 += text.len() as u64;
+        self.0
+    }
+}
+
+fn main() -> Result<(), Failure> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let value = |flag| arguments.iter().position(|it| it == flag).map(|at| &arguments[at + 1..]);
+    match (value("--host"), value("--groups")) {
+        (Some([id, parent, dir]), _) => serve(id.parse()?, parent.parse()?, Path::new(dir)),
+        _ if !cfg!(target_os = "linux") => Ok(()),
+        (_, Some([count, ..])) => measure(count.parse()?, Duration::from_secs(3)),
+        _ if value("--bench").is_some() => measure(10_000, Duration::from_secs(3)),
+        _ => measure(BUSY + 6, Duration::from_millis(30)), // `cargo test` checks that it works.
+    }
+}
+
+fn measure(groups: u64, time: Duration) -> Result<(), Failure> {
+    let dir = tempfile::tempdir()?;
+    let start = |id| Process::start(id, dir.path());
+    let mut hosts = [start(1)?, start(2)?, start(3)?];
+    hosts[0].ask(&format!("create 1 {BUSY}"))?;
+    rest(&mut hosts)?;
+    let load = |host: &mut Process, groups, callers| {
+        host.ask(&format!("load {groups} {callers} {}", time.as_millis()))
+    };
+    for callers in [64, 1024] {
+        let (one, all) = (load(&mut hosts[0], 1, callers)?, load(&mut hosts[0], BUSY, callers)?);
+        println!(
+            "writes per second, {callers} callers: {one} to one group, {all} to {BUSY} groups"
+        );
+    }
+    let alone = load(&mut hosts[0], 1, 64)?;
+
+    // Start again, so that the memory of the load does not count.
+    drop(hosts);
+    let mut hosts = [start(1)?, start(2)?, start(3)?];
+    rest(&mut hosts)?;
+    let before = hosts[1].usage()?;
+    let began = Instant::now();
+    hosts[0].ask(&format!("create {} {groups}", BUSY + 1))?;
+    rest(&mut hosts)?;
+    println!("{groups} groups are created and asleep after {:.2?}", began.elapsed());
+    idle(&hosts[1], &before, groups, 4 * time)?;
+    let beside = load(&mut hosts[0], 1, 64)?;
+    println!("writes per second, 64 callers, one group: {alone} alone, {beside} beside the others");
+
+    for signal in ["STOP", "KILL"] {
+        rest(&mut hosts)?;
+        let led = hosts[2].ask("leads")?;
+        let began = Instant::now();
+        hosts[2].signal(signal)?;
+        hosts[0].ask("led-without 3")?;
+        println!(
+            "the {led} groups of a host are led again {:.2?} after SIG{signal}",
+            began.elapsed()
+        );
+        hosts[2].child.kill()?;
+        hosts[2].child.wait()?;
+        hosts[2] = start(3)?;
+    }
+    rest(&mut hosts)?;
+    drop(hosts);
+    let began = Instant::now();
+    let mut hosts = [start(1)?, start(2)?, start(3)?];
+    hosts[0].ask("led-without 0")?;
+    println!("after a restart of all hosts, all groups are led in {:.2?}", began.elapsed());
+    rest(&mut hosts)?;
+    println!("they are asleep after {:.2?}", began.elapsed());
+    Ok(())
+}
+
+fn rest(hosts: &mut [Process]) -> Result<(), Failure> {
+    hosts.iter_mut().try_for_each(|host| host.ask("rest").map(drop))
+}
+
+fn idle(host: &Process, empty: &Usage, groups: u64, time: Duration) -> Result<(), Failure> {
+    let first = host.usage()?;
+    std::thread::sleep(time);
+    let Usage { cpu, written, resident, threads, descriptors } = host.usage()?;
+    let percent = 100.0 * (cpu - first.cpu).as_secs_f64() / time.as_secs_f64();
+    let replica = resident.saturating_sub(empty.resident) as f64 / (groups - BUSY) as f64;
+    let written = written - first.written;
+    println!(
+        "an idle host: {percent:.1} % of a core, {written} bytes written in {time:?}, {replica:.1} KiB \
+         for each replica, {threads} threads, {descriptors} descriptors"
+    );
+    Ok(())
+}
+
+/// A host, which executes one line at a time.
+struct Process {
+    child: Child,
+    answers: Lines<BufReader<ChildStdout>>,
+}
+
+struct Usage {
+    cpu: Duration,
+    written: u64,
+    /// In KiB.
+    resident: u64,
+    threads: u64,
+    descriptors: usize,
+}
+
+impl Process {
+    fn start(id: u64, dir: &Path) -> Result<Self, Failure> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["--host", &id.to_string(), &std::process::id().to_string()]).arg(dir);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let answers = BufReader::new(child.stdout.take().ok_or("no pipe")?).lines();
+        Ok(Self { child, answers })
+    }
+
+    fn ask(&mut self, line: &str) -> Result<u64, Failure> {
+        writeln!(self.child.stdin.as_ref().ok_or("no pipe")?, "{line}")?;
+        Ok(self.answers.next().ok_or_else(|| format!("a host has failed at {line:?}"))??.parse()?)
+    }
+
+    fn signal(&self, name: &str) -> Result<(), Failure> {
+        Command::new("sh").arg("-c").arg(format!("kill -{name} {}", self.child.id())).status()?;
+        Ok(())
+    }
+
+    fn usage(&self) -> Result<Usage, Failure> {
+        let process = Path::new("/proc").join(self.child.id().to_string());
+        let number = |file: &str, key: &str| -> Result<u64, Failure> {
+            let text = std::fs::read_to_string(process.join(file))?;
+            let value =
+                text.lines().find_map(|line| line.strip_prefix(key)).ok_or("no such line")?;
+            Ok(value.split_whitespace().next().ok_or("no value")?.parse()?)
+        };
+        let stat = std::fs::read_to_string(process.join("stat"))?;
+        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+        let ticks: u64 =
+            fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+        Ok(Usage {
+            cpu: Duration::from_millis(10 * ticks),
+            written: number("io", "write_bytes:")?,
+            resident: number("status", "VmRSS:")?,
+            threads: number("status", "Threads:")?,
+            descriptors: process.join("fd").read_dir()?.count(),
+        })
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // Ignore the errors: the process has ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[tokio::main]
+async fn serve(id: u64, parent: u32, dir: &Path) -> Result<(), Failure> {
+    let [.., high, low] = parent.to_be_bytes();
+    let builder =
+        Node::builder(id).members([1, 2, 3].map(|id| (id, format!("127.80.{high}.{low}:700{id}"))));
+    let builder = builder.data_dir(dir.join(id.to_string())).call_timeout(Duration::from_secs(60));
+    let host =
+        builder.start_host(Counter::default(), |group| group.start(Counter::default())).await?;
+    for line in std::io::stdin().lines() {
+        let line = line?;
+        let mut words = line.split(' ');
+        let name = words.next().unwrap_or_default();
+        let numbers = words.map(str::parse).collect::<Result<Vec<u64>, _>>()?;
+        let answer = tokio::time::timeout(Duration::from_secs(300), execute(&host, name, &numbers));
+        println!("{}", answer.await??);
+    }
+    Ok(())
+}
+
+async fn execute(host: &Host<Counter>, name: &str, numbers: &[u64]) -> Result<u64, Failure> {
+    let leader = |status: &kontiki::status::Status| status.leadership.leader;
+    let mut tasks = JoinSet::<Result<u64, Failure>>::new();
+    match (name, numbers) {
+        ("create", &[first, last]) => {
+            for start in first..first + CREATING {
+                tasks.spawn(create(host.clone(), (start..=last).step_by(CREATING as usize)));
+            }
+        }
+        ("load", &[groups, callers, millis]) => {
+            for caller in 0..callers {
+                let node = host.open(GroupId(1 + caller % groups)).await?;
+                tasks.spawn(write(node, Duration::from_millis(millis)));
+            }
+            let writes: u64 = tasks.join_all().await.into_iter().sum::<Result<_, _>>()?;
+            return Ok(writes * 1000 / millis);
+        }
+        ("rest", []) => loop {
+            let groups = host.groups().await?;
+            if groups.iter().all(|it| it.is_asleep && it.status.as_ref().and_then(leader).is_some())
+            {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        },
+        ("leads", []) => {
+            let groups = host.groups().await?;
+            let leaders = groups.iter().filter_map(|it| it.status.as_ref().and_then(leader));
+            return Ok(leaders.filter(|id| *id == host.id()).count() as u64);
+        }
+        ("led-without", &[lost]) => {
+            for group in host.groups().await? {
+                let mut leadership = host.open::<Counter>(group.id).await?.leadership();
+                leadership.wait_for(|now| now.leader.is_some_and(|id| id.get() != lost)).await;
+            }
+        }
+        _ => return Err(format!("unknown line {name}").into()),
+    }
+    tasks.join_all().await.into_iter().sum()
+}
+
+async fn create(host: Host<Counter>, groups: impl Iterator<Item = u64>) -> Result<u64, Failure> {
+    for group in groups.map(GroupId) {
+        host.create(group, [1, 2, 3], "").await?;
+        if group.0 <= BUSY {
+            host.prefer_leader(group, 1).await?;
+        }
+    }
+    Ok(0)
+}
+
+/// Writes 16 bytes at a time. Returns the number of writes in `time`, after a third of it to warm up.
+async fn write(node: Node<Counter>, time: Duration) -> Result<u64, Failure> {
+    let first = Instant::now() + time / 3;
+    let mut count = 0;
+    loop {
+        node.execute("sixteen bytes...".to_owned()).await?;
+        match Instant::now().checked_duration_since(first) {
+            Some(elapsed) if elapsed >= time => return Ok(count),
+            elapsed => count += u64::from(elapsed.is_some()),
+        }
+    }
+}
