@@ -1,7 +1,7 @@
 //! cargo run -p kontiki-client --example observe
 //!
 //! Prints each leader of the election in `examples/leader.rs`. Needs a store on 127.0.0.1:2379; start
-//! one with `cargo run --release -- cluster`.
+//! one with `cargo run --profile quick -- cluster`.
 
 use kontiki_client::concurrency::Election;
 use kontiki_client::{Client, Timeouts};
