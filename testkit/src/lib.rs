@@ -4,6 +4,7 @@
 //! | To | Use |
 //! |---|---|
 //! | script your service, or search for a failure and shrink it | [`simulation`] |
+//! | do the same for many groups on shared hosts | [`simulation::hosts`] |
 //! | run the simulator on a plan of faults, with clients of your own | [`sim`] |
 //! | test code that uses a `Node`, on real nodes in memory | [`nodes`] |
 //! | check your own log, snapshot store or transport | [`conformance`] |

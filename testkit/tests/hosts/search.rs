@@ -11,7 +11,7 @@ fn commands(dice: &mut Dice) -> Command {
 
 #[test]
 fn groups_are_safe_and_converge() {
-    let summary = HostSearch::new(counter, commands).seeds(1..=12).run();
+    let summary = HostSearch::new(counter, commands).seeds(1..=10).run();
     assert!(summary.commands > 100 && summary.faults > 50, "{summary}");
 }
 

@@ -273,6 +273,7 @@ fn assert_lease_is_kept(hosts: &mut Hosts<Counter>, group: u64) {
     hosts.restart(3);
     let call = hosts.begin(group, 2, Add(1));
     for _ in 0..8 {
+        hosts.perform("repeat 300"); // The old pre-votes of host 2 hasten its election.
         hosts.run_for(millis(100));
         assert_eq!(hosts.read(group, 1, total), Executed(0), "the lease lasts");
         assert_eq!(hosts.outcome(call), Pending);

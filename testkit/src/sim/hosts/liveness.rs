@@ -55,7 +55,10 @@ impl<S: StateMachine> HostCluster<S> {
             self.raft(key, voter.host()).is_none_or(|raft| raft.repair_target().is_none())
         };
         let is_stuck = |raft: &Raft| {
-            raft.membership().voters().len() > 0 && !raft.membership().has_quorum(is_whole)
+            match raft.membership().voters().len() {
+                0 => raft.repair_target().is_some(), // The members were lost with the snapshot.
+                _ => !raft.membership().has_quorum(is_whole),
+            }
         };
         group.is_abandoned
             || self.keys_of(group.id).count() > 1

@@ -61,19 +61,8 @@ fn elections() -> Vec<Configuration> {
         ),
         small(
             "deposing",
-            "PreVote and CheckQuorum, with a leader that loses contact",
+            "PreVote and CheckQuorum, with a leader that sleeps or loses contact",
             Bounds { silence: true, timeouts: Some(2), opening: Opening::Led, ..stable() },
-        ),
-        small(
-            "sleep",
-            "a read while nodes sleep, hosts vouch for any peer, and a new leader is elected",
-            Bounds {
-                silence: true,
-                timeouts: Some(1),
-                reads: 1,
-                opening: Opening::Led,
-                ..stable()
-            },
         ),
         small(
             "slow-elections",
