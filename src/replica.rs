@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use kontiki_core::{AdminRequest, Index, Instant, LogReader, RoleKind, SnapshotStore};
+use kontiki_core::{AdminRequest, Index, Instant, LogReader, Refusal, RoleKind, SnapshotStore};
 use kontiki_driver::{Answer, Driver, Input, ReadKind, RequestResult, StateMachine, Work};
 use tokio::sync::{oneshot, watch};
 
@@ -43,6 +43,8 @@ pub(crate) struct Replica<S: StateMachine, L, T> {
     pub(crate) work: Work<CallerOf<S>>,
     pub(crate) facilities: Arc<Facilities>,
     pub(crate) transport: Arc<T>,
+    /// False while too many entries of its host wait for the disk.
+    pub(crate) has_room: bool,
     requests: Arc<Mailbox<Request<S::Response>>>,
     reader: L,
     worker: Arc<Worker<S, L>>,
@@ -158,6 +160,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             match request {
                 Request::Shutdown => self.begin_shutdown(now, StopReason::Shutdown),
                 request if is_shutting_down => self.reject(request, RequestResult::Stopped),
+                Request::Propose(..) if !self.has_room => {
+                    self.reject(request, RequestResult::Refused(Refusal::Overloaded));
+                }
                 Request::Propose(command, proposer) => {
                     if bytes + command.len() > PROPOSAL_BYTES_MAX {
                         self.driver.propose(now, &mut proposals, &mut self.work);

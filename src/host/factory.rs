@@ -100,6 +100,7 @@ impl<A: App> Hosted for Replica<Runner<A>, GroupReader, GroupPeers> {
     fn turn(&mut self, now: Instant, id: ReplicaId, host: &mut host::Host) -> Option<StopReason> {
         let _span = tracing::info_span!("group", id = id.group.0).entered();
         host.begin_turn(now, id, &mut self.driver, &mut self.work);
+        self.has_room = host.has_room();
         let reason = self.take_mail(now).or_else(|| self.perform_tasks(now));
         host.end_turn(now, id, &mut self.driver, &mut self.work);
         self.dispatch();

@@ -162,6 +162,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             reader,
             worker,
             jobs_ended: Some(jobs_ended),
+            has_room: true,
             queued: 0,
             snapshots,
             transfers: Transfers::default(),
