@@ -47,6 +47,7 @@ use routing::stack::{self, SERVICES};
 
 pub use error::ServeError;
 pub use node::data_dir::check_initial;
+pub(crate) use node::data_dir::has_log;
 
 /// Shutdown timeouts: for clients to reconnect elsewhere before the node transfers its leadership,
 /// and for calls in flight after the node has stopped.

@@ -224,6 +224,24 @@ fn serve_rejects_a_file_without_settings() {
             assert_fails(dir.path(), &args, &[], 2, "it has no settings");
         }
     }
+    for text in ["{}", "name:\ndata-dir:\n", "error: connection refused"] {
+        std::fs::write(dir.path().join("a.yaml"), text).expect("written");
+        let args = ["serve", "--print-config", "--config-file=a.yaml"];
+        assert_fails(dir.path(), &args, &[], 2, "it has no settings");
+    }
+}
+
+#[test]
+fn serve_founds_no_empty_cluster_where_etcd_would_have_joined_one_or_had_data() {
+    let dir = directory();
+    let assert_refused = |flag, code, reason| {
+        assert_fails(dir.path(), &["serve", "--print-config", flag], &[], code, reason);
+    };
+    for flag in ["--discovery-srv=example.invalid", "--discovery-token=a", "--proxy=on"] {
+        assert_refused(flag, 2, "cannot found a cluster, because --");
+    }
+    std::fs::create_dir_all(dir.path().join("old.etcd/member")).expect("created");
+    assert_refused("--name=old", 2, "old.etcd contains the data of etcd");
 }
 
 /// `KONTIKI_BLESS=1` writes the page.

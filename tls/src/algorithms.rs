@@ -97,6 +97,29 @@ pub(crate) fn check_signature(certificate: &X509Certificate<'_>) -> Result<(), S
     ))
 }
 
+/// Checks that the other side of a connection can accept the certificate's extensions.
+pub(crate) fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), String> {
+    // Key usage, names, basic and name constraints, distribution points, and extended key usage.
+    const HANDLED: [&str; 6] =
+        ["2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.30", "2.5.29.31", "2.5.29.37"];
+    let subject = certificate.subject();
+    let mut critical = certificate.extensions().iter().filter(|it| it.critical).map(|it| &it.oid);
+    if let Some(oid) = critical.find(|oid| !HANDLED.contains(&oid.to_id_string().as_str())) {
+        return Err(format!(
+            "the certificate {subject} has the critical extension {}, which is not supported; issue \
+             it again without that mark",
+            name(oid)
+        ));
+    }
+    match certificate.extended_key_usage() {
+        Ok(Some(usage)) if !usage.value.server_auth && !usage.value.client_auth => Err(format!(
+            "the extended key usage of the certificate {subject} has neither serverAuth nor \
+             clientAuth; issue it again with them"
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Checks that this side can sign with the key of its own certificate.
 pub(crate) fn check_own_key(certificate: &X509Certificate<'_>) -> Result<(), String> {
     check_key(certificate)?;

@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use crate::algorithms::{check_key, check_own_key, check_signature, provider};
+use crate::algorithms::{check_extensions, check_key, check_own_key, check_signature, provider};
 use crate::certificate::parse;
 use crate::direct::Trusted;
 use crate::revocation::Revocations;
@@ -150,6 +150,9 @@ impl Authority {
     pub fn check_algorithms(&self, identity: &Identity) -> Result<(), TlsError> {
         let trusted: Vec<CertificateDer<'_>> = self.certificates.items("certificate")?;
         let chain: Vec<CertificateDer<'_>> = identity.certificate.items("certificate")?;
+        if let Some(Ok(own)) = chain.first().map(|der| parse(der)) {
+            check_extensions(&own).map_err(|reason| identity.certificate.invalid(reason))?;
+        }
         for der in chain.iter().take_while(|der| !trusted.contains(der)) {
             let Ok(certificate) = parse(der) else { break };
             let issuers = trusted.iter().filter_map(|der| parse(der).ok());

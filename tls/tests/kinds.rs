@@ -164,3 +164,19 @@ async fn dates_and_revocations_apply_to_every_kind() {
     files.run(&format!("{ca} -in user.csr -notext -out user.crt {dates}"));
     assert_refused(connect(files, "node", "user").await, "Expired");
 }
+
+#[tokio::test]
+async fn extensions_that_fail_in_the_handshake_are_refused_at_the_start() {
+    for (extension, reason) in [
+        ("extendedKeyUsage=anyExtendedKeyUsage", "has neither serverAuth nor clientAuth"),
+        ("certificatePolicies=critical,1.2.3.4", "has the critical extension"),
+    ] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let files = OpenSsl(dir.path());
+        files.authority("ca", "P-256", "");
+        files.issue("node", "P-256", "ca", &format!("{HOST}\n{extension}"), "-sha256");
+        let checked = authority(files).check_algorithms(&identity(files, "node"));
+        assert_refused(checked.map(|()| String::new()).map_err(|error| error.to_string()), reason);
+        connect(files, "node", "node").await.expect_err(reason);
+    }
+}

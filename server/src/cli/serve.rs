@@ -86,6 +86,8 @@ pub(super) fn run(mut args: ServeArgs, warnings: Vec<String>) -> Result<ExitCode
         None => args.settings,
     };
     let _reserved = (!args.print_config).then(|| ports::choose(&mut settings)).transpose()?;
+    let has_default_dir = settings.data_dir.is_none();
+    let ignored_membership = settings.ignored_membership().map(str::to_owned);
     let mut config = ServeConfig::resolve(settings)?;
     config.is_restored = args.restored;
     if backup::is_incomplete(&config.data_dir) {
@@ -95,6 +97,16 @@ pub(super) fn run(mut args: ServeArgs, warnings: Vec<String>) -> Result<ExitCode
         )));
     }
     server::check_initial(&config).map_err(failure)?;
+    // With the same settings, etcd would not have started as an empty cluster of its own.
+    if !server::has_log(&config).map_err(failure)? {
+        let dir = format!("{}.etcd", config.name);
+        if has_default_dir && std::path::Path::new(&dir).join("member").is_dir() {
+            return Err(failure(ServeError::EtcdData { dir }));
+        }
+        if let Some(warning) = ignored_membership {
+            return Err(Failure::usage(format!("cannot found a cluster, because {warning}")));
+        }
+    }
     if args.print_config {
         for warning in &config.warnings {
             print_warning(warning);

@@ -6,7 +6,7 @@ use clap::{Args as _, Command, FromArgMatches as _};
 use serde::Deserialize as _;
 use toml::de::{DeTable, Deserializer, ValueDeserializer};
 
-use super::flags::translate_pairs;
+use super::flags::{UNKNOWN_KEY, translate_pairs};
 use super::ignored::IgnoredFlag;
 use super::yaml::Document;
 use super::{ConfigError, Settings, yaml};
@@ -27,22 +27,29 @@ impl Settings {
             text.map_err(|reason| ConfigError::FileUnreadable { path: path.to_owned(), reason })?;
         let extension = path.extension().and_then(|extension| extension.to_str());
         let read = match extension {
-            // A failed export leaves such a file. A node with the defaults would be a new cluster.
-            _ if text
-                .lines()
-                .all(|line| line.trim().is_empty() || line.trim().starts_with('#')) =>
-            {
-                Err("it has no settings; write them into it, or omit --config-file".to_owned())
+            _ if text.lines().all(|it| it.trim().is_empty() || it.trim().starts_with('#')) => {
+                Ok(Self::default())
             }
             Some("yaml" | "yml") => Self::from_yaml(&text),
             Some("toml") => Self::from_toml(&text).map_err(|error| error.to_string()),
             _ if matches!(yaml::read(&text), Ok(Some(_))) => Self::from_yaml(&text),
             _ => Self::from_toml(&text).map_err(|error| error.to_string()),
         };
+        // A failed export leaves such a file. A node with the defaults would be a new cluster.
+        let read = read.and_then(|settings| match settings.is_empty() {
+            true => Err("it has no settings; write them into it, or omit --config-file".to_owned()),
+            false => Ok(settings),
+        });
         read.map_err(|reason| ConfigError::FileInvalid {
             path: path.to_owned(),
             reason: reason.trim_end().to_owned(),
         })
+    }
+
+    /// Returns whether no known setting has a value.
+    fn is_empty(&self) -> bool {
+        self.warnings.iter().all(|warning| warning.ends_with(UNKNOWN_KEY))
+            && toml::to_string(self).is_ok_and(|text| text.is_empty())
     }
 
     /// Parses etcd's configuration file. Ignored settings and unknown keys add a warning.

@@ -28,6 +28,9 @@ const FALSE: [&str; 6] = ["0", "f", "F", "false", "FALSE", "False"];
 /// The prefix of etcd's environment variables.
 pub const ETCD_PREFIX: &str = "ETCD_";
 
+/// The end of the warning about a key of a file that neither Kontiki nor etcd has.
+pub(super) const UNKNOWN_KEY: &str = "is not a known setting";
+
 /// Arguments for clap, and the warnings from their translation.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Translated {
@@ -85,7 +88,7 @@ pub(super) fn translate_pairs(
     let mut translation = Translation::new(command);
     for (name, value) in pairs {
         let Some(kind) = translation.kind(&name) else {
-            translation.output.warnings.push(format!("{name} is not a known setting"));
+            translation.output.warnings.push(format!("{name} {UNKNOWN_KEY}"));
             continue;
         };
         let value = value.as_flag(kind).ok_or_else(|| {

@@ -4,6 +4,8 @@
 //! logs a warning for each of them. The table covers etcd 3.5, including the deprecated flags that
 //! it accepts, and the flags that later releases have added or renamed.
 
+use super::Settings;
+
 /// The type of a value. Values that etcd rejects are rejected here too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -35,6 +37,15 @@ impl IgnoredFlag {
     }
 }
 
+impl Settings {
+    /// Returns the warning about an ignored flag with which etcd would not found a cluster of one.
+    pub(crate) fn ignored_membership(&self) -> Option<&str> {
+        let is_alone = self.initial_cluster.is_none();
+        let is_it = |it: &&str| it.ends_with(NO_PROXY) || is_alone && it.ends_with(NO_MEMBERS);
+        self.warnings.iter().map(String::as_str).find(is_it)
+    }
+}
+
 const fn flag(
     name: &'static str,
     kind: Kind,
@@ -49,6 +60,9 @@ const GONE: &str = "etcd ignores it too";
 const V2: &str = "the etcd v2 API is not supported";
 const PROXY: &str = "proxy mode is not supported; use etcd's grpc-proxy";
 const DISCOVERY: &str = "discovery is not supported; use --initial-cluster or kontiki member add";
+/// The reasons for the flags that turn discovery and the proxy on.
+const NO_MEMBERS: &str = "members cannot be discovered; name them in --initial-cluster";
+const NO_PROXY: &str = "the node cannot be a proxy; use etcd's grpc-proxy";
 const ROTATION: &str = "log rotation is not supported; use an external tool";
 const TRACING: &str =
     "distributed tracing is not supported; --trace writes consensus steps to a file";
@@ -78,7 +92,7 @@ pub(super) const IGNORED: &[IgnoredFlag] = &[
     flag("config", Kind::Anything, "", GONE),
     flag("debug", Kind::Bool, "false", "use --log-level=debug"),
     flag("disable-log-sampling", Kind::Bool, "true", "log lines are never sampled"),
-    flag("discovery", Kind::Text, "", DISCOVERY),
+    flag("discovery", Kind::Text, "", NO_MEMBERS),
     flag("discovery-cacert", Kind::Text, "", DISCOVERY),
     flag("discovery-cert", Kind::Text, "", DISCOVERY),
     flag("discovery-dial-timeout", Kind::Time, "2s", DISCOVERY),
@@ -92,9 +106,9 @@ pub(super) const IGNORED: &[IgnoredFlag] = &[
     flag("discovery-password", Kind::Text, "", DISCOVERY),
     flag("discovery-proxy", Kind::Text, "", DISCOVERY),
     flag("discovery-request-timeout", Kind::Time, "5s", DISCOVERY),
-    flag("discovery-srv", Kind::Text, "", DISCOVERY),
+    flag("discovery-srv", Kind::Text, "", NO_MEMBERS),
     flag("discovery-srv-name", Kind::Text, "", DISCOVERY),
-    flag("discovery-token", Kind::Text, "", DISCOVERY),
+    flag("discovery-token", Kind::Text, "", NO_MEMBERS),
     flag("discovery-user", Kind::Text, "", DISCOVERY),
     flag("distributed-tracing-address", Kind::Text, "localhost:4317", TRACING),
     flag("distributed-tracing-instance-id", Kind::Text, "", TRACING),
@@ -170,7 +184,7 @@ pub(super) const IGNORED: &[IgnoredFlag] = &[
     flag("peer-election-timeout", Kind::Anything, "", GONE),
     flag("peer-heartbeat-interval", Kind::Anything, "", GONE),
     flag("pre-vote", Kind::Bool, "true", "pre-vote is always enabled"),
-    flag("proxy", Kind::OneOf(&["off", "readonly", "on"]), "off", PROXY),
+    flag("proxy", Kind::OneOf(&["off", "readonly", "on"]), "off", NO_PROXY),
     flag("proxy-dial-timeout", Kind::Unsigned, "1000", PROXY),
     flag("proxy-failure-wait", Kind::Unsigned, "5000", PROXY),
     flag("proxy-read-timeout", Kind::Unsigned, "0", PROXY),

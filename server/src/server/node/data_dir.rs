@@ -54,7 +54,7 @@ pub fn check_initial(config: &ServeConfig) -> Result<(), ServeError> {
     Ok(())
 }
 
-fn has_log(config: &ServeConfig) -> Result<bool, ServeError> {
+pub(crate) fn has_log(config: &ServeConfig) -> Result<bool, ServeError> {
     Wal::exists(&log_dir(config), &kontiki_storage::Options::default())
         .map_err(|error| StartError::Storage(error.to_string()).into())
 }
