@@ -2,7 +2,7 @@
 //! busy ones, failovers and a restart. Needs Linux.
 //!
 //! ```text
-//!   cargo bench --profile dist --bench groups [-- --groups COUNT]     10,000 by default
+//!   cargo bench --bench groups [-- --groups COUNT]     10,000 by default
 //! ```
 
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -55,12 +55,8 @@ fn measure(groups: u64, time: Duration) -> Result<(), Failure> {
     let load = |host: &mut Process, groups, callers| {
         host.ask(&format!("load {groups} {callers} {}", time.as_millis()))
     };
-    for callers in [64, 1024] {
-        let (one, all) = (load(&mut hosts[0], 1, callers)?, load(&mut hosts[0], BUSY, callers)?);
-        println!(
-            "writes per second, {callers} callers: {one} to one group, {all} to {BUSY} groups"
-        );
-    }
+    let (one, all) = (load(&mut hosts[0], 1, 256)?, load(&mut hosts[0], BUSY, 256)?);
+    println!("writes per second, 256 callers: {one} to one group, {all} to {BUSY} groups");
     let alone = load(&mut hosts[0], 1, 64)?;
 
     // Start again, so that the memory of the load does not count.

@@ -365,7 +365,7 @@ pub enum StopReason {
     /// new id.
     #[error(
         "this node was removed from its group; delete its data directory, and use a new id to add \
-         it again"
+         it again (if it was a replica on a host, keep the directory: it has the other groups)"
     )]
     Removed,
     /// The group knows this member with another disk, the member runs twice, or its committed

@@ -61,13 +61,14 @@ impl Shared {
         let is_moving =
             |old: &Member| !matches!(old.state, MemberState::VOTER | MemberState::LEARNER);
         match (on_host(&membership, from), on_host(&membership, to)) {
-            (None, None) => return Err(HostError::NoReplica { group, host: from }),
+            (None, Some(_)) if membership.removed().iter().any(|id| id.host().get() == from) => {}
+            (None, _) => return Err(HostError::NoReplica { group, host: from }),
             (Some(old), Some(new)) if !is_moving(old) => {
                 return Err(
                     ChangeMembershipError::Refused(ChangeError::DuplicateMember(new.id)).into()
                 );
             }
-            (_, Some(_)) => {} // An earlier call has begun the move.
+            (Some(_), Some(_)) => {} // An earlier call has begun the move.
             (Some(old), None) => {
                 let changes = replacement(&membership, old, target);
                 let set = ChangeSet { changes, expected: Some(index), force: false };
@@ -82,6 +83,7 @@ impl Shared {
     }
 
     pub(super) async fn prefer_leader(&self, group: GroupId, host: u64) -> Result<(), HostError> {
+        self.known_host(host)?;
         let link = self.started(group).await?.link.clone();
         let membership = link.newest_members().await?.membership;
         let preferred = on_host(&membership, host).ok_or(HostError::NoReplica { group, host })?.id;

@@ -62,7 +62,8 @@ async fn a_group_has_at_most_one_member_on_each_known_host() {
         Err(refused(ChangeError::DuplicateMember(id(2))).into())
     );
     assert_eq!(one.move_replica(group, 1, 9).await, Err(HostError::UnknownHost(9)));
-    assert_eq!(one.prefer_leader(group, 9).await, Err(HostError::NoReplica { group, host: 9 }));
+    assert_eq!(one.prefer_leader(group, 9).await, Err(HostError::UnknownHost(9)));
+    assert_eq!(one.move_replica(group, 9, 2).await, Err(HostError::NoReplica { group, host: 9 }));
     stop([one, two]).await;
 }
 
