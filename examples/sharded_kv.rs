@@ -21,8 +21,8 @@ type Key = u16;
 type Counters = BTreeMap<Key, u64>;
 
 const SHARDS: u16 = 64;
-const KEYS_PER_SHARD: u16 = 16;
-const CLIENTS: u16 = 8;
+const KEYS_PER_SHARD: u16 = 2;
+const CLIENTS: u16 = 4;
 
 /// The state of the root: the first key of each shard, and its group.
 #[derive(Serialize, Deserialize)]
@@ -196,9 +196,12 @@ async fn demonstrate() -> Result<(), Error> {
     let four = NewMember { id: NodeId::new(4).ok_or("zero is not an id")?, address: address(4) };
     host.root().change_membership(Change::AddLearner(four).into()).await?;
     processes.push(spawn(4, data.path())?);
+    let mut moves = JoinSet::new();
     for group in (1..=u64::from(SHARDS)).filter(|group| group % 4 != 0) {
-        host.move_replica(GroupId(group), group % 4, 4).await?;
+        let host = host.clone();
+        moves.spawn(async move { host.move_replica(GroupId(group), group % 4, 4).await });
     }
+    moves.join_all().await.into_iter().collect::<Result<(), _>>()?;
     println!("host 4 has joined; host 1 has {} replicas left", host.groups().await?.len());
 
     split(&host, GroupId(1), KEYS_PER_SHARD / 2, GroupId(100), &[2, 3, 4]).await?;
@@ -218,7 +221,7 @@ async fn demonstrate() -> Result<(), Error> {
     Ok(())
 }
 
-/// Increments every eighth key again and again, and returns the acknowledged counts.
+/// Increments every fourth key again and again, and returns the acknowledged counts.
 async fn write(
     mut client: Client,
     first: Key,

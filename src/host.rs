@@ -198,7 +198,7 @@ impl<R: App> Host<R> {
                 link.stopped().await
             });
         }
-        stopping.join_all().await;
+        while stopping.join_next().await.is_some() {}
         self.root.shutdown().await
     }
 

@@ -123,7 +123,11 @@ impl Shared {
                 Some((host, reply.ok()?.ok()?))
             });
         }
-        asking.join_all().await.into_iter().flatten().collect()
+        let mut replies = Vec::new();
+        while let Some(reply) = asking.join_next().await {
+            replies.extend(reply.ok().flatten());
+        }
+        replies
     }
 
     pub(super) async fn find(&self, group: GroupId) -> Result<Presence, HostError> {

@@ -374,10 +374,11 @@ impl Groups for HostGroups {
         self.shared.clear_replicas();
         // Replicas that are starting hold the pool, whose threads end without it.
         self.events.close();
-        let (stopping, threads) =
+        let (mut stopping, threads) =
             (std::mem::take(&mut self.stopping), std::mem::take(&mut self.threads));
         Box::pin(async move {
-            stopping.join_all().await;
+            // Not `join_all`, which panics if the runtime cancels the tasks.
+            while stopping.join_next().await.is_some() {}
             let join = || threads.into_iter().for_each(|thread| drop(thread.join()));
             drop(tokio::task::spawn_blocking(join).await);
         })

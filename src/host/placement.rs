@@ -79,7 +79,14 @@ impl Shared {
                 }
             }
         }
-        has_left(&link, from).await
+        // A replica that leads stays until it has handed over.
+        if from != self.id.get() && has_left(&link, from).await {
+            return Ok(());
+        }
+        match link.stopped().await {
+            StopReason::Removed => Ok(()),
+            _ => Err(HostError::Stopped),
+        }
     }
 
     pub(super) async fn prefer_leader(&self, group: GroupId, host: u64) -> Result<(), HostError> {
@@ -110,19 +117,11 @@ fn replacement(membership: &Membership, old: &Member, host: NodeId) -> Vec<Chang
     vec![Change::Remove(old.id), add(new), Change::SetPriority(id, old.priority)]
 }
 
-/// Waits until the committed configuration has no member on `host`.
-async fn has_left(link: &Link<Answer>, host: u64) -> Result<(), HostError> {
+/// Waits until the committed configuration has no member on `host`. Returns false if this replica
+/// stops before.
+async fn has_left(link: &Link<Answer>, host: u64) -> bool {
     let mut members = link.members.clone();
-    let left =
-        members.wait_for(|it| on_host(&it.membership, host).is_none()).await.map(|it| it.index);
-    let mut applied = link.applied.clone();
-    if let Ok(index) = left
-        && applied.wait_for(|applied| *applied >= index).await.is_ok()
-    {
-        return Ok(());
-    }
-    match link.stopped().await {
-        StopReason::Removed => Ok(()),
-        _ => Err(HostError::Stopped),
-    }
+    let left = members.wait_for(|it| on_host(&it.membership, host).is_none()).await;
+    let Ok(index) = left.map(|members| members.index) else { return false };
+    link.applied.clone().wait_for(|applied| *applied >= index).await.is_ok()
 }
