@@ -124,7 +124,7 @@ fn accepts_the_settings_of_etcd() {
     let dir = directory();
     let file = "max-txn-ops: 9\nname: of-file\nmax-wals: 5\nlisten-peer-urls: http://[::1]:7\n";
     std::fs::write(dir.path().join("etcd.conf"), file).expect("written");
-    let variables = [("ETCD_NAME", "of-etcd"), ("ETCD_SNAPSHOT_COUNT", "77"), ("ETCD_PROXY", "on")];
+    let variables = [("ETCD_NAME", "of-etcd"), ("ETCD_SNAPSHOT_COUNT", "77"), ("ETCD_DEBUG", "1")];
     let args = [
         "serve",
         "-config-file",
@@ -148,7 +148,7 @@ fn accepts_the_settings_of_etcd() {
     ] {
         assert!(shown.lines().any(|shown| shown == line), "no line {line} in\n{shown}");
     }
-    for warning in ["warning: ETCD_PROXY is ignored", "warning: max-wals is ignored"] {
+    for warning in ["warning: ETCD_DEBUG is ignored", "warning: max-wals is ignored"] {
         assert!(warnings.contains(warning), "{warnings}");
     }
 }
