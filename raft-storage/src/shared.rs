@@ -1,6 +1,6 @@
 //! The shared log: the format of a directory that has other groups than the root.
 //!
-//! It keeps two things apart. The *state* of a group is small: its vote, the range and the terms of
+//! State and entries are separate. The *state* of a group is small: its vote, the range and the terms of
 //! its log, its memberships and its tombstone. The state is always stored at least twice. *Entries*
 //! are stored once, because other members have them too.
 //!

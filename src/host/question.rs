@@ -1,6 +1,6 @@
 //! The requests that one host makes of another. They travel as questions of the root.
 //!
-//! They are part of the peer protocol, in bincode. Append variants, and never change one: a host
+//! Requests are part of the peer protocol, in bincode. Append variants, and never change one: a host
 //! that cannot decode a question replies [`Reply::Refused`], and so, in effect, does a node that is
 //! not a host. The transport limits their size, and their number to 32 for each pair of hosts.
 

@@ -28,7 +28,7 @@ pub(super) const CALLS_MAX: usize = 1024;
 /// A function that the engine calls in its next turn.
 pub(crate) type Call = Box<dyn FnOnce(&mut HostGroups) + Send>;
 
-/// It keeps neither the host running nor its connections open.
+/// The shared state of a host, which keeps neither the host running nor its connections open.
 pub(crate) struct Shared {
     pub(super) id: NodeId,
     pub(super) election_timeout: Duration,

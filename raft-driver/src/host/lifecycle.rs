@@ -70,7 +70,7 @@ impl Host {
     }
 
     /// Creates this host's replica of a new group, unless it exists, and invites the other founders.
-    /// It is durable with the [`last_batch`](Self::last_batch).
+    /// The replica is durable with the [`last_batch`](Self::last_batch).
     ///
     /// # Errors
     /// See [`CreateRefused`].

@@ -1,6 +1,6 @@
 //! The messages that hosts exchange besides those of Raft.
 //!
-//! They are part of the peer protocol, in bincode's standard encoding. Append variants, and never
+//! Notes are part of the peer protocol, in bincode's standard encoding. Append variants, and never
 //! change one: a host ignores a note that it cannot decode.
 
 use bytes::Bytes;

@@ -16,7 +16,7 @@ macro_rules! declare {
         )+}
     ) => {
         /// Settings from flags, environment variables or a file, before defaults and validation.
-        /// They have etcd's names where the meaning is the same.
+        /// Settings have etcd's names where the meaning is the same.
         #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
         pub struct Settings {

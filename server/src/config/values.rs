@@ -20,7 +20,7 @@ pub enum CompactionMode {
     Revision,
 }
 
-/// Whether a node starts a new cluster or joins an existing one.
+/// The choice between starting a new cluster and joining an existing one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClusterState {
@@ -111,7 +111,7 @@ pub enum LogOutput {
 pub struct AuditConfig {
     /// The destination of the lines.
     pub output: LogOutput,
-    /// Whether reads are logged too.
+    /// True if reads are logged too.
     pub has_reads: bool,
 }
 

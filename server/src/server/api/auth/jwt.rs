@@ -30,7 +30,7 @@ struct Claims {
     /// Seconds since 1970. Tokens of other issuers need not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exp: Option<f64>,
-    /// Only in tokens of other issuers.
+    /// Absent in the tokens that this store issues.
     #[serde(default, skip_serializing)]
     nbf: Option<f64>,
 }

@@ -1,6 +1,6 @@
 //! The frames of a WebSocket (RFC 6455 §5). Errors are the codes with which to close it.
 //!
-//! Only the headers are left to `tungstenite`. Its sockets collect whole messages, and keep buffers
+//! `tungstenite` handles only the headers. Its sockets collect whole messages, and keep buffers
 //! of the largest size that they have seen, outside of all budgets.
 
 use std::io::Cursor;
