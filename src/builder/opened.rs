@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_core::{Incarnation, LogStore, NodeId};
+use kontiki_core::{Incarnation, LogStore, NodeId, SnapshotStore};
 use kontiki_driver::StateMachine;
 use kontiki_grpc::operator::Access;
 use kontiki_grpc::{
@@ -104,7 +104,7 @@ impl Opened {
         machine: S,
     ) -> Result<(Handle<S::Response>, Meters), StartError> {
         let access = self.access();
-        self.start_for(machine, Some(access), None).map(|(node, meters, _)| (node, meters))
+        self.start_for(machine, Some(access), None, None).map(|(node, meters, _)| (node, meters))
     }
 
     /// Starts the node like [`start`](Self::start), but without the admin service on its peer port,
@@ -120,7 +120,32 @@ impl Opened {
         self,
         machine: S,
     ) -> Result<Handle<S::Response>, StartError> {
-        self.start_for(machine, None, None).map(|(node, ..)| node)
+        self.start_for(machine, None, None, None).map(|(node, ..)| node)
+    }
+
+    /// Returns the snapshot files beside the log.
+    pub fn snapshots(&self) -> Arc<dyn SnapshotStore> {
+        Arc::new(self.log.snapshots())
+    }
+
+    /// Starts the node like [`start_without_admin`](Self::start_without_admin), but builds, sends and
+    /// receives snapshots through `snapshots`. A [durable](StateMachine::durable) state machine can
+    /// thus keep them in its own files, instead of writing a copy.
+    ///
+    /// The start checks only the [files beside the log](Self::snapshots). So if the log begins after
+    /// another snapshot, the state machine must have restored that one before this call.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn start_with_snapshots<S: StateMachine>(
+        self,
+        machine: S,
+        snapshots: Arc<dyn SnapshotStore>,
+    ) -> Result<Handle<S::Response>, StartError> {
+        self.start_for(machine, None, None, Some(snapshots)).map(|(node, ..)| node)
     }
 
     /// Starts the node, with an admin service for these operators.
@@ -131,7 +156,8 @@ impl Opened {
         limits: HostLimits,
     ) -> Result<(Handle<S::Response>, Arc<Shared>), StartError> {
         let access = self.access();
-        let (root, _, shared) = self.start_for(machine, Some(access), Some((factory, limits)))?;
+        let host = Some((factory, limits));
+        let (root, _, shared) = self.start_for(machine, Some(access), host, None)?;
         Ok((root, shared.expect("a host was requested")))
     }
 
@@ -144,6 +170,7 @@ impl Opened {
         machine: S,
         operators: Option<Access>,
         host: Option<(Arc<Factory>, HostLimits)>,
+        snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<S>, StartError> {
         if host.is_none() && self.log.has_groups() {
             return Err(StartError::Settings(format!(
@@ -152,6 +179,7 @@ impl Opened {
             )));
         }
         let opened = self.with_snapshot_for(machine.applied(), machine.durable())?;
+        let snapshots = snapshots.unwrap_or_else(|| opened.snapshots());
         let Self { config, incarnation, listeners, others, seeds, tls, .. } = opened;
         let Self { limit, mut log, recovered, .. } = opened;
         let raft = &config.raft;
@@ -169,7 +197,6 @@ impl Opened {
         let (bulk, bulky) = mpsc::channel(BULK_MESSAGES_MAX);
         let (events, happened) = mpsc::channel(EVENTS_MAX);
         let (notices, told) = mpsc::channel(EVENTS_MAX);
-        let snapshots = Arc::new(log.snapshots());
         let inbound = Inbound { control, bulk, events, snapshots: Some(snapshots.clone()) };
         let (groups_control, control) = mpsc::channel(GROUP_BATCHES_MAX);
         let (groups_bulk, bulk) = mpsc::channel(GROUP_BATCHES_MAX);
