@@ -1,0 +1,220 @@
+//! One run: starts the nodes of a system on empty directories, measures one workload, and checks
+//! that every node has applied the acknowledged commands.
+
+use std::fs::{self, File};
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+
+use crate::Error;
+use crate::plan::{Setup, System, Workload};
+use crate::process::{Node, POLL, Process};
+
+/// The longest wait for anything but the load itself.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The figures of one run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sample {
+    pub calls_per_second: f64,
+    pub failures_per_second: f64,
+    pub p50_micros: f64,
+    pub p99_micros: f64,
+    /// The CPU time of all processes for each call.
+    pub cpu_micros: f64,
+    /// The largest resident memory of any process.
+    pub peak_megabytes: f64,
+    /// Set if node 1 no longer leads every group in the term in which the run began.
+    pub has_new_term: bool,
+}
+
+#[derive(Clone, Copy)]
+pub struct Timing {
+    pub warm: Duration,
+    pub measure: Duration,
+}
+
+pub struct Cluster {
+    workload: Workload,
+    nodes: Vec<Node>,
+    /// Is removed after the nodes have been killed.
+    dir: TempDir,
+}
+
+/// The answer of a node to `status`.
+struct Status {
+    led: u64,
+    terms: u64,
+    counted_bytes: u64,
+}
+
+/// The answers to one `load`.
+struct Outcome {
+    sample: Sample,
+    /// The bytes that each node must count. A failed command may have been applied or not.
+    bytes: RangeInclusive<u64>,
+}
+
+impl Cluster {
+    /// Starts the nodes, with their data in a new directory within `base`.
+    pub fn start(
+        programs: &Path,
+        base: &Path,
+        system: System,
+        workload: Workload,
+    ) -> Result<Self, Error> {
+        let variant = workload.variant(system).expect("the plan has only pairs that can run");
+        let dir = tempfile::Builder::new().prefix("kontiki-engines-").tempdir_in(base)?;
+        let addresses = [(); 3].map(|()| next_address());
+        let start = |id: u64| {
+            let data = dir.path().join(id.to_string());
+            fs::create_dir(&data)?;
+            let mut command = Command::new(programs.join(system.program()));
+            command.args([variant, &id.to_string(), &workload.groups().to_string()]);
+            Node::start(command.arg(data).args(&addresses))
+        };
+        let processes = if workload.setup == Setup::Memory { 1 } else { 3 };
+        let nodes = (1..=processes).map(start).collect::<Result<_, _>>()?;
+        Ok(Self { workload, nodes, dir })
+    }
+
+    /// Waits until node 1 leads every group.
+    pub fn elect(&self) -> Result<(), Error> {
+        wait_for("node 1 to lead every group", || {
+            if status(&self.nodes[0])?.led == self.workload.groups() {
+                return Ok(true);
+            }
+            // A single process holds all three members.
+            for node in self.nodes.iter().skip(usize::from(self.nodes.len() > 1)) {
+                node.send("yield")?;
+                node.answer::<1>(PATIENCE)?;
+            }
+            Ok(false)
+        })
+    }
+
+    /// Runs the workload. During the measurement, runs `perf` on the nodes with these arguments.
+    pub fn measure(self, timing: Timing, perf: Option<&str>) -> Result<Sample, Error> {
+        let groups = self.workload.groups();
+        self.elect()?;
+        // Every leader applies an entry of its term before the first read.
+        let brief = Timing { warm: Duration::ZERO, measure: POLL };
+        let first = self.load(1, groups, brief, None)?.bytes;
+        File::open(self.dir.path())?.sync_all()?; // Commits the removal of the previous run's files.
+        let before = status(&self.nodes[0])?;
+        let Outcome { mut sample, bytes } =
+            self.load(self.workload.bytes(), self.workload.callers, timing, perf)?;
+        for node in &self.nodes {
+            let megabytes = node.process.peak_bytes()? as f64 / 1e6;
+            sample.peak_megabytes = sample.peak_megabytes.max(megabytes);
+        }
+        self.check_counts(first.start() + bytes.start()..=first.end() + bytes.end())?;
+        let after = status(&self.nodes[0])?;
+        sample.has_new_term = after.led != groups || after.terms != before.terms;
+        Ok(sample)
+    }
+
+    fn load(
+        &self,
+        bytes: u64,
+        callers: u64,
+        Timing { warm, measure }: Timing,
+        perf: Option<&str>,
+    ) -> Result<Outcome, Error> {
+        let node = &self.nodes[0];
+        node.send(&format!("load {bytes} {callers} {} {}", warm.as_millis(), measure.as_millis()))?;
+        node.answer::<1>(warm + PATIENCE)?;
+        let cpu_before = self.cpu_time()?;
+        let perf = perf.map(|arguments| self.start_perf(arguments, measure)).transpose()?;
+        let [calls, failures, nanos] = node.answer(measure + PATIENCE)?.map(|it| it as f64);
+        let cpu = self.cpu_time()? - cpu_before;
+        let [p50, p99, succeeded, failed] = node.answer(PATIENCE)?;
+        if perf.map(Process::wait).transpose()?.is_some_and(|status| !status.success()) {
+            return Err("perf failed; check the value of --perf".into());
+        }
+        let sample = Sample {
+            calls_per_second: calls * 1e9 / nanos,
+            failures_per_second: failures * 1e9 / nanos,
+            p50_micros: p50 as f64 / 1e3,
+            p99_micros: p99 as f64 / 1e3,
+            cpu_micros: cpu.as_secs_f64() * 1e6 / calls,
+            ..Sample::default()
+        };
+        Ok(Outcome { sample, bytes: succeeded * bytes..=(succeeded + failed) * bytes })
+    }
+
+    fn start_perf(&self, arguments: &str, time: Duration) -> Result<Process, Error> {
+        let ids: Vec<_> = self.nodes.iter().map(|node| node.process.id().to_string()).collect();
+        let mut command = Command::new("perf");
+        command.args(arguments.split_whitespace()).args(["-p", &ids.join(",")]);
+        command.args(["--", "sleep", &time.as_secs_f64().to_string()]);
+        Process::start(command.stdin(Stdio::null()).stdout(std::io::stderr()))
+    }
+
+    fn check_counts(&self, expected: RangeInclusive<u64>) -> Result<(), Error> {
+        let mut counts = Vec::new();
+        let outcome = wait_for("all nodes to count the acknowledged bytes", || {
+            let count = |node| status(node).map(|it| it.counted_bytes);
+            counts = self.nodes.iter().map(count).collect::<Result<_, _>>()?;
+            Ok(agree(&counts, &expected))
+        });
+        Ok(outcome.map_err(|error| format!("{error}: expected {expected:?}, found {counts:?}"))?)
+    }
+
+    fn cpu_time(&self) -> Result<Duration, Error> {
+        self.nodes.iter().map(|node| node.process.cpu_time()).sum()
+    }
+}
+
+/// Returns whether three members have counted the same, expected bytes. A single process reports
+/// the sum of its three members.
+fn agree(counts: &[u64], expected: &RangeInclusive<u64>) -> bool {
+    match *counts {
+        [sum] => sum % 3 == 0 && expected.contains(&(sum / 3)),
+        _ => counts.iter().all(|count| *count == counts[0] && expected.contains(count)),
+    }
+}
+
+fn status(node: &Node) -> Result<Status, Error> {
+    node.send("status")?;
+    let [led, terms, counted_bytes] = node.answer(PATIENCE)?;
+    Ok(Status { led, terms, counted_bytes })
+}
+
+fn wait_for(what: &str, mut holds: impl FnMut() -> Result<bool, Error>) -> Result<(), Error> {
+    let start = Instant::now();
+    while !holds()? {
+        if start.elapsed() > PATIENCE {
+            return Err(format!("waited {PATIENCE:?} for {what}").into());
+        }
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
+
+/// Returns a port of a loopback address that only this driver uses.
+fn next_address() -> String {
+    static USED: AtomicU16 = AtomicU16::new(0);
+    let [.., high, low] = std::process::id().to_be_bytes();
+    format!("127.81.{high}.{low}:{}", 21_000 + USED.fetch_add(1, Relaxed) % 1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_nodes_must_count_the_acknowledged_bytes() {
+        assert!(agree(&[32, 32, 32], &(32..=32)));
+        assert!(agree(&[96], &(32..=32)));
+        assert!(agree(&[48, 48, 48], &(32..=48)), "a failed command was applied");
+        assert!(!agree(&[32, 48, 48], &(32..=48)), "the nodes differ");
+        assert!(!agree(&[16, 16, 16], &(32..=32)), "a command is lost");
+        assert!(!agree(&[48, 48, 48], &(32..=32)), "a command was applied twice");
+        assert!(!agree(&[97], &(32..=32)));
+    }
+}

@@ -1,0 +1,237 @@
+//! Runs the same workloads on Kontiki and on other Raft libraries, and prints Markdown tables.
+//! `benches/peers/README.md` describes the method.
+
+mod cluster;
+mod picture;
+mod plan;
+mod process;
+mod programs;
+mod results;
+mod tables;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use clap::Parser;
+
+use crate::cluster::{Cluster, Sample, Timing};
+use crate::plan::{System, Workload};
+use crate::results::{Results, number};
+
+type Error = Box<dyn std::error::Error>;
+
+/// The page and its picture, relative to the workspace.
+const PAGE: &str = "../../docs/reference/performance.md";
+const PICTURE: &str = "../../docs/reference/engines.svg";
+/// With more callers, a single call can take a second, so runs take twice as long.
+const SLOW_CALLERS: u64 = 50_000;
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+
+/// Compares Kontiki's engine with other Raft libraries.
+///
+/// Builds the node programs, runs each workload on each system, and prints tables of the medians.
+/// Progress goes to the standard error. Needs Linux, and Go for dragonboat and hashicorp/raft.
+#[derive(Parser)]
+#[command(name = "compare", bin_name = "compare")]
+struct Options {
+    /// The systems; `execute` and `propose` are Kontiki's
+    #[arg(long, value_delimiter = ',')]
+    #[arg(default_value = "execute,propose,dragonboat,hashicorp,openraft,limit")]
+    systems: Vec<System>,
+    /// Sets, or single workloads: disk/BYTES/CALLERS, memory/BYTES/CALLERS, groups/GROUPS/CALLERS;
+    /// BYTES may be `read`
+    #[arg(long, value_delimiter = ',', value_parser = Workload::parse_set)]
+    #[arg(default_value = "disk,memory,overload,groups")]
+    workloads: Vec<std::vec::Vec<Workload>>, // The full path makes clap parse a `Vec` as one value.
+    /// The number of runs of each system and workload
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rounds: u32,
+    /// The time before each measurement
+    #[arg(long, value_name = "SECONDS", default_value = "0.4", value_parser = seconds)]
+    warmup: Duration,
+    /// The time of each measurement; both times double above 50,000 callers
+    #[arg(long, value_name = "SECONDS", default_value = "1.2", value_parser = seconds)]
+    duration: Duration,
+    /// A directory on the disk to measure [default: the temporary directory]
+    #[arg(long, env = "BENCH_DIR")]
+    dir: Option<PathBuf>,
+    /// The file for the picture [default: engines.svg beside the node programs]
+    #[arg(long, value_name = "FILE")]
+    picture: Option<PathBuf>,
+    /// Replace the tables and the picture of docs/reference/performance.md
+    #[arg(long, conflicts_with_all = ["systems", "workloads", "picture", "perf"])]
+    publish: bool,
+    /// Attach perf to the nodes during each measurement, as in --perf 'record -o perf.data'
+    #[arg(long, value_name = "ARGUMENTS")]
+    perf: Option<String>,
+    /// Build nothing, and run the node programs in this directory
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+}
+
+/// Each workload, with the systems that run it.
+type Plan = Vec<(Workload, Vec<System>)>;
+
+fn main() -> ExitCode {
+    compare(&Options::parse()).map_or_else(
+        |error| {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+fn compare(options: &Options) -> Result<(), Error> {
+    if !cfg!(target_os = "linux") {
+        return Err("the comparison needs Linux, where it reads CPU times from /proc".into());
+    }
+    process::catch_signals()?;
+    let plan = plan(options)?;
+    let base = options.dir.clone().unwrap_or_else(std::env::temp_dir);
+    if rustix::fs::fstatfs(writable(&base)?)?.f_type == TMPFS_MAGIC {
+        eprintln!("warning: {} is in memory, so syncs are free; pass --dir", base.display());
+    }
+    let output = programs::output()?;
+    fs::create_dir_all(&output)?;
+    let picture = match &options.picture {
+        Some(file) => std::path::absolute(file)?,
+        None if options.publish => programs::workspace().join(PICTURE),
+        None => output.join("engines.svg"),
+    };
+    writable(picture.parent().filter(|_| !picture.is_dir()).ok_or("--picture must name a file")?)?;
+    if options.publish {
+        page_with(&Results::default())?; // Fail before the run if a table is missing.
+    }
+    if options.programs.is_none() {
+        let systems = plan.iter().flat_map(|(_, systems)| systems).copied().collect();
+        programs::build(&systems, &output)?;
+    }
+
+    let (results, failures) =
+        run(options, &plan, options.programs.as_ref().unwrap_or(&output), &base)?;
+    for table in tables::tables(&results).iter().filter(|table| !table.is_empty()) {
+        writeln!(std::io::stdout(), "{table}")?;
+    }
+    if let Some(svg) = picture::picture(&results) {
+        fs::write(&picture, svg)?;
+        eprintln!("the picture is in {}", picture.canonicalize()?.display());
+    }
+    if options.publish {
+        fs::write(programs::workspace().join(PAGE), page_with(&results)?)?;
+    }
+    if failures > 0 {
+        Err(format!("{failures} of the runs failed; see above").into())
+    } else {
+        Ok(())
+    }
+}
+
+fn plan(options: &Options) -> Result<Plan, Error> {
+    let systems: BTreeSet<_> = options.systems.iter().copied().collect();
+    let workloads: BTreeSet<_> = options.workloads.iter().flatten().copied().collect();
+    let with_systems = |workload: Workload| {
+        let able = systems.iter().copied().filter(|system| workload.variant(*system).is_some());
+        Some((workload, able.collect::<Vec<_>>())).filter(|(_, able)| !able.is_empty())
+    };
+    let plan: Plan = workloads.into_iter().filter_map(with_systems).collect();
+    if plan.is_empty() {
+        return Err("none of these systems runs these workloads: `memory` needs propose or \
+                    openraft, `groups` needs execute or dragonboat, openraft runs only in memory, \
+                    and the limit only writes to disk without overload"
+            .into());
+    }
+    Ok(plan)
+}
+
+/// Runs all rounds. Returns their results, and the number of runs that failed.
+fn run(
+    options: &Options,
+    plan: &Plan,
+    programs: &Path,
+    base: &Path,
+) -> Result<(Results, u32), Error> {
+    let start = Instant::now();
+    let mut results = Results::default();
+    let mut failures = 0;
+    for round in 1..=options.rounds {
+        eprintln!("round {round} of {}, after {} s", options.rounds, start.elapsed().as_secs());
+        for &(workload, ref systems) in plan {
+            let factor = if workload.callers > SLOW_CALLERS { 2 } else { 1 };
+            let timing =
+                Timing { warm: factor * options.warmup, measure: factor * options.duration };
+            // An election takes as long as a run, so all systems hold theirs at once, and then idle
+            // until their turn.
+            let mut clusters = Vec::new();
+            for &system in systems {
+                clusters.push((system, Cluster::start(programs, base, system, workload)?));
+            }
+            let elect =
+                |(system, cluster): (_, Cluster)| (system, cluster.elect().map(|()| cluster));
+            let mut clusters: Vec<_> = clusters.into_iter().map(elect).collect();
+            if round % 2 == 0 {
+                clusters.reverse();
+            }
+            for (system, cluster) in clusters {
+                let sample = cluster.and_then(|it| it.measure(timing, options.perf.as_deref()));
+                process::check_signals()?;
+                let text =
+                    sample.as_ref().map_or_else(|error| format!("FAILED: {error}"), describe);
+                eprintln!("{:<16} {:<14} {text}", workload.to_string(), system.name());
+                failures += u32::from(sample.is_err());
+                results.add(workload, system, sample.ok());
+            }
+        }
+    }
+    eprintln!("done after {} s", start.elapsed().as_secs());
+    Ok((results, failures))
+}
+
+fn describe(sample: &Sample) -> String {
+    let mut text = format!(
+        "{:>9} calls/s  p50 {:>7} µs  p99 {:>7} µs  CPU {:>5} µs  {:>5} MB",
+        number(sample.calls_per_second),
+        number(sample.p50_micros),
+        number(sample.p99_micros),
+        number(sample.cpu_micros),
+        number(sample.peak_megabytes),
+    );
+    if sample.failures_per_second > 0.0 {
+        text += &format!("  {} refused/s", number(sample.failures_per_second));
+    }
+    text + if sample.has_new_term { "  NEW TERM" } else { "" }
+}
+
+/// Returns the text of the page, with the tables of `results`.
+fn page_with(results: &Results) -> Result<String, Error> {
+    let path = programs::workspace().join(PAGE);
+    let page = fs::read_to_string(&path)
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    Ok(tables::tables(results).iter().try_fold(page, |page, table| table.replace_in(&page))?)
+}
+
+/// Returns an unnamed file in `dir`, which proves that files can be created there.
+fn writable(dir: &Path) -> Result<fs::File, String> {
+    tempfile::tempfile_in(dir).map_err(|error| {
+        format!("cannot write to {}: {}; choose another directory", dir.display(), error.kind())
+    })
+}
+
+fn seconds(text: &str) -> Result<Duration, String> {
+    let seconds = text.parse().ok().filter(|seconds| (0.01..=3600.0).contains(seconds));
+    seconds.map(Duration::from_secs_f64).ok_or("expected seconds from 0.01 to 3600".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_has_every_table() {
+        page_with(&Results::default()).expect("--publish finds its tables");
+    }
+}

@@ -1,0 +1,203 @@
+//! The systems, the workloads, and the program that runs each pair.
+
+use std::fmt;
+
+use clap::ValueEnum;
+
+/// A group serves about this many callers without a queue. More of them count as overload.
+pub const PEAK_CALLERS: u64 = 1024;
+
+/// The workloads of a default run, by the names of their sets.
+const SETS: [(&str, &str); 4] = [
+    ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/64 disk/1024/1024 disk/read/64"),
+    ("memory", "memory/16/1 memory/16/64 memory/16/1024 memory/read/64"),
+    ("overload", "disk/16/1024 disk/16/10240 disk/16/102400"),
+    ("groups", "groups/1/256 groups/64/256"),
+];
+
+/// A library, or one way to call it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum System {
+    Execute,
+    Propose,
+    Dragonboat,
+    Hashicorp,
+    Openraft,
+    Limit,
+}
+
+impl System {
+    /// Returns the name in tables and in the picture.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Execute => "execute",
+            Self::Propose => "propose",
+            Self::Dragonboat => "dragonboat",
+            Self::Hashicorp => "hashicorp/raft",
+            Self::Openraft => "openraft",
+            Self::Limit => "limit",
+        }
+    }
+
+    /// Returns the file name of the node program. Those of Rust are also the names of packages.
+    pub fn program(self) -> &'static str {
+        match self {
+            Self::Execute | Self::Propose => "node-kontiki",
+            Self::Dragonboat => "dragonboat",
+            Self::Hashicorp => "hashicorp",
+            Self::Openraft => "node-openraft",
+            Self::Limit => "node-limit",
+        }
+    }
+
+    pub fn is_go(self) -> bool {
+        matches!(self, Self::Dragonboat | Self::Hashicorp)
+    }
+
+    pub fn is_kontiki(self) -> bool {
+        matches!(self, Self::Execute | Self::Propose)
+    }
+}
+
+/// The arrangement of the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Setup {
+    /// One group in three processes, with TCP and synced logs.
+    Disk,
+    /// One group in one process, without disk and network.
+    Memory,
+    /// Three processes that can host many groups.
+    Groups(u64),
+}
+
+/// The work of one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Workload {
+    pub setup: Setup,
+    pub call: Call,
+    pub callers: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Call {
+    /// A command of so many bytes.
+    Write(u64),
+    Read,
+}
+
+impl Workload {
+    /// Parses one workload, or the name of a set.
+    pub fn parse_set(text: &str) -> Result<Vec<Self>, String> {
+        let set = SETS.iter().find(|(name, _)| *name == text);
+        set.map_or(text, |(_, workloads)| workloads).split(' ').map(Self::parse).collect()
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let call = |bytes| match bytes {
+            "read" => Ok(Call::Read),
+            _ => number("BYTES", bytes, 1 << 20).map(Call::Write),
+        };
+        let (setup, call, callers) = match text.split('/').collect::<Vec<_>>()[..] {
+            ["disk", bytes, callers] => (Setup::Disk, call(bytes)?, callers),
+            ["memory", bytes, callers] => (Setup::Memory, call(bytes)?, callers),
+            ["groups", groups, callers] => {
+                (Setup::Groups(number("GROUPS", groups, 1000)?), Call::Write(16), callers)
+            }
+            _ => {
+                return Err("expected disk, memory, overload, groups, disk/BYTES/CALLERS, \
+                            memory/BYTES/CALLERS or groups/GROUPS/CALLERS"
+                    .into());
+            }
+        };
+        let workload = Self { setup, call, callers: number("CALLERS", callers, 1_000_000)? };
+        if workload.bytes() * workload.callers > 1 << 30 {
+            return Err(
+                "the commands of all callers exceed 1 GiB; use fewer or smaller ones".into()
+            );
+        }
+        Ok(workload)
+    }
+
+    /// Returns the size of a command, or zero for reads.
+    pub fn bytes(self) -> u64 {
+        match self.call {
+            Call::Write(bytes) => bytes,
+            Call::Read => 0,
+        }
+    }
+
+    pub fn groups(self) -> u64 {
+        match self.setup {
+            Setup::Groups(groups) => groups,
+            Setup::Disk | Setup::Memory => 1,
+        }
+    }
+
+    pub fn is_overload(self) -> bool {
+        self.setup == Setup::Disk && self.call == Call::Write(16) && self.callers > PEAK_CALLERS
+    }
+
+    /// Returns the variant of the node program, or `None` if `system` does not run this workload.
+    pub fn variant(self, system: System) -> Option<&'static str> {
+        match (self.setup, system) {
+            (Setup::Disk, System::Execute) => Some("execute"),
+            (Setup::Disk, System::Propose) => Some("propose"),
+            (Setup::Disk, System::Hashicorp) => Some("wal"),
+            (Setup::Disk, System::Limit) if self.call != Call::Read && !self.is_overload() => {
+                Some("ring")
+            }
+            (Setup::Disk | Setup::Groups(1), System::Dragonboat) => Some("tan"),
+            (Setup::Groups(_), System::Dragonboat) => Some("pebble"),
+            (Setup::Groups(_), System::Execute) => Some("host"),
+            (Setup::Memory, System::Propose | System::Openraft) => Some("memory"),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let call = match self.call {
+            Call::Write(bytes) => bytes.to_string(),
+            Call::Read => "read".into(),
+        };
+        match self.setup {
+            Setup::Disk => write!(f, "disk/{call}/{}", self.callers),
+            Setup::Memory => write!(f, "memory/{call}/{}", self.callers),
+            Setup::Groups(groups) => write!(f, "groups/{groups}/{}", self.callers),
+        }
+    }
+}
+
+fn number(name: &str, text: &str, max: u64) -> Result<u64, String> {
+    let number = text.parse().ok().filter(|number| (1..=max).contains(number));
+    number.ok_or_else(|| format!("{name} must be a number from 1 to {max}, not {text:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_workload_prints_as_it_is_written() {
+        for (name, workloads) in SETS {
+            let parsed = Workload::parse_set(name).expect("a set");
+            let printed: Vec<_> = parsed.iter().map(Workload::to_string).collect();
+            assert_eq!(printed.join(" "), workloads);
+        }
+    }
+
+    #[test]
+    fn a_wrong_workload_is_explained() {
+        for (text, explanation) in [
+            ("disk/16", "expected disk, memory"),
+            ("disk/0/1", "BYTES must be a number from 1 to 1048576, not \"0\""),
+            ("memory/16/many", "CALLERS must be"),
+            ("groups/read/1", "GROUPS must be"),
+            ("disk/1048576/1025", "exceed 1 GiB"),
+        ] {
+            let error = Workload::parse_set(text).expect_err(text);
+            assert!(error.contains(explanation), "{text}: {error}");
+        }
+    }
+}

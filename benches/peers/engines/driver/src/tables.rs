@@ -1,0 +1,240 @@
+//! The results as Markdown tables, exactly as `docs/reference/performance.md` holds them.
+
+use std::fmt;
+
+use crate::plan::System::{Dragonboat, Execute, Hashicorp, Limit, Openraft, Propose};
+use crate::plan::{Call, PEAK_CALLERS, Setup, System, Workload};
+use crate::results::{Figure, Results, THROUGHPUT, grouped, number};
+
+const CPU: Figure = |sample| sample.cpu_micros;
+const LIBRARIES: [System; 4] = [Execute, Propose, Dragonboat, Hashicorp];
+const COLUMNS: [System; 5] = [Execute, Propose, Dragonboat, Hashicorp, Limit];
+
+pub struct Table {
+    /// The first cell names the table: it is how the table is found in the page.
+    header: Vec<String>,
+    rows: Vec<Vec<String>>,
+}
+
+/// Returns all tables. Those whose workloads have not run are empty.
+pub fn tables(results: &Results) -> [Table; 6] {
+    [throughput, latency, cpu, memory, overload, groups].map(|table| table(results))
+}
+
+fn throughput(results: &Results) -> Table {
+    let ratios = ["`execute` ÷ best peer", "limit ÷ `propose`"];
+    let mut table = Table::new("calls per second", &COLUMNS, &ratios);
+    for workload in results.workloads(is_ordinary) {
+        let median = |system| results.median(workload, system, THROUGHPUT);
+        let best = [Dragonboat, Hashicorp].into_iter().filter_map(median).reduce(f64::max);
+        let cells = COLUMNS.map(|system| results.cell(workload, system, THROUGHPUT));
+        let ratios = [ratio(median(Execute), best), ratio(median(Limit), median(Propose))];
+        table.row(label(workload), cells.into_iter().chain(ratios));
+    }
+    table
+}
+
+fn latency(results: &Results) -> Table {
+    let mut table = Table::new("time of a call, µs", &COLUMNS, &["`execute` ÷ best peer"]);
+    let figures: [(_, Figure); 2] = [("p50", |it| it.p50_micros), ("p99", |it| it.p99_micros)];
+    for workload in results.workloads(|it| is_ordinary(it) && it.callers == 1) {
+        for (name, figure) in figures {
+            let median = |system| results.median(workload, system, figure);
+            let best = [Dragonboat, Hashicorp].into_iter().filter_map(median).reduce(f64::min);
+            let cells = COLUMNS.map(|system| results.cell(workload, system, figure));
+            let label = format!("{}: {name}", label(workload));
+            table.row(label, cells.into_iter().chain([ratio(median(Execute), best)]));
+        }
+    }
+    table
+}
+
+fn cpu(results: &Results) -> Table {
+    let mut table = Table::new("CPU time for a call, µs", &COLUMNS, &["`execute` ÷ `propose`"]);
+    for workload in results.workloads(is_ordinary) {
+        let median = |system| results.median(workload, system, CPU);
+        let cells = COLUMNS.map(|system| results.cell(workload, system, CPU));
+        let ratio = ratio(median(Execute), median(Propose));
+        table.row(label(workload), cells.into_iter().chain([ratio]));
+    }
+    table
+}
+
+fn memory(results: &Results) -> Table {
+    pair(results, "calls per second in memory", [Propose, Openraft], |it| it.setup == Setup::Memory)
+}
+
+fn groups(results: &Results) -> Table {
+    let has_groups = |it: &Workload| matches!(it.setup, Setup::Groups(_));
+    pair(results, "calls per second to all groups", [Execute, Dragonboat], has_groups)
+}
+
+/// Returns the throughput of two systems, and its ratio.
+fn pair(results: &Results, name: &str, two: [System; 2], filter: fn(&Workload) -> bool) -> Table {
+    let mut table = Table::new(name, &two, &["ratio"]);
+    for workload in results.workloads(filter) {
+        let [ours, theirs] = two.map(|system| results.median(workload, system, THROUGHPUT));
+        let cells = two.map(|system| results.cell(workload, system, THROUGHPUT));
+        table.row(label(workload), cells.into_iter().chain([ratio(ours, theirs)]));
+    }
+    table
+}
+
+fn overload(results: &Results) -> Table {
+    let titles = [
+        "callers",
+        "calls per second",
+        "of its peak",
+        "refused per second",
+        "memory, MB",
+        "leader",
+    ];
+    let mut table = Table::new("overload", &[], &titles);
+    let mut workloads = results.workloads(|it| it.is_overload());
+    if !workloads.is_empty() {
+        workloads.insert(Workload {
+            setup: Setup::Disk,
+            call: Call::Write(16),
+            callers: PEAK_CALLERS,
+        });
+    }
+    for system in LIBRARIES {
+        let median = |workload: &Workload| results.median(*workload, system, THROUGHPUT);
+        let peak = workloads.iter().filter_map(median).reduce(f64::max);
+        for &workload in workloads.iter().filter(|it| !results.rounds(**it, system).is_empty()) {
+            let share = median(&workload).zip(peak).map(|(calls, peak)| 100.0 * calls / peak);
+            let rounds = results.rounds(workload, system);
+            let leader = match rounds.iter().flatten().filter(|it| it.has_new_term).count() {
+                0 if median(&workload).is_none() => "–".into(),
+                0 => "stayed".into(),
+                changes => format!("changed in {changes} of {}", rounds.len()),
+            };
+            let cells = [
+                grouped(workload.callers),
+                results.cell(workload, system, THROUGHPUT),
+                share.filter(|it| it.is_finite()).map_or("–".into(), |it| format!("{it:.0} %")),
+                results.cell(workload, system, |it| it.failures_per_second),
+                results.cell(workload, system, |it| it.peak_megabytes),
+                leader,
+            ];
+            table.row(title(system), cells);
+        }
+    }
+    table
+}
+
+/// Returns whether a workload belongs to the first tables and to the picture.
+pub fn is_ordinary(workload: &Workload) -> bool {
+    workload.setup == Setup::Disk && !workload.is_overload()
+}
+
+pub fn label(workload: Workload) -> String {
+    let count =
+        |count, noun| format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" });
+    let work = match (workload.setup, workload.call) {
+        (Setup::Groups(groups), _) => count(groups, "group"),
+        (_, Call::Write(bytes)) => count(bytes, "byte"),
+        (_, Call::Read) => "reads".into(),
+    };
+    format!("{work}, {}", count(workload.callers, "caller"))
+}
+
+fn title(system: System) -> String {
+    if system.is_kontiki() { format!("`{}`", system.name()) } else { system.name().into() }
+}
+
+fn ratio(dividend: Option<f64>, divisor: Option<f64>) -> String {
+    dividend.zip(divisor).map_or("–".into(), |(dividend, divisor)| number(dividend / divisor))
+}
+
+impl Table {
+    fn new(name: &str, systems: &[System], others: &[&str]) -> Self {
+        let mut header = vec![name.to_owned()];
+        header.extend(systems.iter().copied().map(title));
+        header.extend(others.iter().map(|&it| it.to_owned()));
+        Self { header, rows: Vec::new() }
+    }
+
+    fn row(&mut self, label: String, cells: impl IntoIterator<Item = String>) {
+        self.rows.push([label].into_iter().chain(cells).collect());
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Returns `page` with this table in place of the one that has the same name.
+    pub fn replace_in(&self, page: &str) -> Result<String, String> {
+        let beginning = format!("\n\n| {} |", self.header[0]);
+        let start = page.find(&beginning).ok_or_else(|| {
+            format!("the page has no table that begins with {:?}", beginning.trim_start())
+        })?;
+        let (before, rest) = page.split_at(start + 2);
+        let after = rest.find("\n\n").map_or("", |end| &rest[end + 1..]);
+        Ok(format!("{before}{self}{after}"))
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "| {} |", self.header.join(" | "))?;
+        writeln!(f, "|---|{}", "--:|".repeat(self.header.len() - 1))?;
+        self.rows.iter().try_for_each(|row| writeln!(f, "| {} |", row.join(" | ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Sample;
+
+    /// Returns results with these calls per second in each round. A negative number is a failed run.
+    fn results(runs: &[(&str, System, &[f64])]) -> Results {
+        let mut results = Results::default();
+        for &(workload, system, rounds) in runs {
+            let workload = Workload::parse_set(workload).expect("valid")[0];
+            for &calls_per_second in rounds {
+                let has_new_term = calls_per_second == 0.0;
+                let sample = Sample { calls_per_second, has_new_term, ..Sample::default() };
+                results.add(workload, system, (calls_per_second >= 0.0).then_some(sample));
+            }
+        }
+        results
+    }
+
+    #[test]
+    fn cells_are_medians_and_ratios_use_the_best_peer() {
+        let results = results(&[
+            ("disk/16/64", Execute, &[9000.0, 1000.0, 6000.0]),
+            ("disk/16/64", Propose, &[8000.0, -1.0, 8000.0]),
+            ("disk/16/64", Dragonboat, &[1000.0, 3000.0]),
+            ("disk/16/64", Hashicorp, &[2400.0]),
+        ]);
+        let row = ["16 bytes, 64 callers", "6,000", "failed", "2,000", "2,400", "–", "2.50", "–"];
+        assert_eq!(throughput(&results).rows, [row]);
+    }
+
+    #[test]
+    fn overload_is_compared_with_the_peak_of_the_same_system() {
+        let results = results(&[
+            ("disk/16/1024", Execute, &[800.0]),
+            ("disk/16/10240", Execute, &[0.0, 600.0, 700.0]),
+            ("disk/16/10240", Hashicorp, &[900.0]),
+        ]);
+        let rows = [
+            ["`execute`", "1,024", "800", "100 %", "0", "0", "stayed"],
+            ["`execute`", "10,240", "600", "75 %", "0", "0", "changed in 1 of 3"],
+            ["hashicorp/raft", "10,240", "900", "100 %", "0", "0", "stayed"],
+        ];
+        assert_eq!(overload(&results).rows, rows);
+    }
+
+    #[test]
+    fn a_table_replaces_only_its_namesake() {
+        let table = Table::new("b", &[Limit], &[]);
+        let page = "text\n\n| a | b |\n\n| b | old |\n| 1 | 2 |\n\nend\n";
+        let new = "text\n\n| a | b |\n\n| b | limit |\n|---|--:|\n\nend\n";
+        assert_eq!(table.replace_in(page).as_deref(), Ok(new));
+        assert!(table.replace_in("text\n").is_err());
+    }
+}

@@ -1,0 +1,154 @@
+// A node of dragonboat, with NoOP sessions. Variants: the log store, `tan` or `pebble`.
+package main
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"log"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/client"
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/logger"
+	"github.com/lni/dragonboat/v4/plugin/tan"
+	sm "github.com/lni/dragonboat/v4/statemachine"
+
+	"engines/load"
+)
+
+const timeout = 7 * time.Second
+
+func main() {
+	program := load.Start()
+	for _, name := range strings.Fields(
+		"config dragonboat logdb pebblekv raft raftpb registry rsm server settings tan transport") {
+		logger.GetLogger(name).SetLevel(logger.ERROR)
+	}
+
+	expert := config.GetDefaultExpertConfig()
+	switch program.Variant {
+	case "tan":
+		expert.LogDBFactory = tan.Factory
+	case "pebble":
+		// The groups of a shard share their syncs. The default of 16 shards suits larger machines.
+		cores := uint64(runtime.NumCPU())
+		expert.LogDB.Shards = cores
+		expert.Engine.ExecShards = cores
+		expert.Engine.CommitShards = cores
+		expert.Engine.ApplyShards = cores
+	default:
+		log.Fatal("unknown variant ", program.Variant)
+	}
+	host := load.Must(dragonboat.NewNodeHost(config.NodeHostConfig{
+		NodeHostDir:    program.Dir,
+		RaftAddress:    program.Address(program.ID),
+		RTTMillisecond: 100, // The tick.
+		Expert:         expert,
+	}))
+
+	addresses := map[uint64]string{1: program.Address(1), 2: program.Address(2), 3: program.Address(3)}
+	var members []load.Member
+	for shard := uint64(1); shard <= program.Groups; shard++ {
+		m := &member{host: host, shard: shard, id: program.ID}
+		create := func(_, _ uint64) sm.IConcurrentStateMachine { return &m.counter }
+		load.Check(host.StartConcurrentReplica(addresses, false, create, config.Config{
+			ShardID:      shard,
+			ReplicaID:    program.ID,
+			HeartbeatRTT: 1,
+			ElectionRTT:  10,
+			CheckQuorum:  true,
+			PreVote:      true,
+		}))
+		m.session = host.GetNoOPSession(shard)
+		members = append(members, m)
+	}
+	program.Serve(members)
+}
+
+type member struct {
+	host      *dragonboat.NodeHost
+	shard, id uint64
+	session   *client.Session
+	counter   counter
+}
+
+// Write and Read use the asynchronous calls, which need no context with a timer for each call.
+func (m *member) Write(command []byte) error {
+	request, err := m.host.Propose(m.session, command, timeout)
+	if err != nil {
+		return err
+	}
+	defer request.Release()
+	return wait(request)
+}
+
+func (m *member) Read() (uint64, error) {
+	request, err := m.host.ReadIndex(m.shard, timeout)
+	if err != nil {
+		return 0, err
+	}
+	defer request.Release()
+	if err := wait(request); err != nil {
+		return 0, err
+	}
+	count, err := m.host.ReadLocalNode(request, nil)
+	if err != nil {
+		return 0, err
+	}
+	return count.(uint64), nil
+}
+
+func wait(request *dragonboat.RequestState) error {
+	if result := <-request.AppliedC(); !result.Completed() {
+		return fmt.Errorf("not completed: timeout %t, dropped %t", result.Timeout(), result.Dropped())
+	}
+	return nil
+}
+
+func (m *member) Count() uint64 { return m.counter.Load() }
+
+func (m *member) IsLeader() bool {
+	leader, _, isKnown, err := m.host.GetLeaderID(m.shard)
+	return err == nil && isKnown && leader == m.id
+}
+
+func (m *member) Term() uint64 {
+	_, term, _, _ := m.host.GetLeaderID(m.shard) // Zero at an error, which counts as a change.
+	return term
+}
+
+func (m *member) YieldToFirst() {
+	_ = m.host.RequestLeaderTransfer(m.shard, 1) // The driver asks again.
+}
+
+// counter is a concurrent state machine, the kind that receives its entries in batches.
+type counter struct{ atomic.Uint64 }
+
+func (c *counter) Update(entries []sm.Entry) ([]sm.Entry, error) {
+	for i := range entries {
+		entries[i].Result.Value = c.Add(uint64(len(entries[i].Cmd)))
+	}
+	return entries, nil
+}
+
+func (c *counter) Lookup(any) (any, error)       { return c.Load(), nil }
+func (c *counter) PrepareSnapshot() (any, error) { return c.Load(), nil }
+func (c *counter) Close() error                  { return nil }
+
+func (c *counter) SaveSnapshot(
+	count any, to io.Writer, _ sm.ISnapshotFileCollection, _ <-chan struct{},
+) error {
+	return binary.Write(to, binary.LittleEndian, count)
+}
+
+func (c *counter) RecoverFromSnapshot(from io.Reader, _ []sm.SnapshotFile, _ <-chan struct{}) error {
+	var count uint64
+	err := binary.Read(from, binary.LittleEndian, &count)
+	c.Store(count)
+	return err
+}

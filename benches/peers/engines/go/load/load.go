@@ -1,0 +1,207 @@
+// Package load is the part of a node program that is the same for every library: its arguments,
+// the callers, and the answers to the driver. ../../load is the same in Rust, and describes the answers.
+package load
+
+import (
+	"bufio"
+	"fmt"
+	"log"
+	"math/bits"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Program is a node program, with its arguments: VARIANT ID GROUPS DIR ADDRESS ADDRESS ADDRESS.
+type Program struct {
+	Variant    string
+	ID, Groups uint64
+	Dir        string
+	addresses  []string
+	commands   chan string
+}
+
+// Start reads the arguments. From now on the process ends as soon as its standard input closes,
+// so that no node outlives the driver.
+func Start() Program {
+	a := os.Args[1:]
+	if len(a) != 7 {
+		log.Fatal("expected VARIANT ID GROUPS DIR ADDRESS ADDRESS ADDRESS")
+	}
+	commands := make(chan string, 1) // The driver waits for each answer.
+	go func() {
+		for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+			commands <- lines.Text()
+		}
+		os.Exit(0)
+	}()
+	return Program{a[0], number(a[1]), number(a[2]), a[3], a[4:], commands}
+}
+
+// Address returns the address of a node, which all its groups share.
+func (p Program) Address(id uint64) string { return p.addresses[id-1] }
+
+// Must ends the program at an error.
+func Must[T any](value T, err error) T {
+	Check(err)
+	return value
+}
+
+// Check ends the program at an error.
+func Check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func number(text string) uint64 { return Must(strconv.ParseUint(text, 10, 64)) }
+
+// Member is this process's member of one group.
+type Member interface {
+	// Write replicates a command, and returns once it is applied here.
+	Write(command []byte) error
+	// Read reads the count, linearizably.
+	Read() (uint64, error)
+	// Count returns the bytes that this member has counted so far.
+	Count() uint64
+	IsLeader() bool
+	Term() uint64
+	// YieldToFirst asks for node 1 to become the leader.
+	YieldToFirst()
+}
+
+// Serve answers the commands of the driver.
+func (p Program) Serve(members []Member) {
+	for line := range p.commands {
+		switch words := strings.Split(line, " "); words[0] {
+		case "status":
+			var leaders, terms, count uint64
+			for _, member := range members {
+				terms += member.Term()
+				count += member.Count()
+				if member.IsLeader() {
+					leaders++
+				}
+			}
+			fmt.Println(leaders, terms, count)
+		case "yield":
+			for _, member := range members {
+				if member.IsLeader() {
+					member.YieldToFirst()
+				}
+			}
+			fmt.Println(0)
+		case "load":
+			warm := time.Duration(number(words[3])) * time.Millisecond
+			measure := time.Duration(number(words[4])) * time.Millisecond
+			run(members, number(words[1]), number(words[2]), warm, measure)
+		default:
+			log.Fatalf("unknown command %q", words)
+		}
+	}
+}
+
+// A caller pauses after a failed call, twice as long after each further one.
+const (
+	pauseMin = 10 * time.Millisecond
+	pauseMax = 640 * time.Millisecond
+)
+
+// tally is the state that the callers share.
+type tally struct {
+	isMeasuring, isOver atomic.Bool
+	// The failed calls of the measurement, and all calls.
+	failed, allSucceeded, allFailed atomic.Uint64
+	firstFailure                    sync.Once
+	// Calls by their nanoseconds, in 64 steps for each power of two.
+	buckets [4096]atomic.Uint64
+}
+
+func (t *tally) record(d time.Duration) {
+	shift := max(bits.Len64(uint64(d))-7, 0)
+	t.buckets[shift*64+int(d>>shift)].Add(1)
+}
+
+func (t *tally) calls() (calls uint64) {
+	for i := range t.buckets {
+		calls += t.buckets[i].Load()
+	}
+	return calls
+}
+
+func (t *tally) percentileNanos(percent uint64) int {
+	rank, seen := (t.calls()*percent+99)/100, uint64(0)
+	for i := range t.buckets {
+		if seen += t.buckets[i].Load(); seen >= rank {
+			shift := max(i/64-1, 0)
+			return (i - shift*64) << shift
+		}
+	}
+	return 0
+}
+
+// run runs callers in a closed loop. They write so many bytes, or read if that is zero.
+func run(members []Member, bytes, callers uint64, warm, measure time.Duration) {
+	t := new(tally)
+	var running sync.WaitGroup
+	for caller := range callers {
+		running.Go(func() { t.call(members[caller%uint64(len(members))], noise(caller, bytes)) })
+	}
+	time.Sleep(warm)
+	start := time.Now()
+	t.isMeasuring.Store(true)
+	fmt.Println(0)
+	time.Sleep(measure)
+	t.isMeasuring.Store(false)
+	nanos := time.Since(start).Nanoseconds()
+	fmt.Println(t.calls(), t.failed.Load(), nanos)
+	t.isOver.Store(true)
+	running.Wait()
+	p50, p99 := t.percentileNanos(50), t.percentileNanos(99)
+	fmt.Println(p50, p99, t.allSucceeded.Load(), t.allFailed.Load())
+}
+
+// call is one caller.
+func (t *tally) call(member Member, command []byte) {
+	var succeeded uint64
+	pause := pauseMin
+	for !t.isOver.Load() {
+		start := time.Now()
+		var err error
+		if len(command) == 0 {
+			_, err = member.Read()
+		} else {
+			err = member.Write(command)
+		}
+		isMeasured := t.isMeasuring.Load()
+		if err != nil {
+			t.firstFailure.Do(func() { log.Print("the first failed call: ", err) })
+			if isMeasured {
+				t.failed.Add(1)
+			}
+			t.allFailed.Add(1)
+			time.Sleep(pause)
+			pause = min(2*pause, pauseMax)
+			continue
+		}
+		succeeded++
+		pause = pauseMin
+		if isMeasured {
+			t.record(time.Since(start))
+		}
+	}
+	t.allSucceeded.Add(succeeded)
+}
+
+// noise returns bytes that cannot be compressed.
+func noise(state, length uint64) []byte {
+	bytes := make([]byte, length)
+	for i := range bytes {
+		state = state*6364136223846793005 + 1442695040888963407
+		bytes[i] = byte(state >> 56)
+	}
+	return bytes
+}

@@ -1,0 +1,180 @@
+//! A node of Kontiki, with the default settings. Variants: `execute` runs an `App`, `host` runs one
+//! in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
+//! without disk and network.
+
+mod memory;
+
+use std::io::{self, Cursor, Read};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use engines_load::{Error, Member, Program};
+use kontiki::machine::{Entry, Handle, Payload, StateMachine};
+use kontiki::{App, Consistency, Context, GroupId, Host, Index, Node, NodeId};
+use serde::{Deserialize, Serialize};
+
+fn main() -> Result<(), Error> {
+    let program = Program::start()?;
+    let runtime = &program.runtime;
+    let _context = runtime.enter();
+    let members = (1..).zip(program.addresses.clone());
+    let builder = Node::builder(program.id).members(members).data_dir(&program.dir);
+    match program.variant.as_str() {
+        "execute" => program.serve(&[Executing(runtime.block_on(builder.start(Counter(0)))?)]),
+        "host" => {
+            let host = builder.start_host(Counter(0), |group| group.start(Counter(0)));
+            let host = runtime.block_on(host)?;
+            let groups = (1..=program.groups).map(|id| runtime.block_on(join(&host, GroupId(id))));
+            program.serve(&groups.collect::<Result<Vec<_>, _>>()?)
+        }
+        "propose" => {
+            let start = |machine| Ok(runtime.block_on(builder.start_machine(machine))?);
+            program.serve(&[Proposing::start(start)?])
+        }
+        "memory" => program.serve(&memory::start()?),
+        other => Err(format!("unknown variant {other}").into()),
+    }
+}
+
+/// Returns this host's member of a group, which host 1 creates.
+async fn join(host: &Host<Counter>, group: GroupId) -> Result<Executing, Error> {
+    if host.id().get() == 1 {
+        host.create(group, [1, 2, 3], "").await?;
+        host.prefer_leader(group, 1).await?;
+    }
+    loop {
+        match host.open(group).await {
+            Ok(node) => return Ok(Executing(node)),
+            // The driver limits the time of the start.
+            Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Counter(u64);
+
+impl App for Counter {
+    type Command = Bytes; // Serde would encode a `Vec<u8>` byte by byte.
+    type Response = u64;
+
+    fn apply(&mut self, _: &Context, command: Bytes) -> u64 {
+        self.0 += command.len() as u64;
+        self.0
+    }
+}
+
+#[derive(Clone)]
+struct Executing(Node<Counter>);
+
+impl Member for Executing {
+    async fn write(&self, command: Bytes) -> Result<(), Error> {
+        Ok(self.0.execute(command).await.map(drop)?)
+    }
+
+    async fn read(&self) -> Result<u64, Error> {
+        Ok(self.0.read(|counter| counter.0).await?)
+    }
+
+    async fn count(&self) -> u64 {
+        let local = Consistency::Stale { at_least: Index::ZERO };
+        self.0.read_with(local, |counter| counter.0).await.expect("the node runs")
+    }
+
+    fn is_leader(&self) -> bool {
+        self.0.fencing_token().is_some()
+    }
+
+    fn term(&self) -> u64 {
+        self.0.leadership().current().term.0
+    }
+
+    async fn yield_to_first(&self) {
+        let _ = self.0.transfer_leadership(NodeId::new(1)).await; // The driver asks again.
+    }
+}
+
+struct Machine {
+    count: Arc<AtomicU64>,
+    applied: Index,
+}
+
+impl StateMachine for Machine {
+    type Response = u64;
+    type Error = io::Error;
+
+    fn applied(&self) -> Index {
+        self.applied
+    }
+
+    fn is_quick(&self, _: &[Entry]) -> bool {
+        true
+    }
+
+    fn apply(&mut self, entries: &[Entry], responses: &mut Vec<u64>) -> io::Result<()> {
+        let mut count = self.count.load(Relaxed);
+        for entry in entries {
+            if let Payload::Command(command) = &entry.payload {
+                count += command.len() as u64;
+                responses.push(count);
+            }
+            self.applied = entry.index;
+        }
+        self.count.store(count, Relaxed);
+        Ok(())
+    }
+
+    fn snapshot(&self) -> io::Result<Box<dyn Read + Send>> {
+        Ok(Box::new(Cursor::new(self.count.load(Relaxed).to_le_bytes())))
+    }
+
+    fn restore(&mut self, applied: Index, state: &mut dyn Read) -> io::Result<()> {
+        let mut count = [0; 8];
+        state.read_exact(&mut count)?;
+        self.count.store(u64::from_le_bytes(count), Relaxed);
+        self.applied = applied;
+        Ok(())
+    }
+}
+
+#[derive(Clone)]
+struct Proposing {
+    node: Handle<u64>,
+    count: Arc<AtomicU64>,
+}
+
+impl Proposing {
+    fn start(start: impl FnOnce(Machine) -> Result<Handle<u64>, Error>) -> Result<Self, Error> {
+        let count = Arc::<AtomicU64>::default();
+        let node = start(Machine { count: Arc::clone(&count), applied: Index::ZERO })?;
+        Ok(Self { node, count })
+    }
+}
+
+impl Member for Proposing {
+    async fn write(&self, command: Bytes) -> Result<(), Error> {
+        Ok(self.node.propose(command).await.map(drop)?)
+    }
+
+    async fn read(&self) -> Result<u64, Error> {
+        Ok(self.node.read_with(Consistency::Linearizable, || self.count.load(Relaxed)).await?)
+    }
+
+    async fn count(&self) -> u64 {
+        self.count.load(Relaxed)
+    }
+
+    fn is_leader(&self) -> bool {
+        self.node.fencing_token().is_some()
+    }
+
+    fn term(&self) -> u64 {
+        self.node.leadership().current().term.0
+    }
+
+    async fn yield_to_first(&self) {
+        let _ = self.node.transfer_leadership(NodeId::new(1)).await; // The driver asks again.
+    }
+}
