@@ -4,6 +4,7 @@ mod host;
 mod keeper;
 mod probe;
 mod reading;
+mod registry;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 mod relay;
 mod service;
@@ -18,6 +19,7 @@ use kontiki_driver::protocol::{Control, Prepared, Response};
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{App, Rejected, Runner};
 use tokio::time::timeout;
+use tracing::Instrument;
 
 #[cfg(all(feature = "wal", feature = "grpc"))]
 use crate::builder::Builder;
@@ -25,6 +27,8 @@ use crate::error::{ExecuteError, NotExecuted, StartError, StopReason};
 use crate::handle::Handle;
 pub(crate) use keeper::OldEntries;
 pub use reading::Changes;
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) use registry::RootRegistry;
 use service::Service;
 
 /// The longest time that a shutdown waits for the last comparison.
@@ -80,7 +84,7 @@ impl<A: App> Node<A> {
         let connect = Service::prepare(&machine);
         let handle = start(machine)?;
         let service = Arc::new(connect(handle.link()));
-        tokio::spawn(keeper::run(Arc::clone(&service), old_entries));
+        tokio::spawn(keeper::run(Arc::clone(&service), old_entries).in_current_span());
         Ok(Self { handle, service })
     }
 

@@ -40,8 +40,9 @@ impl Pool {
 
     /// Adds a job, which must not panic.
     pub(crate) fn run(&self, hold: Hold, job: impl FnOnce() + Send + 'static) {
+        let span = tracing::Span::current(); // Names the group.
         // Ignore the error: the threads outlive this sender.
-        let _ = self.0.send((Box::new(job), hold));
+        let _ = self.0.send((Box::new(move || span.in_scope(job)), hold));
     }
 }
 

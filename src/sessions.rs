@@ -113,7 +113,6 @@ impl Session {
         Self(Arc::new(Shared { link, calls: Calls::new() }))
     }
 
-    #[cfg(all(feature = "wal", feature = "grpc"))]
     pub(crate) fn link(&self) -> &Link<Answer> {
         &self.0.link
     }

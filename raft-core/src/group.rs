@@ -15,6 +15,8 @@ use crate::{Change, Envelope, Knowledge, Lane, Membership, NodeId, Saved, Write}
 
 /// The number of bits of a member id that name its host.
 const HOST_BITS: u32 = 48;
+/// The bit in the first byte of an encoded founding that is set if it names a backup.
+const HAS_BACKUP: u8 = 0x80;
 
 /// The id of a group. The application chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,6 +73,7 @@ pub struct ReplicaId {
 pub struct Founding {
     kind: Arc<str>,
     founders: Vec<NodeId>,
+    backup: Option<u32>,
 }
 
 impl Founding {
@@ -88,7 +91,18 @@ impl Founding {
             && (1..=Self::FOUNDERS_MAX).contains(&founders.len())
             && founders.iter().all(|id| id.generation() == 0)
             && founders.windows(2).all(|pair| pair[0] != pair[1]);
-        is_valid.then(|| Self { kind: kind.into(), founders })
+        is_valid.then(|| Self { kind: kind.into(), founders, backup: None })
+    }
+
+    /// Returns the founding of a group that begins with the backup that has this checksum.
+    #[must_use]
+    pub fn with_backup(self, check: u32) -> Self {
+        Self { backup: Some(check), ..self }
+    }
+
+    /// Returns the checksum of the backup with which the group began.
+    pub fn backup(&self) -> Option<u32> {
+        self.backup
     }
 
     /// Returns the name by which the application selects the state machine.
@@ -109,31 +123,43 @@ impl Founding {
         self.encode().iter().fold(0xcbf2_9ce4_8422_2325, step)
     }
 
-    /// Returns the configuration with which a replica begins. One founder, which depends on the
-    /// group's id, has a higher priority, so that the leaders of many groups spread over the hosts.
+    /// Returns the configuration with which an empty replica begins. In a group that began with a
+    /// backup it is unknown, so that no replica campaigns without that state.
     pub fn first_membership(&self, replica: ReplicaId) -> Membership {
-        if !self.founders.contains(&replica.member) {
-            return Membership::unknown();
+        match self.backup.is_none() && self.founders.contains(&replica.member) {
+            true => self.membership(replica.group),
+            false => Membership::unknown(),
         }
+    }
+
+    /// Returns the configuration of the founders. One of them, which depends on the group's id, has
+    /// a higher priority, so that the leaders of many groups spread over the hosts.
+    pub fn membership(&self, group: GroupId) -> Membership {
         // Multiplicative hashing, because ids with a stride would all choose the same founder.
-        let hash = replica.group.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        let hash = group.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         let preferred = self.founders[((hash * self.founders.len() as u64) >> 32) as usize];
         let equals = Membership::new(self.founders.iter().copied()).expect("a group has founders");
         equals.changed(&[Change::SetPriority(preferred, 1)], |_| false).expect("a founder")
     }
 
-    /// Encodes the number of founders (`u8`), their ids (`u64`, little-endian), and the kind.
+    /// Encodes the number of founders (`u8`), their ids (`u64`), the checksum of the backup (`u32`)
+    /// if the highest bit of that number is set, and the kind. Numbers are little-endian.
     pub fn encode(&self) -> Vec<u8> {
+        let count = self.founders.len() as u8 | self.backup.map_or(0, |_| HAS_BACKUP);
         let founders = self.founders.iter().flat_map(|id| id.get().to_le_bytes());
-        [self.founders.len() as u8].into_iter().chain(founders).chain(self.kind.bytes()).collect()
+        let backup = self.backup.into_iter().flat_map(u32::to_le_bytes);
+        [count].into_iter().chain(founders).chain(backup).chain(self.kind.bytes()).collect()
     }
 
     /// Decodes the result of [`encode`](Self::encode). Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (&count, rest) = bytes.split_first()?;
-        let (founders, kind) = rest.split_at_checked(8 * usize::from(count))?;
+        let (founders, rest) = rest.split_at_checked(8 * usize::from(count & !HAS_BACKUP))?;
+        let (backup, kind) = rest.split_at_checked(if count & HAS_BACKUP == 0 { 0 } else { 4 })?;
         let founders = founders.as_chunks().0.iter().map(|id| NodeId::new(u64::from_le_bytes(*id)));
-        Self::new(str::from_utf8(kind).ok()?, founders.collect::<Option<Vec<_>>>()?)
+        let founders = founders.collect::<Option<Vec<_>>>()?;
+        let backup = backup.try_into().ok().map(u32::from_le_bytes);
+        Some(Self { backup, ..Self::new(str::from_utf8(kind).ok()?, founders)? })
     }
 }
 
@@ -259,6 +285,9 @@ mod tests {
         let founding = Founding::new("map", [id(2), id(1)]).expect("valid");
         assert_eq!(founding.encode(), b"\x02\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0map");
         assert_eq!(founding.fingerprint(), 0xac05_10b6_2368_86a0);
+        let restored = founding.clone().with_backup(9);
+        assert_eq!(restored.encode(), b"\x82\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x09\0\0\0map");
+        assert_eq!(Founding::decode(&restored.encode()), Some(restored));
         assert_eq!(Founding::decode(&founding.encode()), Some(founding));
         for bytes in
             [&b""[..], b"\0", b"\x01\x01", b"\x01\0\0\0\0\0\0\0\0", b"\x01\x01\0\0\0\0\0\x01\0"]

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `command` | a command is proposed only if it can be decoded, and executed only if all of it is |
 //! | `group` | the first state and the active version are replicated |
+//! | `registry` | the root of the hosts registers the id of each group once |
 //! | `rejections` | a command that panics is rejected by an entry, so that no later release executes it |
 //! | `digest`, `comparison` | replicas compare their responses and states through the log |
 //! | `image` | a snapshot is written only if it can be read, and read only if nothing is lost |
@@ -20,6 +21,7 @@ mod digest;
 mod entry;
 mod group;
 mod image;
+mod registry;
 mod rejections;
 mod replica;
 mod runner;
@@ -43,6 +45,7 @@ pub mod protocol {
     pub use super::entry::{Control, Roster};
     pub use super::group::{Founding, Phase};
     pub use super::image::Image;
+    pub use super::registry::{Registered, Registration, Registry};
     pub use super::replica::{Overview, Replica};
     pub use super::runner::Host;
 }

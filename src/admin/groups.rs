@@ -17,7 +17,7 @@ pub(super) fn describe(groups: Vec<GroupStatus>) -> HostState {
         asleep: count(|it| it.is_asleep),
         leaderless: count(|it| it.leader == 0 && it.failure.is_none()),
         failed: count(|it| it.failure.is_some()),
-        listed: Vec::new(),
+        ..HostState::default()
     };
     listed.sort_by_key(|it| (it.failure.is_none(), it.leader != 0));
     listed.truncate(LISTED_MAX);

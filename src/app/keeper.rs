@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::probe::{self, PROBE};
 use super::service::{Facts, Service};
+use super::versions::{self, VERSION};
 use crate::reads::Consistency;
 use crate::transport::AnswerFn;
 use repair::Source;
@@ -77,6 +78,7 @@ fn answerer<A: App>(service: &Arc<Service<A>>, source: &Arc<Source>) -> Arc<Answ
         Box::pin(async move {
             match question.first() {
                 Some(&PROBE) => probe::answer::<A>(&question.slice(1..)),
+                Some(&VERSION) => versions::answer::<A>(),
                 _ => source.answer(&service, from, &question).await,
             }
         })
@@ -149,9 +151,10 @@ impl<A: App> Service<A> {
 
     /// Proposes the state of this node as the first state of the group.
     async fn found(&self) -> Result<(), String> {
+        let version = Box::pin(self.first_version()).await.ok_or("the host has stopped")?;
         let attempt = rand::random();
         let founding = self.blocking(move |view| view.look(|it| it.founding(attempt))).await?;
-        let mut founding = founding.map_err(|error| error.to_string())?;
+        let mut founding = founding.map_err(|error| error.to_string())?.with_version(version);
         let room = self.link.entry_bytes_max.saturating_sub(PART_OVERHEAD_BYTES);
         let bytes_max = room.clamp(1, PART_BYTES_MAX);
         loop {

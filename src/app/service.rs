@@ -1,6 +1,6 @@
 //! The state that the calls of a node share with its keeper, and the rule for when a node serves.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kontiki_core::NodeId;
@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::host::TokioHost;
 use super::probe::Probes;
+use super::registry::Kind;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::link::Link;
 use crate::sessions::Session;
@@ -26,6 +27,8 @@ pub(super) struct Service<A> {
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
     pub(super) probes: Probes,
+    /// Set for a group of a host, except the root.
+    pub(super) kind: OnceLock<Kind>,
 }
 
 /// The state of the replica, shortly after it has changed.
@@ -78,7 +81,16 @@ impl<A: App> Service<A> {
             drop(status);
             let session = Session::idle(link.clone());
             let facts = watch::Sender::default();
-            Self { id, link, session, view, host, facts, probes: Probes::default() }
+            Self {
+                id,
+                link,
+                session,
+                view,
+                host,
+                facts,
+                probes: Probes::default(),
+                kind: OnceLock::new(),
+            }
         }
     }
 

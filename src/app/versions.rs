@@ -1,19 +1,27 @@
-//! Activates a version of an [`App`].
+//! Chooses the first version of a group, and activates later ones.
 
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
 use kontiki_core::NodeId;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Control, Overview, Phase};
-use tokio::time::{Instant, timeout_at};
+use kontiki_driver::protocol::{Control, Overview, Phase, Registration, Registry};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Node;
+use super::registry::Kind;
 use super::service::Service;
 use crate::error::{ActivateError, ExecuteError, NotExecuted};
 use crate::reads::Consistency;
+use crate::transport::AskError;
 
 /// The time that members have to report their versions, besides that for their digests.
 const REPORTS_MAX: Duration = Duration::from_secs(1);
+/// The pause before a member that is starting is asked again.
+const RETRY_AFTER: Duration = Duration::from_millis(10);
+/// The question for the version that a replica runs. The answer is a `u32`, little-endian.
+pub(super) const VERSION: u8 = 3;
 
 impl<A: App> Node<A> {
     /// Activates a [version](App::VERSION) for the whole group: later commands have it in
@@ -21,7 +29,7 @@ impl<A: App> Node<A> {
     /// the version is active already.
     ///
     /// **This cannot be undone.** Until now, nodes can be rolled back to an earlier release. From now
-    /// on, such a node stops.
+    /// on, such a node stops. On a host, new groups of the same kind start with this version too.
     ///
     /// # Errors
     /// The call is refused, with their ids, while members have not reported this version or a later
@@ -36,7 +44,7 @@ impl<A: App> Node<A> {
         let Overview { active_version: active, digest_time, .. } = service.facts.borrow().overview;
         if version <= active {
             return if version == active {
-                Ok(())
+                service.raise_kind(version, deadline).await
             } else {
                 Err(ActivateError::Superseded { active })
             };
@@ -61,11 +69,66 @@ impl<A: App> Node<A> {
             return Err(ExecuteError::from(NotExecuted::Unavailable).into());
         }
         service.publish().await;
-        Ok(())
+        service.raise_kind(version, deadline).await
     }
 }
 
+/// Answers the question [`VERSION`].
+pub(super) fn answer<A: App>() -> Bytes {
+    Bytes::copy_from_slice(&A::VERSION.to_le_bytes())
+}
+
 impl<A: App> Service<A> {
+    /// Returns the version with which this leader founds its group. Hosts create groups also during
+    /// a rolling upgrade, so there it is at most the version of the group's kind, and of each member
+    /// that answers. Returns `None` if the host stops.
+    pub(super) async fn first_version(&self) -> Option<u32> {
+        let Some(Kind { name, registry }) = self.kind.get() else { return Some(A::VERSION) };
+        let version = if A::VERSION == 1 { 1 } else { self.lowest_version().await };
+        let of_kind = |registry: &Registry| registry.version(name);
+        if registry.look(of_kind).await.is_some_and(|known| known < version) {
+            // An activation on another host may have just returned. Without a majority of the root,
+            // the earlier version is the safe one.
+            let root = self.link.root.as_ref()?.link();
+            drop(timeout(REPORTS_MAX, root.read(Consistency::Linearizable)).await);
+        }
+        let first = Registration::Kind { kind: name.to_string(), version };
+        Some(version.min(registry.register(first, of_kind).await?))
+    }
+
+    /// Returns the lowest version among the members that answer in time.
+    async fn lowest_version(&self) -> u32 {
+        let ask = |peer| {
+            let link = self.link.clone();
+            timeout(REPORTS_MAX, async move {
+                loop {
+                    match link.questions.ask_replica(peer, &[VERSION]).await {
+                        Ok(mut answer) => return answer.try_get_u32_le().unwrap_or(1),
+                        Err(AskError::Unreachable { .. }) => return A::VERSION,
+                        Err(_) => sleep(RETRY_AFTER).await,
+                    }
+                }
+            })
+        };
+        let mut answers: JoinSet<_> = self.peers().into_iter().map(ask).collect();
+        let mut lowest = A::VERSION;
+        while let Some(answer) = answers.join_next().await {
+            lowest = answer.into_iter().flatten().fold(lowest, u32::min);
+        }
+        lowest
+    }
+
+    /// Lets new groups of this group's kind start with a version that this group has activated.
+    async fn raise_kind(&self, version: u32, deadline: Instant) -> Result<(), ActivateError> {
+        let Some(Kind { name, registry }) = self.kind.get() else { return Ok(()) };
+        let activated = Registration::Activated { kind: name.to_string(), version };
+        let raised = |registry: &Registry| registry.version(name).filter(|it| *it >= version);
+        match timeout_at(deadline, registry.register(activated, raised)).await {
+            Ok(Some(_)) => Ok(()),
+            Ok(None) | Err(_) => Err(ExecuteError::Unknown.into()),
+        }
+    }
+
     /// Fails unless this version is active, also by a call on another node that has just returned.
     pub(super) async fn check_active(
         &self,

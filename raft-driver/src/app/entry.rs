@@ -14,6 +14,7 @@ use kontiki_core::{Index, Membership};
 use serde::{Deserialize, Serialize};
 
 use super::digest::Digest;
+use super::registry::Registration;
 use crate::codec::{CodecError, Encoding, decode, encode};
 use crate::sessions::Frame;
 
@@ -60,6 +61,8 @@ pub enum Control {
     Fire { clock_ms: u64 },
     /// Declares the state of this node to be the state of the group.
     Force { node: u64 },
+    /// Changes the registry of a root of hosts.
+    Register(Registration),
 }
 
 /// The members at a check.

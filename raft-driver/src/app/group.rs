@@ -14,6 +14,7 @@ use kontiki_core::Term;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Control, Label};
+use super::registry::Registry;
 use super::rejections::Rejections;
 
 /// The least jump of the term when a group is restored or recovered. Elections never make one.
@@ -51,6 +52,8 @@ pub(super) struct Group {
     /// The highest version that has proposed a shape beyond the limit.
     other_shapes: u32,
     anchor: Option<Anchor>,
+    #[serde(default, skip_serializing_if = "Registry::is_empty")]
+    pub(super) registry: Registry,
 }
 
 /// The replicated clock and the time of day at the last check.
@@ -72,6 +75,7 @@ impl Group {
             shapes: BTreeMap::new(),
             other_shapes: 0,
             anchor: None,
+            registry: Registry::default(),
         }
     }
 
@@ -115,6 +119,12 @@ pub struct Founding {
 }
 
 impl Founding {
+    /// Lets the group start with an earlier version than that of this release.
+    #[must_use]
+    pub fn with_version(self, version: u32) -> Self {
+        Self { version: version.min(self.version), ..self }
+    }
+
     /// Returns the next entry, with at most `bytes_max` of the state, and whether it is the last.
     ///
     /// # Errors

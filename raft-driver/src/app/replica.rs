@@ -19,6 +19,7 @@ use super::digest::Survey;
 use super::entry::{Contents, Control};
 use super::group::{Founding, Group, Phase};
 use super::image::{Capture, Image, encoding_for, verify_start};
+use super::registry::Registry;
 use super::runner::Host;
 use super::savepoint::Savepoint;
 use crate::codec::CodecError;
@@ -128,6 +129,11 @@ impl<A> Replica<A> {
     /// Returns the stage of the group.
     pub fn phase(&self) -> Phase {
         self.group.phase
+    }
+
+    /// Returns the registry, if the group is the root of hosts.
+    pub fn registry(&self) -> &Registry {
+        &self.group.registry
     }
 
     /// Returns the first command that has panicked here and waits for a decision.

@@ -71,6 +71,7 @@ impl<A: App> Replica<A> {
                     self.group.changed_at = at.0;
                 }
             }
+            (Phase::Founded, Control::Register(change)) => self.group.registry.apply(change),
             (Phase::Founded, Control::Reject { index }) => return Ok(self.on_reject(index)),
             (Phase::Founded, Control::Fire { clock_ms }) => {
                 self.sessions.advance(clock_ms);

@@ -1,0 +1,143 @@
+//! The registry in the root of the hosts: the id of every group, and the version of every kind.
+//!
+//! An id is registered once, before any host stores its group, so two groups never have one id.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The groups of all hosts. Empty unless the replica belongs to their root.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Registry {
+    /// The cluster id under which the groups were registered. A root that is restored from a backup
+    /// has another one, and none of these groups.
+    cluster: u64,
+    /// The encoded founding of each group.
+    created: BTreeMap<u64, Bytes>,
+    /// The host on which the application has first removed each group.
+    removed: BTreeMap<u64, u64>,
+    /// The version with which the groups of each kind start, at most.
+    versions: BTreeMap<String, u32>,
+}
+
+/// The record of one id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Registered {
+    /// The group was created with this encoded founding.
+    Created(Bytes),
+    /// The application has removed the group on this host.
+    Removed(u64),
+}
+
+/// A change of the registry. Variants may be added only at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Registration {
+    /// Records an id that has no record, or the first removal of a group.
+    Group { cluster: u64, group: u64, record: Registered },
+    /// Sets the version of a kind that has none.
+    Kind { kind: String, version: u32 },
+    /// Raises the version of a kind, because one of its groups has activated it.
+    Activated { kind: String, version: u32 },
+}
+
+impl Registry {
+    /// The maximum number of ids, including those of removed groups.
+    pub const IDS_MAX: usize = if cfg!(test) { 3 } else { 4_000_000 };
+
+    /// Returns the record of a group.
+    pub fn get(&self, cluster: u64, group: u64) -> Option<Registered> {
+        let created = self.created.get(&group).cloned().map(Registered::Created);
+        let removed = self.removed.get(&group).copied().map(Registered::Removed);
+        removed.or(created).filter(|_| cluster == self.cluster)
+    }
+
+    /// Returns whether no further id is registered.
+    pub fn is_full(&self, cluster: u64) -> bool {
+        cluster == self.cluster && self.created.len() + self.removed.len() >= Self::IDS_MAX
+    }
+
+    /// Returns the version of a kind.
+    pub fn version(&self, kind: &str) -> Option<u32> {
+        self.versions.get(kind).copied()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn apply(&mut self, registration: Registration) {
+        match registration {
+            Registration::Group { cluster, group, record } => self.record(cluster, group, record),
+            Registration::Kind { kind, version } => {
+                _ = self.versions.entry(kind).or_insert(version)
+            }
+            Registration::Activated { kind, version } => {
+                let known = self.versions.entry(kind).or_default();
+                *known = version.max(*known);
+            }
+        }
+    }
+
+    fn record(&mut self, cluster: u64, group: u64, record: Registered) {
+        if cluster != self.cluster {
+            self.cluster = cluster;
+            self.created.clear();
+            self.removed.clear();
+        }
+        match (self.get(cluster, group), record) {
+            (None, _) if self.is_full(cluster) => {}
+            (None, Registered::Created(founding)) => _ = self.created.insert(group, founding),
+            (None | Some(Registered::Created(_)), Registered::Removed(host)) => {
+                self.created.remove(&group);
+                self.removed.insert(group, host);
+            }
+            (Some(_), _) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn created(founding: &'static str) -> Registered {
+        Registered::Created(founding.into())
+    }
+
+    #[test]
+    fn an_id_keeps_its_first_founding_and_its_first_removal() {
+        let mut registry = Registry::default();
+        let mut record = |cluster, group, record| {
+            registry.apply(Registration::Group { cluster, group, record });
+            registry.get(cluster, group)
+        };
+        assert_eq!(record(5, 7, created("a")), Some(created("a")));
+        assert_eq!(record(5, 7, created("b")), Some(created("a")));
+        assert_eq!(record(5, 8, Registered::Removed(1)), Some(Registered::Removed(1)));
+        assert_eq!(record(5, 8, created("a")), Some(Registered::Removed(1)));
+        assert_eq!(record(5, 9, created("a")), Some(created("a")));
+        assert_eq!(record(5, 10, created("a")), None, "beyond the limit");
+        assert_eq!(record(5, 7, Registered::Removed(2)), Some(Registered::Removed(2)));
+        assert_eq!(record(5, 7, Registered::Removed(3)), Some(Registered::Removed(2)));
+        assert_eq!(record(6, 7, created("b")), Some(created("b")), "a restored root");
+        assert_eq!((registry.get(6, 9), registry.get(5, 7)), (None, None));
+    }
+
+    #[test]
+    fn only_an_activation_raises_the_version_of_a_kind() {
+        let mut registry = Registry::default();
+        let mut versions = Vec::new();
+        for registration in [
+            Registration::Kind { kind: "map".into(), version: 2 },
+            Registration::Kind { kind: "map".into(), version: 3 },
+            Registration::Activated { kind: "map".into(), version: 4 },
+            Registration::Activated { kind: "map".into(), version: 3 },
+        ] {
+            registry.apply(registration);
+            versions.extend(registry.version("map"));
+        }
+        assert_eq!(versions, [2, 2, 4, 4]);
+    }
+}
