@@ -1,5 +1,5 @@
 //! Prints the CPU time per command of three nodes in one process, in microseconds. `compare` beside
-//! this file builds it with today's crates and with those of an earlier release.
+//! this file runs it with both encodings.
 //!
 //! ```text
 //!   commands --load deposit|text|numbers default|bincode COUNT
@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kontiki::codec::Encoding; // Not in earlier releases.
+use kontiki::codec::Encoding;
 use kontiki::{App, Context, Node};
 use serde::{Deserialize, Serialize};
 
@@ -29,9 +29,8 @@ enum Command {
     Numbers { name: String, numbers: Vec<u8> },
 }
 
-#[rustfmt::skip]
 impl<const IS_BINCODE: bool> App for Bank<IS_BINCODE> {
-    const ENCODING: Encoding = if IS_BINCODE { Encoding::Bincode } else { Encoding::MessagePack }; // Not in earlier releases.
+    const ENCODING: Encoding = if IS_BINCODE { Encoding::Bincode } else { Encoding::MessagePack };
     type Command = Command;
     type Response = Result<u64, String>;
 
