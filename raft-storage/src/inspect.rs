@@ -1,6 +1,8 @@
 //! Inspects a log without opening it. Takes no lock and writes nothing, so it also works while
 //! another process has the log open.
 
+pub(crate) mod files;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use crate::sector::SECTOR_BYTES;
 use crate::shared::{FORMAT_SHARED, Survey};
 use crate::snapshots::{self, SnapshotFile};
 use crate::state::State;
+use files::Files;
 
 /// The number of attempts. A log can look damaged while its writer is active, so retry before
 /// reporting damage.
@@ -202,27 +205,59 @@ pub fn inspect(dir: &Path) -> Result<Report, OpenError> {
 /// # Errors
 /// See [`inspect`].
 pub fn inspect_on(disk: &dyn Disk, dir: &Path) -> Result<Report, OpenError> {
+    examine(disk, dir, Scope::Segments)
+}
+
+/// Inspects a log, and also verifies every copy of its meta file and its catalog, and all data of
+/// its snapshots. The verdict is [`Corrupt`](Verdict::Corrupt) if any of them is damaged.
+///
+/// # Errors
+/// See [`inspect`].
+pub fn verify(dir: &Path) -> Result<Report, OpenError> {
+    verify_on(&RealDisk, dir)
+}
+
+/// Verifies the log in a directory of the given disk.
+///
+/// # Errors
+/// See [`inspect`].
+pub fn verify_on(disk: &dyn Disk, dir: &Path) -> Result<Report, OpenError> {
+    examine(disk, dir, Scope::AllFiles)
+}
+
+/// The files that a verdict covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Segments,
+    AllFiles,
+}
+
+fn examine(disk: &dyn Disk, dir: &Path, scope: Scope) -> Result<Report, OpenError> {
     for _ in 1..ATTEMPTS {
-        match inspect_once(disk, dir) {
+        match examine_once(disk, dir, scope) {
             Ok(report) if report.verdict == Verdict::Clean => return Ok(report),
             Err(OpenError::Absent { dir }) => return Err(OpenError::Absent { dir }),
             Ok(_) | Err(_) => std::thread::sleep(RETRY_INTERVAL),
         }
     }
-    inspect_once(disk, dir)
+    examine_once(disk, dir, scope)
 }
 
-fn inspect_once(disk: &dyn Disk, dir: &Path) -> Result<Report, OpenError> {
+fn examine_once(disk: &dyn Disk, dir: &Path, scope: Scope) -> Result<Report, OpenError> {
     let copies = Copies::read(disk, dir)?;
     if copies.newest().is_none() && copies.newer(dir).is_none() && !holds_batches(disk, dir)? {
         return Err(OpenError::Absent { dir: dir.to_owned() });
     }
     let meta = newest_meta(&copies, dir)?;
     let names = disk.list(dir).map_err(|error| DiskError::new("list", dir, 0, error))?;
+    // A state machine with files of its own needs no snapshot.
+    let mut files =
+        Files { snapshots: vec![(dir.to_owned(), LogPosition::ZERO)], catalogs: vec![] };
     let (state, found, ending) = if meta.has_groups {
         match Survey::read(disk, dir, meta, Access::Read) {
             Ok(survey) => {
                 let ending = survey.first_damage(dir).map_or(Ok(survey.tail.clone()), Err);
+                files = survey.files(dir);
                 (survey.root(), survey.found, ending)
             }
             Err(OpenError::VoteLost(damage)) => {
@@ -240,6 +275,9 @@ fn inspect_once(disk: &dyn Disk, dir: &Path) -> Result<Report, OpenError> {
         (replay.state, replay.found, ending)
     };
     let mut report = report(dir, &copies, meta, &state, verdict(ending, &found));
+    if scope == Scope::AllFiles && !matches!(report.verdict, Verdict::Corrupt { .. }) {
+        report.verdict = files.first_fault(disk, dir, &copies, meta)?.unwrap_or(report.verdict);
+    }
     report.segments = found.iter().map(segment).collect();
     report.snapshots = snapshot_files(disk, dir, meta)?;
     report.set_aside = names.into_iter().filter(|name| name.ends_with(".damaged")).collect();

@@ -179,7 +179,7 @@ pub use error::{
 };
 pub use inspect::{
     EntryReport, HardStateReport, LogReport, MetaCopyReport, Report, SegmentReport, Verdict,
-    inspect, inspect_on,
+    inspect, inspect_on, verify, verify_on,
 };
 pub use meter::{WriteCounts, WriteMeter};
 pub use open::Recovered;

@@ -74,7 +74,7 @@ pub(super) fn read(
     disk: &dyn Disk,
     dir: &Path,
     incarnation: u64,
-    faults: &mut Vec<String>,
+    faults: &mut Vec<(&'static str, &'static str)>,
 ) -> Result<(Bookmark, Catalog), OpenError> {
     let mut newest: Option<(Bookmark, Vec<u8>)> = None;
     for name in NAMES {
@@ -82,7 +82,7 @@ pub(super) fn read(
         let bytes = match read_file(disk, &file) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                faults.push(format!("{name} is missing"));
+                faults.push((name, "missing"));
                 continue;
             }
             Err(error) => return Err(DiskError::new("read", file, 0, error).into()),
@@ -97,7 +97,7 @@ pub(super) fn read(
                 let copy = (bookmark, bytes);
                 newest = newest.into_iter().chain([copy]).max_by_key(|(it, _)| it.generation);
             }
-            None => faults.push(format!("{name} is damaged")),
+            None => faults.push((name, "damaged")),
         }
     }
     let decoded = newest.and_then(|(bookmark, bytes)| Some((bookmark, catalog_of(&bytes)?)));

@@ -79,7 +79,7 @@ impl Wal {
         {
             return Err(OpenError::Corrupt(damage));
         }
-        repairs.append(&mut survey.faults);
+        repairs.extend(survey.faults.iter().map(|(name, state)| format!("{name} is {state}")));
         repairs.extend(survey.damage.values().map(|Damage { file, offset, reason, .. }| {
             let file = file.display();
             format!("{file} is damaged at byte {offset}: {reason}. It was renamed to *.damaged")

@@ -13,17 +13,22 @@ use kontiki_core::{GroupId, LogPosition, NodeId, ReplicaId, TermRuns};
 use super::catalog::Catalog;
 use super::catalog_file::{self, Bookmark};
 use super::index::{EntryIndex, Place};
-use super::record::Subject;
+use super::record::{HEADER_BYTES, Subject};
 use super::scan::{Found, Scan};
-use super::segments;
+use super::{segments, snapshots};
 use crate::disk::{Access, Disk};
 use crate::error::{Damage, DiskError, OpenError};
+use crate::inspect::files::Files;
 use crate::meta::Meta;
 use crate::replay::{ReplayedSegment, Tail};
 use crate::sector::{DATA_BYTES, SECTOR_BYTES, SectorState, stamp_of};
 use crate::segment::Segment;
 use crate::state::State;
 use crate::stream::{Stop, Stream};
+
+/// The most entries that are repaired beyond those for which the segments have room. Each takes
+/// memory, so a wrong state must not name any number of them.
+const LOST_ENTRIES_MAX: u64 = 1 << 24;
 
 /// The content of a shared log.
 #[derive(Debug)]
@@ -33,8 +38,8 @@ pub(crate) struct Survey {
     pub(super) index: EntryIndex,
     /// The names of all files.
     pub(super) names: Vec<String>,
-    /// Descriptions of the unusable copies of the catalog.
-    pub(super) faults: Vec<String>,
+    /// The name and the state of each unusable copy of the catalog.
+    pub(super) faults: Vec<(&'static str, &'static str)>,
     /// The first damage of each damaged segment, by its number.
     pub(super) damage: BTreeMap<u64, Damage>,
     pub(crate) found: Vec<ReplayedSegment>,
@@ -85,11 +90,17 @@ impl Survey {
             return Err(OpenError::VoteLost(damage(path, end * SECTOR_BYTES as u64, &reason)));
         }
 
-        let logs = survey.create_logs();
+        let mut older = Vec::new();
         for number in numbers {
-            if let Some(segment) = segments::open(disk, dir, identity, number, access)? {
-                survey.read_entries(segment.sectors, segment, &logs, meta)?;
-            }
+            older.extend(segments::open(disk, dir, identity, number, access)?);
+        }
+        let room = older.iter().chain(&newest).map(|it| it.bytes() / HEADER_BYTES as u64).sum();
+        let logs = survey.create_logs(room).ok_or_else(|| {
+            let reason = "the logs of the groups have far more entries than the segments can hold";
+            OpenError::VoteLost(damage(dir.join(catalog_file::NAMES[0]), 0, reason))
+        })?;
+        for segment in older {
+            survey.read_entries(segment.sectors, segment, &logs, meta)?;
         }
         if let Some(segment) = newest {
             let found = survey.read_entries(end, segment, &logs, meta)?;
@@ -103,6 +114,15 @@ impl Survey {
     pub(crate) fn root(&self) -> State {
         let root = self.catalog.replica(GroupId::ROOT).expect("a catalog has the root");
         State { batch: self.catalog.batch, ..root.state }
+    }
+
+    /// Returns the files besides the segments.
+    pub(crate) fn files(&self, dir: &Path) -> Files {
+        let needed = |id: ReplicaId| {
+            Some((snapshots::dir_of(dir, id), self.catalog.replica(id.group)?.state.snapshot))
+        };
+        let snapshots = self.index.sizes().filter_map(|(id, _)| needed(id)).collect();
+        Files { catalogs: self.faults.clone(), snapshots }
     }
 
     /// Returns the first damage of a segment, or else the first entry that no segment has.
@@ -178,8 +198,10 @@ impl Survey {
         if is_unused { Ok(None) } else { Err(OpenError::VoteLost(found)) }
     }
 
-    /// Adds every log to the index, without places.
-    fn create_logs(&mut self) -> Logs {
+    /// Adds every log to the index, without places. Returns `None` if they have too many entries for
+    /// segments with this much `room`.
+    fn create_logs(&mut self, room: u64) -> Option<Logs> {
+        let mut left = room + LOST_ENTRIES_MAX;
         let mut logs = Logs::new();
         for (&group, slot) in &self.catalog.slots {
             if let Some(member) = slot.tombstone {
@@ -187,11 +209,12 @@ impl Survey {
             }
             if let Some(replica) = slot.group().replica {
                 let (member, log) = (replica.member, replica.state.log);
+                left = left.checked_sub(log.last_index().0 - log.base().index.0)?;
                 self.index.create(ReplicaId { group, member }, log.base().index, log.last_index());
                 logs.insert(group, (member, log));
             }
         }
-        logs
+        Some(logs)
     }
 
     /// Adds a segment and its live entries before the sector `end` to the index.

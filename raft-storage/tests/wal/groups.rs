@@ -4,6 +4,7 @@ mod collection;
 mod crash;
 mod damage;
 mod golden;
+mod malformed;
 mod replicas;
 mod snapshots;
 mod tools;

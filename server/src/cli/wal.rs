@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use kontiki::kontiki_storage::{EntryReport, OpenError, Report, SegmentReport, Verdict, inspect};
+use kontiki::kontiki_storage::{EntryReport, OpenError, Report, SegmentReport, Verdict, verify};
 use serde_json::{Value, json};
 
 use super::{Align, Failure, Table, show};
@@ -37,7 +37,7 @@ pub(super) struct WalArgs {
 
 pub(super) fn run(command: WalCommand) -> Result<ExitCode, Failure> {
     let (WalCommand::Inspect(args) | WalCommand::Verify(args)) = &command;
-    let report = inspect(&log_dir(&args.dir)).map_err(|error| {
+    let report = verify(&log_dir(&args.dir)).map_err(|error| {
         let lost = matches!(error, OpenError::Corrupt(_) | OpenError::IdentityLost { .. });
         Failure::new(error).with_code(if lost { CORRUPT } else { UNREADABLE })
     })?;

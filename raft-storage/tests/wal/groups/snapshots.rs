@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use kontiki_core::{GroupId, Index, LogPosition, RepairTarget, ReplicaId, Snapshot};
-use kontiki_storage::{Disk, OpenError, Options, Scrubbed, StateKept, Wal};
+use kontiki_storage::{Disk, OpenError, Options, Scrubbed, StateKept, Verdict, Wal, verify_on};
 use kontiki_testkit::disk::SimDisk;
 
 use super::crash::recovers;
@@ -146,4 +146,25 @@ fn a_damaged_block_is_found_by_the_scrubber_and_repaired_on_request() {
     let (wal, found) = World::open(&disk.power_cut(1));
     assert_eq!(saved.as_ref(), wal.saved_groups().replicas.first());
     assert_restarted(&found, replica(1, 0));
+}
+
+#[test]
+fn verification_names_any_damaged_or_missing_file_besides_the_segments() {
+    let (disk, wal, _) = log();
+    wal.close().expect("closed");
+    let verdict = |disk: &SimDisk| verify_on(disk, dir()).expect("a log").verdict;
+    assert_eq!(verdict(&disk), Verdict::Clean);
+    let copies = ["meta.0", "meta.2", "catalog.0", "catalog.1"].map(|name| dir().join(name));
+    for path in copies.into_iter().chain([file(1), file(2)]) {
+        let names_it = |disk: &SimDisk| matches!(verdict(disk), Verdict::Corrupt { file, .. } if dir().join(&file) == path);
+        let (_, bytes) = disk.files().into_iter().find(|it| it.0 == path).expect("exists");
+        for offset in (20..bytes.len() as u64).step_by(10) {
+            disk.corrupt(&path, offset, |byte| byte ^ 1);
+            assert!(names_it(&disk), "byte {offset} of {}", path.display());
+            disk.corrupt(&path, offset, |byte| byte ^ 1);
+        }
+        let without = SimDisk::from_image(disk.image());
+        without.remove(&path).expect("removed");
+        assert!(names_it(&without), "without {}", path.display());
+    }
 }
