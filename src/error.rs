@@ -4,7 +4,7 @@ mod start;
 
 use std::fmt;
 
-use kontiki_core::{ChangeError, Index, NodeId};
+use kontiki_core::{ChangeError, GroupId, Index, NodeId};
 use kontiki_driver::Rejected;
 use kontiki_driver::codec::CodecError;
 
@@ -157,6 +157,24 @@ pub enum NotExecuted {
     /// The state of this node differs from the group's. The text says where, and what to do.
     #[error("the command was not executed: {0}")]
     Diverged(String),
+    /// A remote call names a group that was never created, or was removed.
+    #[error("the command was not executed: {}", no_group(*.0))]
+    NoGroup(GroupId),
+    /// A remote call names another `App` than the group runs.
+    #[error("the command was not executed: group {group} runs {app}; call it with that type")]
+    OtherApp {
+        /// The group.
+        group: GroupId,
+        /// The name of its `App`.
+        app: String,
+    },
+}
+
+fn no_group(group: GroupId) -> String {
+    match group {
+        GroupId::ROOT => "group 0 is the root; call it through Host::root".to_owned(),
+        _ => format!("group {group} was never created, or was removed; correct the id"),
+    }
 }
 
 /// The reason why a version was not activated.
@@ -408,7 +426,7 @@ mod tests {
     fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
         let mut expected = [
             variants!(ExecuteError: NotExecuted, Unknown, Executed),
-            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged),
+            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp),
             variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged),
         ]
         .concat();

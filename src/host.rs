@@ -22,38 +22,43 @@
 //! is the place for what all hosts must know, such as the group of each key.
 
 mod creating;
+mod disaster;
 mod error;
 mod factory;
 mod groups;
+mod identity;
 mod peers;
 mod placement;
 mod question;
 mod remote;
 mod shared;
+mod status;
 mod transfer;
 
 use std::any::type_name;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::App;
-use kontiki_driver::host::ReplicaState;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use crate::app::Node;
+use crate::app::{Node, RootRegistry};
 use crate::error::StopReason;
-use crate::status::Status;
 pub use error::HostError;
 pub(crate) use factory::Factory;
 pub use factory::{Group, Started};
 pub(crate) use groups::{HostGroups, Setup};
+pub(crate) use identity::AppId;
 pub use kontiki_driver::host::HostLimits;
 pub(crate) use placement::check_placement;
 pub use remote::Remote;
 pub(crate) use remote::{Attempt, Relay};
 pub(crate) use shared::Shared;
+pub(crate) use status::Counts;
+pub use status::GroupStatus;
 
 /// A process with replicas of many groups; [`Builder::start_host`](crate::Builder::start_host)
 /// starts it. Clones are cheap and share it. It stops with its [root](Self::root), which stops when
@@ -66,25 +71,9 @@ pub struct Host<R> {
     shared: Arc<Shared>,
 }
 
-/// The state of one replica of a host.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct GroupStatus {
-    /// The group.
-    pub id: GroupId,
-    /// The kind with which the group was created.
-    pub kind: String,
-    /// True if the replica is idle, and needs neither timers nor heartbeats.
-    pub is_asleep: bool,
-    /// The status of the replica. `None` unless it has started.
-    pub status: Option<Status>,
-    /// The reason why the replica has stopped, or could not start.
-    pub failure: Option<String>,
-}
-
 impl<R: App> Host<R> {
     pub(crate) fn new(root: Node<R>, shared: Arc<Shared>) -> Self {
-        shared.on_root_started(root.session());
+        shared.on_root_started(root.session(), RootRegistry::of(&root));
         Self { root, shared }
     }
 
@@ -103,9 +92,10 @@ impl<R: App> Host<R> {
     ///
     /// The call returns once a majority of the hosts has stored the group; the others follow when
     /// they are reachable. Repeating it with the same arguments, on any host, changes nothing.
+    /// The root registers the id, so the call also needs a majority of the root.
     ///
     /// # Errors
-    /// [`HostError::Conflict`] if a reachable host has the group with other arguments,
+    /// [`HostError::Conflict`] if the id was registered with other arguments,
     /// [`HostError::TooManyGroups`], and others.
     pub async fn create(
         &self,
@@ -113,12 +103,7 @@ impl<R: App> Host<R> {
         hosts: impl IntoIterator<Item = u64>,
         kind: &str,
     ) -> Result<(), HostError> {
-        if group == GroupId::ROOT {
-            return Err(HostError::Root);
-        }
-        let hosts: Option<Vec<_>> = hosts.into_iter().map(NodeId::new).collect();
-        let founding = hosts.and_then(|hosts| Founding::new(kind, hosts));
-        let founding = founding.ok_or(HostError::InvalidGroup(group))?;
+        let founding = founding(group, hosts, kind)?;
         self.in_time(group, self.shared.create(group, &founding)).await
     }
 
@@ -138,6 +123,9 @@ impl<R: App> Host<R> {
 
     /// Returns a caller for a group whose replicas may be on other hosts. It tries `hosts` first,
     /// then all others. Keep it for later calls, because each one opens a session in the group.
+    ///
+    /// The replicas refuse a caller with another `App`. In one [version](App::VERSION), it must be
+    /// the same type in the same module. Across versions, it must have the same name for serde.
     pub fn remote<A: App>(
         &self,
         group: GroupId,
@@ -154,7 +142,8 @@ impl<R: App> Host<R> {
     /// deleted, once the new one has caught up. Call this on a host that has a replica.
     ///
     /// # Errors
-    /// After [`HostError::TimedOut`] the move may continue; repeat the call to wait for it.
+    /// [`HostError::TooManyGroups`] if `to` has no room; the members are then as before. After
+    /// [`HostError::TimedOut`] the move may continue; repeat the call to wait for it.
     pub async fn move_replica(&self, group: GroupId, from: u64, to: u64) -> Result<(), HostError> {
         self.in_time(group, self.shared.move_replica(group, from, to)).await
     }
@@ -172,12 +161,12 @@ impl<R: App> Host<R> {
     /// delete a group, call this on each of its hosts. The id cannot be created again.
     ///
     /// # Errors
-    /// The host has stopped, or its disk is stalled.
+    /// The host has stopped, its disk is stalled, or the root has no majority. Repeat the call.
     pub async fn remove(&self, group: GroupId) -> Result<(), HostError> {
         if group == GroupId::ROOT {
             return Err(HostError::Root);
         }
-        self.in_time(group, self.shared.change(move |host| host.remove(group))).await
+        self.in_time(group, self.shared.remove(group)).await
     }
 
     /// Returns the replicas of this host, without the root, by ascending id.
@@ -186,6 +175,22 @@ impl<R: App> Host<R> {
     /// The host has stopped.
     pub async fn groups(&self) -> Result<Vec<GroupStatus>, HostError> {
         self.shared.groups().await
+    }
+
+    /// Returns a page in the text format of Prometheus, with the numbers of this host's groups, the
+    /// [metrics](crate::machine::Handle::metrics) of the root, and those of its replicas of `groups`.
+    ///
+    /// # Errors
+    /// The host has stopped.
+    pub async fn metrics(
+        &self,
+        groups: impl IntoIterator<Item = GroupId>,
+    ) -> Result<String, HostError> {
+        let groups: BTreeSet<GroupId> = groups.into_iter().collect();
+        let counts = Counts::of(&self.groups().await?);
+        let replicas = groups.into_iter().filter_map(|group| self.shared.replica(group)?.ok());
+        let links = [self.root.link()].into_iter().chain(replicas.map(|it| it.link.clone()));
+        Ok(crate::metrics::host::page(&counts, self.shared.files.live_bytes(), links))
     }
 
     /// Stops all groups, then the root. Leaders transfer their leadership first, and open calls
@@ -207,25 +212,25 @@ impl<R: App> Host<R> {
         group: GroupId,
         call: impl Future<Output = Result<T, HostError>>,
     ) -> Result<T, HostError> {
-        timeout_at(self.root.link().deadline(), call)
-            .await
-            .map_err(|_| HostError::TimedOut(group))?
+        let late = |_| match self.shared.registry().is_unconverted() {
+            true => HostError::EarlierRelease,
+            false => HostError::TimedOut(group),
+        };
+        timeout_at(self.root.link().deadline(), call).await.map_err(late)?
     }
 }
 
-impl Shared {
-    pub(crate) async fn groups(&self) -> Result<Vec<GroupStatus>, HostError> {
-        let replicas = self.call(|groups| groups.list()).await?;
-        let status = |(id, kind, state): (GroupId, String, ReplicaState)| {
-            let (status, failure) = match self.replica(id) {
-                Some(Ok(replica)) => (Some(replica.link.current_status()), replica.failure()),
-                Some(Err(failure)) => (None, Some(failure)),
-                None => (None, None),
-            };
-            GroupStatus { id, kind, is_asleep: state == ReplicaState::Asleep, status, failure }
-        };
-        Ok(replicas.into_iter().map(status).collect())
+/// Checks the arguments of a new group.
+fn founding(
+    group: GroupId,
+    hosts: impl IntoIterator<Item = u64>,
+    kind: &str,
+) -> Result<Founding, HostError> {
+    if group == GroupId::ROOT {
+        return Err(HostError::Root);
     }
+    let hosts: Option<Vec<_>> = hosts.into_iter().map(NodeId::new).collect();
+    hosts.and_then(|hosts| Founding::new(kind, hosts)).ok_or(HostError::InvalidGroup(group))
 }
 
 impl<R> Clone for Host<R> {

@@ -7,45 +7,63 @@
 mod commits;
 pub mod family;
 #[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) mod host;
+#[cfg(all(feature = "wal", feature = "grpc"))]
 mod meters;
 
-use prometheus::core::Collector;
+use std::sync::{Arc, OnceLock};
+
+use kontiki_core::GroupId;
+use prometheus::TextEncoder;
 use prometheus::proto::{MetricFamily, MetricType};
-use prometheus::{Histogram, TextEncoder};
 
 pub(crate) use commits::CommitTimer;
+use commits::Commits;
 use family::{counter, family, gauge, gauged, pair};
 
 use crate::handle::Handle;
+use crate::link::Link;
 use crate::status::{AppStatus, PeerStatus, ROLE_NAMES, Status};
 
 /// The sources of the metrics that the status does not contain.
 pub(crate) struct Sources {
-    commits: Histogram,
+    commits: Arc<Commits>,
+    /// Set for a group of a host, except the root.
+    pub(crate) group: OnceLock<GroupId>,
     /// Set if the node runs on the log and the transport of this crate.
     #[cfg(all(feature = "wal", feature = "grpc"))]
-    pub(crate) meters: std::sync::OnceLock<crate::meters::Meters>,
+    pub(crate) meters: OnceLock<crate::meters::Meters>,
 }
 
 impl Sources {
     pub(crate) fn new(commits: &CommitTimer) -> Self {
         Self {
             commits: commits.histogram(),
+            group: OnceLock::new(),
             #[cfg(all(feature = "wal", feature = "grpc"))]
-            meters: std::sync::OnceLock::new(),
+            meters: OnceLock::new(),
         }
     }
 }
 
 /// Returns the metrics of a node, sorted by name.
 pub fn families<R: Send + 'static>(node: &Handle<R>) -> Vec<MetricFamily> {
-    let status = node.status();
-    let link = node.link();
+    of_link(&node.link())
+}
+
+fn of_link<R: Send + 'static>(link: &Link<R>) -> Vec<MetricFamily> {
+    let status = link.current_status();
     let mut families = leadership(&status);
     families.extend(log(&status));
     families.extend(replication(&status));
     families.extend(status.app.iter().flat_map(app));
-    families.extend(link.metrics.commits.collect());
+    families.push(link.metrics.commits.family());
+    if let Some(group) = link.metrics.group.get() {
+        for metric in families.iter_mut().flat_map(MetricFamily::mut_metric) {
+            let labels = [pair("group", &group.to_string())].into_iter().chain(metric.take_label());
+            metric.set_label(labels.collect());
+        }
+    }
     #[cfg(all(feature = "wal", feature = "grpc"))]
     families.extend(link.metrics.meters.get().into_iter().flat_map(meters::families));
     // The encoder rejects a family without metrics, such as that of the peers of a single node.
@@ -56,8 +74,11 @@ pub fn families<R: Send + 'static>(node: &Handle<R>) -> Vec<MetricFamily> {
 
 /// Returns the metrics of a node in the text format.
 pub(crate) fn page<R: Send + 'static>(node: &Handle<R>) -> String {
-    let page = TextEncoder::new().encode_to_string(&families(node));
-    page.expect("every family has a name and a metric")
+    encode(&families(node))
+}
+
+fn encode(families: &[MetricFamily]) -> String {
+    TextEncoder::new().encode_to_string(families).expect("every family has a name and a metric")
 }
 
 fn leadership(status: &Status) -> Vec<MetricFamily> {

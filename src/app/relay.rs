@@ -1,6 +1,6 @@
 //! Proposes the entries of a session on another host.
 
-use std::any::Any;
+use std::any::{Any, type_name};
 use std::pin::Pin;
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::Node;
 use crate::error::NotExecuted;
-use crate::host::{Attempt, Relay};
+use crate::host::{AppId, Attempt, Relay};
 use crate::sessions::{Route, Session};
 
 impl<A: App> Relay for Node<A> {
@@ -20,8 +20,15 @@ impl<A: App> Relay for Node<A> {
         self
     }
 
-    fn propose(&self, entry: Bytes) -> Pin<Box<dyn Future<Output = Attempt> + Send + '_>> {
+    fn propose(
+        &self,
+        app: AppId,
+        entry: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Attempt> + Send + '_>> {
         Box::pin(async move {
+            if !app.is::<A>() {
+                return Attempt::OtherApp(type_name::<A>().to_owned());
+            }
             let service = &self.service;
             let deadline = service.link.deadline();
             match self.admit(&entry, deadline).await {
@@ -49,8 +56,8 @@ impl<A: App> Node<A> {
         self.service.session.clone()
     }
 
-    /// Makes the checks of [`execute`](Self::execute). The caller may run another release, or even
-    /// another `App`, and a command that the replicas cannot read would stop all of them.
+    /// Makes the checks of [`execute`](Self::execute). The caller may run another release, and a
+    /// command that the replicas cannot read would stop all of them.
     async fn admit(&self, entry: &Bytes, deadline: Instant) -> Result<(), NotExecuted> {
         let service = &self.service;
         let group = service.serving(deadline).await?;

@@ -210,11 +210,11 @@ impl Opened {
         let transport = Arc::new(transport.map_err(transport_error)?);
         let meters = Meters { log: log.meter(), transport: Arc::downgrade(&transport) };
         let setup = host.map(|(factory, limits)| {
+            let (timeout, meters) = (raft.election_timeout, meters.clone());
             let (shared, calls) =
-                Shared::new(raft.id, raft.election_timeout, limit, meters.clone());
-            let (saved, files, is_restored) =
-                (usable_groups(&mut log), log.groups(), log.knowledge().is_restored);
-            Setup { shared, calls, factory, limits, saved, files, is_restored, control, bulk }
+                Shared::new(cluster.0, raft.id, timeout, limit, meters, log.groups());
+            let (saved, is_restored) = (usable_groups(&mut log), log.knowledge().is_restored);
+            Setup { shared, calls, factory, limits, saved, is_restored, control, bulk }
         });
         let shared = setup.as_ref().map(|setup| Arc::clone(&setup.shared));
         let weak_host = shared.as_ref().map(Arc::downgrade).unwrap_or_default();

@@ -1,13 +1,15 @@
-//! Creates a group: first asks every live host whether the id is taken, then the founders to store it.
+//! Creates and removes groups. A creation has three steps, and each can be repeated:
 //!
-//! Two calls with different arguments may race, or miss each other in a partition. Their groups
-//! cannot mix, because every message carries the fingerprint of its founding.
+//! 1. The founders say whether they have room, so that a refused call does not use up the id.
+//! 2. The root registers the id. Of several calls with different arguments, only the first passes.
+//! 3. The founders store the group.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::CreateRefused;
+use kontiki_driver::protocol::{Registered, Registration, Registry};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -16,6 +18,7 @@ use super::HostError;
 use super::groups::HostGroups;
 use super::question::{Question, Reply};
 use super::shared::Shared;
+use crate::error::ReadError;
 use crate::reads::Consistency;
 
 /// The time that a founder has to store a group, in election timeouts.
@@ -26,18 +29,16 @@ const STORING_TIMEOUTS: u32 = 3;
 pub(super) enum Presence {
     /// The host has a replica with this encoded founding.
     Replica(Vec<u8>),
-    Removed,
     /// The host has no replica, and may lack the room for one.
-    Unknown {
-        is_full: bool,
-    },
+    Absent { was_removed: bool, is_full: bool },
 }
 
-/// The result of a creation on one founder.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Creation {
-    Stored,
-    Refused(Presence),
+/// The state of a group whose id is registered.
+pub(super) enum Reserved {
+    /// The founders may still have to store the group.
+    Pending,
+    /// A founder has given its replica away, so the group was stored before.
+    Moved,
 }
 
 impl Shared {
@@ -46,81 +47,126 @@ impl Shared {
         group: GroupId,
         founding: &Founding,
     ) -> Result<(), HostError> {
-        let founders = founding.founders();
-        let check_hosts = || founders.iter().try_for_each(|id| self.known_host(id.get()).map(drop));
-        if check_hosts().is_err() {
-            // This host may not know the newest members of the root.
-            let read = self.root().link().read(Consistency::Linearizable).await;
-            read.map_err(|_| HostError::TimedOut(group))?;
-            check_hosts()?;
-        }
-        while !self.try_create(group, founding).await? {
-            sleep(self.election_timeout / 50).await;
+        while let (Reserved::Pending, hosts) = self.reserve(group, founding).await? {
+            let create = || Question::Create { group, founding: founding.encode() };
+            let patience = self.election_timeout * STORING_TIMEOUTS;
+            let mut stored = self.departed(founding);
+            for (host, presence) in self.ask_all(&hosts, patience, create).await {
+                check(group, founding, host, &presence)?;
+                stored += usize::from(matches!(presence, Presence::Replica(_)));
+            }
+            if is_majority(founding, stored) {
+                break;
+            }
+            self.pause().await;
         }
         Ok(())
     }
 
-    /// Returns false if too few hosts have answered.
-    async fn try_create(
+    /// Registers the id once a majority of the founders can take the group. Returns those founders.
+    pub(super) async fn reserve(
         self: &Arc<Self>,
         group: GroupId,
         founding: &Founding,
-    ) -> Result<bool, HostError> {
-        let founders = founding.founders();
-        let is_majority = |count: usize| count > founders.len() / 2;
-        let live = |groups: &mut HostGroups| {
-            groups.is_open.then(|| groups.host.live_hosts().collect::<Vec<_>>())
+    ) -> Result<(Reserved, Vec<NodeId>), HostError> {
+        loop {
+            let record = self.newest_record(group).await?;
+            match &record {
+                Some(record) => check_record(group, founding, record)?,
+                None => {
+                    let mut founders = founding.founders().iter();
+                    founders.try_for_each(|id| self.known_host(id.get()).map(drop))?;
+                }
+            }
+            let found = self.find_on_founders(group, founding).await?;
+            let has_left = |it: &Presence| matches!(it, Presence::Absent { was_removed: true, .. });
+            if record.is_some() && found.iter().any(|(_, it)| has_left(it)) {
+                return Ok((Reserved::Moved, Vec::new()));
+            }
+            found.iter().try_for_each(|(host, it)| check(group, founding, *host, it))?;
+            if is_majority(founding, found.len() + self.departed(founding)) {
+                let created = Registered::Created(founding.encode().into());
+                check_record(group, founding, &self.register(group, created).await?)?;
+                return Ok((Reserved::Pending, found.iter().map(|(host, _)| *host).collect()));
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Deletes this host's replica, and lets the root refuse the id from now on.
+    pub(super) async fn remove(&self, group: GroupId) -> Result<(), HostError> {
+        let remove = || self.change(move |host| host.remove(group));
+        // A replica goes even if the root has no majority. A mere tombstone waits for the root,
+        // because it converts the directory, which an earlier release may still need.
+        if let Presence::Replica(_) = self.find(group).await? {
+            remove().await?;
+        }
+        self.register(group, Registered::Removed(self.id.get())).await?;
+        remove().await
+    }
+
+    /// Returns the record of a group, with every registration that has returned on any host.
+    pub(super) async fn newest_record(
+        &self,
+        group: GroupId,
+    ) -> Result<Option<Registered>, HostError> {
+        loop {
+            match self.root().link().read(Consistency::Linearizable).await {
+                Ok(_) => return Ok(self.registry().look(|it| it.get(self.cluster, group.0)).await),
+                Err(ReadError::Stopped) => return Err(HostError::Stopped),
+                Err(_) => self.pause().await,
+            }
+        }
+    }
+
+    /// Returns the record that is in force after this one was proposed.
+    async fn register(&self, group: GroupId, record: Registered) -> Result<Registered, HostError> {
+        let (cluster, is_removal) = (self.cluster, matches!(record, Registered::Removed(_)));
+        let decided = |registry: &Registry| match registry.get(cluster, group.0) {
+            Some(Registered::Created(_)) if is_removal => None,
+            Some(found) => Some(Ok(found)),
+            None => registry.is_full(cluster).then_some(Err(HostError::TooManyIds(group))),
         };
-        let Some(mut hosts) = self.call(live).await? else { return Ok(false) };
-        hosts.push(self.id);
-        let mut found = Vec::new();
-        for (host, reply) in
-            self.ask_all(&hosts, self.election_timeout, || Question::Find(group)).await
-        {
-            if let Reply::Found(presence) = reply {
-                found.push((host, presence));
-            }
-        }
-        let exists = found.iter().any(|(_, it)| matches!(it, Presence::Replica(_)));
-        // A founder that has given its replica away has stored the group before.
-        let has_left = |it: &Presence| exists && matches!(it, Presence::Removed);
-        for (host, presence) in found.iter().filter(|(_, it)| !has_left(it)) {
-            check(group, founding, *host, presence)?;
-        }
-        if found.iter().any(|(_, it)| has_left(it)) {
-            return Ok(true);
-        }
-        hosts = found.iter().map(|(host, _)| *host).filter(|it| founders.contains(it)).collect();
-        if !is_majority(hosts.len()) {
-            return Ok(false);
-        }
-        let mut stored = 0;
-        let create = || Question::Create { group, founding: founding.encode() };
-        for (host, reply) in
-            self.ask_all(&hosts, self.election_timeout * STORING_TIMEOUTS, create).await
-        {
-            match reply {
-                Reply::Created(Creation::Stored) => stored += 1,
-                Reply::Created(Creation::Refused(it)) => check(group, founding, host, &it)?,
-                _ => {}
-            }
-        }
-        Ok(is_majority(stored))
+        let registration = Registration::Group { cluster, group: group.0, record };
+        self.registry().register(registration, decided).await.ok_or(HostError::Stopped)?
+    }
+
+    /// Returns the number of founders that are no longer hosts.
+    fn departed(&self, founding: &Founding) -> usize {
+        founding.founders().iter().filter(|id| self.known_host(id.get()).is_err()).count()
+    }
+
+    /// Returns the knowledge of the founders that answer.
+    async fn find_on_founders(
+        self: &Arc<Self>,
+        group: GroupId,
+        founding: &Founding,
+    ) -> Result<Vec<(NodeId, Presence)>, HostError> {
+        let (own, mut hosts) = (self.id, founding.founders().to_vec());
+        let live = move |groups: &mut HostGroups| {
+            let is_live = |id: &NodeId| *id == own || groups.host.live_hosts().any(|it| it == *id);
+            hosts.retain(|id| groups.is_open && is_live(id));
+            hosts
+        };
+        let hosts = self.call(live).await?;
+        Ok(self.ask_all(&hosts, self.election_timeout, || Question::Find(group)).await)
     }
 
     /// Returns the replies that arrive in time.
-    async fn ask_all(
+    pub(super) async fn ask_all(
         self: &Arc<Self>,
         hosts: &[NodeId],
         patience: Duration,
         question: impl Fn() -> Question,
-    ) -> Vec<(NodeId, Reply)> {
+    ) -> Vec<(NodeId, Presence)> {
         let mut asking = JoinSet::new();
         for &host in hosts {
             let (shared, question) = (Arc::clone(self), question());
             asking.spawn(async move {
-                let reply = timeout(patience, shared.ask(host, question)).await;
-                Some((host, reply.ok()?.ok()?))
+                match timeout(patience, shared.ask(host, question)).await {
+                    Ok(Ok(Reply::Found(presence))) => Some((host, presence)),
+                    _ => None,
+                }
             });
         }
         let mut replies = Vec::new();
@@ -130,11 +176,16 @@ impl Shared {
         replies
     }
 
+    async fn pause(&self) {
+        sleep(self.election_timeout / 50).await;
+    }
+
     pub(super) async fn find(&self, group: GroupId) -> Result<Presence, HostError> {
-        self.call(move |groups| match groups.host.replica(group) {
+        self.call(move |HostGroups { host, .. }| match host.replica(group) {
             Some((_, founding)) => Presence::Replica(founding.encode()),
-            None if groups.host.has_tombstone(group) => Presence::Removed,
-            None => Presence::Unknown { is_full: groups.host.is_full() },
+            None => {
+                Presence::Absent { was_removed: host.has_tombstone(group), is_full: host.is_full() }
+            }
         })
         .await
     }
@@ -143,41 +194,58 @@ impl Shared {
         &self,
         group: GroupId,
         founding: Founding,
-    ) -> Result<Creation, HostError> {
-        Ok(match self.change(move |host| host.create(group, &founding)).await? {
-            Ok(()) => Creation::Stored,
-            Err(CreateRefused::Conflict(other)) => {
-                Creation::Refused(Presence::Replica(other.encode()))
-            }
-            Err(CreateRefused::Removed) => Creation::Refused(Presence::Removed),
-            Err(refused) => {
-                Creation::Refused(Presence::Unknown { is_full: refused == CreateRefused::Full })
-            }
-        })
+    ) -> Result<Presence, HostError> {
+        self.change(move |host| presence(&founding, host.create(group, &founding))).await
     }
 }
 
-/// Fails if a host's knowledge forbids the creation.
-fn check(
+/// Returns a host's knowledge after a creation.
+pub(super) fn presence(founding: &Founding, created: Result<(), CreateRefused>) -> Presence {
+    match created {
+        Ok(()) => Presence::Replica(founding.encode()),
+        Err(CreateRefused::Conflict(other)) => Presence::Replica(other.encode()),
+        Err(refused) => Presence::Absent {
+            was_removed: refused == CreateRefused::Removed,
+            is_full: refused == CreateRefused::Full,
+        },
+    }
+}
+
+fn is_majority(founding: &Founding, count: usize) -> bool {
+    count > founding.founders().len() / 2
+}
+
+/// Fails if a founder's knowledge forbids the creation.
+pub(super) fn check(
     group: GroupId,
     founding: &Founding,
     host: NodeId,
     presence: &Presence,
 ) -> Result<(), HostError> {
-    let is_founder = founding.founders().contains(&host);
     let host = host.get();
     match presence {
-        Presence::Replica(other) => match Founding::decode(other).filter(|it| it != founding) {
-            Some(other) => {
-                let hosts = other.founders().iter().map(|id| id.get()).collect();
-                Err(HostError::Conflict { group, hosts, kind: other.kind().to_owned() })
-            }
-            None => Ok(()),
-        },
-        Presence::Removed => Err(HostError::Removed { group, host }),
-        Presence::Unknown { is_full: true } if is_founder => {
-            Err(HostError::TooManyGroups { group, host })
-        }
-        Presence::Unknown { .. } => Ok(()),
+        Presence::Replica(other) => check_founding(group, founding, other),
+        Presence::Absent { was_removed: true, .. } => Err(HostError::Removed { group, host }),
+        Presence::Absent { is_full: true, .. } => Err(HostError::TooManyGroups { group, host }),
+        Presence::Absent { .. } => Ok(()),
     }
+}
+
+fn check_record(group: GroupId, founding: &Founding, record: &Registered) -> Result<(), HostError> {
+    match record {
+        Registered::Created(other) => check_founding(group, founding, other),
+        Registered::Removed(host) => Err(HostError::Removed { group, host: *host }),
+    }
+}
+
+fn check_founding(group: GroupId, founding: &Founding, other: &[u8]) -> Result<(), HostError> {
+    let other = Founding::decode(other).ok_or(HostError::InvalidGroup(group))?;
+    if other == *founding {
+        return Ok(());
+    }
+    if other.backup() != founding.backup() {
+        return Err(HostError::OtherOrigin(group));
+    }
+    let hosts = other.founders().iter().map(|id| id.get()).collect();
+    Err(HostError::Conflict { group, hosts, kind: other.kind().to_owned() })
 }

@@ -1,6 +1,7 @@
 //! The errors of a host's calls.
 
 use kontiki_core::{Founding, GroupId};
+use kontiki_driver::protocol::Registry;
 
 use crate::error::ChangeMembershipError;
 
@@ -35,8 +36,42 @@ pub enum HostError {
         /// The kind with which it was created.
         kind: String,
     },
+    /// The group exists, and began with another backup, or with none.
+    #[error("group {0} exists, and began with another state; use an id that was never used")]
+    OtherOrigin(GroupId),
+    /// A restore was called on a host that is not to get a replica.
+    #[error("cannot restore group {group} on host {host}; call this on one of the group's hosts")]
+    NotAmongHosts {
+        /// The group.
+        group: GroupId,
+        /// This host.
+        host: u64,
+    },
+    /// A backup cannot be read or written.
+    #[error("cannot restore or salvage group {group}: {reason}")]
+    Backup {
+        /// The group.
+        group: GroupId,
+        /// The cause.
+        reason: String,
+    },
+    /// The root has registered as many ids as it may.
+    #[error(
+        "cannot register group {0}: the root has {max} ids, with those of removed groups; use \
+         another set of hosts",
+        max = Registry::IDS_MAX
+    )]
+    TooManyIds(GroupId),
+    /// A member of the root may run a release of Kontiki without groups. Nothing was changed.
+    #[error(
+        "the root was founded by a release of Kontiki without groups, and not all of its members \
+         run a later one; upgrade or remove them, and repeat the call"
+    )]
+    EarlierRelease,
     /// A host has removed its replica of this group, so the id cannot be created again.
-    #[error("host {host} has removed group {group}; create the new group with another id")]
+    #[error(
+        "host {host} has removed group {group}; use another id for a new group, and another host for a move"
+    )]
     Removed {
         /// The group.
         group: GroupId,
@@ -45,8 +80,8 @@ pub enum HostError {
     },
     /// A host has reached [`HostLimits::groups`](super::HostLimits::groups).
     #[error(
-        "cannot create group {group}: host {host} has reached its limit of groups; choose other \
-         hosts, or raise the limit with Builder::host_limits"
+        "host {host} has no room for group {group}: it has reached its limit of groups; choose \
+         another host, or raise the limit with Builder::host_limits"
     )]
     TooManyGroups {
         /// The group.
@@ -76,12 +111,12 @@ pub enum HostError {
         /// The name of the requested type.
         requested: &'static str,
     },
-    /// The replica could not start. Its data is unchanged.
-    #[error("the replica of group {group} could not start: {reason}")]
+    /// The replica could not start, or has stopped. Its data is unchanged.
+    #[error("the replica of group {group} has failed: {reason}")]
     Failed {
         /// The group.
         group: GroupId,
-        /// The error of its start.
+        /// The cause.
         reason: String,
     },
     /// The group has not changed its members.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kontiki_core::{GroupId, Instant, ReplicaId, SavedReplica};
 use kontiki_driver::host::{self, ReplicaState};
 use kontiki_driver::{App, Runner};
-use kontiki_storage::{GroupFiles, GroupReader};
+use kontiki_storage::GroupReader;
 use tokio::sync::{oneshot, watch};
 
 use super::peers::GroupPeers;
@@ -26,7 +26,6 @@ pub struct Group {
     pub(super) saved: SavedReplica,
     pub(super) config: kontiki_core::Config,
     pub(super) facilities: Arc<Facilities>,
-    pub(super) files: GroupFiles,
     pub(super) shared: Arc<Shared>,
 }
 
@@ -68,7 +67,7 @@ impl Group {
     /// # Errors
     /// The state cannot be encoded, or the replica's snapshot is missing or damaged.
     pub fn start<A: App>(self, app: A) -> Result<Started, StartError> {
-        let Self { saved, config, facilities, files, shared } = self;
+        let Self { saved, config, facilities, shared } = self;
         let SavedReplica { id, founding, saved, knowledge, .. } = saved;
         let mut created = None;
         let node = Node::launch(app, OldEntries::Retained, |machine| {
@@ -76,18 +75,19 @@ impl Group {
                 raft: config,
                 saved,
                 knowledge,
-                reader: files.reader(id),
-                snapshots: files.snapshots(id),
+                reader: shared.files.reader(id),
+                snapshots: shared.files.snapshots(id),
                 transport: Arc::new(GroupPeers::new(&shared, id, &founding)),
                 machine,
                 hosted: Some((id, shared.root().clone())),
             };
             let (replica, link, stopped) = Replica::new(&facilities, seed)?;
-            link.metrics.meters.get_or_init(|| shared.meters.clone());
+            link.metrics.group.get_or_init(|| id.group);
             created = Some((replica, stopped));
             // The host keeps the replica running, not its handles.
             Ok(Handle::new(link, oneshot::channel().0))
         })?;
+        shared.registry().adopt(&node, founding.kind());
         let (replica, stopped) = created.expect("the node has started");
         let completions = Arc::clone(replica.completions());
         let running =
@@ -96,9 +96,14 @@ impl Group {
     }
 }
 
+/// Returns the span that names a group in log messages. Its level keeps it when only errors are shown.
+pub(super) fn span(group: GroupId) -> tracing::Span {
+    tracing::error_span!("group", id = group.0)
+}
+
 impl<A: App> Hosted for Replica<Runner<A>, GroupReader, GroupPeers> {
     fn turn(&mut self, now: Instant, id: ReplicaId, host: &mut host::Host) -> Option<StopReason> {
-        let _span = tracing::info_span!("group", id = id.group.0).entered();
+        let _span = span(id.group).entered();
         host.begin_turn(now, id, &mut self.driver, &mut self.work);
         self.has_room = host.has_room();
         let reason = self.take_mail(now).or_else(|| self.perform_tasks(now));

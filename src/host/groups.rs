@@ -14,12 +14,13 @@ use kontiki_core::{
 };
 use kontiki_driver::describe;
 use kontiki_driver::host::{Host, HostLimits, ReplicaChange, ReplicaState};
-use kontiki_storage::{GroupFiles, SavedGroups};
+use kontiki_storage::SavedGroups;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::factory::{Factory, Group, Hosted, Started};
+use super::factory::{Factory, Group, Hosted, Started, span};
 use super::shared::{CALLS_MAX, Call, Shared};
+use super::status::beyond_repair;
 use super::transfer::TRANSFERS_MAX;
 use crate::completion::Completion;
 use crate::engine::{Groups, drain};
@@ -42,7 +43,6 @@ pub(crate) struct Setup {
     pub(crate) factory: Arc<Factory>,
     pub(crate) limits: HostLimits,
     pub(crate) saved: SavedGroups,
-    pub(crate) files: GroupFiles,
     pub(crate) is_restored: bool,
     pub(crate) control: mpsc::Receiver<Vec<HostMessage>>,
     pub(crate) bulk: mpsc::Receiver<Vec<HostMessage>>,
@@ -54,7 +54,6 @@ pub(crate) struct HostGroups {
     factory: Arc<Factory>,
     facilities: Arc<Facilities>,
     threads: Vec<JoinHandle<()>>,
-    files: GroupFiles,
     log_bytes_max: u64,
     shed_at: Instant,
     /// False until the root has committed the identity of this disk. Until then, the host knows no
@@ -98,8 +97,7 @@ enum Event {
 
 impl HostGroups {
     pub(crate) fn start(setup: Setup, root: &Facilities) -> Result<Self, StartError> {
-        let Setup { shared, calls, factory, limits, saved, files, is_restored, control, bulk } =
-            setup;
+        let Setup { shared, calls, factory, limits, saved, is_restored, control, bulk } = setup;
         let threads = available_parallelism().map_or(0, usize::from).clamp(THREADS.0, THREADS.1);
         let (config, bell) = (root.config.clone(), Arc::clone(&root.bell));
         let (facilities, threads) =
@@ -116,7 +114,6 @@ impl HostGroups {
             factory,
             facilities,
             threads,
-            files,
             log_bytes_max: limits.log_bytes,
             shed_at: Instant(0),
             is_open,
@@ -190,11 +187,11 @@ impl HostGroups {
     }
 
     fn shed_log(&mut self, now: Instant) {
-        if now >= self.shed_at && self.files.live_bytes() > self.log_bytes_max {
+        if now >= self.shed_at && self.shared.files.live_bytes() > self.log_bytes_max {
             self.shed_at = now + self.facilities.config.raft.heartbeat_interval;
             // A stopped group cannot take a snapshot, and must not take the place of one that can.
             let stopped = self.host.replicas().count().saturating_sub(self.running.len());
-            let largest = self.files.largest(SHEDDING_MAX + stopped).into_iter();
+            let largest = self.shared.files.largest(SHEDDING_MAX + stopped).into_iter();
             let running = largest.filter(|(id, _)| self.running.contains_key(&id.group));
             for (id, _) in running.take(SHEDDING_MAX) {
                 if let Some(Ok(replica)) = self.shared.replica(id.group) {
@@ -232,13 +229,13 @@ impl HostGroups {
             saved,
             config: self.host.config_of(id),
             facilities: Arc::clone(&self.facilities),
-            files: self.files.clone(),
             shared: Arc::clone(&self.shared),
         };
         let (factory, events) = (Arc::clone(&self.factory), Arc::clone(&self.events));
         let runtime = tokio::runtime::Handle::current();
         self.facilities.pool.run(self.facilities.clock.hold(), move || {
             let _runtime = runtime.enter();
+            let _span = span(id.group).entered();
             let started = match panic::catch_unwind(AssertUnwindSafe(|| factory(group))) {
                 Ok(Ok(started)) if started.running.id == id => Ok(started),
                 Ok(Ok(_)) => Err("the function of start_host returned another group".to_owned()),
@@ -256,6 +253,9 @@ impl HostGroups {
                 self.running.insert(id.group, Running { id, hosted, stopped });
                 if is_removed {
                     return self.stop_replica(id.group, StopReason::Removed);
+                }
+                if let Some(reason) = beyond_repair(&running, &running.link.current_status()) {
+                    tracing::error!(group = %id.group, reason, "a replica cannot serve");
                 }
                 self.shared.set_replica(id.group, Some(Ok(Arc::new(running))));
                 self.host.on_started(id);

@@ -6,8 +6,11 @@ use kontiki_core::{
     Change, ChangeError, ChangeSet, GroupId, Member, MemberState, Membership, NewMember, NodeId,
 };
 use kontiki_driver::sessions::Answer;
+use tokio::time::sleep;
 
 use super::HostError;
+use super::creating::Presence;
+use super::question::Question;
 use super::shared::Shared;
 use crate::error::{ChangeMembershipError, StopReason};
 use crate::link::Link;
@@ -47,7 +50,7 @@ pub(crate) async fn check_placement<R: Send + 'static>(
 
 impl Shared {
     pub(super) async fn move_replica(
-        &self,
+        self: &Arc<Self>,
         group: GroupId,
         from: u64,
         to: u64,
@@ -70,7 +73,9 @@ impl Shared {
             }
             (Some(_), Some(_)) => {} // An earlier call has begun the move.
             (Some(old), None) => {
-                let changes = replacement(&membership, old, target);
+                let new = successor(&membership, target);
+                self.check_room(group, new).await?;
+                let changes = replacement(old, new);
                 let set = ChangeSet { changes, expected: Some(index), force: false };
                 match link.change_membership(set).await {
                     // This replica may be gone before it hears the outcome.
@@ -79,13 +84,47 @@ impl Shared {
                 }
             }
         }
-        // A replica that leads stays until it has handed over.
-        if from != self.id.get() && has_left(&link, from).await {
-            return Ok(());
+        let moved = async {
+            // A replica that leads stays until it has handed over.
+            if from != self.id.get() && has_left(&link, from).await {
+                return Ok(());
+            }
+            match link.stopped().await {
+                StopReason::Removed => Ok(()),
+                _ => Err(HostError::Stopped),
+            }
+        };
+        // Other groups may take the last places on the host meanwhile.
+        let new =
+            on_host(&membership, to).map_or_else(|| successor(&membership, target), |it| it.id);
+        let refused = async {
+            loop {
+                sleep(self.election_timeout).await;
+                if let Err(refusal) = self.check_room(group, new).await {
+                    return refusal;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            moved = moved => moved,
+            refusal = refused => cancel_move(&link, to).await.and(Err(refusal)),
         }
-        match link.stopped().await {
-            StopReason::Removed => Ok(()),
-            _ => Err(HostError::Stopped),
+    }
+
+    /// Fails if the host of a new member says that it cannot take it.
+    async fn check_room(self: &Arc<Self>, group: GroupId, new: NodeId) -> Result<(), HostError> {
+        let host = new.host().get();
+        let found =
+            self.ask_all(&[new.host()], self.election_timeout, || Question::Find(group)).await;
+        match found[..] {
+            [(_, Presence::Absent { was_removed: true, .. })] if new.generation() == 0 => {
+                Err(HostError::Removed { group, host })
+            }
+            [(_, Presence::Absent { is_full: true, .. })] => {
+                Err(HostError::TooManyGroups { group, host })
+            }
+            _ => Ok(()),
         }
     }
 
@@ -107,14 +146,27 @@ fn on_host(membership: &Arc<Membership>, host: u64) -> Option<&Member> {
     membership.members().iter().find(|member| member.id.host().get() == host)
 }
 
-/// Returns the changes that replace `old` by the next generation on `host`.
-fn replacement(membership: &Membership, old: &Member, host: NodeId) -> Vec<Change> {
+/// Returns the id of the group's next member on `host`.
+fn successor(membership: &Membership, host: NodeId) -> NodeId {
     let earlier = membership.removed().iter().filter(|id| id.host() == host);
-    let generation = earlier.map(|id| id.generation().saturating_add(1)).max().unwrap_or(0);
-    let new = NewMember { id: host.with_generation(generation), address: String::new() };
-    let id = new.id;
+    host.with_generation(earlier.map(|id| id.generation().saturating_add(1)).max().unwrap_or(0))
+}
+
+/// Returns the changes that replace `old` by the member `id`.
+fn replacement(old: &Member, id: NodeId) -> Vec<Change> {
+    let new = NewMember { id, address: String::new() };
     let add = if old.state == MemberState::LEARNER { Change::AddLearner } else { Change::AddVoter };
     vec![Change::Remove(old.id), add(new), Change::SetPriority(id, old.priority)]
+}
+
+/// Removes the new member on `host`, and keeps the one that it was to replace.
+async fn cancel_move(link: &Link<Answer>, host: u64) -> Result<(), HostError> {
+    let Members { index, membership } = link.newest_members().await?;
+    if let Some(new) = on_host(&membership, host).filter(|it| membership.is_learner(it.id)) {
+        let changes = vec![Change::Cancel, Change::Remove(new.id)];
+        link.change_membership(ChangeSet { changes, expected: Some(index), force: false }).await?;
+    }
+    Ok(())
 }
 
 /// Waits until the committed configuration has no member on `host`. Returns false if this replica

@@ -11,7 +11,8 @@ use kontiki_core::{Founding, GroupId, NodeId, ReplicaId, Transport};
 use kontiki_driver::codec::{decode, encode};
 use serde::{Deserialize, Serialize};
 
-use super::creating::{Creation, Presence};
+use super::creating::Presence;
+use super::identity::AppId;
 use super::remote::Attempt;
 use super::shared::Shared;
 use super::transfer::Offer;
@@ -31,6 +32,7 @@ pub(super) enum Question {
     /// Asks the host's replica to propose an entry of a session.
     Propose {
         group: GroupId,
+        app: AppId,
         entry: Bytes,
     },
     /// Passes a question of one replica to another.
@@ -54,7 +56,6 @@ pub(super) enum Reply {
     /// The question had no effect, for this reason.
     Refused(String),
     Found(Presence),
-    Created(Creation),
     /// The result of the proposal, and the leader that the replica knows.
     Proposed(Attempt, Option<NodeId>),
     OfReplica(Bytes),
@@ -126,11 +127,13 @@ impl Shared {
                 }
                 Question::Create { group, founding } => {
                     let founding = Founding::decode(&founding).ok_or("the group is invalid")?;
-                    Reply::Created(
+                    Reply::Found(
                         self.create_here(group, founding).await.map_err(|it| it.to_string())?,
                     )
                 }
-                Question::Propose { group, entry } => self.propose_for_remote(group, entry).await?,
+                Question::Propose { group, app, entry } => {
+                    self.propose_for_remote(group, app, entry).await?
+                }
                 Question::ForReplica { address, question } => {
                     let answerer = member(address)?.answerer().clone();
                     Reply::OfReplica(answerer.answer(address.from, question).await)
@@ -144,5 +147,40 @@ impl Shared {
             })
         };
         reply.await.unwrap_or_else(Reply::Refused)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_byte_in_a_question_or_a_reply_makes_its_decoder_panic() {
+        let questions: [&[u8]; 6] = [
+            &[0, 7],
+            &[1, 7, 1, 8],
+            &[2, 7, 1, 2, 3, 1, 8],
+            &[3, 7, 9, 1, 2, 1, 8],
+            &[4, 7, 9, 1, 2, 3, 4, 4, 5, 1, 8, 0, 6, 7],
+            &[5, 3, 0, 1, 8],
+        ];
+        let replies: [&[u8]; 6] =
+            [&[0, 1, b'x'], &[1, 1, 0, 1], &[2, 0, 5, 1, 1, 8, 1, 2], &[3, 1, 8], &[4], &[5, 6]];
+        for (question, reply) in questions.into_iter().zip(replies) {
+            mutate::<Question>(question);
+            mutate::<Reply>(reply);
+        }
+    }
+
+    /// Checks that a message keeps its encoding, then decodes it with every value of every byte.
+    fn mutate<T: Serialize + serde::de::DeserializeOwned>(message: &[u8]) {
+        assert_eq!(encode(&decode::<T>(message).expect("valid")).expect("encodable"), message);
+        for at in 0..message.len() {
+            assert!(decode::<T>(&message[..at]).is_err());
+            for (byte, filling) in (0..=u8::MAX).flat_map(|byte| [0, 4, 8].map(|it| (byte, it))) {
+                let bytes = [&message[..at], &[byte], &[0x7f; 8][..filling], &message[at + 1..]];
+                drop(decode::<T>(&bytes.concat()));
+            }
+        }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kontiki_core::{GroupId, Instant, NodeId};
-use kontiki_driver::protocol::{Control, Phase, Prepared, Response};
+use kontiki_driver::protocol::{Control, Phase, Prepared, Registered, Response};
 use kontiki_driver::sessions::client::{Call, NoAnswer};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Rejected};
@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{self, timeout_at};
 
+use super::identity::AppId;
 use super::question::{Question, Reply};
 use super::shared::Shared;
 use crate::error::{ExecuteError, NotExecuted};
@@ -40,6 +41,7 @@ pub struct Remote<A> {
 struct RemoteCaller {
     shared: Arc<Shared>,
     group: GroupId,
+    app: AppId,
     calls: Calls,
     /// The hosts to try first, the most promising one at the front.
     hosts: Mutex<Vec<NodeId>>,
@@ -57,8 +59,16 @@ struct RemoteRoute<'a> {
 pub(crate) enum Attempt {
     Answered(Answer),
     Failed(NoAnswer),
-    Inactive { needed: u32, active: u32 },
-    Unreadable { node: NodeId, reason: String },
+    Inactive {
+        needed: u32,
+        active: u32,
+    },
+    Unreadable {
+        node: NodeId,
+        reason: String,
+    },
+    /// The group runs the `App` with this name.
+    OtherApp(String),
 }
 
 /// The node of a replica, of any `App`.
@@ -66,12 +76,17 @@ pub(crate) trait Relay: Send + Sync {
     fn node(&self) -> &dyn Any;
 
     /// Checks the command in an entry like one of its own, and proposes the entry once.
-    fn propose(&self, entry: Bytes) -> Pin<Box<dyn Future<Output = Attempt> + Send + '_>>;
+    fn propose(
+        &self,
+        app: AppId,
+        entry: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Attempt> + Send + '_>>;
 }
 
 impl<A: App> Remote<A> {
     pub(super) fn new(shared: Arc<Shared>, group: GroupId, hosts: Vec<NodeId>) -> Self {
-        let caller = RemoteCaller { shared, group, calls: Calls::new(), hosts: Mutex::new(hosts) };
+        let (app, hosts) = (AppId::of::<A>(), Mutex::new(hosts));
+        let caller = RemoteCaller { shared, group, app, calls: Calls::new(), hosts };
         Self { caller: Arc::new(caller), app: PhantomData }
     }
 
@@ -79,7 +94,8 @@ impl<A: App> Remote<A> {
     ///
     /// # Errors
     /// [`ExecuteError`] says whether the command was executed. It is
-    /// [`Unavailable`](NotExecuted::Unavailable) also if no reachable host has a replica.
+    /// [`Unavailable`](NotExecuted::Unavailable) also if the group exists, but no reachable host
+    /// has a replica.
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
         let caller = &self.caller;
         let deadline = caller.shared.root().link().deadline();
@@ -132,6 +148,16 @@ impl RemoteCaller {
         *lock(&self.hosts) = hosts;
     }
 
+    /// Returns whether the root knows that the group was never created, or was removed.
+    async fn is_gone(&self, deadline: time::Instant) -> bool {
+        let Self { shared, group, .. } = self;
+        let known = match shared.registry().look(|it| it.get(shared.cluster, group.0)).await {
+            None => timeout_at(deadline, shared.newest_record(*group)).await,
+            known => Ok(Ok(known)),
+        };
+        matches!(known, Ok(Ok(None | Some(Registered::Removed(_)))))
+    }
+
     /// Proposes an entry through one host. `None` if it has no replica that runs.
     async fn propose_at(
         &self,
@@ -147,7 +173,7 @@ impl RemoteCaller {
         };
         // A host may be frozen, or cut off from its group. Another one can then take over.
         let patience = deadline.min(time::Instant::now() + 2 * shared.election_timeout);
-        let question = Question::Propose { group: self.group, entry };
+        let question = Question::Propose { group: self.group, app: self.app, entry };
         match timeout_at(patience, shared.ask(host, question)).await {
             Ok(Ok(Reply::Proposed(attempt, leader))) => {
                 match attempt {
@@ -162,6 +188,14 @@ impl RemoteCaller {
                 Some(Attempt::Failed(NoAnswer::Unknown))
             }
         }
+    }
+}
+
+impl RemoteRoute<'_> {
+    /// Returns a failure that ends the call, with this reason.
+    fn refuse(&self, refusal: NotExecuted) -> NoAnswer {
+        *lock(&self.refusal) = Some(refusal);
+        NoAnswer::Stopped
     }
 }
 
@@ -186,9 +220,15 @@ impl Route for RemoteRoute<'_> {
         if root.stopped.borrow().is_some() {
             return Err(NoAnswer::Stopped);
         }
+        let mut has_replica = false;
         for host in caller.candidates().filter(|host| caller.shared.is_reachable(*host)) {
             let refusal = match caller.propose_at(host, entry.clone(), deadline).await {
-                None | Some(Attempt::Failed(NoAnswer::Stopped | NoAnswer::NoLeader)) => continue,
+                None => continue,
+                Some(Attempt::Failed(NoAnswer::Stopped | NoAnswer::NoLeader)) => {
+                    has_replica = true;
+                    continue;
+                }
+                Some(Attempt::OtherApp(app)) => NotExecuted::OtherApp { group: caller.group, app },
                 Some(Attempt::Answered(answer)) => return Ok(answer),
                 Some(Attempt::Failed(failure)) => return Err(failure),
                 Some(Attempt::Inactive { needed, active }) => {
@@ -198,8 +238,10 @@ impl Route for RemoteRoute<'_> {
                     NotExecuted::Unreadable { node, reason }
                 }
             };
-            *lock(&self.refusal) = Some(refusal);
-            return Err(NoAnswer::Stopped); // Ends the call.
+            return Err(self.refuse(refusal));
+        }
+        if !has_replica && caller.is_gone(deadline).await {
+            return Err(self.refuse(NotExecuted::NoGroup(caller.group)));
         }
         Err(NoAnswer::LeaderChanged) // A replica may be starting or moving, so retry.
     }
@@ -209,10 +251,11 @@ impl Shared {
     pub(super) async fn propose_for_remote(
         &self,
         group: GroupId,
+        app: AppId,
         entry: Bytes,
     ) -> Result<Reply, String> {
         let replica = self.replica(group).ok_or("the host has no replica")??;
-        let attempt = replica.service.propose(entry).await;
+        let attempt = replica.service.propose(app, entry).await;
         Ok(Reply::Proposed(attempt, replica.link.leadership().current().leader))
     }
 }

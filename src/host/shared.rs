@@ -8,12 +8,14 @@ use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{Applied, host};
 use kontiki_grpc::GrpcTransport;
+use kontiki_storage::GroupFiles;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::HostError;
 use super::groups::HostGroups;
 use super::remote::Relay;
 use super::transfer::Receiving;
+use crate::app::RootRegistry;
 use crate::callers::Caller;
 use crate::completion::{Completion, Completions};
 use crate::link::Link;
@@ -30,18 +32,27 @@ pub(crate) type Call = Box<dyn FnOnce(&mut HostGroups) + Send>;
 
 /// The shared state of a host, which keeps neither the host running nor its connections open.
 pub(crate) struct Shared {
+    pub(super) cluster: u64,
     pub(super) id: NodeId,
     pub(super) election_timeout: Duration,
     pub(super) snapshot_bytes_per_second: Option<u64>,
-    pub(super) meters: Meters,
-    /// The session of the root, and the function that answers other hosts. Set at the start.
-    root: OnceLock<(Session, Arc<AnswerFn>)>,
+    meters: Meters,
+    pub(super) files: GroupFiles,
+    /// Set at the start.
+    root: OnceLock<Root>,
     calls: mpsc::Sender<Call>,
     /// The replicas that have started, and the errors of those that could not.
     replicas: Mutex<BTreeMap<GroupId, Result<Arc<Running>, String>>>,
     pub(super) receiving: Receiving,
     /// For each host, a permit for each remote call that may still be in flight.
     pub(super) calling: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+}
+
+struct Root {
+    session: Session,
+    registry: RootRegistry,
+    /// The function that answers other hosts.
+    _answer: Arc<AnswerFn>,
 }
 
 /// A replica that has started.
@@ -57,25 +68,25 @@ impl Running {
     pub(super) fn answerer(&self) -> &Answerer {
         self.link.questions.answerer()
     }
-
-    pub(super) fn failure(&self) -> Option<String> {
-        self.link.stopped.borrow().as_ref().map(ToString::to_string)
-    }
 }
 
 impl Shared {
     pub(crate) fn new(
+        cluster: u64,
         id: NodeId,
         election_timeout: Duration,
         snapshot_bytes_per_second: Option<u64>,
         meters: Meters,
+        files: GroupFiles,
     ) -> (Arc<Self>, mpsc::Receiver<Call>) {
         let (calls, called) = mpsc::channel(CALLS_MAX);
         let shared = Self {
+            cluster,
             id,
             election_timeout,
             snapshot_bytes_per_second,
             meters,
+            files,
             root: OnceLock::new(),
             calls,
             replicas: Mutex::default(),
@@ -85,10 +96,10 @@ impl Shared {
         (Arc::new(shared), called)
     }
 
-    pub(super) fn on_root_started(self: &Arc<Self>, root: Session) {
+    pub(super) fn on_root_started(self: &Arc<Self>, session: Session, registry: RootRegistry) {
         let answer = self.answer_fn();
-        root.link().questions.answer_for_host(&answer);
-        self.root.get_or_init(|| (root, answer));
+        self.root.get_or_init(|| Root { session, registry, _answer: Arc::clone(&answer) });
+        self.root().link().questions.answer_for_host(&answer);
         // Replicas wait for the root, so cause a turn. If there is no room, one is due anyway.
         let _ = self.calls.try_send(Box::new(|_| {}));
     }
@@ -98,7 +109,15 @@ impl Shared {
     }
 
     pub(super) fn root(&self) -> &Session {
-        &self.root.get().expect("neither callers nor replicas exist before the root").0
+        &self.started_root().session
+    }
+
+    pub(super) fn registry(&self) -> &RootRegistry {
+        &self.started_root().registry
+    }
+
+    fn started_root(&self) -> &Root {
+        self.root.get().expect("neither callers nor replicas exist before the root")
     }
 
     pub(super) fn transport(&self) -> &Weak<GrpcTransport> {

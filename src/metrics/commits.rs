@@ -4,18 +4,59 @@
 //! The measurement therefore reads no clock and has no cost per entry.
 
 use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use kontiki_core::{Index, Instant, Term};
-use prometheus::{Histogram, HistogramOpts};
+use prometheus::proto::{MetricFamily, MetricType};
+
+use super::family::{distribution, family};
+use crate::mailbox::lock;
 
 /// The maximum number of batches that are timed at once. Further ones are not counted.
 const BATCHES_MAX: usize = 1024;
-/// The upper bound of the first bucket, in seconds. Each further bound is twice the previous one.
-const FIRST_BOUND: f64 = 0.000_25;
-const BOUNDS: u32 = 16;
+/// The upper bound of the first bucket. Each further bound is twice the previous one.
+const FIRST_BOUND: Duration = Duration::from_micros(250);
+const BOUNDS: usize = 16;
+
+/// The histogram of the times. It has only numbers, because every replica of a host has one.
+#[derive(Default)]
+pub(super) struct Commits(Mutex<Counts>);
+
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    /// The number of times up to each bound.
+    within: [u64; BOUNDS],
+    count: u64,
+    total: Duration,
+}
+
+impl Commits {
+    fn observe(&self, time: Duration) {
+        let Counts { within, count, total } = &mut *lock(&self.0);
+        bounds().zip(within).for_each(|(bound, count)| *count += u64::from(time <= bound));
+        *count += 1;
+        *total += time;
+    }
+
+    pub(super) fn family(&self) -> MetricFamily {
+        let Counts { within, count, total } = *lock(&self.0);
+        let within: Vec<_> = bounds().zip(within).collect();
+        family(
+            "kontiki_commit_duration_seconds",
+            "The time from appending a batch of entries on the leader to its commit.",
+            MetricType::HISTOGRAM,
+            vec![distribution(&within, count, total, Vec::new())],
+        )
+    }
+}
+
+fn bounds() -> impl Iterator<Item = Duration> {
+    (0..BOUNDS).map(|at| FIRST_BOUND * (1 << at))
+}
 
 pub(crate) struct CommitTimer {
-    histogram: Histogram,
+    histogram: Arc<Commits>,
     /// The term in which this node leads.
     leading: Option<Term>,
     /// The last index of the log in the previous turn.
@@ -26,15 +67,11 @@ pub(crate) struct CommitTimer {
 
 impl CommitTimer {
     pub(crate) fn new(last: Index) -> Self {
-        let help = "The time from appending a batch of entries on the leader to its commit.";
-        let bounds = (0..BOUNDS).map(|at| FIRST_BOUND * f64::from(1 << at)).collect();
-        let options = HistogramOpts::new("kontiki_commit_duration_seconds", help).buckets(bounds);
-        let histogram = Histogram::with_opts(options).expect("a valid name and ascending bounds");
-        Self { histogram, leading: None, last, pending: VecDeque::new() }
+        Self { histogram: Arc::default(), leading: None, last, pending: VecDeque::new() }
     }
 
-    pub(super) fn histogram(&self) -> Histogram {
-        self.histogram.clone()
+    pub(super) fn histogram(&self) -> Arc<Commits> {
+        Arc::clone(&self.histogram)
     }
 
     /// Notes the state of the log after a turn. `leading` is the term, if this node leads.
@@ -55,7 +92,7 @@ impl CommitTimer {
         }
         self.last = last;
         while let Some((_, appended)) = self.pending.pop_front_if(|(end, _)| *end <= committed) {
-            self.histogram.observe(now.since(appended).as_secs_f64());
+            self.histogram.observe(now.since(appended));
         }
     }
 }
@@ -70,7 +107,8 @@ mod tests {
     }
 
     fn count_and_sum(timer: &CommitTimer) -> (u64, f64) {
-        (timer.histogram.get_sample_count(), timer.histogram.get_sample_sum())
+        let Counts { count, total, .. } = *lock(&timer.histogram.0);
+        (count, total.as_secs_f64())
     }
 
     #[test]
@@ -83,6 +121,7 @@ mod tests {
         assert_eq!(count_and_sum(&timer), (1, 3.0));
         turn(&mut timer, 9, Some(1), 5, 5);
         assert_eq!(count_and_sum(&timer), (2, 10.0));
+        assert_eq!(lock(&timer.histogram.0).within[13..], [0, 1, 2], "up to 2, 4 and 8 s");
     }
 
     #[test]

@@ -2,8 +2,15 @@
 //! removal are tested in the simulator.
 
 mod calls;
+mod disasters;
 mod faults;
+mod ids;
+mod limits;
+mod malformed;
 mod moves;
+mod release;
+mod versions;
+mod watching;
 
 use std::time::Duration;
 

@@ -12,7 +12,8 @@ use std::mem;
 use std::sync::Arc;
 
 use kontiki_core::{
-    Founding, GroupChange, GroupId, GroupWrite, Instant, NodeId, ReplicaId, SavedReplica,
+    Entries, Founding, GroupChange, GroupId, GroupWrite, HardState, Instant, NodeId, ReplicaId,
+    Saved, SavedReplica, Snapshot, SnapshotMark, Term, TermRuns, Ticket, Write,
 };
 
 use super::claims::Claim;
@@ -76,14 +77,11 @@ impl Host {
     /// See [`CreateRefused`].
     pub fn create(&mut self, group: GroupId, founding: &Founding) -> Result<(), CreateRefused> {
         let member = self.config.id;
-        match self.slots.get(&group) {
-            Some(slot) if slot.founding == *founding => return Ok(()),
-            Some(slot) => return Err(CreateRefused::Conflict(slot.founding.clone())),
-            None if !founding.founders().contains(&member) => {
-                return Err(CreateRefused::NotFounder);
-            }
-            None => self.create_replica(ReplicaId { group, member }, founding)?,
+        if !self.is_new(group, founding)? {
+            return Ok(());
         }
+        let saved = self.create_replica(ReplicaId { group, member }, founding)?;
+        self.add(saved);
         for &other in founding.founders().iter().filter(|other| **other != member) {
             self.send_note(
                 other,
@@ -93,10 +91,57 @@ impl Host {
         Ok(())
     }
 
+    /// Creates this host's replica of a group that begins with a backup, unless it exists. Its log
+    /// begins after `snapshot`, whose file is durable already, and in `term`.
+    ///
+    /// # Errors
+    /// See [`CreateRefused`].
+    pub fn restore(
+        &mut self,
+        group: GroupId,
+        founding: &Founding,
+        snapshot: Snapshot,
+        term: Term,
+    ) -> Result<(), CreateRefused> {
+        if !self.is_new(group, founding)? {
+            return Ok(());
+        }
+        let (replica, last) = (ReplicaId { group, member: self.config.id }, snapshot.last);
+        let mut restored = self.create_replica(replica, founding)?;
+        let hard_state = HardState { term, vote: None, commit: last.index };
+        let memberships = vec![(snapshot.membership_index, Arc::clone(&snapshot.membership))];
+        let log = TermRuns::starting_after(last);
+        restored.saved = Saved { hard_state, log, memberships, snapshot: last, ..restored.saved };
+        let write = Write {
+            ticket: Ticket(0), // Before all writes of the core, which therefore ignores it.
+            truncate: None,
+            entries: Entries::default(),
+            hard_state: Some(hard_state),
+            snapshot: Some(Box::new(SnapshotMark { snapshot, base: last })),
+        };
+        self.writes.push(GroupWrite { replica, change: GroupChange::Write(write) });
+        self.add(restored);
+        Ok(())
+    }
+
+    /// Returns false if this founder has the group already.
+    fn is_new(&self, group: GroupId, founding: &Founding) -> Result<bool, CreateRefused> {
+        match self.slots.get(&group) {
+            Some(slot) if slot.founding == *founding => Ok(false),
+            Some(slot) => Err(CreateRefused::Conflict(slot.founding.clone())),
+            None if founding.founders().contains(&self.config.id) => Ok(true),
+            None => Err(CreateRefused::NotFounder),
+        }
+    }
+
     /// Removes this host's replica of a group permanently, with the [`last_batch`](Self::last_batch).
+    /// A group that the host has never had gets a tombstone too, against a late invitation.
     pub fn remove(&mut self, group: GroupId) {
-        if let Some((replica, _)) = self.replica(group) {
-            self.remove_replica(replica);
+        let first = ReplicaId { group, member: self.config.id };
+        match self.replica(group) {
+            Some((replica, _)) => self.remove_replica(replica),
+            None if self.may_create(first).is_ok() => self.bury(first),
+            None => {}
         }
     }
 
@@ -139,8 +184,8 @@ impl Host {
     pub(super) fn answer_absent(&mut self, to: NodeId, replica: ReplicaId, fingerprint: u64) {
         let ReplicaId { group, member } = replica;
         let other = self.slots.get(&group);
-        if self.may_create(replica).is_ok() && other.is_none_or(|it| it.is_founded_as(fingerprint))
-        {
+        let has_room = other.map_or(!self.is_full(), |it| it.is_founded_as(fingerprint));
+        if has_room && self.may_create(replica).is_ok() {
             let note = GroupNote::Absent { member, other: other.map(|slot| slot.member) };
             self.send_note(to, &Note::Group { group, fingerprint, note });
         }
@@ -162,10 +207,9 @@ impl Host {
         if let Some(founding) = Founding::decode(founding)
             && member.host() == self.config.id
             && !self.slots.contains_key(&group)
-            && let Err(CreateRefused::Full) =
-                self.create_replica(ReplicaId { group, member }, &founding)
+            && let Ok(saved) = self.create_replica(ReplicaId { group, member }, &founding)
         {
-            tracing::warn!(%group, limit = self.limits.groups, "cannot join a group: too many groups");
+            self.add(saved);
         }
     }
 
@@ -204,9 +248,13 @@ impl Host {
         }
         self.on_stopped(replica);
         self.slots.remove(&replica.group);
+        self.bury(replica);
+        self.changes.push(ReplicaChange::Stop(replica));
+    }
+
+    fn bury(&mut self, replica: ReplicaId) {
         self.tombstones.insert(replica.group, replica.member.generation());
         self.writes.push(GroupWrite { replica, change: GroupChange::Remove });
-        self.changes.push(ReplicaChange::Stop(replica));
     }
 
     fn may_create(&self, replica: ReplicaId) -> Result<(), CreateRefused> {
@@ -220,18 +268,18 @@ impl Host {
         }
     }
 
+    /// Writes a new replica to the log. The caller must [add](Self::add) it.
     fn create_replica(
         &mut self,
         replica: ReplicaId,
         founding: &Founding,
-    ) -> Result<(), CreateRefused> {
+    ) -> Result<SavedReplica, CreateRefused> {
         self.may_create(replica)?;
         if self.is_full() {
             return Err(CreateRefused::Full);
         }
         self.writes.push(GroupWrite { replica, change: GroupChange::Create(founding.clone()) });
-        self.add(SavedReplica::new(replica, founding.clone()));
-        Ok(())
+        Ok(SavedReplica::new(replica, founding.clone()))
     }
 
     fn add(&mut self, mut saved: SavedReplica) {
@@ -259,7 +307,14 @@ impl Host {
             ask_at: None,
             cached_bytes: 0,
         };
+        let had_room = !self.is_full();
         self.slots.insert(replica.group, slot);
+        if had_room && self.is_full() {
+            tracing::warn!(
+                limit = self.limits.groups,
+                "the host is full, and takes no more groups"
+            );
+        }
         self.changes.push(ReplicaChange::Start(Box::new(saved)));
     }
 }

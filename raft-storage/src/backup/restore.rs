@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_core::{HardState, Index, Membership, Snapshot, SnapshotSource, TermRuns};
+use kontiki_core::{HardState, Index, Membership, Snapshot, SnapshotSource, Term, TermRuns};
 
 use super::{Backup, BackupError, BackupWriter, open_verified};
 use crate::check::Crc32c;
@@ -39,6 +39,15 @@ impl<'a> Restore<'a> {
     pub fn new(file: &'a Path, now: Duration) -> Self {
         Self { file, now }
     }
+
+    /// Returns the first term of the group that is restored from this backup.
+    ///
+    /// # Errors
+    /// [`BackupError::NoTermLeft`].
+    pub fn first_term(&self, backup: &Backup) -> Result<Term, BackupError> {
+        let term = first_term(backup.snapshot.last.term, self.now);
+        term.ok_or_else(|| BackupError::NoTermLeft { file: self.file.to_owned() })
+    }
 }
 
 impl Wal {
@@ -61,8 +70,7 @@ impl Wal {
     ) -> Result<(Self, Recovered), BackupError> {
         let source = open_verified(&*options.disk, restore.file)?;
         let last = source.snapshot().last;
-        let term = first_term(last.term, restore.now);
-        let term = term.ok_or_else(|| BackupError::NoTermLeft { file: restore.file.to_owned() })?;
+        let term = restore.first_term(&Backup::of(&source))?;
         let salt = fingerprint(&Backup::of(&source), founders, identity.cluster_id);
         let cluster_id = successor_id(identity.cluster_id, salt);
         let vacant = Vacant::claim(dir, Identity { cluster_id, ..identity }, options)?;

@@ -68,6 +68,36 @@ async fn status_shows_the_groups_of_a_host_and_those_that_have_failed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_reports_a_group_that_lacks_a_member_and_verify_a_damaged_catalog() {
+    let group = Group::planned(2);
+    let start = |number| {
+        group.founder(number).start_host(Sum::default(), |group| group.start(Sum::default()))
+    };
+    let (one, two) = (start(1).await.expect("starts"), start(2).await.expect("starts"));
+    one.create(GroupId(7), [1, 2], "").await.expect("created");
+    one.open::<Sum>(GroupId(7)).await.expect("opens").execute(1).await.expect("executed");
+    two.shutdown().await;
+    with_deadline("host 2 is missing", async {
+        while one.groups().await.expect("runs")[0].missing_hosts.is_empty() {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    let ran = group.run(&["status", "--json"]).await;
+    let json: serde_json::Value = serde_json::from_str(&ran.stdout).expect("JSON");
+    let listed = &json[0]["host"]["listed"][0];
+    assert_eq!((&listed["hosts"], &listed["missing_hosts"]), (&[1, 2].into(), &[2].into()));
+    ran.failed(1, "groups that lack a member: 1");
+
+    let dir = group.data_dir(2);
+    let verify = ["wal", "verify", dir.to_str().expect("UTF-8")];
+    kontiki(&verify).await.succeeded();
+    std::fs::write(dir.join("catalog.1"), "damaged").expect("written");
+    let ran = kontiki(&verify).await;
+    assert!(ran.code == Some(2) && ran.stdout.starts_with("corrupt: catalog.1"), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_admin_service_does_not_keep_a_node_running() {
     let mut group = Group::start(1).await;
     group.run(&["status"]).await.succeeded();

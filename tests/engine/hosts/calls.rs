@@ -115,14 +115,42 @@ async fn remote_calls_are_executed_once_while_the_leaders_host_stops() {
     stop(hosts).await;
 }
 
+/// Apps that resemble [`Texts`].
+mod other {
+    macro_rules! app {
+        ($app:ident, $name:literal, $version:literal, $command:ty) => {
+            #[derive(serde::Serialize, serde::Deserialize)]
+            #[serde(rename = $name)]
+            pub struct $app;
+
+            impl kontiki::App for $app {
+                const VERSION: u32 = $version;
+                type Command = $command;
+                type Response = usize;
+
+                fn apply(&mut self, _: &kontiki::Context, _: $command) -> usize {
+                    0
+                }
+            }
+        };
+    }
+    app!(Texts, "Texts", 1, String);
+    app!(Words, "Words", 2, String);
+    app!(Later, "Texts", 2, (u8, u8));
+}
+
 #[tokio::test]
 async fn a_remote_call_of_another_app_or_one_that_panics_is_refused_and_stops_no_replica() {
     let (_site, [one, two]) = found(|it| it).await;
     one.create(GroupId(7), [2], "texts").await.expect("created");
-    let wrong = one.remote::<Watch>(GroupId(7), [2]).execute((1, 2)).await;
+    let app = std::any::type_name::<Texts>().to_owned();
+    let refused = Err(NotExecuted::OtherApp { group: GroupId(7), app }.into());
+    assert_eq!(one.remote::<other::Texts>(GroupId(7), [2]).execute("a".into()).await, refused);
+    assert_eq!(one.remote::<other::Words>(GroupId(7), [2]).execute("a".into()).await, refused);
+    let later = one.remote::<other::Later>(GroupId(7), [2]).execute((1, 2)).await;
     assert!(
-        matches!(wrong, Err(ExecuteError::NotExecuted(NotExecuted::Unreadable { .. }))),
-        "{wrong:?}"
+        matches!(later, Err(ExecuteError::NotExecuted(NotExecuted::Unreadable { .. }))),
+        "{later:?}"
     );
     let remote = one.remote::<Texts>(GroupId(7), [2]);
     assert_eq!(
@@ -142,7 +170,7 @@ async fn a_new_group_takes_its_time_from_the_root_and_has_tokens_metrics_and_bac
     let node = host.open::<Watch>(GroupId(7)).await.expect("opens");
     assert!(node.execute((0, 0)).await.expect("executed") >= Duration::from_millis(500));
     assert!(node.fencing_token().is_some());
-    assert!(node.metrics().contains("\nkontiki_is_leader 1\n"));
+    assert!(node.metrics().contains("\nkontiki_is_leader{group=\"7\"} 1\n"));
 
     host.create(GroupId(8), [1], "texts").await.expect("created");
     let node = open(&host, 8).await;

@@ -16,11 +16,12 @@ fn hosts(answers: &[Answer]) -> impl Iterator<Item = (&Answer, &HostState)> {
 /// Returns the numbers of the groups of each host, if there are hosts.
 pub(super) fn summary(answers: &[Answer]) -> Option<Table> {
     hosts(answers).next()?;
-    let numbers =
-        ["GROUPS", "LEADS", "ASLEEP", "WITHOUT LEADER", "FAILED"].map(|it| (it, Align::Right));
+    let numbers = ["GROUPS", "LEADS", "ASLEEP", "WITHOUT LEADER", "LACK A MEMBER", "FAILED"]
+        .map(|it| (it, Align::Right));
     let mut table = Table::new([("ENDPOINT", Align::Left)].into_iter().chain(numbers));
     for (answer, host) in hosts(answers) {
-        let numbers = [host.groups, host.leading, host.asleep, host.leaderless, host.failed];
+        let numbers =
+            [host.groups, host.leading, host.asleep, host.leaderless, host.incomplete, host.failed];
         table
             .row([answer.endpoint.to_string()].into_iter().chain(numbers.map(|it| it.to_string())));
     }
@@ -38,6 +39,7 @@ pub(super) fn list(answers: &[Answer]) -> Table {
         ("APPLIED", Align::Right),
         ("ASLEEP", Align::Left),
         ("HOSTS", Align::Left),
+        ("MISSING", Align::Left),
     ]);
     let replicas =
         hosts(answers).flat_map(|(answer, host)| host.listed.iter().map(move |it| (answer, it)));
@@ -52,7 +54,8 @@ pub(super) fn list(answers: &[Answer]) -> Table {
             group.term.to_string(),
             group.applied.to_string(),
             group.is_asleep.to_string(),
-            host_ids(group).join(","),
+            numbers(&group.hosts),
+            numbers(&group.missing_hosts),
         ]);
     }
     table
@@ -60,9 +63,19 @@ pub(super) fn list(answers: &[Answer]) -> Table {
 
 pub(super) fn problems(host: &HostState) -> impl Iterator<Item = String> {
     let failure = |it: &GroupState| Some(format!("group {}: {}", it.id, it.failure.as_ref()?));
-    let leaderless = format!("groups without a leader: {}; --groups lists them", host.leaderless);
+    let counts = [
+        ("without a leader", host.leaderless, ""),
+        (
+            "that lack a member",
+            host.incomplete,
+            "; start the missing hosts, or move their replicas",
+        ),
+    ];
+    let counts = counts.into_iter().filter(|(_, count, _)| *count > 0);
     let failures = host.listed.iter().filter_map(failure).take(FAILURES_MAX);
-    failures.chain((host.leaderless > 0).then_some(leaderless))
+    failures.chain(counts.map(|(which, count, advice)| {
+        format!("groups {which}: {count}; --groups lists them{advice}")
+    }))
 }
 
 pub(super) fn host_json(host: &HostState) -> serde_json::Value {
@@ -72,8 +85,9 @@ pub(super) fn host_json(host: &HostState) -> serde_json::Value {
             "kind": it.kind,
             "role": it.role,
             "term": it.term,
-            "leader": (it.leader != 0).then(|| format!("{:x}", it.leader)),
-            "hosts": host_ids(it),
+            "leader": (it.leader != 0).then_some(it.leader),
+            "hosts": it.hosts,
+            "missing_hosts": it.missing_hosts,
             "applied": it.applied,
             "is_asleep": it.is_asleep,
             "failure": it.failure,
@@ -84,11 +98,13 @@ pub(super) fn host_json(host: &HostState) -> serde_json::Value {
         "leading": host.leading,
         "asleep": host.asleep,
         "leaderless": host.leaderless,
+        "incomplete": host.incomplete,
         "failed": host.failed,
         "listed": host.listed.iter().map(group).collect::<Vec<_>>(),
     })
 }
 
-fn host_ids(group: &GroupState) -> Vec<String> {
-    group.hosts.iter().map(|id| format!("{id:x}")).collect()
+/// Formats hosts in decimal, as the calls of a host take them.
+fn numbers(hosts: &[u64]) -> String {
+    hosts.iter().map(u64::to_string).collect::<Vec<_>>().join(",")
 }

@@ -1,0 +1,200 @@
+//! Creates a group from a backup, and writes a backup from a replica whose group has no majority.
+//!
+//! A restored group begins on one host, with the backup as its snapshot. Its other replicas begin
+//! without a configuration, like new members, so none of them can lead without that state.
+
+use std::error::Error;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use kontiki_core::{
+    Founding, GroupId, Index, LogPosition, LogReader, Membership, ReplicaId, Saved, Snapshot,
+    SnapshotSource, SnapshotStore, TermRuns,
+};
+use kontiki_driver::protocol::{Phase, Replica};
+use kontiki_driver::{App, Applier, Batch, Runner, Task, TaskError, TaskOutput, preview};
+use kontiki_storage::{Backup, BackupWriter, GroupReader, Restore, SnapshotFile};
+use tokio::task::spawn_blocking;
+
+use super::creating::{Presence, Reserved, check, presence};
+use super::{Host, HostError, founding};
+use crate::error::ReadError;
+use crate::reads::Consistency;
+use crate::status::Status;
+
+const CHUNK_BYTES: usize = 256 << 10;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Disasters of one group.
+impl<R: App> Host<R> {
+    /// Creates a group like [`create`](Self::create), from a [backup](crate::machine::Handle::backup)
+    /// of a group or a node with the same `App`. Call it on one of the `hosts`, with an unused id.
+    ///
+    /// The group has the state and the active version of the backup. Its indexes continue, and its
+    /// fencing tokens are above those of the old group. The call returns once a majority of the
+    /// hosts has the state. Reading the file has no timeout.
+    ///
+    /// # Errors
+    /// [`HostError::Backup`] if the file is not an intact backup, which changes nothing, and those
+    /// of `create`. After [`HostError::TimedOut`], repeat the call on this host.
+    pub async fn restore(
+        &self,
+        group: GroupId,
+        hosts: impl IntoIterator<Item = u64>,
+        kind: &str,
+        backup: impl AsRef<Path>,
+    ) -> Result<(), HostError> {
+        let (shared, path) = (&self.shared, backup.as_ref().to_owned());
+        let founding = founding(group, hosts, kind)?;
+        if !founding.founders().contains(&shared.id) {
+            return Err(HostError::NotAmongHosts { group, host: shared.id.get() });
+        }
+        let (file, term) = blocking(group, move || {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let term = Restore::new(&path, now).first_term(&Backup::verify(&path)?)?;
+            Ok((SnapshotFile::open(&path)?, term))
+        })
+        .await?;
+        let founding = founding.with_backup(checksum(&file));
+        let reserved = self.in_time(group, shared.reserve(group, &founding)).await?;
+        if let (Reserved::Moved, _) = reserved {
+            return Ok(());
+        }
+        if let Presence::Absent { .. } = self.in_time(group, shared.find(group)).await? {
+            let store = shared.files.snapshots(ReplicaId { group, member: shared.id });
+            let snapshot = first_snapshot(group, &founding, &file);
+            let (copied, created) = (snapshot.clone(), founding.clone());
+            blocking(group, move || copy(&file, &*store, &copied)).await?;
+            let restore = shared.change(move |host| {
+                presence(&created, host.restore(group, &created, snapshot, term))
+            });
+            check(group, &founding, shared.id, &self.in_time(group, restore).await?)?;
+        }
+        // A leader confirms a read only after it has committed an entry behind the snapshot.
+        let replica = self.in_time(group, shared.started(group)).await?;
+        match replica.link.read(Consistency::Linearizable).await {
+            Ok(_) => Ok(()),
+            Err(ReadError::Stopped) => {
+                Err(HostError::Failed { group, reason: replica.link.stopped().await.to_string() })
+            }
+            Err(_) => Err(HostError::TimedOut(group)),
+        }
+    }
+
+    /// Writes a backup from this host's replica alone, for a group whose majority is lost for good.
+    /// [Restore](Self::restore) it as a new group, and [remove](Self::remove) the old one.
+    ///
+    /// **Commands that this replica lacks are missing**, even acknowledged ones, and uncommitted
+    /// commands in its log are included. They are executed on `app`, a first state as for
+    /// [`Group::start`](super::Group::start). The replica is not changed. The call has no timeout.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open), and [`HostError::Backup`].
+    pub async fn salvage<A: App>(
+        &self,
+        group: GroupId,
+        app: A,
+        path: impl AsRef<Path>,
+    ) -> Result<Backup, HostError> {
+        let status = self.open::<A>(group).await?.status();
+        let replica = ReplicaId { group, member: status.id };
+        let (files, path) = (self.shared.files.clone(), path.as_ref().to_owned());
+        blocking(group, move || {
+            let (last, state) =
+                replay(app, &status, files.reader(replica), files.snapshots(replica))?;
+            let membership = status.members.membership;
+            save(&Snapshot { last, membership, membership_index: Index::ZERO }, state, path)
+        })
+        .await
+    }
+}
+
+/// Returns the number that tells the groups of different backups apart.
+fn checksum(file: &SnapshotFile) -> u32 {
+    let LogPosition { term, index } = file.snapshot().last;
+    file.check() ^ index.0 as u32 ^ (term.0 as u32).rotate_left(16)
+}
+
+fn first_snapshot(group: GroupId, founding: &Founding, file: &SnapshotFile) -> Snapshot {
+    let membership = Arc::new(founding.membership(group));
+    Snapshot { last: file.snapshot().last, membership, membership_index: Index::ZERO }
+}
+
+fn copy(
+    from: &SnapshotFile,
+    store: &dyn SnapshotStore,
+    snapshot: &Snapshot,
+) -> Result<(), Failure> {
+    let (mut sink, mut chunk) = (store.build(snapshot)?, vec![0; CHUNK_BYTES]);
+    loop {
+        match from.read_at(sink.offset(), &mut chunk)? {
+            0 => return sink.publish(),
+            count => sink.write(&chunk[..count])?,
+        }
+    }
+}
+
+/// Executes all of a replica's log. Returns its last entry, and the encoded state after it.
+fn replay<A: App>(
+    app: A,
+    status: &Status,
+    reader: GroupReader,
+    snapshots: Arc<dyn SnapshotStore>,
+) -> Result<(LogPosition, Box<dyn Read + Send>), Failure> {
+    let position = |index| -> Result<LogPosition, Failure> {
+        let mut entries = Vec::new();
+        reader.read(index, index, 0, &mut entries)?;
+        Ok(entries.first().ok_or("the log has changed; try again")?.position())
+    };
+    let snapshot = snapshots.newest()?.map_or(LogPosition::ZERO, |it| it.snapshot().last);
+    // A snapshot that was received, but not installed, may contradict the log.
+    let continues = snapshot.index < status.durable
+        && (snapshot.index <= status.base || position(snapshot.index)? == snapshot);
+    let last = if continues { position(status.durable)? } else { snapshot };
+
+    let mut machine = Runner::new(app)?;
+    let (view, log) = (machine.view(), TermRuns::starting_after(last));
+    preview(
+        &mut machine,
+        &reader,
+        &Saved { snapshot, log, ..Saved::first_start(Membership::unknown()) },
+    );
+    let applier = Applier::new(machine, reader.clone(), snapshots);
+    let perform = |task: Task<()>| {
+        applier.perform(task).map_err(|(TaskError::Storage(it) | TaskError::Machine(it))| it)
+    };
+    perform(Task::Install(snapshot))?;
+    let first = snapshot.index.next();
+    perform(Task::Apply(Batch { first, last: last.index, entries: None, waiters: Vec::new() }))?;
+    if view.look(Replica::phase) == Phase::New {
+        return Err("this replica has no state; use another one, or an earlier backup".into());
+    }
+    let TaskOutput::Captured(captured) = perform(Task::Capture)? else {
+        unreachable!("a capture returns the state");
+    };
+    match captured? {
+        captured if captured.index == last.index => Ok((last, captured.state)),
+        _ => Err("the log has changed; try again".into()),
+    }
+}
+
+fn save(snapshot: &Snapshot, mut state: impl Read, path: PathBuf) -> Result<Backup, Failure> {
+    let (mut writer, mut chunk) = (BackupWriter::create(&path, snapshot)?, vec![0; CHUNK_BYTES]);
+    loop {
+        match state.read(&mut chunk)? {
+            0 => return Ok(writer.finish()?),
+            count => writer.write(&chunk[..count])?,
+        }
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    group: GroupId,
+    job: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, HostError> {
+    let done = spawn_blocking(job).await.unwrap_or_else(|error| Err(error.into()));
+    done.map_err(|error| HostError::Backup { group, reason: error.to_string() })
+}

@@ -1,0 +1,111 @@
+//! The state of the replicas of a host, for its application, its metrics and the command line.
+
+use kontiki_core::{GroupId, NodeId};
+use kontiki_driver::host::ReplicaState;
+
+use super::HostError;
+use super::shared::{Running, Shared};
+use crate::status::Status;
+
+/// The state of one replica of a host.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GroupStatus {
+    /// The group.
+    pub id: GroupId,
+    /// The kind with which the group was created.
+    pub kind: String,
+    /// True if the replica is idle, and needs neither timers nor heartbeats.
+    pub is_asleep: bool,
+    /// The status of the replica. `None` unless it has started.
+    pub status: Option<Status>,
+    /// The reason why the replica has stopped, could not start, or cannot serve.
+    pub failure: Option<String>,
+    /// The hosts of the members that take no part in the group: they are down, or have left the
+    /// root. The leader also names those whose replica does not answer.
+    pub missing_hosts: Vec<u64>,
+}
+
+/// The numbers of the replicas of a host.
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub(crate) groups: u64,
+    pub(crate) leading: u64,
+    pub(crate) asleep: u64,
+    pub(crate) leaderless: u64,
+    pub(crate) incomplete: u64,
+    pub(crate) failed: u64,
+}
+
+impl Counts {
+    pub(crate) fn of(groups: &[GroupStatus]) -> Self {
+        let mut counts = Self::default();
+        for group in groups {
+            let is_sound = group.failure.is_none();
+            let leadership = group.status.as_ref().filter(|_| is_sound).map(|it| it.leadership);
+            counts.groups += 1;
+            counts.leading += u64::from(leadership.is_some_and(|it| it.is_leader()));
+            counts.asleep += u64::from(group.is_asleep);
+            counts.leaderless +=
+                u64::from(is_sound && leadership.is_none_or(|it| it.leader.is_none()));
+            counts.incomplete += u64::from(!group.missing_hosts.is_empty());
+            counts.failed += u64::from(!is_sound);
+        }
+        counts
+    }
+}
+
+impl Shared {
+    pub(crate) async fn groups(&self) -> Result<Vec<GroupStatus>, HostError> {
+        let (replicas, mut live) = self
+            .call(|groups| (groups.list(), groups.host.live_hosts().collect::<Vec<_>>()))
+            .await?;
+        live.push(self.id);
+        let describe = |(id, kind, state): (GroupId, String, ReplicaState)| {
+            let is_asleep = state == ReplicaState::Asleep;
+            let (status, failure) = match self.replica(id) {
+                Some(Ok(replica)) => {
+                    let status = replica.link.current_status();
+                    let failure = failure(&replica, &status);
+                    (Some(status), failure)
+                }
+                Some(Err(failure)) => (None, Some(failure)),
+                None => (None, None),
+            };
+            let sound = status.iter().filter(|_| failure.is_none());
+            let missing_hosts = sound.flat_map(|it| missing_hosts(it, is_asleep, &live)).collect();
+            GroupStatus { id, kind, is_asleep, status, failure, missing_hosts }
+        };
+        Ok(replicas.into_iter().map(describe).collect())
+    }
+}
+
+fn missing_hosts(status: &Status, is_asleep: bool, live: &[NodeId]) -> impl Iterator<Item = u64> {
+    let is_silent =
+        move |id| !is_asleep && status.peers.iter().any(|it| it.id == id && !it.is_live);
+    let members = status.members.membership.members().iter().map(|member| member.id);
+    members.filter(move |id| !live.contains(&id.host()) || is_silent(*id)).map(|id| id.host().get())
+}
+
+fn failure(replica: &Running, status: &Status) -> Option<String> {
+    let stopped = replica.link.stopped.borrow().as_ref().map(ToString::to_string);
+    stopped
+        .or_else(|| status.app.as_ref()?.divergence.clone())
+        .or_else(|| beyond_repair(replica, status))
+}
+
+/// Explains a replica that waits for a repair, although it knows no member that could make it.
+pub(super) fn beyond_repair(replica: &Running, status: &Status) -> Option<String> {
+    let target = status.repair_target.filter(|_| status.leadership.leader.is_none())?;
+    let is_alone = match status.members.membership.members() {
+        [] => replica.founding.founders() == [status.id],
+        members => members.iter().all(|member| member.id == status.id),
+    };
+    is_alone.then(|| {
+        format!(
+            "damage has shortened its log from {} to {} entries, and it knows no other member that \
+             has them; restore a backup, or what Host::salvage saves, as a new group",
+            target.last.index, status.last
+        )
+    })
+}

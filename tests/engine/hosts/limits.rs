@@ -1,0 +1,133 @@
+//! The limits that the groups of a host share.
+
+use std::sync::RwLock;
+use std::time::Duration;
+
+use kontiki::host::{GroupStatus, HostError, HostLimits};
+use kontiki::{App, Builder, Context, GroupId, Host};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::{Root, found, leader, open, start, stop, texts, until};
+use crate::kit::site::Site;
+use crate::kit::{ELECTION, LIMIT, eventually};
+
+#[tokio::test]
+async fn a_move_to_a_full_host_names_it_and_leaves_the_members_as_they_were() {
+    let mut limits = HostLimits::default();
+    limits.groups = 2;
+    let (_site, [one, two]) = found(|it| it.host_limits(limits)).await;
+    for (group, host) in [(1, 1), (2, 1), (3, 2)] {
+        one.create(GroupId(group), [host], "texts").await.expect("created");
+        one.remote::<super::Texts>(GroupId(group), []).execute("a".into()).await.expect("executed");
+    }
+    // Both moves find room, and only one gets it.
+    let moves =
+        tokio::join!(one.move_replica(GroupId(1), 1, 2), one.move_replica(GroupId(2), 1, 2));
+    let full = |group| Err(HostError::TooManyGroups { group: GroupId(group), host: 2 });
+    let stays = if moves.0.is_ok() { 2 } else { 1 };
+    assert!([(Ok(()), full(2)), (full(1), Ok(()))].contains(&moves), "{moves:?}");
+    let members = open(&one, stays).await.membership();
+    let before = members.current();
+    assert_eq!(before.membership.members().len(), 1);
+
+    assert_eq!(one.move_replica(GroupId(stays), 1, 2).await, full(stays));
+    assert_eq!(members.current(), before);
+    assert_eq!(texts(&one, stays).await, ["a"]);
+    stop([one, two]).await;
+}
+
+/// Commands of [`Gated`] wait while this is locked.
+static GATE: RwLock<()> = RwLock::new(());
+
+#[derive(Serialize, Deserialize)]
+struct Gated;
+
+impl App for Gated {
+    type Command = String;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, _: String) {
+        drop(GATE.read());
+    }
+}
+
+async fn log_bytes(host: &Host<Root>) -> usize {
+    let page = host.metrics([]).await.expect("runs");
+    let value = page.lines().find_map(|line| line.strip_prefix("kontiki_host_log_bytes "));
+    value.expect("the gauge").parse().expect("a number")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[allow(clippy::await_holding_lock)]
+async fn at_most_24_remote_calls_are_in_flight_to_one_host() {
+    const COMMAND_BYTES: usize = 20_000;
+    let site = Site::new(1);
+    // A call is repeated after two election timeouts.
+    let builder = site.founder(1).election_timeout(LIMIT / 4).disk_stall_timeout(LIMIT);
+    let host = builder.start_host(Root, |group| group.start(Gated)).await.expect("starts");
+    host.create(GroupId(7), [1], "").await.expect("created");
+    let remote = host.remote::<Gated>(GroupId(7), []);
+    remote.execute("opens the session".into()).await.expect("executed");
+
+    let closed = GATE.write();
+    let mut calls = JoinSet::new();
+    for remote in vec![remote; 40] {
+        calls.spawn(async move { remote.execute("x".repeat(COMMAND_BYTES)).await });
+    }
+    let deadline = tokio::time::Instant::now() + LIMIT;
+    while log_bytes(&host).await < 24 * COMMAND_BYTES && tokio::time::Instant::now() < deadline {
+        sleep(Duration::from_millis(5)).await;
+    }
+    sleep(ELECTION / 2).await;
+    let in_log = log_bytes(&host).await / COMMAND_BYTES;
+    drop(closed);
+    assert_eq!(in_log, 24);
+    assert_eq!(calls.join_all().await, vec![Ok(()); 40]);
+    stop([host]).await;
+}
+
+#[tokio::test]
+async fn a_host_sends_two_snapshots_at_once_and_receives_two() {
+    // No transfer ends during the test.
+    let tune = |it: Builder| it.log_retention(Duration::ZERO).snapshot_bytes_per_second(4000);
+    let (site, [one, two, three]) = found(tune).await;
+    one.create(GroupId(100), [3], "texts").await.expect("host 3 has joined");
+    stop([three]).await;
+    let mut writers = JoinSet::new();
+    for group in 1..=6 {
+        one.create(GroupId(group), [1, 2, 3], "texts").await.expect("a majority suffices");
+        let (one, nodes) = (one.clone(), [open(&one, group).await, open(&two, group).await]);
+        writers.spawn(async move {
+            one.prefer_leader(GroupId(group), 1 + group % 2).await.expect("preferred");
+            nodes[0].execute("x".repeat(200_000)).await.expect("executed");
+            for node in nodes {
+                node.read(|_| ()).await.expect("applied");
+                node.snapshot().await.expect("taken");
+            }
+        });
+    }
+    writers.join_all().await;
+    let is_placed = |it: &GroupStatus| leader(it) == Some(1 + it.id.0 % 2);
+    until(&one, "each host leads three groups", |groups| groups.iter().all(is_placed)).await;
+
+    let three = start(tune(site.founder(3))).await;
+    let sending = |groups: &[GroupStatus]| {
+        let peers = groups.iter().flat_map(|it| &it.status).flat_map(|it| &it.peers);
+        peers.filter(|peer| peer.snapshot.is_some()).count()
+    };
+    let receiving = || {
+        let dirs = site.path(3).join("groups").read_dir().into_iter().flatten().flatten();
+        let files = dirs.flat_map(|dir| dir.path().read_dir().expect("readable").flatten());
+        files.filter(|file| file.path().extension().is_some_and(|it| it == "part")).count()
+    };
+    for host in [&one, &two] {
+        until(host, "two snapshots are offered", |groups| sending(groups) >= 2).await;
+    }
+    eventually("two snapshots arrive", || receiving() >= 2).await;
+    sleep(ELECTION).await;
+    let [first, second] = [one.groups().await, two.groups().await].map(|it| it.expect("runs"));
+    assert_eq!((sending(&first), sending(&second), receiving()), (2, 2, 2));
+    stop([one, two, three]).await;
+}

@@ -1,0 +1,136 @@
+//! Hosts beside a process of the last release without groups, and that release on their files.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use kontiki::host::HostError;
+use kontiki::{App, Context, GroupId, Host};
+use serde::{Deserialize, Serialize};
+
+use super::{Texts, start_group};
+use crate::kit::site::Site;
+
+/// The app of `tests/releases/bank.rs`.
+#[derive(Default, Serialize, Deserialize)]
+struct Bank {
+    balances: BTreeMap<String, u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Deposits {
+    Deposit { name: String, amount: u64 },
+}
+
+impl App for Bank {
+    type Command = Deposits;
+    type Response = u64;
+
+    fn apply(&mut self, _: &Context, Deposits::Deposit { name, amount }: Deposits) -> u64 {
+        *self.balances.entry(name).or_default() += amount;
+        amount
+    }
+}
+
+/// A process of the old release.
+struct Old(Child);
+
+impl Old {
+    fn command(program: &Path, site: &Site, number: u64) -> Command {
+        let mut command = Command::new(program);
+        command.args(["first", &number.to_string()]).arg(site.path(number));
+        command.arg(site.addresses.join(","));
+        command
+    }
+
+    fn start(program: &Path, site: &Site, number: u64) -> Self {
+        let mut command = Self::command(program, site, number);
+        Self(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("starts"))
+    }
+
+    /// Repeats a request until it succeeds, and returns the answer.
+    fn ask(&mut self, line: &str) -> String {
+        let mut answer = String::new();
+        for _ in 0..3 {
+            answer.clear();
+            writeln!(self.0.stdin.as_mut().expect("piped"), "{line}").expect("written");
+            BufReader::new(self.0.stdout.as_mut().expect("piped"))
+                .read_line(&mut answer)
+                .expect("read");
+            if let Some(answer) = answer.strip_prefix("ok ") {
+                return answer.trim().to_owned();
+            }
+        }
+        panic!("{line}: {answer}");
+    }
+}
+
+impl Drop for Old {
+    fn drop(&mut self) {
+        drop(self.0.kill().and_then(|()| self.0.wait()));
+    }
+}
+
+fn build_old_release() -> PathBuf {
+    let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/build");
+    let built = Command::new(build).arg("6570a09").stderr(Stdio::inherit()).output().expect("runs");
+    assert!(built.status.success(), "the old release cannot be built");
+    Path::new(String::from_utf8(built.stdout).expect("a path").trim()).join("examples/bank")
+}
+
+fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let read = |path: PathBuf| match path.is_dir() {
+        true => files(&path),
+        false => [(path.clone(), std::fs::read(path).expect("readable"))].into(),
+    };
+    dir.read_dir().expect("readable").flatten().flat_map(|entry| read(entry.path())).collect()
+}
+
+async fn start(site: &Site, number: u64, call_timeout: Duration) -> Host<Bank> {
+    let builder = site.founder(number).segment_bytes(1 << 20).call_timeout(call_timeout);
+    builder.start_host(Bank::default(), start_group).await.expect("starts")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds an earlier release"]
+async fn groups_wait_for_the_last_old_node_whose_release_then_refuses_their_directory() {
+    let (program, site, group) = (build_old_release(), Site::new(3), GroupId(7));
+    let [mut first, second, mut third] =
+        [1, 2, 3].map(|number| Old::start(&program, &site, number));
+    first.ask("deposit Anna 1");
+    drop((first, second));
+
+    let brief = Duration::from_secs(2);
+    let (one, two) = (start(&site, 1, brief).await, start(&site, 2, brief).await);
+    assert_eq!(third.ask("read"), r#"{"balances": {"Anna": 1}}"#);
+    let refused = tokio::join!(one.create(group, [1, 2, 3], "texts"), two.remove(GroupId(8)));
+    assert_eq!(refused, (Err(HostError::EarlierRelease), Err(HostError::EarlierRelease)));
+    third.ask("deposit Anna 2");
+
+    // Nothing was converted, so a host can still go back.
+    two.shutdown().await;
+    let mut second = Old::start(&program, &site, 2);
+    assert_eq!(second.ask("read"), r#"{"balances": {"Anna": 3}}"#);
+    drop((second, third));
+
+    let limit = crate::kit::LIMIT;
+    let (two, three) = (start(&site, 2, limit).await, start(&site, 3, limit).await);
+    two.create(group, [2, 3], "texts").await.expect("created");
+    assert_eq!(three.remote::<Texts>(group, []).execute("a".into()).await, Ok(1));
+    assert_eq!(three.root().read(|bank| bank.balances["Anna"]).await, Ok(3));
+    three.shutdown().await;
+
+    let before = files(&site.path(3));
+    let ran = Old::command(&program, &site, 3).stdin(Stdio::null()).output().expect("runs");
+    let error = String::from_utf8_lossy(&ran.stderr);
+    assert!(!ran.status.success() && error.contains("format 3"), "{error}");
+    assert!(files(&site.path(3)) == before, "the old release has changed a file");
+
+    let three = start(&site, 3, limit).await;
+    assert_eq!(three.remote::<Texts>(group, []).execute("b".into()).await, Ok(2));
+    for host in [one, two, three] {
+        host.shutdown().await;
+    }
+}
