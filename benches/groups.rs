@@ -25,6 +25,8 @@ const CREATING: u64 = 32;
 struct Counter(u64);
 
 impl App for Counter {
+    const IS_QUICK: bool = true;
+
     type Command = String;
     type Response = u64;
 
@@ -72,9 +74,10 @@ fn measure(groups: u64, time: Duration) -> Result<(), Failure> {
     let beside = load(&mut hosts[0], 1, 64)?;
     println!("writes per second, 64 callers, one group: {alone} alone, {beside} beside the others");
 
+    let led = hosts[2].ask("leads")?;
     for signal in ["STOP", "KILL"] {
+        hosts[2].ask(&format!("lead {led}"))?;
         rest(&mut hosts)?;
-        let led = hosts[2].ask("leads")?;
         let began = Instant::now();
         hosts[2].signal(signal)?;
         hosts[0].ask("led-without 3")?;
@@ -223,10 +226,11 @@ async fn execute(host: &Host<Counter>, name: &str, numbers: &[u64]) -> Result<u6
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         },
-        ("leads", []) => {
-            let groups = host.groups().await?;
-            let leaders = groups.iter().filter_map(|it| it.status.as_ref().and_then(leader));
-            return Ok(leaders.filter(|id| *id == host.id()).count() as u64);
+        ("leads", []) => return leads(host).await,
+        ("lead", &[count]) => {
+            while leads(host).await? < count {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
         }
         ("led-without", &[lost]) => {
             for group in host.groups().await? {
@@ -237,6 +241,12 @@ async fn execute(host: &Host<Counter>, name: &str, numbers: &[u64]) -> Result<u6
         _ => return Err(format!("unknown line {name}").into()),
     }
     tasks.join_all().await.into_iter().sum()
+}
+
+async fn leads(host: &Host<Counter>) -> Result<u64, Failure> {
+    let groups = host.groups().await?;
+    let leaders = groups.iter().filter_map(|it| it.status.as_ref()?.leadership.leader);
+    Ok(leaders.filter(|id| *id == host.id()).count() as u64)
 }
 
 async fn create(host: Host<Counter>, groups: impl Iterator<Item = u64>) -> Result<u64, Failure> {

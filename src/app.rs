@@ -105,7 +105,7 @@ impl<A: App> Node<A> {
         let group = service.serving(deadline).await?;
         let needed = A::version_of(&command);
         if needed > group.active_version {
-            service.check_active(needed, deadline).await?;
+            Box::pin(service.check_active(needed, deadline)).await?;
         }
         let prepared = Prepared::new::<A>(&command, group.phase).map_err(NotExecuted::Encode)?;
         drop(command); // Do not keep both while the call waits.

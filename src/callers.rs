@@ -15,6 +15,7 @@ use crate::reads::ReadPermit;
 pub(crate) enum Caller<R> {
     Propose(ProposeCaller<R>),
     Read(ReadCaller),
+    LeasedRead(ReadCaller),
     ChangeMembership(ChangeCaller),
     TransferLeadership(TransferCaller),
     Snapshot(SnapshotCaller),
@@ -36,7 +37,7 @@ impl<R> Caller<R> {
             Self::Propose(caller) => {
                 let _ = caller.answer.send(Err(propose_error(result)));
             }
-            Self::Read(caller) => {
+            Self::Read(caller) | Self::LeasedRead(caller) => {
                 let _ = caller.send(match result {
                     RequestResult::Readable { index, until } => {
                         Ok(ReadPermit::new(index, until, clock))

@@ -79,9 +79,12 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
                 break reason;
             }
             let (root, gone) = (self.root.driver.raft(), &drained.gone);
-            if self.groups.as_mut().is_some_and(|groups| groups.turn(now, root, gone, &self.writes))
-            {
-                task::yield_now().await; // The turn may have been long, and connections wait.
+            let groups = self.groups.as_mut();
+            let has_worked = groups.is_some_and(|it| it.turn(now, root, gone, &self.writes));
+            if has_worked || self.root.awaits_callers() {
+                // Connections may wait after a long turn. And the callers that were answered should
+                // all run now, so that their next requests form one batch.
+                task::yield_now().await;
             } else {
                 task::coop::consume_budget().await;
             }

@@ -2,13 +2,16 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{ChangeSet, Index, NodeId, SnapshotStore};
 use kontiki_driver::{Applied, ReadKind};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, oneshot, watch};
+use tokio::sync::{
+    OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError, oneshot, watch,
+};
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
@@ -49,6 +52,8 @@ pub(crate) struct Shared<R> {
     pub(crate) metrics: Sources,
     /// The session of the host's root, unless this replica is the root.
     pub(crate) root: Option<Session>,
+    /// The number of starts of members that the replica of an `App` has seen.
+    pub(crate) starts: AtomicU64,
 }
 
 /// A request to the driver.
@@ -144,7 +149,15 @@ impl<R: Send + 'static> Link<R> {
             Consistency::Lease => ReadKind::Leased,
             Consistency::Stale { at_least } => return self.read_stale(at_least).await,
         };
-        let answer = self.ask(|answer| Request::Read(kind, answer), self.deadline()).await;
+        self.read_until(kind, self.deadline()).await
+    }
+
+    pub(crate) async fn read_until(
+        &self,
+        kind: ReadKind,
+        deadline: Instant,
+    ) -> Result<ReadPermit, ReadError> {
+        let answer = self.ask(|answer| Request::Read(kind, answer), deadline).await;
         answer.unwrap_or_else(|reason| match reason {
             NoAnswer::NotSent => Err(ReadError::Overloaded),
             NoAnswer::Stopped | NoAnswer::Dropped => Err(ReadError::Stopped),
@@ -199,7 +212,7 @@ impl<R: Send + 'static> Link<R> {
 
     /// Waits for room, and sends a request. Returns false if the node has stopped.
     pub(crate) async fn send(&self, request: Request<R>) -> bool {
-        send(&self.requests, &self.room, request).await
+        self.room.acquire().await.is_ok_and(|place| send(&self.requests, place, request))
     }
 
     /// Returns when a call that begins now ends at the latest.
@@ -267,19 +280,25 @@ async fn ask<R, T>(
     deadline: Instant,
 ) -> Result<T, NoAnswer> {
     let (answer, answered) = oneshot::channel();
-    let sent = timeout_at(deadline, send(requests, room, request(answer))).await;
-    if !sent.map_err(|_| NoAnswer::NotSent)? {
+    let place = match room.try_acquire() {
+        Ok(place) => Ok(place),
+        Err(_) => timeout_at(deadline, room.acquire()).await.map_err(|_| NoAnswer::NotSent)?,
+    };
+    if !place.is_ok_and(|place| send(requests, place, request(answer))) {
         return Err(NoAnswer::Stopped);
     }
     let answered = timeout_at(deadline, answered).await.map_err(|_| NoAnswer::TimedOut)?;
     answered.map_err(|_| NoAnswer::Dropped)
 }
 
-async fn send<R>(requests: &Mailbox<Request<R>>, room: &Semaphore, request: Request<R>) -> bool {
-    let Ok(permit) = room.acquire().await else { return false };
+fn send<R>(
+    requests: &Mailbox<Request<R>>,
+    place: SemaphorePermit<'_>,
+    request: Request<R>,
+) -> bool {
     let is_sent = requests.send(request);
     if is_sent {
-        permit.forget();
+        place.forget();
     }
     is_sent
 }

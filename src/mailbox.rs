@@ -42,12 +42,17 @@ impl<T> Mailbox<T> {
         let is_first = items.len() == 1;
         drop(guard);
         if is_first {
-            if let Some(owner) = self.owner {
-                lock(&self.bell.replicas).push(owner);
-            }
-            self.bell.rung.notify_one();
+            self.ring();
         }
         true
+    }
+
+    /// Requests a turn for the owner.
+    pub(crate) fn ring(&self) {
+        if let Some(owner) = self.owner {
+            lock(&self.bell.replicas).push(owner);
+        }
+        self.bell.rung.notify_one();
     }
 
     pub(crate) fn take(&self) -> Vec<T> {

@@ -6,6 +6,8 @@
 
 mod complete;
 mod dispatch;
+mod gather;
+mod requests;
 mod snapshots;
 mod start;
 mod tasks;
@@ -15,8 +17,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use kontiki_core::{AdminRequest, Index, Instant, LogReader, Refusal, RoleKind, SnapshotStore};
-use kontiki_driver::{Answer, Driver, Input, ReadKind, RequestResult, StateMachine, Work};
+use kontiki_core::{Index, Instant, LogReader, RoleKind, SnapshotStore};
+use kontiki_driver::{Answer, Driver, Input, RequestResult, StateMachine, Work};
 use tokio::sync::{oneshot, watch};
 
 use crate::callers::Caller;
@@ -29,11 +31,9 @@ use crate::runtime::Config;
 use crate::status::{Leadership, Members, Status};
 use crate::transfers::Transfers;
 use crate::transport::Peers;
+use gather::Gathering;
 pub(crate) use start::{Facilities, Seed};
 use tasks::Worker;
-
-/// The maximum size of the commands in one proposal.
-const PROPOSAL_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) type CallerOf<S> = Caller<<S as StateMachine>::Response>;
 pub(crate) type AnswerOf<S> = Answer<CallerOf<S>, S>;
@@ -51,6 +51,10 @@ pub(crate) struct Replica<S: StateMachine, L, T> {
     jobs_ended: Option<oneshot::Receiver<Infallible>>,
     /// The number of tasks in the pool.
     queued: usize,
+    proposals: Gathering<(Bytes, CallerOf<S>)>,
+    /// The size of the commands in `proposals`.
+    proposed_bytes: usize,
+    reads: Gathering<CallerOf<S>>,
     snapshots: Arc<dyn SnapshotStore>,
     transfers: Transfers,
     shutting_down: Option<ShuttingDown>,
@@ -96,12 +100,27 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let until = self.shutting_down.as_ref().map(|shutdown| shutdown.until);
-        self.driver.deadline(self.now()).into_iter().chain(until).min()
+        [self.driver.deadline(self.now()), self.gathering_until(), until]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Returns when the requests that are being gathered need a turn.
+    pub(crate) fn gathering_until(&self) -> Option<Instant> {
+        self.proposals.deadline().into_iter().chain(self.reads.deadline()).min()
+    }
+
+    /// Returns whether callers were answered that should run before the next turn.
+    pub(crate) fn awaits_callers(&self) -> bool {
+        self.proposals.awaits_callers() || self.reads.awaits_callers()
     }
 
     /// Passes completions, requests and the timer to the driver. Returns the reason if the replica
     /// must stop.
     pub(crate) fn take_mail(&mut self, now: Instant) -> Option<StopReason> {
+        self.proposals.begin_turn();
+        self.reads.begin_turn();
         let mut reason = None;
         for completion in self.worker.completions.take() {
             self.queued -= usize::from(matches!(completion, Completion::Task(Ok(_))));
@@ -122,7 +141,11 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let requests = self.requests.close();
         self.facilities.room.add_permits(requests.len());
         requests.into_iter().for_each(|request| self.reject(request, RequestResult::Stopped));
-        self.driver.write_commit(self.now(), &mut self.work);
+        let now = self.now();
+        let proposers = self.proposals.take(now).into_iter().map(|(_, caller)| caller);
+        let gathered = proposers.chain(self.reads.take(now));
+        self.work.ended.extend(gathered.map(|caller| (caller, RequestResult::Stopped)));
+        self.driver.write_commit(now, &mut self.work);
         self.driver.stop(&mut self.work);
         self.work.tasks.clear(); // The entries are in the log, and are applied after a restart.
     }
@@ -144,84 +167,14 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         self.commits.on_turn(now, leading, raft.last().index, raft.commit_index());
     }
 
-    /// Passes the requests of callers to the driver. Consecutive proposals and reads are batched.
-    fn request(&mut self, now: Instant, requests: Vec<Request<S::Response>>) {
-        if !requests.is_empty() || self.driver.has_pending() {
-            let is_reachable = self.is_leader_reachable();
-            self.driver.set_leader_reachable(is_reachable);
-        }
-        if requests.is_empty() {
-            return;
-        }
-        let (mut proposals, mut bytes) = (Vec::<(Bytes, CallerOf<S>)>::new(), 0);
-        let (mut confirmed, mut leased) = (Vec::new(), Vec::new());
-        let is_shutting_down = self.shutting_down.is_some();
-        for request in requests {
-            match request {
-                Request::Shutdown => self.begin_shutdown(now, StopReason::Shutdown),
-                request if is_shutting_down => self.reject(request, RequestResult::Stopped),
-                Request::Propose(..) if !self.has_room => {
-                    self.reject(request, RequestResult::Refused(Refusal::Overloaded));
-                }
-                Request::Propose(command, proposer) => {
-                    if bytes + command.len() > PROPOSAL_BYTES_MAX {
-                        self.driver.propose(now, &mut proposals, &mut self.work);
-                        bytes = 0;
-                    }
-                    bytes += command.len();
-                    proposals.push((command, Caller::Propose(proposer)));
-                }
-                Request::Read(ReadKind::Confirmed, it) => confirmed.push(Caller::Read(it)),
-                Request::Read(ReadKind::Leased, it) => leased.push(Caller::Read(it)),
-                Request::Change(set, it) => {
-                    let (request, caller) =
-                        (AdminRequest::Change(set), Caller::ChangeMembership(it));
-                    self.driver.admin(now, request, caller, &mut self.work);
-                }
-                Request::Snapshot(it) => {
-                    self.driver.take_snapshot(now, Caller::Snapshot(it), &mut self.work);
-                }
-                Request::SnapshotFile(it) => {
-                    self.driver.take_snapshot_file(now, Caller::Snapshot(it), &mut self.work);
-                }
-                Request::ReleaseLog(index) => self.driver.release_log(index),
-                Request::Transfer(to, it) => {
-                    let (request, caller) =
-                        (AdminRequest::Transfer(to), Caller::TransferLeadership(it));
-                    self.driver.admin(now, request, caller, &mut self.work);
-                }
-            }
-        }
-        self.driver.propose(now, &mut proposals, &mut self.work);
-        self.driver.read(now, ReadKind::Confirmed, &mut confirmed, &mut self.work);
-        self.driver.read(now, ReadKind::Leased, &mut leased, &mut self.work);
-    }
-
-    fn reject(&mut self, request: Request<S::Response>, result: RequestResult) {
-        let caller = match request {
-            Request::Propose(_, it) => Caller::Propose(it),
-            Request::Read(_, it) => Caller::Read(it),
-            Request::Change(_, it) => Caller::ChangeMembership(it),
-            Request::Transfer(_, it) => Caller::TransferLeadership(it),
-            Request::Snapshot(it) | Request::SnapshotFile(it) => Caller::Snapshot(it),
-            Request::ReleaseLog(_) | Request::Shutdown => Caller::Node,
-        };
-        caller.end(result, self.facilities.clock);
-    }
-
-    /// Returns whether the transport can reach the leader. True on the leader, and without one.
-    fn is_leader_reachable(&self) -> bool {
-        let raft = self.driver.raft();
-        let other = raft.leader().filter(|leader| *leader != raft.id());
-        other.is_none_or(|leader| self.transport.is_reachable(leader))
-    }
-
     /// Begins to shut down: refuses new requests, transfers leadership, and lets open requests
     /// complete for a limited time.
     pub(crate) fn begin_shutdown(&mut self, now: Instant, reason: StopReason) {
         if self.shutting_down.is_some() {
             return;
         }
+        self.propose_gathered(now);
+        self.read_gathered(now);
         let until = now + self.config().raft.election_timeout;
         self.shutting_down = Some(ShuttingDown { reason, until });
         if self.driver.raft().role() == RoleKind::Leader {

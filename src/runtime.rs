@@ -147,7 +147,7 @@ pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
     let groups = groups(&facilities)?;
     let storage = persist::start(store, persist, Arc::clone(root.completions()), clock);
     let (writes, storage_thread) = storage.map_err(StartError::Thread)?;
-    threads.push(storage_thread);
+    threads.extend(storage_thread);
     if let Some(mut recorder) = recorder.clone() {
         recorder.start(clock.now(), root.driver.raft());
         root.driver.observe(Box::new(recorder));

@@ -62,6 +62,10 @@ impl LogStore for MemoryLog {
         Ok(())
     }
 
+    fn is_quick(&self) -> bool {
+        true // A log on a disk must keep the default.
+    }
+
     fn remember(&mut self, knowledge: &Knowledge) -> Result<(), Infallible> {
         self.lock().knowledge = knowledge.clone();
         Ok(())

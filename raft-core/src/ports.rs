@@ -22,6 +22,13 @@ pub trait LogStore: Send + 'static {
     /// [`SnapshotMark`](crate::SnapshotMark) may be removed only once the mark is durable.
     fn persist(&mut self, writes: &[Write]) -> Result<(), Self::Error>;
 
+    /// Returns whether every call takes only microseconds, as for a log in memory. The engine then
+    /// writes on its own thread, which saves two thread switches. It asks once, at the start. If this
+    /// is wrong, heartbeats are late. Always `false` by default.
+    fn is_quick(&self) -> bool {
+        false
+    }
+
     /// Makes `knowledge` durable, in place of the previous one. The default implementation forgets
     /// it, so a node that was restored from an old copy is protected only until its next start.
     fn remember(&mut self, knowledge: &Knowledge) -> Result<(), Self::Error> {

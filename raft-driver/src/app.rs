@@ -70,6 +70,13 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The encoding of new commands, responses and snapshots. Any release may change it.
     const ENCODING: Encoding = Encoding::MessagePack;
 
+    /// Set this if every command and every read takes only microseconds. Commands are then mostly
+    /// executed on the engine's thread, which saves two thread switches for each batch.
+    ///
+    /// A slow command or read then delays heartbeats, and can cause an election. So can a command
+    /// that panics in a large state without a [`cheap_copy`](Self::cheap_copy). No data is at risk.
+    const IS_QUICK: bool = false;
+
     /// A command, which changes the state. A recursive type must limit its depth when it is
     /// decoded: a stack overflow cannot be caught, and would end the process on every node.
     type Command: Serialize + DeserializeOwned;

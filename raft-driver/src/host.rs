@@ -173,7 +173,7 @@ impl Host {
             tombstones: BTreeMap::new(),
             pulses: Pulses::new(run, now),
             claims: Claims::default(),
-            waking: Waking::default(),
+            waking: Waking::new(now + config.election_timeout),
             ready: VecDeque::new(),
             turns: 0,
             timers: BinaryHeap::new(),

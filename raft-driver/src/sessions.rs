@@ -14,6 +14,7 @@
 #[doc(hidden)]
 pub mod client;
 mod frame;
+mod responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -24,6 +25,7 @@ use kontiki_core::{Entry, Index, Payload, Term};
 use serde::{Deserialize, Serialize};
 
 pub use frame::{Frame, Request};
+use responses::Responses;
 
 /// The most responses that a session keeps. A caller must not have more commands in flight.
 pub const RESPONSES_MAX: u64 = 1024;
@@ -101,7 +103,7 @@ struct Session {
     lifetime_ms: u64,
     used_at_ms: u64,
     answered: u64,
-    responses: BTreeMap<u64, Bytes>,
+    responses: Responses,
 }
 
 /// The response of a state machine with sessions.
@@ -164,7 +166,7 @@ impl Sessions {
                 Key::Clock => [table.clock_ms] = numbers(value)?,
                 Key::Session(id) => {
                     let [lifetime_ms, used_at_ms, answered] = numbers(value)?;
-                    let responses = BTreeMap::new();
+                    let responses = Responses::default();
                     let session = Session { lifetime_ms, used_at_ms, answered, responses };
                     table.sessions.insert(id, session);
                 }
@@ -278,7 +280,7 @@ impl Sessions {
                 self.remove(oldest);
             }
         }
-        let (used_at_ms, responses) = (self.clock_ms, BTreeMap::new());
+        let (used_at_ms, responses) = (self.clock_ms, Responses::default());
         self.sessions.insert(id, Session { lifetime_ms, used_at_ms, answered: 0, responses });
         self.note(Key::Session(id));
     }
@@ -289,20 +291,19 @@ impl Sessions {
         let session = self.sessions.get_mut(&id).filter(|it| !it.is_expired(clock_ms));
         let Some(session) = session else { return Some(Outcome::Expired) };
         session.used_at_ms = clock_ms;
-        let mut dropped = BTreeMap::new();
-        if answered > session.answered {
-            session.answered = answered;
-            let kept = session.responses.split_off(&answered);
-            dropped = mem::replace(&mut session.responses, kept);
+        session.answered = session.answered.max(answered);
+        while let Some(dropped) = session.responses.pop_below(session.answered) {
+            if let Some(changed) = &mut self.changed {
+                changed.insert(Key::Response(id, dropped));
+            }
         }
-        let known = match session.responses.get(&number) {
+        let known = match session.responses.get(number) {
             _ if number < session.answered => Some(Outcome::Forgotten),
             Some(response) => Some(Outcome::Executed(response.clone())),
             _ if session.responses.len() as u64 >= RESPONSES_MAX => Some(Outcome::Crowded),
             _ => None,
         };
         self.note(Key::Session(id));
-        dropped.into_keys().for_each(|number| self.note(Key::Response(id, number)));
         known
     }
 
@@ -315,7 +316,7 @@ impl Sessions {
     fn remove(&mut self, id: u64) {
         let Some(session) = self.sessions.remove(&id) else { return };
         self.note(Key::Session(id));
-        session.responses.into_keys().for_each(|number| self.note(Key::Response(id, number)));
+        session.responses.numbers().for_each(|number| self.note(Key::Response(id, number)));
     }
 
     fn note(&mut self, key: Key) {
@@ -334,7 +335,7 @@ impl Sessions {
                 Some(value(&[session.lifetime_ms, session.used_at_ms, session.answered]))
             }
             Key::Response(id, number) => {
-                self.sessions.get(&id)?.responses.get(&number).map(|response| response.to_vec())
+                self.sessions.get(&id)?.responses.get(number).map(|response| response.to_vec())
             }
         }
     }

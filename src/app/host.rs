@@ -111,6 +111,9 @@ impl Host for TokioHost {
         *readers = Readers { turn: readers.turn + 1, waiting: 0, woken: readers.waiting };
         drop(readers);
         self.unlocked.notify_waiters();
+        if tokio::task::try_id().is_some() {
+            return; // The readers may need this thread, and the engine leaves them time anyway.
+        }
         drop(self.have_read.wait_timeout_while(self.readers(), READERS_TURN, |it| it.woken > 0));
     }
 

@@ -1,5 +1,8 @@
 //! The task that proposes the entries which a replica needs besides commands. Each duty is a loop
 //! that waits for the [facts](super::service::Facts) to call for it.
+//!
+//! A group of a host runs its duties only while it has any. So an idle replica takes little memory,
+//! and a restart proposes nothing: the replica is compared with its group before its first call.
 
 mod repair;
 
@@ -48,24 +51,27 @@ pub(super) async fn run<A: App>(service: Arc<Service<A>>, old_entries: OldEntrie
     service.link.questions.answer_for_replica(&answer);
     let duties = async {
         let id = service.id.get();
-        // Ignore the error: the runtime is shutting down.
-        let _ = service.blocking(move |view| view.change(|replica| replica.identify(id))).await;
-        let caught_up = service.catch_up().await;
-        tokio::join!(
-            service.join(caught_up),
-            service.session.keep_time(),
-            service.report(),
-            service.call_for_checks(),
-            service.convert(),
-            service.decide_panics(),
-            service.fire_timers(),
-            service.compact(old_entries),
-            service.repair(),
-            source.expire(),
-        );
+        if service.link.root.is_none() {
+            // Ignore the error: the runtime is shutting down.
+            let _ = service.blocking(move |view| view.change(|replica| replica.identify(id))).await;
+            return Box::pin(service.perform_duties(old_entries)).await;
+        }
+        loop {
+            tokio::select! {
+                () = service.until(|facts| service.has_duties(facts, old_entries).then_some(())) => {}
+                () = service.wait_as_leader(|it| it.phase == Phase::New) => {}
+            }
+            Box::pin(async {
+                tokio::select! {
+                    () = service.perform_duties(old_entries) => {}
+                    () = service.idle(old_entries) => {}
+                }
+            })
+            .await;
+        }
     };
     tokio::select! {
-        _ = async { tokio::join!(service.follow(), service.digest_copies(), duties) } => {}
+        _ = async { tokio::join!(service.follow(), source.expire(), duties) } => {}
         _ = service.link.stopped() => {}
     }
 }
@@ -93,6 +99,59 @@ fn check_interval(digest_time: Duration) -> Duration {
 }
 
 impl<A: App> Service<A> {
+    async fn perform_duties(self: &Arc<Self>, old_entries: OldEntries) {
+        let duties = async {
+            let has_joined = self.facts.borrow().has_joined;
+            let caught_up = if has_joined { None } else { Some(self.catch_up().await) };
+            let join = async {
+                if let Some(index) = caught_up {
+                    self.join(index).await;
+                }
+            };
+            tokio::join!(
+                join,
+                self.session.keep_time(),
+                self.report(),
+                self.call_for_checks(),
+                self.convert(),
+                self.decide_panics(),
+                self.fire_timers(),
+                self.compact(old_entries),
+                self.repair(),
+            );
+        };
+        tokio::join!(self.digest_copies(), duties);
+    }
+
+    /// Returns whether any duty has work, or a memory that it needs later.
+    fn has_duties(&self, facts: &Facts, old_entries: OldEntries) -> bool {
+        let it = &facts.overview;
+        // After a rollback, the group must not activate the version that this node ran before.
+        let is_misreported =
+            it.phase != Phase::New && it.versions.get(&self.id.get()) != Some(&A::VERSION);
+        (!facts.has_joined && (facts.is_wanted || is_misreported))
+            || it.needs_check
+            || it.unreported.is_some()
+            || it.undigested.is_some()
+            || !it.undecided.is_empty()
+            || !it.next_timers_ms.is_empty()
+            || it.standing != Standing::Sound
+            || it.repairs > 0
+            || self.uncompacted(it, old_entries).is_some()
+    }
+
+    /// Waits until this node has joined, and has had no duties for longer than between two checks.
+    async fn idle(&self, old_entries: OldEntries) {
+        let is_busy = |facts: &Facts| !facts.has_joined || self.has_duties(facts, old_entries);
+        loop {
+            self.until(|facts| (!is_busy(facts)).then_some(())).await;
+            let busy = self.until(|facts| is_busy(facts).then_some(()));
+            if timeout(2 * check_interval(self.digest_time()), busy).await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Publishes every change of the replica.
     async fn follow(&self) {
         loop {
@@ -300,19 +359,12 @@ impl<A: App> Service<A> {
     /// Takes a snapshot after each repair, and each change of the format or the version, so that
     /// the next start need not execute the entries before it.
     async fn compact(&self, old_entries: OldEntries) {
-        let covered = || {
-            let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
-            if old_entries == OldEntries::Removed { status.base } else { status.snapshot }
-        };
         let mut pause = RETRY_AFTER;
         loop {
             let changed_at = self
                 .until(|facts| {
                     facts.serving()?.ok()?;
-                    let Overview { changed_at, founded_at, .. } = facts.overview;
-                    // No release without versions can open a host, so a new group needs no file.
-                    let is_new_group = self.link.root.is_some() && changed_at == founded_at;
-                    Some(changed_at).filter(|index| *index > covered() && !is_new_group)
+                    self.uncompacted(&facts.overview, old_entries)
                 })
                 .await;
             if old_entries == OldEntries::Removed {
@@ -323,5 +375,16 @@ impl<A: App> Service<A> {
             sleep(pause).await;
             pause = (2 * pause).min(SNAPSHOT_PAUSE_MAX);
         }
+    }
+
+    /// Returns the index of the last such change, unless a snapshot has replaced its entry.
+    fn uncompacted(&self, overview: &Overview, old_entries: OldEntries) -> Option<Index> {
+        let Overview { changed_at, founded_at, .. } = *overview;
+        let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let covered =
+            if old_entries == OldEntries::Removed { status.base } else { status.snapshot };
+        // No release without versions can open a host, so a new group needs no file.
+        let is_new_group = self.link.root.is_some() && changed_at == founded_at;
+        (changed_at > covered && !is_new_group).then_some(changed_at)
     }
 }

@@ -61,6 +61,10 @@ impl<A: App> Service<A> {
         if self.probes.is_accepted(command, starts) {
             return Ok(());
         }
+        Box::pin(self.ask_members(command, starts)).await
+    }
+
+    async fn ask_members(&self, command: &Prepared, starts: u64) -> Result<(), NotExecuted> {
         let patience = PATIENCE.min(self.link.call_timeout / 8);
         let turn = timeout(patience, self.probes.turn.lock()).await;
         if self.probes.is_accepted(command, starts) {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_core::Index;
-use kontiki_driver::App;
 use kontiki_driver::protocol::{Replica, Standing};
+use kontiki_driver::{App, ReadKind};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
@@ -132,7 +132,7 @@ impl<A: App> Service<A> {
     /// Performs a linearizable read.
     async fn read<T>(&self, read: impl FnOnce(&Replica<A>) -> T) -> Result<T, ReadError> {
         let deadline = self.link.deadline();
-        let permit = self.link.read(Consistency::Linearizable).await?;
+        let permit = self.link.read_until(ReadKind::Confirmed, deadline).await?;
         self.readable(deadline).await?;
         self.look_at_sound(permit.index, deadline, read).await
     }
@@ -155,13 +155,20 @@ impl<A: App> Service<A> {
         read: impl FnOnce(&Replica<A>) -> T,
     ) -> Result<T, ReadError> {
         let mut read = Some(read);
+        let is_sound = |replica: &Replica<A>| {
+            *replica.standing() == Standing::Sound
+                && replica.first_undecided().is_none_or(|it| it > decided)
+        };
+        let at_once =
+            |replica: &Replica<A>| read.take_if(|_| is_sound(replica)).map(|it| it(replica));
+        if let Ok(Some(seen)) = self.view.try_look(at_once) {
+            return Ok(seen);
+        }
         let attempts = async {
             loop {
                 let mut facts = None;
                 let attempt = |replica: &Replica<A>| match replica.standing() {
-                    Standing::Sound if replica.first_undecided().is_none_or(|it| it > decided) => {
-                        read.take().map(|read| Ok(read(replica)))
-                    }
+                    _ if is_sound(replica) => read.take().map(|read| Ok(read(replica))),
                     Standing::Diverged(reason) => {
                         Some(Err(ReadError::Diverged(reason.to_string())))
                     }
@@ -180,7 +187,7 @@ impl<A: App> Service<A> {
                 }
             }
         };
-        timeout_at(deadline, attempts).await.unwrap_or_else(|_| {
+        Box::pin(timeout_at(deadline, attempts)).await.unwrap_or_else(|_| {
             Err(self.facts.borrow().doubt().map_or(ReadError::TimedOut, ReadError::Diverged))
         })
     }

@@ -1,5 +1,7 @@
 //! The state that the calls of a node share with its keeper, and the rule for when a node serves.
 
+use std::mem;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -37,6 +39,8 @@ pub(super) struct Facts {
     pub(super) overview: Overview,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
+    /// True once a call has waited for that.
+    pub(super) is_wanted: bool,
 }
 
 /// The facts that a command needs.
@@ -79,6 +83,9 @@ impl<A: App> Service<A> {
             status.app = Some(AppStatus { version: A::VERSION, ..AppStatus::default() });
             let id = status.id;
             drop(status);
+            if link.root.is_some() {
+                view.change(|replica| replica.identify(id.get())); // Its host does not run it yet.
+            }
             let session = Session::idle(link.clone());
             let facts = watch::Sender::default();
             Self {
@@ -113,6 +120,7 @@ impl<A: App> Service<A> {
         self.look(|replica| {
             self.facts.send_modify(|facts| {
                 facts.overview = replica.overview();
+                self.link.starts.store(facts.overview.starts, Relaxed);
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;
                 let app = AppStatus {
@@ -146,14 +154,26 @@ impl<A: App> Service<A> {
         let known = self.facts.borrow().serving();
         let serving = match known {
             Some(serving) => serving,
-            None => tokio::select! {
-                _ = self.link.stopped() => return Err(NotExecuted::Stopped),
-                serving = timeout_at(deadline, self.until(Facts::serving)) => serving.map_err(|_| {
-                    self.facts.borrow().doubt().map_or_else(|| self.session.delay(), NotExecuted::Diverged)
-                })?,
-            },
+            None => Box::pin(self.wait_for_serving(deadline)).await?,
         };
-        serving.map_err(NotExecuted::Diverged)
+        let mut serving = serving.map_err(NotExecuted::Diverged)?;
+        // The replicas of a host announce their starts late, but its root does at once.
+        serving.starts +=
+            self.link.root.as_ref().map_or(0, |root| root.link().starts.load(Relaxed));
+        Ok(serving)
+    }
+
+    async fn wait_for_serving(
+        &self,
+        deadline: Instant,
+    ) -> Result<Result<Serving, String>, NotExecuted> {
+        self.facts.send_if_modified(|facts| !mem::replace(&mut facts.is_wanted, true));
+        tokio::select! {
+            _ = self.link.stopped() => Err(NotExecuted::Stopped),
+            serving = timeout_at(deadline, self.until(Facts::serving)) => serving.map_err(|_| {
+                self.facts.borrow().doubt().map_or_else(|| self.session.delay(), NotExecuted::Diverged)
+            }),
+        }
     }
 
     pub(super) fn has_diverged(&self) -> bool {

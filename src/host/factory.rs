@@ -109,6 +109,9 @@ impl<A: App> Hosted for Replica<Runner<A>, GroupReader, GroupPeers> {
         let reason = self.take_mail(now).or_else(|| self.perform_tasks(now));
         host.end_turn(now, id, &mut self.driver, &mut self.work);
         self.dispatch();
+        if let Some(due) = self.gathering_until() {
+            host.notify_at(id, due);
+        }
         if host.state(id.group) == Some(ReplicaState::Asleep) {
             self.work = Default::default(); // Frees the buffers.
         }

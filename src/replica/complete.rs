@@ -70,6 +70,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     fn on_done(&mut self, now: Instant, done: TaskOutput<AnswerOf<S>>) -> Option<StopReason> {
         let input = match done {
             TaskOutput::Applied { progress, answers } => {
+                self.proposals.on_answered(answers.len());
                 for (caller, applied) in answers {
                     caller.applied(applied);
                 }

@@ -6,6 +6,7 @@ use kontiki_core::{LogReader, RoleChange};
 use kontiki_driver::{Load, MembershipUpdate, StateMachine};
 
 use super::Replica;
+use crate::callers::Caller;
 use crate::completion::Completion;
 use crate::mailbox::lock;
 use crate::transport::Peers;
@@ -41,7 +42,12 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         }
         self.refresh_views(); // First, so that callers see the leader that their result refers to.
         for (caller, result) in self.work.ended.drain(..) {
+            self.proposals.on_answered(matches!(caller, Caller::Propose(_)).into());
+            self.reads.on_answered(matches!(caller, Caller::Read(_)).into());
             caller.end(result, self.facilities.clock);
+        }
+        if self.proposals.is_released() || self.reads.is_released() {
+            self.requests.ring();
         }
     }
 

@@ -9,7 +9,7 @@ use kontiki_driver::{Applier, Driver, DurableState, Settings, SnapshotPolicy, St
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::tasks::Worker;
-use super::{Replica, Views};
+use super::{Gathering, Replica, Views};
 use crate::clock::Clock;
 use crate::completion::Completion;
 use crate::error::{StartError, StopReason};
@@ -144,6 +144,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             snapshots: Arc::clone(&snapshots),
             metrics: Sources::new(&commits),
             root,
+            starts: Default::default(),
         });
         let (_alive, jobs_ended) = oneshot::channel();
         let worker = Arc::new(Worker {
@@ -164,6 +165,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             jobs_ended: Some(jobs_ended),
             has_room: true,
             queued: 0,
+            proposals: Gathering::new(),
+            proposed_bytes: 0,
+            reads: Gathering::new(),
             snapshots,
             transfers: Transfers::default(),
             shutting_down: None,

@@ -1,15 +1,21 @@
-//! Runs the calls of one session, on a node or through other hosts.
+//! Runs the calls of one caller, on a node or through other hosts.
+//!
+//! A session cannot run more than [`RESPONSES_MAX`] commands ahead of its oldest one, whose caller
+//! may be slow to take its answer. Later commands then use a further session instead of waiting.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use bytes::Bytes;
 use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
-use kontiki_driver::sessions::{Answer, Outcome};
-use tokio::sync::Notify;
+use kontiki_driver::sessions::{Answer, Outcome, RESPONSES_MAX};
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{self, Instant, timeout_at};
 
 use crate::error::{ExecuteError, NotExecuted, ProposeError, Refused};
 use crate::mailbox::lock;
+
+/// The most sessions of one caller.
+const LANES_MAX: usize = 4;
 
 /// The way on which the entries of a session reach its group.
 pub(crate) trait Route: Sync {
@@ -31,42 +37,55 @@ pub(crate) trait Route: Sync {
 }
 
 pub(crate) struct Calls {
-    /// Callers enter one by one. The first one opens the session, or waits for room.
+    /// A permit for each command that may still be in flight. Callers get them in order.
+    places: Semaphore,
+    first: Lane,
+}
+
+/// One session.
+struct Lane {
+    /// Callers that find no room enter one by one. The first one opens the session, or waits.
     entrance: tokio::sync::Mutex<()>,
     has_room: Notify,
     client: Mutex<Client>,
+    next: OnceLock<Box<Lane>>,
 }
 
 impl Calls {
     pub(crate) fn new() -> Self {
-        let client = Mutex::new(Client::new(Client::LIFETIME));
-        Self { entrance: tokio::sync::Mutex::new(()), has_room: Notify::new(), client }
+        Self { places: Semaphore::new(RESPONSES_MAX as usize), first: Lane::new() }
     }
 
     /// Runs a call to its end. The [`Client`] makes all decisions.
     pub(crate) async fn run(
         &self,
         route: &impl Route,
-        call: Call,
+        mut call: Call,
         deadline: Instant,
     ) -> Result<Outcome, ExecuteError> {
-        let Self { entrance, has_room, .. } = self;
         let late = |_| ExecuteError::NotExecuted(route.delay());
-        let Running(_, call) = &mut Running(self, call);
+        let _place = match self.places.try_acquire_many(call.is_waiting().into()) {
+            Ok(place) => Ok(place),
+            Err(_) => timeout_at(deadline, self.places.acquire()).await.map_err(late)?,
+        };
+        let lane = self.enter(route, &mut call);
+        let Running(_, call) = &mut Running(lane, call);
         let mut turn = None;
         let end = loop {
-            if call.is_waiting() && turn.is_none() {
-                turn = Some(timeout_at(deadline, entrance.lock()).await.map_err(late)?);
+            if call.is_waiting() {
+                if turn.is_none() {
+                    turn = Some(timeout_at(deadline, lane.entrance.lock()).await.map_err(late)?);
+                }
+                while !lane.client(route).prepare(call, route.now()) {
+                    timeout_at(deadline, lane.has_room.notified()).await.map_err(late)?;
+                }
+                turn.take_if(|_| !call.is_waiting());
             }
-            while !self.client(route).prepare(call, route.now()) {
-                timeout_at(deadline, has_room.notified()).await.map_err(late)?;
-            }
-            turn.take_if(|_| !call.is_waiting());
             let failure = match route.propose(call.entry(), deadline).await {
-                Ok(answer) => match lock(&self.client).on_answer(call, route.now(), answer) {
+                Ok(answer) => match lock(&lane.client).on_answer(call, route.now(), answer) {
                     Some(end) => break end,
                     None => {
-                        has_room.notify_one(); // The call may have returned its number.
+                        lane.has_room.notify_one(); // The call may have returned its number.
                         continue;
                     }
                 },
@@ -86,8 +105,40 @@ impl Calls {
         })
     }
 
-    /// Returns the client, with the newest estimate of the clock.
+    /// Returns the first session with room, or else the last one. Numbers the call if it can.
+    fn enter(&self, route: &impl Route, call: &mut Call) -> &Lane {
+        let mut lane = &self.first;
+        for _ in 1..LANES_MAX {
+            let (now, mut client) = (route.now(), lane.client(route));
+            if !call.is_waiting() || !client.is_open() || client.prepare(call, now) {
+                break;
+            }
+            let clock_ms = client.clock_ms(now);
+            drop(client);
+            lane = lane.next.get_or_init(|| Box::new(Lane::new()));
+            lock(&lane.client).on_clock(now, clock_ms);
+        }
+        lane
+    }
+
+    /// Returns the client that keeps the time.
     pub(super) fn client(&self, route: &impl Route) -> MutexGuard<'_, Client> {
+        self.first.client(route)
+    }
+}
+
+impl Lane {
+    fn new() -> Self {
+        Self {
+            entrance: tokio::sync::Mutex::new(()),
+            has_room: Notify::new(),
+            client: Mutex::new(Client::new(Client::LIFETIME)),
+            next: OnceLock::new(),
+        }
+    }
+
+    /// Returns the client, with the newest estimate of the clock.
+    fn client(&self, route: &impl Route) -> MutexGuard<'_, Client> {
         let root_clock_ms = route.root_clock_ms();
         let mut client = lock(&self.client);
         if let Some(clock_ms) = root_clock_ms {
@@ -98,7 +149,7 @@ impl Calls {
 }
 
 /// A call that ends when it is dropped, also with the future of its caller.
-struct Running<'a>(&'a Calls, Call);
+struct Running<'a>(&'a Lane, Call);
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {

@@ -9,6 +9,7 @@ mod limits;
 mod malformed;
 mod moves;
 mod release;
+mod restarts;
 mod versions;
 mod watching;
 

@@ -4,6 +4,7 @@
 mod apps;
 mod backup;
 mod builder;
+mod crowds;
 mod durable;
 mod hosts;
 mod in_memory;

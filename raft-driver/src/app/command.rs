@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 use kontiki_core::Index;
 use rmpv::ValueRef;
 use serde::Serialize;
@@ -47,8 +47,11 @@ impl Prepared {
             let decoded = decode::<A::Command>(&command);
             return Ok(decoded.map(|_| Self { command, label: None, digest: Digest::default() }));
         }
-        let Survey { digest, has_some_nothing, .. } = Survey::without_paths(command)?;
-        let (encoding, command) = encode_exactly::<A, _>(command, has_some_nothing, Vec::new())?;
+        let Survey { digest, has_some_nothing, bytes, .. } = Survey::without_paths(command)?;
+        let encoding = exact_encoding::<A, _>(command, has_some_nothing)?;
+        let mut encoded = Vec::with_capacity(bytes as usize + 64);
+        encoding.write(command, &mut encoded)?;
+        let command = encoded;
         let mut label = Label { encoding, version: A::VERSION, shape: shape(&digest) };
         Ok(encoding.decode(&command).map(|decoded| {
             if check_complete::<A>(label, &command, &decoded).is_err() {
@@ -107,14 +110,17 @@ pub(super) fn panic_response(index: Index) -> Bytes {
     [&[PANICKED][..], &index.0.to_le_bytes()].concat().into()
 }
 
-/// Encodes a response in format 2.
+/// Encodes a response in format 2, in the unused part of `buffer`.
 pub(super) fn encode_response<A: App>(
     response: &A::Response,
     has_some_nothing: bool,
+    buffer: &mut BytesMut,
 ) -> Result<Bytes, CodecError> {
-    let (encoding, mut bytes) = encode_exactly::<A, _>(response, has_some_nothing, vec![0])?;
-    bytes[0] = encoding.tag();
-    Ok(bytes.into())
+    let encoding = exact_encoding::<A, _>(response, has_some_nothing)?;
+    buffer.clear(); // The last response may have panicked halfway.
+    buffer.put_u8(encoding.tag());
+    encoding.write(response, buffer.writer())?;
+    Ok(buffer.split().freeze())
 }
 
 /// Decodes a response in format 2.
@@ -126,19 +132,20 @@ pub fn decode_response<A: App>(bytes: &[u8]) -> Result<A::Response, CodecError> 
     encoding.ok_or_else(|| CodecError::decoding("its encoding is unknown"))?.decode(&bytes[1..])
 }
 
-/// Appends a value to `bytes` in the encoding of the app, or in bincode if only that keeps it.
-fn encode_exactly<A: App, T: Serialize + DeserializeOwned>(
+/// Returns the encoding of the app, or bincode if only that keeps the value.
+fn exact_encoding<A: App, T: Serialize + DeserializeOwned>(
     value: &T,
     has_some_nothing: bool,
-    mut bytes: Vec<u8>,
-) -> Result<(Encoding, Vec<u8>), CodecError> {
-    let encoding = if has_some_nothing { Encoding::Bincode } else { A::ENCODING };
-    if has_some_nothing && encode(value).and_then(|bytes| decode::<T>(&bytes)).is_err() {
-        return Err(CodecError::encoding(format!("{SOME_NOTHING}, which cannot decode its type")));
+) -> Result<Encoding, CodecError> {
+    if !has_some_nothing {
+        return Ok(A::ENCODING);
     }
-    bytes.reserve(63);
-    encoding.write(value, &mut bytes)?;
-    Ok((encoding, bytes))
+    match encode(value).and_then(|bytes| decode::<T>(&bytes)) {
+        Ok(_) => Ok(Encoding::Bincode),
+        Err(_) => {
+            Err(CodecError::encoding(format!("{SOME_NOTHING}, which cannot decode its type")))
+        }
+    }
 }
 
 /// Decodes a command of another node: its label, then its bytes.
@@ -147,8 +154,7 @@ fn encode_exactly<A: App, T: Serialize + DeserializeOwned>(
 /// The command cannot be decoded, or not completely.
 pub fn decode_command<A: App>(labelled: &Bytes) -> Result<A::Command, CodecError> {
     let unknown = || CodecError::decoding("its format is unknown");
-    let (label, bytes) = Label::decode(labelled).ok_or_else(unknown)?;
-    decode_labelled::<A>(label, &bytes)
+    decode_labelled::<A>(Label::decode(labelled).ok_or_else(unknown)?, &labelled[Label::BYTES..])
 }
 
 /// Decodes the command in an entry that another host has made. `None` if the entry has none.

@@ -148,7 +148,23 @@ impl Comparison {
         let check = self.checks.iter_mut().find(|check| check.index == index);
         if let Some(check) = check.filter(|check| check.roster.members().any(|id| id == node)) {
             check.reports.entry(node).or_insert(digests);
+            self.forget_complete();
             self.update();
+        }
+    }
+
+    /// Keeps only the result of the old checks on which all members have reported.
+    fn forget_complete(&mut self) {
+        let is_complete = |check: &mut Check| {
+            let has_reported = |id| check.reports.contains_key(&id);
+            !matches!(check.state, Own::Pending) && check.roster.members().all(has_reported)
+        };
+        while self.node.is_some()
+            && self.checks.len() > 1
+            && let Some(oldest) = self.checks.pop_front_if(is_complete)
+        {
+            self.earlier = oldest.judge(self.node, self.earlier.clone());
+            self.checks.shrink_to_fit();
         }
     }
 

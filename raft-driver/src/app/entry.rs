@@ -10,7 +10,7 @@
 //! group is [converted](Control::Convert).
 
 use bytes::{Buf, Bytes};
-use kontiki_core::{Index, Membership};
+use kontiki_core::{Entry, Index, Membership, Payload};
 use serde::{Deserialize, Serialize};
 
 use super::digest::Digest;
@@ -106,7 +106,7 @@ impl Control {
 }
 
 impl Label {
-    pub(super) const BYTES: usize = 12;
+    pub(super) const BYTES: usize = crate::sessions::client::LABEL_BYTES;
 
     pub(super) fn encode(self) -> [u8; Self::BYTES] {
         let [v0, v1, v2, v3] = self.version.to_le_bytes();
@@ -114,13 +114,13 @@ impl Label {
         [MAGIC[0], MAGIC[1], COMMAND, self.encoding.tag(), v0, v1, v2, v3, s0, s1, s2, s3]
     }
 
-    /// Splits the bytes into a label and the rest.
-    pub(super) fn decode(bytes: &Bytes) -> Option<(Self, Bytes)> {
+    /// Decodes the label with which the bytes begin.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut label = bytes.strip_prefix(&MAGIC)?.strip_prefix(&[COMMAND])?;
         let encoding = Encoding::from_tag(label.try_get_u8().ok()?)?;
         let version = label.try_get_u32_le().ok()?;
         let shape = label.try_get_u32_le().ok()?;
-        Some((Self { encoding, version, shape }, bytes.slice(Self::BYTES..)))
+        Some(Self { encoding, version, shape })
     }
 }
 
@@ -147,14 +147,19 @@ impl Contents {
             return Ok(Frame::decode(bytes).map_or(Self::Foreign, |it| Self::Request(None, it)));
         }
         let command = || {
-            let (label, frame) = Label::decode(bytes)?;
-            Some(Self::Request(Some(label), Frame::decode(&frame)?))
+            let label = Label::decode(bytes)?;
+            Some(Self::Request(Some(label), Frame::decode_after(bytes, Label::BYTES)?))
         };
         command().or_else(|| Self::control(bytes).map(Self::Control)).ok_or_else(|| {
             CodecError(format!(
                 "entry {index} has a format that this release of Kontiki does not know; upgrade it"
             ))
         })
+    }
+
+    /// Returns whether an entry is a command in format 2.
+    pub(super) fn is_command(entry: &Entry) -> bool {
+        matches!(&entry.payload, Payload::Command(bytes) if Label::decode(bytes).is_some())
     }
 
     /// Decodes an entry if it is a control entry.

@@ -11,6 +11,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use kontiki_core::{Entry, Index, Payload};
 
 use super::App;
@@ -33,6 +34,13 @@ const FIRED_MAX: usize = 256;
 /// The size of a report without its fields, and of each field, at most.
 const REPORT_BYTES: usize = 40;
 const FIELD_BYTES: usize = 18;
+/// The room for a small response, and the most responses for which room is allocated at once.
+const RESPONSE_BYTES: usize = 32;
+const SHARING_MAX: usize = 32;
+/// The largest batch that is applied on the engine's thread.
+const QUICK_BYTES_MAX: usize = 1 << 20;
+/// The largest state that is encoded or compared on the engine's thread.
+const QUICK_STATE_BYTES_MAX: u64 = 16 << 10;
 
 /// The state of an app, and everything that decides whether it may be served.
 pub struct Replica<A> {
@@ -178,6 +186,7 @@ impl<A: App> Replica<A> {
                 doomed: BTreeSet::new(),
                 complete_shapes: BTreeSet::new(),
                 rejected: 0,
+                buffer: BytesMut::new(),
             },
             sessions: Sessions::default(),
             group: Group::new(Phase::New, 1, 0),
@@ -255,6 +264,16 @@ impl<A: App> Replica<A> {
         Ok(Founding { image, attempt, version: A::VERSION, state: self.first.total, offset: 0 })
     }
 
+    /// Returns whether these entries cause no work that grows with a large state: no new savepoint,
+    /// and no control entry, such as a check.
+    pub(super) fn is_quick(&self, entries: &[Entry]) -> bool {
+        let bytes = entries.iter().map(Entry::size_bytes).sum();
+        let is_small = self.app.state_bytes <= QUICK_STATE_BYTES_MAX;
+        let is_light =
+            || self.app.savepoint.has_room(bytes) && entries.iter().all(Contents::is_command);
+        self.group.phase == Phase::Founded && bytes <= QUICK_BYTES_MAX && (is_small || is_light())
+    }
+
     pub(super) fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
         self.replay_end = self.look_ahead(entries);
     }
@@ -292,7 +311,12 @@ impl<A: App> Replica<A> {
         let before = (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.look_ahead(entries.iter());
         self.backlog.extend(entries);
-        for entry in entries {
+        answers.reserve(entries.len());
+        for (done, entry) in entries.iter().enumerate() {
+            if self.app.buffer.capacity() < RESPONSE_BYTES {
+                let responses = (entries.len() - done).min(SHARING_MAX);
+                self.app.buffer = BytesMut::with_capacity(responses * RESPONSE_BYTES);
+            }
             if let Payload::Command(bytes) = &entry.payload {
                 answers.push(match entry.index <= self.fetched {
                     true => self.sessions.answer(Outcome::Foreign),
@@ -301,6 +325,7 @@ impl<A: App> Replica<A> {
             }
             self.applied = entry.index;
         }
+        self.app.buffer = BytesMut::new();
         self.is_news |= before != (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.note_timers();
         Ok(())

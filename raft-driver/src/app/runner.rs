@@ -113,6 +113,10 @@ impl<A: App> StateMachine for Runner<A> {
         self.0.look(Replica::applied)
     }
 
+    fn is_quick(&self, entries: &[Entry]) -> bool {
+        A::IS_QUICK && self.0.0.try_write().is_ok_and(|replica| replica.is_quick(entries))
+    }
+
     fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
         self.0.change(|replica| replica.preview(entries));
     }

@@ -69,9 +69,14 @@ impl<A: App> Savepoint<A> {
         self.steps.push((step, *context, self.commands.len()));
     }
 
+    /// Returns whether steps of this size stay within the limit.
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        self.len_bytes() + bytes <= self.bytes_max
+    }
+
     /// Saves the current state if the steps have reached their limit.
     pub(super) fn renew(&mut self, state: &A, state_bytes: u64) {
-        if self.len_bytes() <= self.bytes_max {
+        if self.has_room(0) {
             return;
         }
         match Self::new(state, state_bytes) {

@@ -169,6 +169,11 @@ impl Host {
         }
     }
 
+    /// Requests a turn by this time. Call it after [`end_turn`](Self::end_turn).
+    pub fn notify_at(&mut self, replica: ReplicaId, due: Instant) {
+        self.set_timer(replica, Some(due));
+    }
+
     /// Keeps an earlier timer, which causes at most an empty turn. Most turns then change nothing.
     fn set_timer(&mut self, replica: ReplicaId, due: Option<Instant>) {
         let Some(slot) = self.slot(replica) else { return };

@@ -3,6 +3,9 @@
 //! If thousands of groups began their elections at once, their messages would queue for longer than
 //! the random delays that keep candidates apart. A replica that gets a message or a caller does not
 //! wait for its place in the queue.
+//!
+//! The queue also waits for the elections that it has caused. Otherwise a slow host would repeat its
+//! unanswered messages, and become slower still.
 
 use std::collections::VecDeque;
 use std::mem::discriminant;
@@ -11,18 +14,28 @@ use kontiki_core::{GroupId, Instant, NodeId, ReplicaId};
 
 use super::claims::Claim;
 use super::turn::Mail;
-use super::{Host, ReplicaState};
+use super::{Host, ReplicaState, Slot};
 
 /// The number of replicas that wake in a tenth of a heartbeat interval.
 const WAKING_MAX: usize = 128;
+/// The number of woken replicas without a leader at which the queue waits.
+const ELECTING_MAX: usize = 256;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Waking {
     queue: VecDeque<ReplicaId>,
     next_at: Instant,
+    /// The woken replicas that may have no leader yet, and the end of the queue's patience with each.
+    electing: Vec<(GroupId, Instant)>,
+    /// Restarted replicas do not vote before this time, because they may have granted a lease.
+    voting_from: Instant,
 }
 
 impl Waking {
+    pub(super) fn new(voting_from: Instant) -> Self {
+        Self { queue: VecDeque::new(), next_at: Instant(0), electing: Vec::new(), voting_from }
+    }
+
     pub(super) fn deadline(&self) -> Option<Instant> {
         (!self.queue.is_empty()).then_some(self.next_at)
     }
@@ -77,11 +90,20 @@ impl Host {
             return;
         }
         self.waking.next_at = now + self.config.heartbeat_interval / 10;
-        for _ in 0..WAKING_MAX {
+        let is_electing = |slot: &Slot| {
+            slot.is_ready || (slot.state == ReplicaState::Awake && slot.claim == Claim::NoLeader)
+        };
+        let Waking { electing, voting_from, .. } = &mut self.waking;
+        electing.retain(|(group, until)| {
+            now < *until && self.slots.get(group).is_some_and(is_electing)
+        });
+        let until = now.max(*voting_from) + 2 * self.config.heartbeat_interval;
+        for _ in 0..WAKING_MAX.min(ELECTING_MAX - electing.len()) {
             let Some(replica) = self.waking.queue.pop_front() else { break };
             if let Some(slot) = self.slot(replica) {
                 slot.is_waking = false;
                 self.notify(replica);
+                self.waking.electing.push((replica.group, until));
             }
         }
     }

@@ -11,7 +11,7 @@
 //! ```
 //! A retry repeats the entry with the same session and number, so the table executes it once.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +22,9 @@ use crate::RequestResult;
 
 /// The pause before an entry is proposed again.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// The length of the label with which an [`App`](crate::App) describes a command.
+pub const LABEL_BYTES: usize = 12;
 
 /// The session of one node, and its estimate of the replicated clock.
 ///
@@ -34,7 +37,8 @@ pub struct Client {
     session: Option<u64>,
     /// The number of the next command. The next session continues the numbers.
     next: u64,
-    in_flight: BTreeSet<u64>,
+    /// For each number from the first one in flight up to `next`, whether it is in flight.
+    in_flight: VecDeque<bool>,
     /// The replicated clock less this node's, in milliseconds: the largest difference seen.
     offset_ms: i128,
     /// The time of the last answer.
@@ -45,7 +49,7 @@ pub struct Client {
 #[derive(Debug)]
 pub struct Call {
     /// The bytes before the frame of the command.
-    label: Bytes,
+    label: Option<[u8; LABEL_BYTES]>,
     /// The command, or the whole entry.
     bytes: Bytes,
     stage: Stage,
@@ -91,7 +95,7 @@ impl Client {
 
     /// Creates a client whose sessions expire when they are unused for `lifetime`.
     pub fn new(lifetime: Duration) -> Self {
-        let in_flight = BTreeSet::new();
+        let in_flight = VecDeque::new();
         Self { lifetime, session: None, next: 1, in_flight, offset_ms: i128::MIN, heard_at: None }
     }
 
@@ -104,15 +108,23 @@ impl Client {
             call.stage = Stage::Opening { clock_ms, lifetime_ms: self.lifetime.as_millis() as u64 };
             return true;
         };
-        let number = self.next;
-        let answered = self.in_flight.first().copied().unwrap_or(number);
-        if number - answered >= RESPONSES_MAX {
+        if self.in_flight.len() as u64 >= RESPONSES_MAX {
             return false;
         }
+        let (number, answered) = (self.next, self.first_in_flight());
         self.next += 1;
-        self.in_flight.insert(number);
+        self.in_flight.push_back(true);
         call.stage = Stage::Numbered { clock_ms, session, number, answered };
         true
+    }
+
+    /// Returns whether a session is open.
+    pub fn is_open(&self) -> bool {
+        self.session.is_some()
+    }
+
+    fn first_in_flight(&self) -> u64 {
+        self.next - self.in_flight.len() as u64
     }
 
     /// Handles the answer to an attempt. Returns `None` if the call continues at once.
@@ -158,8 +170,12 @@ impl Client {
 
     /// Releases the number of a call that has ended or was abandoned.
     pub fn end(&mut self, call: &Call) {
-        if let Stage::Numbered { number, .. } = call.stage {
-            self.in_flight.remove(&number);
+        if let Stage::Numbered { number, .. } = call.stage
+            && let Some(at) = number.checked_sub(self.first_in_flight())
+            && let Some(is_in_flight) = self.in_flight.get_mut(at as usize)
+        {
+            *is_in_flight = false;
+            while self.in_flight.pop_front_if(|is_in_flight| !*is_in_flight).is_some() {}
         }
     }
 
@@ -180,14 +196,17 @@ impl Client {
 
 impl Call {
     /// Creates the call of a command, whose entry begins with `label`.
+    ///
+    /// # Panics
+    /// The label is neither empty nor [`LABEL_BYTES`] long.
     pub fn of_command(label: &[u8], command: Bytes) -> Self {
-        let label = Bytes::copy_from_slice(label);
+        let label = (!label.is_empty()).then(|| label.try_into().expect("a whole label"));
         Self { label, bytes: command, stage: Stage::New, is_retry: false }
     }
 
     /// Creates the call of an entry that the state machine tolerates twice.
     pub fn of_entry(entry: Bytes) -> Self {
-        Self { label: Bytes::new(), bytes: entry, stage: Stage::Entry, is_retry: false }
+        Self { label: None, bytes: entry, stage: Stage::Entry, is_retry: false }
     }
 
     /// Returns whether the call is a command that still needs a session or a number.
@@ -208,7 +227,7 @@ impl Call {
             Stage::Numbered { clock_ms, session, number, answered } => {
                 let command = self.bytes.clone();
                 let request = Request::Execute { session, number, answered, command };
-                Frame { clock_ms, request }.encode_after(&self.label)
+                Frame { clock_ms, request }.encode_after(self.label.as_ref().map_or(&[], |it| it))
             }
             Stage::Entry => self.bytes.clone(),
         }

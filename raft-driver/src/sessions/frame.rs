@@ -78,7 +78,12 @@ impl Frame {
 
     /// Decodes a frame. Returns `None` if the bytes were not written by [`encode`](Self::encode).
     pub fn decode(bytes: &Bytes) -> Option<Self> {
-        let mut rest = bytes.clone();
+        Self::decode_after(bytes, 0)
+    }
+
+    /// Decodes the frame that follows a prefix of this length.
+    pub(crate) fn decode_after(bytes: &Bytes, prefix_len: usize) -> Option<Self> {
+        let mut rest = bytes.get(prefix_len..)?;
         let kind = rest.try_get_u8().ok()?;
         let clock_ms = rest.try_get_u64_le().ok()?;
         let request = match kind {
@@ -88,7 +93,7 @@ impl Frame {
                 let session = rest.try_get_u64_le().ok()?;
                 let number = rest.try_get_u64_le().ok()?;
                 let answered = rest.try_get_u64_le().ok()?;
-                let command = std::mem::take(&mut rest);
+                let command = bytes.slice_ref(std::mem::take(&mut rest));
                 Request::Execute { session, number, answered, command }
             }
             _ => return None,

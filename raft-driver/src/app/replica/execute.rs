@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::panic::{self, AssertUnwindSafe};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use kontiki_core::Index;
 
 use crate::app::command::{check_complete, encode_response, panic_response};
@@ -34,6 +34,8 @@ pub(super) struct Executor<A> {
     /// The versions and shapes of commands that this release decodes without a loss.
     pub(super) complete_shapes: BTreeSet<(u32, u32)>,
     pub(super) rejected: u64,
+    /// The memory for the next responses. Those of one batch share few allocations.
+    pub(super) buffer: BytesMut,
 }
 
 impl<A: App> Executor<A> {
@@ -57,8 +59,8 @@ impl<A: App> Executor<A> {
             unchecked.map_or(Ok(()), |label| check_complete::<A>(label, bytes, &command))?;
             Ok(command)
         };
-        let respond = |response: &A::Response, has_some_nothing| match label {
-            Some(_) => encode_response::<A>(response, has_some_nothing),
+        let respond = |response: &A::Response, has_some_nothing, buffer: &mut _| match label {
+            Some(_) => encode_response::<A>(response, has_some_nothing, buffer),
             None => encode(&Ok::<_, Rejected>(response)),
         };
         let reason = match self.run(context, decode, respond)? {
@@ -101,7 +103,7 @@ impl<A: App> Executor<A> {
             return Ok(None);
         }
         let pop = |state: &mut A| Ok(pop_timer(state, context).expect("the timer is due"));
-        if let Run::Executed(_) = self.run(context, pop, |_, _| Ok(Bytes::new()))? {
+        if let Run::Executed(_) = self.run(context, pop, |_, _, _| Ok(Bytes::new()))? {
             self.record(Step::Timer, context, &[]);
             return Ok(None);
         }
@@ -116,7 +118,7 @@ impl<A: App> Executor<A> {
         &mut self,
         context: &Context,
         take: impl Fn(&mut A) -> Result<A::Command, CodecError>,
-        respond: impl Fn(&A::Response, bool) -> Result<Bytes, CodecError>,
+        respond: impl Fn(&A::Response, bool, &mut BytesMut) -> Result<Bytes, CodecError>,
     ) -> Result<Run, CodecError> {
         let index = context.index;
         if self.doomed.remove(&index) {
@@ -136,7 +138,9 @@ impl<A: App> Executor<A> {
                 let survey = self.responses.as_mut().unwrap_or(&mut unused);
                 survey.has_some_nothing = false;
                 let added = survey.add(index.0, &response);
-                let response = added.and_then(|()| respond(&response, survey.has_some_nothing));
+                let buffer = &mut self.buffer;
+                let response =
+                    added.and_then(|()| respond(&response, survey.has_some_nothing, buffer));
                 Run::Executed(response.unwrap_or_else(|error| panic!("its response: {error}")))
             }));
             match run {

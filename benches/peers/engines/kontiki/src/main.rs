@@ -57,6 +57,8 @@ async fn join(host: &Host<Counter>, group: GroupId) -> Result<Executing, Error> 
 struct Counter(u64);
 
 impl App for Counter {
+    const IS_QUICK: bool = true;
+
     type Command = Bytes; // Serde would encode a `Vec<u8>` byte by byte.
     type Response = u64;
 

@@ -82,6 +82,10 @@ impl LogStore for Log {
         Ok(())
     }
 
+    fn is_quick(&self) -> bool {
+        true
+    }
+
     fn reader(&self) -> Self {
         self.clone()
     }

@@ -1,0 +1,210 @@
+//! Many callers at once, and the paths that save thread switches.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
+use std::task::Waker;
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+
+use kontiki::kontiki_core::{self, Envelope, Membership};
+use kontiki::machine::{self, Config, Entry, Inbox, Parts};
+use kontiki::storage::{LogReader, LogStore, Saved, Write};
+use kontiki::transport::{Peers, Transport};
+use kontiki::{App, Context, Index, Node, StopReason};
+use kontiki_testkit::nodes::Nodes;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc::channel;
+use tokio::task::JoinSet;
+
+use crate::kit::{Group, List, command, eventually, id};
+
+/// Counts commands, and notes the thread that executed the last one.
+#[derive(Default, Serialize, Deserialize)]
+struct Counter<const IS_QUICK: bool> {
+    count: u64,
+    ballast: String,
+    #[serde(skip)]
+    thread: Option<ThreadId>,
+}
+
+impl<const IS_QUICK: bool> App for Counter<IS_QUICK> {
+    const IS_QUICK: bool = IS_QUICK;
+    type Command = String;
+    type Response = u64;
+
+    fn apply(&mut self, _: &Context, command: String) -> u64 {
+        assert_ne!(command, "panic");
+        self.thread = Some(thread::current().id());
+        self.count += 1;
+        self.count
+    }
+}
+
+/// Returns whether the thread of the runtime has executed a command of this size.
+async fn is_inline<const IS_QUICK: bool>(node: &Node<Counter<IS_QUICK>>, bytes: usize) -> bool {
+    tokio::time::sleep(Duration::from_secs(1)).await; // The last check ends.
+    node.execute("x".repeat(bytes)).await.expect("executed");
+    node.read(|it| it.thread).await.expect("read") == Some(thread::current().id())
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_quick_apps_run_on_the_engine_and_never_to_save_a_large_state() {
+    assert!(!is_inline(&Nodes::start(1, Counter::<false>::default)[1], 1).await);
+    let small = Nodes::start(1, Counter::<true>::default);
+    assert!(is_inline(&small[1], 1).await && is_inline(&small[1], 900_000).await);
+    small[1].execute("panic".into()).await.expect_err("rejected");
+    assert_eq!(small[1].execute("x".into()).await, Ok(3));
+
+    let large = || Counter::<true> { ballast: "x".repeat(50_000), ..Counter::default() };
+    let large = Nodes::start(1, large);
+    assert!(is_inline(&large[1], 1).await);
+    assert!(!is_inline(&large[1], 900_000).await, "the command causes a new savepoint");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quick_app_waits_for_a_reader_on_another_thread_than_the_engine() {
+    let nodes = Nodes::start(1, Counter::<true>::default);
+    nodes[1].execute("x".into()).await.expect("the session is open");
+    let (node, (release, released)) = (nodes[1].clone(), mpsc::channel::<()>());
+    let (has_begun, runtime) =
+        (Arc::new(AtomicBool::new(false)), tokio::runtime::Handle::current());
+    let (reader, begun) = (node.clone(), Arc::clone(&has_begun));
+    let reading = thread::spawn(move || {
+        runtime.block_on(reader.read(move |_| {
+            begun.store(true, Ordering::SeqCst);
+            released.recv().expect_err("nothing is sent")
+        }))
+    });
+    eventually("the read has begun", || has_begun.load(Ordering::SeqCst)).await;
+    let mut calls = JoinSet::new();
+    for _ in 0..3 {
+        let (caller, last) = (node.clone(), node.status().last);
+        calls.spawn(async move { caller.execute("x".into()).await });
+        eventually("the engine goes on", || node.status().committed > last).await;
+    }
+    drop(release);
+    assert!(reading.join().expect("no panic").is_ok());
+    assert!(calls.join_all().await.iter().all(Result::is_ok));
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_callers_than_places_are_each_executed_once() {
+    let nodes = Nodes::start(3, Counter::<true>::default);
+    let call = |node: Node<_>| async move { node.execute("x".into()).await.expect("executed") };
+    let calls: JoinSet<u64> = (0..4500).map(|at| call(nodes[1 + at % 3].clone())).collect();
+    let mut counts = calls.join_all().await;
+    counts.sort_unstable();
+    assert_eq!(counts, (1..=4500).collect::<Vec<_>>());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_does_not_take_its_answer_delays_no_other() {
+    let nodes = Nodes::start(1, Counter::<true>::default);
+    assert_eq!(nodes[1].execute("x".into()).await, Ok(1));
+    let mut slow = pin!(nodes[1].execute("x".into()));
+    assert!(slow.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending());
+    for count in 3..1100 {
+        assert_eq!(nodes[1].execute("x".into()).await, Ok(count));
+    }
+    assert_eq!(slow.await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_proposal_waits_behind_a_crowd_but_only_briefly() {
+    let group = Group::new(3);
+    let leader = group.leader().await.clone();
+    leader.propose(command("first")).await.expect("committed");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let last = leader.status().last.0;
+    group.isolate(leader.status().id);
+    let propose = || {
+        let leader = leader.clone();
+        tokio::spawn(async move { leader.propose(command("x")).await });
+    };
+    (0..8).for_each(|_| propose());
+    while leader.status().last.0 < last + 8 {
+        tokio::task::yield_now().await;
+    }
+    propose();
+    for _ in 0..20 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(leader.status().last.0, last + 8);
+    tokio::time::sleep(Duration::from_millis(4)).await;
+    assert_eq!(leader.status().last.0, last + 9);
+}
+
+/// A log that keeps nothing, and notes how it is used.
+#[derive(Clone, Default)]
+struct QuickLog {
+    threads: Arc<Mutex<Vec<ThreadId>>>,
+    is_broken: Arc<AtomicBool>,
+    closings: Arc<AtomicUsize>,
+}
+
+impl LogStore for QuickLog {
+    type Error = &'static str;
+    type Reader = Self;
+
+    fn is_quick(&self) -> bool {
+        true
+    }
+
+    fn persist(&mut self, _: &[Write]) -> Result<(), &'static str> {
+        self.threads.lock().expect("not poisoned").push(thread::current().id());
+        if self.is_broken.load(Ordering::SeqCst) { Err("the log is broken") } else { Ok(()) }
+    }
+
+    fn reader(&self) -> Self {
+        self.clone()
+    }
+
+    fn close(self) -> Result<(), &'static str> {
+        self.closings.fetch_add(1, Ordering::SeqCst);
+        Ok(())
+    }
+}
+
+impl LogReader for QuickLog {
+    type Error = &'static str;
+
+    fn read(&self, _: Index, _: Index, _: usize, _: &mut Vec<Entry>) -> Result<(), &'static str> {
+        Err("the entries are in the cache")
+    }
+}
+
+struct Alone;
+
+impl Transport for Alone {
+    fn send(&self, _: &mut Vec<Envelope>) {}
+}
+
+impl Peers for Alone {}
+
+#[tokio::test]
+async fn a_quick_log_is_written_by_the_engine_and_closed_unless_it_has_failed() {
+    for fails in [false, true] {
+        let (log, dir) = (QuickLog::default(), tempfile::tempdir().expect("a directory"));
+        let opened = Node::builder(1).data_dir(dir.path()).open().await.expect("opens");
+        let inbox = Inbox { control: channel(1).1, bulk: channel(1).1, notices: channel(1).1 };
+        let parts = Parts {
+            store: log.clone(),
+            snapshots: opened.snapshots(),
+            transport: Arc::new(Alone),
+            inbox,
+            machine: List::default(),
+        };
+        let saved = Saved::first_start(Membership::new([id(1)]).expect("not empty"));
+        let config = Config::new(kontiki_core::Config::new(id(1)));
+        let node = machine::start(config, saved, parts).expect("starts");
+        assert_eq!(node.propose(command("a")).await.map(|it| it.response), Ok(1));
+        log.is_broken.store(fails, Ordering::SeqCst);
+        assert_eq!(node.propose(command("b")).await.is_err(), fails);
+        let broken = StopReason::Storage("the log is broken".into());
+        assert_eq!(node.shutdown().await, if fails { broken } else { StopReason::Shutdown });
+        assert_eq!(log.closings.load(Ordering::SeqCst), usize::from(!fails));
+        let threads = log.threads.lock().expect("not poisoned");
+        assert!(threads.len() >= 2 && threads.iter().all(|it| *it == thread::current().id()));
+    }
+}
