@@ -27,7 +27,7 @@ fn main() -> Result<(), Error> {
             let host = builder.start_host(Counter(0), |group| group.start(Counter(0)));
             let host = runtime.block_on(host)?;
             let groups = (1..=program.groups).map(|id| runtime.block_on(join(&host, GroupId(id))));
-            program.serve(&groups.collect::<Result<Vec<_>, _>>()?)
+            program.serve(&groups.collect::<Vec<_>>())
         }
         "propose" => {
             let start = |machine| Ok(runtime.block_on(builder.start_machine(machine))?);
@@ -38,16 +38,19 @@ fn main() -> Result<(), Error> {
     }
 }
 
-/// Returns this host's member of a group, which host 1 creates.
-async fn join(host: &Host<Counter>, group: GroupId) -> Result<Executing, Error> {
-    if host.id().get() == 1 {
-        host.create(group, [1, 2, 3], "").await?;
-        host.prefer_leader(group, 1).await?;
-    }
+/// Returns this host's member of a group, which host 1 creates. Retries after any error, because
+/// each step may be repeated, and the driver limits the time of the start.
+async fn join(host: &Host<Counter>, group: GroupId) -> Executing {
+    let attempt = async || {
+        if host.id().get() == 1 {
+            host.create(group, [1, 2, 3], "").await?;
+            host.prefer_leader(group, 1).await?;
+        }
+        host.open(group).await
+    };
     loop {
-        match host.open(group).await {
-            Ok(node) => return Ok(Executing(node)),
-            // The driver limits the time of the start.
+        match attempt().await {
+            Ok(node) => return Executing(node),
             Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
         }
     }
