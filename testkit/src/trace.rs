@@ -13,6 +13,7 @@ mod description;
 pub mod diagram;
 mod read;
 pub(crate) mod recording;
+mod saved;
 
 #[doc(hidden)]
 pub use check::InvalidRecord as Violation;
@@ -23,6 +24,7 @@ pub use kontiki_driver::trace::{
     RecordKind, Recorder, Role, Run, Sink, SnapshotNote, Start, VERSION,
 };
 pub use read::{Line, Merged, Unreadable, merge};
+pub use saved::SavedRun;
 
 /// Formats records as lines of JSON.
 pub fn to_lines<'a>(records: impl IntoIterator<Item = &'a Record>) -> String {

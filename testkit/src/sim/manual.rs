@@ -10,6 +10,7 @@ use kontiki_driver::{Applied, Driver, ReadKind, RequestResult, StateMachine, Wor
 
 use super::node::Waiter;
 use super::{Cluster, NodeEvent, Plan, Settings, workload};
+use crate::trace::recording::Actions;
 
 /// The client of the waiters of a script.
 pub(super) const SCRIPT: u64 = u64::MAX - 1;
@@ -67,7 +68,15 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     pub(crate) fn record(&mut self, sink: Sink) {
-        self.monitor.lock().recording.begin(sink);
+        let recording = &mut self.monitor.lock().recording;
+        recording.begin(sink);
+        for raft in self.nodes.values().filter_map(|node| node.raft()) {
+            recording.on_start(raft.id(), self.now, raft);
+        }
+    }
+
+    pub(crate) fn record_actions(&mut self, actions: Actions) {
+        self.monitor.lock().recording.actions = Some(actions);
     }
 
     pub(crate) fn allow_damage(&mut self, id: NodeId) {

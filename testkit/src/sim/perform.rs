@@ -18,6 +18,7 @@ const SECTOR_BYTES: usize = 512;
 impl<S: StateMachine> Cluster<S> {
     pub(crate) fn perform(&mut self, action: Action) {
         self.log_event(|| format!("> {action}"));
+        self.monitor.lock().recording.on_action(self.now, &action);
         let name = action.to_string();
         let name = name.split(' ').next().and_then(|name| NAMES.iter().find(|it| **it == name));
         *self.figures.actions.entry(name.unwrap_or(&"other")).or_default() += 1;

@@ -7,7 +7,7 @@ use kontiki_core::{Instant, NodeId, Raft};
 use kontiki_driver::StateMachine;
 
 use super::run::{Report, Violation};
-use super::{Cluster, NetworkFaults, Scheduled};
+use super::{Action, Cluster, NetworkFaults, Scheduled};
 use crate::cluster::faults::{RECOVERY_ELECTIONS_MAX, RECOVERY_ELECTIONS_WITHOUT_PRE_VOTE_MAX};
 use crate::oracles::NodeView as _;
 
@@ -147,6 +147,7 @@ impl<S: StateMachine> Cluster<S> {
     /// Repairs all links, disks and nodes. Damaged or replaced disks stay as they are.
     pub(crate) fn repair_all(&mut self) {
         self.log_event(|| "> all faults are repaired".into());
+        self.monitor.lock().recording.on_action(self.now, &Action::Calm);
         self.network.heal_all();
         self.network_faults = NetworkFaults { lost: 0, repeated: 0, latency_ms: 1 };
         for id in self.ids() {

@@ -104,6 +104,7 @@ impl<S: StateMachine> Cluster<S> {
         // A trace must not hold a restored disk to the promises of the one that it replaced.
         let disk = node.incarnation.wrapping_add(node.restores);
         monitor.recording.on_launch(id, node.run, disk);
+        monitor.recording.on_start(id, now, running.driver.raft());
         monitor.oracles.on_start(id, running.driver.raft(), &monitor.shadows[&id]);
         drop(guard);
         running.driver.observe(self.monitor.observer(id));

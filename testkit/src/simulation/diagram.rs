@@ -1,59 +1,76 @@
-//! Records a run, and draws it as a page beside the program that ran it.
+//! Records a run, and writes it beside the program that ran it: as a page with a diagram, and as a
+//! file for `kontiki-play`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{env, fs, io, thread};
 
-use crate::trace::diagram::{Drawing, page};
-use crate::trace::{InvalidRecord, Line, Record, Sink};
+use super::model::{Hosted, SharedModel};
+use crate::sim::Cluster;
+use crate::trace::recording::Actions;
+use crate::trace::{Record, SavedRun, Sink};
 
 /// The most records in a diagram. Later ones are dropped.
 const RECORDS_MAX: usize = 200_000;
 
 #[derive(Clone, Default)]
-pub(super) struct Diagram(Arc<Mutex<Vec<Record>>>);
+pub(super) struct Diagram(Arc<Mutex<Recorded>>);
+
+#[derive(Default)]
+struct Recorded {
+    records: Vec<Record>,
+    actions: Actions,
+    model: SharedModel,
+}
 
 impl Diagram {
-    pub(super) fn sink(&self) -> Sink {
+    /// Records a cluster from now on. The model names its commands.
+    pub(super) fn record(&self, cluster: &mut Cluster<Hosted>, model: &SharedModel) {
+        self.lock().model = model.clone();
+        cluster.record_actions(self.lock().actions.clone());
         let diagram = self.clone();
-        Sink::new(move |record| {
-            let mut records = diagram.records();
+        cluster.record(Sink::new(move |record| {
+            let records = &mut diagram.lock().records;
             if records.len() < RECORDS_MAX {
                 records.push(record);
             }
-        })
+        }));
     }
 
-    /// Writes the page, with a failure at its end. The file is named after the test and the seed.
+    /// Writes both files, with a failure at the end, and returns the path of the page. The files
+    /// are named after the test and the seed.
     pub(super) fn write(&self, seed: u64, failure: Option<String>) -> io::Result<PathBuf> {
-        let lines = (1..).map(|number| Line { file: 0, number });
-        let records: Vec<(Line, Record)> = lines.zip(self.records().iter().cloned()).collect();
-        let violation = failure.zip(records.last()).map(|(what, (line, record))| InvalidRecord {
-            rule: "simulation",
-            what,
-            line: *line,
-            record: Box::new(record.clone()),
-        });
         let title = format!("{} seed {seed}", thread::current().name().unwrap_or("simulation"));
-        let (violation, names) = (violation.as_ref(), BTreeMap::new());
-        let html = page(&Drawing { title: &title, records: &records, violation, names });
-        let dir = env::current_exe()?.with_file_name("kontiki-diagrams");
         let name = title.replace(|it: char| !it.is_ascii_alphanumeric() && it != '_', "-");
+        let recorded = self.lock();
+        let run = SavedRun {
+            title,
+            failure,
+            actions: recorded.actions.to_vec(),
+            commands: recorded.model.lock().commands(),
+            records: recorded.records.clone(),
+        };
+        let dir = env::current_exe()?.with_file_name("kontiki-diagrams");
         let path = dir.join(format!("{name}.html"));
         fs::create_dir_all(&dir)?;
-        fs::write(&path, html).map(|()| path)
+        fs::write(path.with_extension("json"), serde_json::to_vec(&run)?)?;
+        fs::write(&path, run.diagram(BTreeMap::new())).map(|()| path)
     }
 
-    fn records(&self) -> MutexGuard<'_, Vec<Record>> {
+    fn lock(&self) -> MutexGuard<'_, Recorded> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Returns the last line of the report of a failure.
+/// Returns the last lines of the report of a failure.
 pub(super) fn describe(written: &io::Result<PathBuf>) -> String {
     match written {
-        Ok(path) => format!("diagram: {}", path.display()),
+        Ok(path) => format!(
+            "diagram: {}\nto watch it, in a clone of Kontiki: cargo run -p kontiki-play -- open {:?}",
+            path.display(),
+            path.with_extension("json")
+        ),
         Err(error) => format!("cannot write the diagram: {error}"),
     }
 }

@@ -25,6 +25,7 @@ use super::finding::{Finding, FindingKind};
 use super::release::{Checks, Instance, Release};
 use super::service::{Command, Detail, Kind, Reply, executed};
 use crate::panics;
+use crate::trace::Position;
 use explain::Subject;
 pub(super) use hosted::Hosted;
 
@@ -107,6 +108,15 @@ impl Model {
 
     pub(super) fn on_propose(&mut self, entry: Bytes, call: usize, command: &Command) {
         self.proposed.insert(entry, (call, command.clone()));
+    }
+
+    /// Returns the text of each committed command, with the position of its entry.
+    pub(super) fn commands(&self) -> Vec<(Position, String)> {
+        let command = |entry: &Entry| {
+            let (_, command) = self.command_of(entry)?;
+            Some((entry.position().into(), command.text()))
+        };
+        self.log.iter().filter_map(command).collect()
     }
 
     /// Records that a caller was told that its command is not executed.

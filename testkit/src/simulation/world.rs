@@ -81,7 +81,7 @@ impl World {
         };
         // The engine keeps the last election timeout of a call for the leader's answer.
         let mut cluster = Cluster::manual(nodes, seed, CALL_TIMEOUT - Duration::from_secs(1), make);
-        diagram.into_iter().for_each(|diagram| cluster.record(diagram.sink()));
+        diagram.into_iter().for_each(|diagram| diagram.record(&mut cluster, &model));
         let calls = Calls::default();
         let mut world = Self { cluster, model, calls, releases, keeper_at: None, finding: None };
         world.guard(Self::found)?;

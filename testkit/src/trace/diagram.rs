@@ -31,7 +31,8 @@ pub struct Drawing<'a> {
 
 /// Returns the HTML page.
 pub fn page(drawing: &Drawing<'_>) -> String {
-    let data = data(drawing).to_string().replace("</", "<\\/");
+    // `</script` would end the element with the data, and `<!--` could keep it from ending.
+    let data = data(drawing).to_string().replace('<', "\\u003c");
     // Insert the data last, because it may contain the other placeholders.
     PAGE.replace("/*STYLE*/", STYLE)
         .replace("/*DRAWING*/", DRAWING)
@@ -41,7 +42,7 @@ pub fn page(drawing: &Drawing<'_>) -> String {
 }
 
 fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('*', "&#42;")
 }
 
 fn data(drawing: &Drawing<'_>) -> Value {

@@ -1,6 +1,8 @@
 //! Records a trace of all nodes of a simulation, if requested.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use kontiki_core::{Effect, Event, Instant, NodeId, Raft};
 use kontiki_driver::Observer as _;
@@ -10,14 +12,34 @@ use kontiki_driver::trace::{Record, RecordKind, Recorder, Run, Sink};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recording {
     sink: Option<Sink>,
+    pub(crate) actions: Option<Actions>,
     runs: BTreeMap<NodeId, Run>,
     recorders: BTreeMap<NodeId, Recorder>,
+}
+
+/// The faults and repairs of a run, each with its time. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Actions(Arc<Mutex<Vec<(u64, String)>>>);
+
+impl Actions {
+    pub(crate) fn to_vec(&self) -> Vec<(u64, String)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
 }
 
 impl Recording {
     /// Starts recording.
     pub(crate) fn begin(&mut self, sink: Sink) {
         self.sink = Some(sink);
+    }
+
+    pub(crate) fn on_action(&self, now: Instant, action: &impl Display) {
+        if let Some(Actions(actions)) = &self.actions {
+            actions
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push((now.0, action.to_string()));
+        }
     }
 
     pub(crate) fn on_launch(&mut self, id: NodeId, number: u64, disk: u64) {
