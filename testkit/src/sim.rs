@@ -94,6 +94,7 @@ mod shadow;
 mod shrink;
 mod starting;
 mod state_disk;
+mod stepper;
 mod swarm;
 mod transfer;
 mod workload;
@@ -114,6 +115,7 @@ pub use run::{Report, Violation, run, run_recorded, run_with_timeline};
 pub(crate) use shrink::remove_ranges;
 pub use shrink::shrink;
 pub use state_disk::StateMedium;
+pub use stepper::Stepper;
 pub(crate) use swarm::settings_of;
 pub use swarm::{Fault, Faults, plan};
 pub use workload::{CallOutcome, Request, Workload};
@@ -137,6 +139,10 @@ pub struct Cluster<S: StateMachine> {
     nodes: BTreeMap<NodeId, Node<S>>,
     network: Network,
     network_faults: NetworkFaults,
+    /// The shortest delivery time of a message, if that is above a tenth of the longest.
+    latency_min: Duration,
+    /// The settings of all cores, in place of those of the plan.
+    config: Option<Config>,
     /// The newest messages, each with the disk of its sender, kept for later duplicate delivery.
     archive: VecDeque<(Envelope, u64)>,
     scheduled: BTreeMap<(Instant, u64), (Scheduled<S>, Origin)>,
@@ -288,6 +294,8 @@ impl<S: StateMachine> Cluster<S> {
             network: Network::default(),
             archive: VecDeque::new(),
             network_faults: NetworkFaults { lost: 0, repeated: 0, latency_ms },
+            latency_min: Duration::ZERO,
+            config: None,
             scheduled: BTreeMap::new(),
             last_number: 0,
             monitor: Monitor::new(founders(&plan), with_timeline),
@@ -322,7 +330,8 @@ impl<S: StateMachine> Cluster<S> {
         let rate_ppm = self.dice.nodes.pick(&[-ppm, 0, ppm]);
         let clock = Clock { skew: Duration::ZERO, rate_ppm };
         let policy = SnapshotPolicy { entries: settings.snapshot_entries.max(1), bytes: 1 << 30 };
-        let mut config = config(id, settings);
+        let mut config = self.config.clone().unwrap_or_else(|| config(id, settings));
+        config.id = id;
         config.check_invariants = self.checks_core;
         let mut node = Node::new(config, policy, founders.clone(), clock);
         node.segment_bytes = settings.segment_bytes.max(4096);

@@ -148,7 +148,7 @@ impl<S: StateMachine> Cluster<S> {
     /// Delivers an event to a node after a random network delay.
     pub(super) fn transmit(&mut self, to: NodeId, what: NodeEvent<S>) {
         let most = Duration::from_millis(self.network_faults.latency_ms);
-        let least = most / 10;
+        let least = (most / 10).max(self.latency_min);
         let after = self.dice.network.within((least, most.max(least)));
         self.schedule(after, Scheduled::Node(to, what), None);
     }

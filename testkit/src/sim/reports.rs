@@ -65,7 +65,7 @@ impl<S: StateMachine> Cluster<S> {
 
     fn send_exchange(&mut self, to: NodeId, exchange: Exchange) {
         let most = Duration::from_millis(self.network_faults.latency_ms);
-        let after = self.dice.reports.within((most / 10, most));
+        let after = self.dice.reports.within(((most / 10).max(self.latency_min), most));
         if !self.dice.reports.chance(self.network_faults.lost) {
             self.schedule(after, Scheduled::Node(to, NodeEvent::Exchange(exchange)), None);
         }
