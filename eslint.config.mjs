@@ -2,6 +2,7 @@
 // package.json.
 
 const browser = ["AbortSignal", "clearTimeout", "document", "fetch", "location", "sessionStorage", "setTimeout"];
+const player = ["addEventListener", "dispatchEvent", "Event", "history", "matchMedia", "navigator", "requestAnimationFrame", "URLSearchParams"];
 const markup = ["innerHTML", "outerHTML", "insertAdjacentHTML", "write"];
 const rules = [
   "array-callback-return", "consistent-return", "curly", "eqeqeq", "no-const-assign", "no-constant-condition",
@@ -13,8 +14,8 @@ const rules = [
 export default [
   { ignores: ["**/target/"] },
   {
-    files: ["server/src/**/*.js"],
-    languageOptions: { globals: Object.fromEntries(browser.map((name) => [name, "readonly"])) },
+    files: ["server/src/**/*.js", "play/src/**/*.js"],
+    languageOptions: { globals: Object.fromEntries([...browser, ...player].map((name) => [name, "readonly"])) },
     rules: {
       ...Object.fromEntries(rules.map((name) => [name, "error"])),
       "no-restricted-properties": ["error", ...markup.map((property) => ({ property, message: "Use textContent." }))],

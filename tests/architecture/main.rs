@@ -21,6 +21,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &["kontiki-core", "kontiki-driver", "kontiki-storage", "kontiki-grpc", "kontiki-tls"],
     ),
     ("kontiki-testkit", &["kontiki", "kontiki-core", "kontiki-driver", "kontiki-storage"]),
+    ("kontiki-play", &["kontiki-core", "kontiki-driver", "kontiki-testkit"]),
     ("kontiki-harness", &[]),
     ("kontiki-benchkit", &["kontiki-core"]),
     ("kontiki-bench", &["kontiki-client", "kontiki-server"]),

@@ -8,8 +8,9 @@ use tempfile::TempDir;
 use crate::{Process, command, poll, ports, web};
 
 /// The flags that keep the browser from using a screen and from contacting anything but the page.
-const FLAGS: [&str; 7] = [
+const FLAGS: [&str; 8] = [
     "--headless",
+    "--hide-scrollbars",
     "--disable-gpu",
     "--disable-quic",
     "--no-first-run",
@@ -87,9 +88,18 @@ impl Browser {
 
     /// Replaces the text of an input field, key by key.
     pub fn fill(&self, selector: &str, text: &str) {
-        let element = self.element(selector);
-        self.post(&format!("{element}/clear"), &json!({}));
-        self.post(&format!("{element}/value"), &json!({ "text": text }));
+        self.post(&format!("{}/clear", self.element(selector)), &json!({}));
+        self.press(selector, text);
+    }
+
+    /// Focuses an element and presses keys. For a file input, `keys` is the path to choose.
+    pub fn press(&self, selector: &str, keys: &str) {
+        self.post(&format!("{}/value", self.element(selector)), &json!({ "text": keys }));
+    }
+
+    /// Directs the following calls to the frame with this number, or to the page for `None`.
+    pub fn enter_frame(&self, number: Option<u16>) {
+        self.post("/frame", &json!({ "id": number }));
     }
 
     /// Clicks on an element.
@@ -101,8 +111,20 @@ impl Browser {
     pub fn resize(&self, width: u32, height: u32) {
         let params =
             json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
-        let command = json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": params });
-        self.post("/goog/cdp/execute", &command);
+        self.devtools("Emulation.setDeviceMetricsOverride", &params);
+    }
+
+    /// Sets the colour scheme that the user prefers: `light` or `dark`.
+    pub fn prefer(&self, scheme: &str) {
+        let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
+        self.devtools("Emulation.setEmulatedMedia", &json!({ "features": features }));
+    }
+
+    /// Returns a picture of the whole page, as PNG in Base64.
+    pub fn screenshot(&self) -> String {
+        let shot =
+            self.devtools("Page.captureScreenshot", &json!({ "captureBeyondViewport": true }));
+        shot["data"].as_str().expect("a picture").to_owned()
     }
 
     /// Returns the errors of scripts and the violations of the content security policy since the last
@@ -118,6 +140,10 @@ impl Browser {
         let found = self.post("/element", &json!({ "using": "css selector", "value": selector }));
         let id = found.as_object().and_then(|found| found.values().next()?.as_str());
         format!("/element/{}", id.expect("the id of an element"))
+    }
+
+    fn devtools(&self, command: &str, params: &Value) -> Value {
+        self.post("/goog/cdp/execute", &json!({ "cmd": command, "params": params }))
     }
 
     fn post(&self, path: &str, body: &Value) -> Value {

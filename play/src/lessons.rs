@@ -1,0 +1,114 @@
+//! The lessons. Each question runs a scene, and pairs each choice with a condition on that run, so
+//! the engine decides which answer is right. The figures in explanations come from the run too.
+
+mod election;
+mod fencing;
+mod log_safety;
+mod majority;
+mod partition;
+mod split_vote;
+mod window;
+
+use serde::Serialize;
+
+const N1: usize = 0;
+const N2: usize = 1;
+const N3: usize = 2;
+const N5: usize = 4;
+
+const LESSONS: [(&str, &[Part]); 7] = [
+    ("An election", &[election::first, election::comeback]),
+    ("A split vote", &[split_vote::tie, split_vote::certainty]),
+    ("A majority commits", &[majority::three_of_five, majority::two_of_five]),
+    ("Log safety", &[log_safety::winner, log_safety::lost_entry]),
+    ("Two leaders", &partition::PARTS),
+    ("The window without a leader", &[window::length, window::calls]),
+    ("A paused leader", &[fencing::without_token, fencing::with_token]),
+];
+
+/// Makes a question. The argument is the election timeout that the reader has chosen.
+type Part = fn(u64) -> Result<Question, String>;
+
+#[derive(Default, Serialize)]
+pub struct Question {
+    scene: String,
+    /// The time from which the scene is played.
+    from: f64,
+    /// The time at which the scene stops for the prediction.
+    ask: f64,
+    setup: String,
+    question: &'static str,
+    /// The choices, each with `true` if the engine did that.
+    choices: Vec<(&'static str, bool)>,
+    explanation: String,
+    /// The reader may choose the election timeout.
+    has_timeout: bool,
+    bars: Vec<Bar>,
+}
+
+/// A bar in a chart beside the explanation.
+#[derive(Serialize)]
+struct Bar {
+    label: String,
+    from: f64,
+    to: f64,
+    value: String,
+}
+
+/// Returns the title of each lesson, and its number of questions.
+pub fn contents() -> Vec<(&'static str, usize)> {
+    LESSONS.iter().map(|(title, parts)| (*title, parts.len())).collect()
+}
+
+/// Returns a question. Lessons and their parts are counted from one.
+pub fn question(lesson: usize, part: usize, timeout_ms: u64) -> Result<Question, String> {
+    let parts = LESSONS.get(lesson.wrapping_sub(1)).map(|(_, parts)| *parts);
+    let make = parts.and_then(|parts| parts.get(part.wrapping_sub(1)));
+    make.ok_or(format!("there is no question {part} in lesson {lesson}; choose a lesson"))?(
+        timeout_ms,
+    )
+}
+
+/// Returns the error for a scene in which the engine has not done what the question presumes.
+fn missing(what: &str) -> String {
+    format!("the scene of this lesson has no {what}; the engine has changed, so update the lesson")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn right(question: &Question) -> Vec<usize> {
+        (0..question.choices.len()).filter(|choice| question.choices[*choice].1).collect()
+    }
+
+    /// The explanations are written for these answers.
+    #[test]
+    fn the_engine_gives_the_explained_answers() {
+        let answers: [&[usize]; 7] =
+            [&[1, 2], &[2, 2], &[0, 1], &[1, 2], &[1, 0, 1, 2], &[1, 2], &[1, 0]];
+        for (lesson, answers) in (1..).zip(answers) {
+            assert_eq!(answers.len(), LESSONS[lesson - 1].1.len());
+            for (part, answer) in (1..).zip(answers) {
+                let question = question(lesson, part, 1000).expect("a question");
+                assert_eq!(
+                    right(&question),
+                    [*answer],
+                    "{lesson}.{part}: {}",
+                    question.explanation
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_window_is_between_its_computed_bounds() {
+        for timeout_ms in (150..=300).step_by(10).chain([1000]) {
+            let question = question(6, 1, timeout_ms).expect("a question");
+            let [least, measured, most] = [0, 1, 2].map(|bar| question.bars[bar].to);
+            assert!((least..=most).contains(&measured), "{timeout_ms}: {least} {measured} {most}");
+            assert_eq!(right(&question), [1], "{timeout_ms}");
+            assert_eq!(right(&super::question(6, 2, timeout_ms).expect("a question")), [2]);
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Lesson 2: two candidates tie, and only chance separates them (Raft §5.2).
+
+use std::collections::BTreeMap;
+
+use super::{Bar, N3, N5, Question, missing};
+use crate::film::Film;
+use crate::run::run;
+
+/// The time at which both candidates have two votes.
+const TIED: f64 = 541.0;
+const SEEDS: u64 = 50;
+
+/// Reaches term 3 by two transfers. The first `campaign` makes a node give up on the leader, and
+/// the second starts its election. Two links lose the requests, so that each voter sees only one.
+fn scene(seed: u64) -> String {
+    format!(
+        "nodes=5 seed={seed} latency=20 prevote=off checkquorum=off; 10 campaign N1; \
+         170 transfer N2; 310 transfer N1; 480 power N1; 500 cut N3>N4; 500 cut N5>N2; \
+         500 campaign N3; 500 campaign N3; 500 campaign N5; 500 campaign N5; 525 heal; 720 end"
+    )
+}
+
+fn is_tied(film: &Film) -> bool {
+    let votes = |candidate| {
+        let states = (0..5).map(|node| film.state(node, TIED));
+        states.filter(|state| state.term == 4 && state.vote == Some(candidate)).count()
+    };
+    votes(N3) == 2 && votes(N5) == 2
+}
+
+pub fn tie(_: u64) -> Result<Question, String> {
+    let scene = scene(1);
+    let film = run(&scene)?.film;
+    let (node, leader) = film
+        .elected(TIED)
+        .filter(|_| is_tied(&film))
+        .ok_or_else(|| missing("tie with a winner"))?;
+    Ok(Question {
+        scene,
+        from: 470.0,
+        ask: TIED,
+        setup: "Five nodes are in term 3 when the leader N1 dies. N3 and N5 campaign at the same \
+                moment, and get two votes each. PreVote is off here, because it avoids most ties."
+            .into(),
+        question: "What happens next?",
+        choices: vec![
+            ("N5 wins term 4, because its id is higher", leader.term == 4 && node == N5),
+            ("A voter changes its vote, and N3 wins term 4", leader.term == 4 && node == N3),
+            ("Term 4 has no leader, and a new term begins", leader.term > 4),
+        ],
+        explanation: format!(
+            "A leader needs three of five votes, also while N1 is dead, and each node votes once in \
+             a term. So term 4 can never have a leader. Each candidate waited for a random time, \
+             and {} won term {} after {:.0} ms more.",
+            film.names[node],
+            leader.term,
+            leader.at - TIED
+        ),
+        ..Question::default()
+    })
+}
+
+pub fn certainty(_: u64) -> Result<Question, String> {
+    // The seeds by the term that was won; `None` if no election succeeded before the end.
+    let mut seeds: BTreeMap<Option<u64>, Vec<u64>> = BTreeMap::new();
+    for seed in 1..=SEEDS {
+        let film = run(&scene(seed))?.film;
+        if is_tied(&film) {
+            seeds.entry(film.elected(TIED).map(|(_, state)| state.term)).or_default().push(seed);
+        }
+    }
+    let (latest, longest) = seeds.last_key_value().ok_or_else(|| missing("tie"))?;
+    let bar = |(term, seeds): (&Option<u64>, &Vec<u64>)| Bar {
+        label: term.map_or("won after the end".into(), |term| format!("won in term {term}")),
+        from: 0.0,
+        to: seeds.len() as f64,
+        value: format!("{} of the runs", seeds.len()),
+    };
+    let runs: usize = seeds.values().map(Vec::len).sum();
+    Ok(Question {
+        scene: scene(longest[0]),
+        from: 495.0,
+        ask: TIED,
+        setup: format!("The engine has run this tie {runs} times, each with other random timers."),
+        question: "When does a candidate win for certain?",
+        choices: vec![
+            ("Never: the two keep tying", latest.is_none()),
+            ("In term 5: the second round always decides", seeds.keys().eq([&Some(5)])),
+            ("In no fixed term: only once it has a head start", *latest > Some(5)),
+        ],
+        explanation:
+            "A candidate is sure to win only if its requests reach a majority before those \
+                      of any rival. Random timers make such a head start likely in each round, but \
+                      never certain. The run that you saw tied again."
+                .into(),
+        bars: seeds.iter().map(bar).collect(),
+        ..Question::default()
+    })
+}

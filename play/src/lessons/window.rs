@@ -1,0 +1,118 @@
+//! Lesson 6: the time from the death of a leader to the first commit of its successor.
+
+use kontiki_testkit::trace::Role;
+
+use super::{Bar, N1, Question, missing};
+use crate::run::{Call, Outcome, Run, run};
+
+const DIES: u64 = 450;
+/// The shortest and the longest time of a message and of a disk write in this scene.
+const MESSAGE_MS: [f64; 2] = [0.8, 1.0];
+const SYNC_MS: [f64; 2] = [0.2, 2.0];
+
+/// Runs the scene with these calls, and measures the window.
+fn measure(timeout_ms: u64, calls: &str) -> Result<(String, Run, f64), String> {
+    let end = DIES + timeout_ms.min(1000) * 4 / 5;
+    let scene = format!(
+        "nodes=3 seed=3 latency=1 timeout={timeout_ms}; 10 campaign N1; 100 write N1 x=1; \
+         {DIES} power N1; {calls}{end} end"
+    );
+    let run = run(&scene)?;
+    let committed = run.film.state(N1, DIES as f64).commit;
+    let first = run.film.first(0.0, |it| it.role == Some(Role::Leader) && it.commit > committed);
+    let window = first.ok_or_else(|| missing("second leader"))?.1.at - DIES as f64;
+    Ok((scene, run, window))
+}
+
+/// Computes the shortest and the longest window if the first campaign succeeds.
+fn bounds(timeout: f64) -> [f64; 2] {
+    let heartbeat = timeout / 10.0;
+    // The silence began with the last heartbeat, which may have been in flight.
+    let silence = [timeout / 2.0 - heartbeat, timeout / 2.0 + MESSAGE_MS[1]];
+    let random_delay = [heartbeat * 0.1, heartbeat * 0.3];
+    // The pre-vote, the vote and the first entry take a round trip each. The votes of the candidate
+    // and of the voter are synced, and so is the entry.
+    [0, 1].map(|it| silence[it] + random_delay[it] + 6.0 * MESSAGE_MS[it] + 3.0 * SYNC_MS[it])
+}
+
+fn span(label: &str, ms: f64) -> Bar {
+    Bar { label: label.into(), from: 0.0, to: ms, value: format!("{ms:.0} ms") }
+}
+
+pub fn length(timeout_ms: u64) -> Result<Question, String> {
+    let (scene, _, window) = measure(timeout_ms, "")?;
+    let timeout = timeout_ms as f64;
+    let [least, most] = bounds(timeout);
+    Ok(Question {
+        scene,
+        from: DIES as f64 - timeout / 10.0,
+        ask: DIES as f64,
+        setup: format!(
+            "The leader sends a heartbeat every {} ms, and a message takes 1 ms. Its machine loses \
+             power, so the others notice only silence.",
+            timeout / 10.0
+        ),
+        question: "How long is it until a new leader commits?",
+        choices: vec![
+            ("About one heartbeat interval", window < timeout * 0.25),
+            ("About half an election timeout", (timeout * 0.25..timeout * 0.8).contains(&window)),
+            ("One to two election timeouts", window >= timeout * 0.8),
+        ],
+        explanation: format!(
+            "The Raft paper waits for one to two timeouts, here {timeout} to {} ms. Kontiki gives up \
+             on regular heartbeats after half a timeout, because PreVote makes a false alarm \
+             harmless. The bounds add a random delay, three round trips and three disk writes. A \
+             second campaign would add more.",
+            timeout * 2.0
+        ),
+        has_timeout: true,
+        bars: vec![
+            span("computed minimum", least),
+            span("this run", window),
+            span("computed maximum", most),
+        ],
+    })
+}
+
+pub fn calls(timeout_ms: u64) -> Result<Question, String> {
+    let [early, late] = [10, 35].map(|percent| DIES + timeout_ms.min(1000) * percent / 100);
+    let calls =
+        format!("{early} read N2 x; {early} write N2 y=2; {late} read N3 x; {late} write N3 z=3; ");
+    let (scene, run, window) = measure(timeout_ms, &calls)?;
+    let [least, most] = bounds(timeout_ms as f64);
+    let tried = &run.calls[1..];
+    let closes = DIES as f64 + window;
+    let has_waited =
+        |call: &Call| matches!(call.outcome, Outcome::Executed(_)) && call.ended >= closes;
+    let (reads, writes) = ([&tried[0], &tried[2]], [&tried[1], &tried[3]]);
+    let have_waited = reads.into_iter().all(has_waited);
+    let are_unknown = writes.iter().all(|write| write.outcome == Outcome::Unknown);
+    let bar = |call: &Call| Bar {
+        label: call.text.clone(),
+        from: call.began - DIES as f64,
+        to: call.ended - DIES as f64,
+        value: call.outcome.text(),
+    };
+    let window =
+        Bar { label: format!("window, computed {least:.0} to {most:.0} ms"), ..span("", window) };
+    Ok(Question {
+        scene,
+        from: DIES as f64 - 5.0,
+        ask: early as f64 - 1.0,
+        setup: "The leader is dead, and the followers do not know yet. Clients are about to read \
+                and to write on both of them."
+            .into(),
+        question: "What do the clients see?",
+        choices: vec![
+            ("All calls wait, and then succeed", tried.iter().all(has_waited)),
+            ("Reads return at once, and writes wait", reads.iter().any(|it| it.ended < closes)),
+            ("Reads wait, and writes end as unknown", have_waited && are_unknown),
+        ],
+        explanation: "A follower cannot know whether its state is current, so a read needs a leader \
+                      too. The writes were forwarded to the dead leader, which might have taken them. \
+                      Node::execute retries such a write in a session, so that it counts once."
+            .into(),
+        has_timeout: true,
+        bars: [window].into_iter().chain(tried.iter().map(bar)).collect(),
+    })
+}

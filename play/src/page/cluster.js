@@ -1,0 +1,127 @@
+// Draws the nodes in a ring, with their links and the messages on them.
+
+import { $, svg } from "./dom.js";
+import { at, flightsAt, progress, statesAt } from "./film.js";
+
+/** @import {Film, Flight, State} from "./film.js" */
+/** @typedef {{x: number, y: number}} Point */
+
+const [WIDTH, HEIGHT] = [132, 78];
+const CENTRE = { x: 280, y: 220 };
+
+/** The node on which the sandbox acts. */
+export const chosen = { node: 0 };
+
+const layers = { links: svg("g", {}), nodes: svg("g", {}), timers: svg("g", {}), flights: svg("g", {}) };
+$("cluster").append(...Object.values(layers));
+
+/** @type {unknown[]} */
+let drawn = [];
+
+/** @param {Film} film @param {number} time */
+export function drawCluster(film, time) {
+  const states = statesAt(film, time);
+  const places = placesOf(states.length);
+  const [cuts, stored] = [at(film.cuts, time), at(film.stored, time)];
+  const shown = [film, chosen.node, cuts, stored, ...states];
+  if (shown.some((it, index) => it !== drawn[index])) {
+    drawn = shown;
+    layers.links.replaceChildren(...links(states, places, cuts?.links ?? []));
+    layers.nodes.replaceChildren(
+      ...states.flatMap((state, node) => (state ? [card(film, states, node, state, places[node])] : [])),
+      ...(film.stored.length > 0 ? [database(stored)] : []),
+    );
+  }
+  layers.timers.replaceChildren(...states.flatMap((state, node) => timer(film, time, node, state, places[node])));
+  const flights = flightsAt(film, time).slice(-200);
+  layers.flights.replaceChildren(...flights.map((flight, index) => {
+    const ahead = flights.slice(0, index).filter(({ from, to }) => from === flight.from && to === flight.to);
+    return message(flight, progress(film, flight, time), ahead.length, places);
+  }));
+}
+
+/** Returns the centres of the nodes, centred as a whole. @param {number} count */
+function placesOf(count) {
+  const depth = count % 2 === 0 || count === 1 ? 1 : Math.cos(Math.PI / count);
+  const radius = 340 / (1 + depth);
+  return Array.from({ length: count }, (_, node) => ({
+    x: CENTRE.x + 205 * Math.sin((2 * Math.PI * node) / count),
+    y: 50 + radius * (1 - Math.cos((2 * Math.PI * node) / count)),
+  }));
+}
+
+/** @param {(State | undefined)[]} states @param {Point[]} places @param {number[][]} cuts */
+function links(states, places, cuts) {
+  return places.flatMap((one, a) => places.slice(0, a).flatMap((other, b) => {
+    const isCut = cuts.some((link) => link.includes(a) && link.includes(b));
+    const ends = { x1: one.x, y1: one.y, x2: other.x, y2: other.y };
+    return states[a] && states[b] ? [svg("line", { class: isCut ? "link cut" : "link", ...ends })] : [];
+  }));
+}
+
+/** @param {Film} film @param {(State | undefined)[]} states @param {number} node @param {State} state @param {Point} place */
+function card(film, states, node, state, place) {
+  const status = state.role ?? "down";
+  const role = status === "follower" && !state.is_voter ? "non-voter" : status.replace("_", "-");
+  const votes = states.filter((it) => it?.term === state.term && it.vote === node).length;
+  const vote = state.vote === null ? "no vote" : `voted ${film.names[state.vote]}`;
+  const isPaused = state.is_paused && state.role !== null;
+  const detail = status === "candidate" ? `${votes} of ${state.voters} votes` : vote;
+  const scale = Math.min(1, 8 / states.length);
+  return svg("g", {
+    class: `node${isPaused ? " paused" : ""}${node === chosen.node ? " chosen" : ""}`,
+    "data-node": node,
+    "data-status": status,
+    transform: `translate(${place.x} ${place.y}) scale(${scale}) translate(${-WIDTH / 2} ${-HEIGHT / 2})`,
+  },
+  svg("rect", { class: "ring", x: -6, y: -6, width: WIDTH + 12, height: HEIGHT + 12, rx: 17 }),
+  svg("rect", { class: "box", width: WIDTH, height: HEIGHT, rx: 12 }),
+  svg("text", { class: film.names[node].length > 2 ? "name long" : "name", x: 10, y: 26 }, film.names[node]),
+  svg("text", { class: "term", x: WIDTH - 10, y: 25 }, `term ${state.term}`),
+  svg("text", { class: "role", x: 10, y: 46 }, role),
+  svg("text", { class: "vote", x: 10, y: 63 }, detail),
+  svg("text", { class: "flag", x: WIDTH / 2, y: HEIGHT + 6 }, [isPaused && "paused", state.is_slow && "slow disk"].filter(Boolean).join(", ")));
+}
+
+/** Draws the rest of an election timer. @param {Film} film @param {number} time @param {number} node @param {State | undefined} state @param {Point} place */
+function timer(film, time, node, state, place) {
+  const [since, due] = film.timers[node]?.findLast(([start]) => start <= time) ?? [0, 0];
+  if (!state?.role || state.role === "leader" || due <= time) {
+    return [];
+  }
+  const scale = Math.min(1, 8 / film.names.length);
+  const width = ((WIDTH - 20) * (due - time)) / (due - since);
+  const transform = `translate(${place.x} ${place.y}) scale(${scale})`;
+  return [svg("rect", { class: "timer", "data-status": state.role, transform, x: 10 - WIDTH / 2, y: HEIGHT / 2 - 10, width, height: 4, rx: 2 })];
+}
+
+/** @param {{text: string, token: number | null} | undefined} stored */
+function database(stored) {
+  return svg("g", { class: "database", transform: `translate(${CENTRE.x} 240)` },
+    svg("rect", { x: -62, y: -10, width: 124, height: 76, rx: 26 }),
+    svg("text", { class: "vote", y: 11 }, "database"),
+    svg("text", { class: "content", y: 34 }, stored?.text.slice(0, 12) ?? "empty"),
+    svg("text", { class: "vote", y: 54 }, stored?.token ? `token ${stored.token}` : ""));
+}
+
+/**
+ * Draws a message between the edges of two nodes, to the right of their link. One that waits is a dot in a queue.
+ * @param {Flight} flight @param {number} done @param {number} ahead @param {Point[]} places
+ */
+function message(flight, done, ahead, places) {
+  const [from, to] = [places[flight.from], places[flight.to]];
+  const [dx, dy] = [to.x - from.x, to.y - from.y];
+  const edge = Math.min((WIDTH / 2 + 6) / Math.abs(dx), (HEIGHT / 2 + 6) / Math.abs(dy), 0.4);
+  const pixel = 1 / (Math.hypot(dx, dy) || 1);
+  const along = done < 1 ? edge + (1 - 2 * edge) * done : 1 - edge - pixel * 12 * Math.min(ahead + 1, 6);
+  const [aside, label] = [7 * pixel, done < 1 ? flight.label : ""];
+  const [width, height] = label ? [label.length * 7.5 + 16, 22] : [11, 11];
+  return svg("g", {
+    class: "flight",
+    "data-kind": flight.kind,
+    transform: `translate(${from.x + dx * along - dy * aside} ${from.y + dy * along + dx * aside})`,
+    opacity: flight.received === null ? Math.min(1, (0.7 - done) * 3) : 1,
+  },
+  svg("rect", { x: -width / 2, y: -height / 2, width, height, rx: height / 2 }),
+  svg("text", { y: 4.5 }, label));
+}

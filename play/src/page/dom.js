@@ -1,0 +1,53 @@
+// Elements, requests and messages. Text is only ever inserted as text.
+
+/** @param {string} id */
+export const $ = (id) => /** @type {HTMLInputElement} */ (document.getElementById(id));
+
+/** @typedef {Record<string, string | number | boolean>} Attributes */
+
+/** @template {Element} E @param {E} element @param {Attributes} attributes @param {(Node | string)[]} children */
+export function set(element, attributes, ...children) {
+  Object.entries(attributes).forEach(([name, value]) => element.setAttribute(name, String(value)));
+  element.append(...children);
+  return element;
+}
+
+/** @param {string} tag @param {Attributes} attributes @param {(Node | string)[]} children */
+export const html = (tag, attributes, ...children) => set(document.createElement(tag), attributes, ...children);
+
+/** @param {string} tag @param {Attributes} attributes @param {(Node | string)[]} children */
+export const svg = (tag, attributes, ...children) =>
+  set(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, ...children);
+
+/** Returns the link to a view. @param {Record<string, string>} place */
+export const link = (place) => `#${new URLSearchParams(place)}`;
+
+/** Returns the server's JSON, or throws its explanation. @param {string} path @param {string | Blob} [body] */
+export async function request(path, body) {
+  const response = await fetch(path, body === undefined ? {} : { method: "POST", body }).catch(() => {
+    throw new Error("cannot reach kontiki-play; start it again, and reload this page");
+  });
+  if (!response.ok) {
+    throw new Error(await response.text());
+  }
+  return response.json();
+}
+
+/** @param {string} text @param {string} tone */
+export function notify(text, tone = "bad") {
+  $("message").textContent = text;
+  set($("notice"), { "data-tone": tone }).hidden = text === "";
+}
+
+let queue = Promise.resolve();
+let waiting = 0;
+
+/** Runs a task after the earlier ones, so that quick clicks keep their order. @param {() => unknown} task */
+export function enqueue(task) {
+  waiting += 1;
+  document.body.ariaBusy = "true";
+  queue = queue.then(task).catch((error) => notify(error.message)).then(() => {
+    waiting -= 1;
+    document.body.ariaBusy = String(waiting > 0);
+  });
+}

@@ -1,0 +1,64 @@
+// Draws the newest entries of each log, and the list of events.
+
+import { $, html } from "./dom.js";
+import { seconds, statesAt } from "./film.js";
+
+/** @import {Film, State} from "./film.js" */
+
+const COLUMN_PX = 92;
+const EVENTS_MAX = 60;
+
+/** @type {Record<string, unknown[]>} */
+const drawn = { logs: [], events: [] };
+
+/** @param {string} part @param {unknown[]} shown */
+function hasChanged(part, ...shown) {
+  const before = drawn[part];
+  drawn[part] = shown;
+  return shown.some((it, index) => it !== before[index]);
+}
+
+/** @param {Film} film @param {number} time */
+export function drawLogs(film, time) {
+  const states = statesAt(film, time);
+  const columns = Math.max(5, Math.floor($("rows").clientWidth / COLUMN_PX));
+  if (!hasChanged("logs", film, columns, ...states)) {
+    return;
+  }
+  const first = Math.max(columns, ...states.map((state) => state?.last ?? 0)) - columns + 1;
+  const indexes = Array.from({ length: states.length > 0 ? columns : 0 }, (_, column) => first + column);
+  $("rows").replaceChildren(
+    html("div", { class: "caption" }, html("span", {}), ...indexes.map((index) => html("span", {}, String(index)))),
+    ...states.map((state, node) => html("div", { class: state?.role ? "" : "down" },
+      html("b", {}, state ? film.names[node] : ""),
+      ...indexes.map((index) => entry(film, state, index, index === first)))),
+  );
+}
+
+/** @param {Film} film @param {State | undefined} state @param {number} index @param {boolean} isFirst */
+function entry(film, state, index, isFirst) {
+  if (!state || index > state.last) {
+    return html("span", { class: "caption" }, isFirst && state?.last ? `ends at ${state.last}` : "");
+  }
+  const term = state.terms.findLast(([, start]) => start <= index)?.[0];
+  if (index <= state.base || term === undefined) {
+    return html("span", { class: "caption" }, index <= state.base ? "snapshot" : "…");
+  }
+  const label = film.labels[`${term}:${index}`] ?? "";
+  const isCommitted = index <= state.commit;
+  return html("span", {
+    class: isCommitted ? "entry committed" : "entry",
+    "data-term": term % 5,
+    title: `entry ${index} of term ${term}${isCommitted ? ", committed" : ""}: ${label}`,
+  }, html("span", {}, label), html("small", {}, `t${term}`));
+}
+
+/** @param {Film} film @param {number} time */
+export function drawEvents(film, time) {
+  const count = film.events.findLastIndex((event) => event.at <= time) + 1;
+  if (hasChanged("events", film, count)) {
+    const events = film.events.slice(Math.max(0, count - EVENTS_MAX), count).reverse();
+    $("events").replaceChildren(...events.map(({ at, tone, text }) =>
+      html("li", { "data-tone": tone }, html("time", {}, seconds(at)), html("span", {}, text))));
+  }
+}

@@ -1,0 +1,77 @@
+// Opens the view that the address names, and handles the controls that all views share.
+
+import { openComparison } from "./compare.js";
+import { $, enqueue, link, notify, request, set } from "./dom.js";
+import { openLesson } from "./lessons.js";
+import { load, play, player, seek, showDiagram } from "./player.js";
+import { openSandbox, sandboxLink } from "./sandbox.js";
+
+const FILE_BYTES_MAX = 64 << 20;
+const VIEWS = new Map([["lesson", openLesson], ["sandbox", openSandbox], ["compare", openComparison], ["file", openFile]]);
+
+const here = () => new URLSearchParams(location.hash.slice(1));
+
+/** @param {URLSearchParams} place */
+async function openFile(place) {
+  const number = place.get("file") ?? "";
+  if (!/^\d{0,9}$/.test(number)) {
+    throw new Error("the file in this link is not a number; choose the file again");
+  }
+  await load(number);
+  $("file-title").textContent = player.film.title;
+  $("failure").textContent = player.film.failure;
+  $("failure").hidden = !player.film.failure;
+  player.hurries = true;
+  seek(place.has("at") ? Number(place.get("at")) || 0 : player.limit);
+}
+
+/** Opens a view. If its link is invalid, says why, and shows the start of that view instead. @param {URLSearchParams} place */
+async function open(place) {
+  const name = place.get("view") ?? "lesson";
+  const view = VIEWS.has(name) ? name : "lesson";
+  const openView = VIEWS.get(view) ?? openLesson;
+  notify(view === name ? "" : "this link names an unknown view; use lesson, sandbox, compare or file");
+  play(false);
+  player.hurries = false;
+  player.onTime = () => {};
+  $("show-diagram").disabled = false;
+  document.body.dataset.view = view;
+  document.querySelectorAll("[data-to]").forEach((tab) => set(tab, { "aria-current": tab.getAttribute("data-to") === view }));
+  await openView(place).catch(async (error) => {
+    await openView(new URLSearchParams());
+    notify(`cannot open this link: ${error.message}`);
+  });
+}
+
+function route() {
+  const place = here();
+  enqueue(() => open(place));
+}
+
+addEventListener("hashchange", route);
+addEventListener("resize", () => seek(player.time));
+route();
+
+$("dismiss").onclick = () => notify("");
+$("theme").onclick = () => {
+  const { dataset } = document.documentElement;
+  const isDark = dataset.theme ? dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+  dataset.theme = isDark ? "light" : "dark";
+  showDiagram(!$("diagram").hidden);
+};
+$("share").onclick = () => enqueue(async () => {
+  const { view } = document.body.dataset;
+  if (view === "sandbox" || view === "file") {
+    history.replaceState(null, "", view === "sandbox" ? sandboxLink() : link({ view, file: player.source, at: `${player.time}` }));
+  }
+  const done = await navigator.clipboard.writeText(location.href).then(() => "The link is copied.", () => "The link is in the address bar.");
+  notify(view === "file" ? `${done} It works while this server keeps the file.` : done, "good");
+});
+$("file").onchange = () => enqueue(async () => {
+  const [file] = $("file").files ?? [];
+  $("file").value = "";
+  if (file.size > FILE_BYTES_MAX) {
+    throw new Error("the file is larger than 64 MiB; pass a shorter trace");
+  }
+  location.assign(link({ view: "file", file: `${await request("api/files", file)}` }));
+});

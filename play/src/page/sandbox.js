@@ -1,0 +1,137 @@
+// Turns the controls into steps of a scene. `scene.rs` has their syntax.
+
+import { chosen } from "./cluster.js";
+import { $, enqueue, html, link, notify } from "./dom.js";
+import { statesAt } from "./film.js";
+import { load, play, player, seek } from "./player.js";
+
+const FIRST = "nodes=5 seed=1; 100 campaign N1";
+/** The time for which the future is computed, and the end of the longest scene. */
+const [AHEAD_MS, END_MS] = [5000, 60000];
+const USUAL = { nodes: "3", timeout: "1000", seed: "1", prevote: "on", checkquorum: "on" };
+
+/** The step of each button, for the chosen node and its peer. @type {Record<string, (node: string, peer: string) => string[]>} */
+const STEPS = {
+  ...Object.fromEntries(["crash", "power", "restart", "pause", "resume", "transfer", "work", "remove"]
+    .map((verb) => [verb, (/** @type {string} */ node) => [`${verb} ${node}`]])),
+  slow: (node) => [`slow ${node} 200ms`],
+  isolate: (node) => [`cut ${node}`],
+  cut: (node, peer) => [`cut ${node}>${peer}`, `cut ${peer}>${node}`],
+  mend: (node, peer) => [`heal ${node}>${peer}`, `heal ${peer}>${node}`],
+  heal: () => ["heal"],
+  add: () => [`add N${present().length + 1}`],
+  write: (node) => [`write ${node} ${command()}`],
+  read: (node) => [`read ${node} ${command().split("=")[0]}`],
+};
+
+const form = /** @type {HTMLFormElement} */ (document.getElementById("settings"));
+const present = () => player.film.names.filter((_, node) => statesAt(player.film, player.time)[node]);
+let shown = "";
+/** The last film for which a longer one was requested. */
+let extended = player.film;
+
+/** @param {URLSearchParams} place */
+export async function openSandbox(place) {
+  await load(place.get("scene") || FIRST);
+  const [settings] = parts();
+  const values = { ...USUAL, ...Object.fromEntries(settings.split(/\s+/).map((it) => it.split("="))) };
+  for (const name of Object.keys(USUAL)) {
+    Object.assign(form[name], { value: values[name], checked: values[name] === "on" });
+  }
+  player.onTime = onTime;
+  seek(Number(place.get("at")) || 0);
+  play(!place.has("at"));
+}
+
+/** Returns the link to this moment. */
+export const sandboxLink = () => link({ view: "sandbox", scene: player.source, at: player.time.toFixed(3) });
+
+/** Returns the settings of the scene, and its steps without the end. @returns {[string, string[]]} */
+function parts() {
+  const [settings, ...steps] = player.source.split(";").map((part) => part.trim());
+  return [settings, steps.filter((step) => !/^(\d+ +end)?$/.test(step))];
+}
+
+function command() {
+  if ($("command").value.includes(";")) {
+    throw new Error("a semicolon separates the steps in a link; use a key and a value without one");
+  }
+  return $("command").value.trim();
+}
+
+/** @param {string} settings @param {string[]} steps @param {number} time */
+const loadScene = (settings, steps, time) =>
+  load([settings, ...steps, `${Math.min(Math.ceil(time) + AHEAD_MS, END_MS)} end`].join("; "));
+
+/** Replaces the future by the step of a button. @param {string} id */
+async function act(id) {
+  const [settings, steps] = parts();
+  const at = Math.floor(player.time) + 1;
+  const past = steps.filter((step) => parseInt(step, 10) < at);
+  const added = STEPS[id](player.film.names[chosen.node], $("peer").value).map((step) => `${at} ${step}`);
+  const before = sandboxLink();
+  notify("");
+  await loadScene(settings, [...past, ...added], at);
+  seek(at);
+  history.replaceState(null, "", before);
+  history.pushState(null, "", sandboxLink());
+}
+
+function onTime() {
+  const { film, time } = player;
+  drawChoices();
+  if (time > film.end - AHEAD_MS / 4 && film.end < END_MS && !film.failure && film !== extended && $("diagram").hidden) {
+    extended = film;
+    const wasPlaying = player.isPlaying;
+    enqueue(async () => {
+      if (player.film === film) {
+        await loadScene(...parts(), film.end);
+        play(player.isPlaying || (wasPlaying && player.time === film.end));
+        seek(player.time);
+      }
+    });
+  } else if (time >= END_MS) {
+    notify("a scene lasts at most a minute; go back in time, or start again", "step");
+  }
+}
+
+function drawChoices() {
+  const names = present();
+  chosen.node = Math.min(chosen.node, names.length - 1);
+  if (shown === `${names} ${chosen.node}`) {
+    return;
+  }
+  shown = `${names} ${chosen.node}`;
+  if ($("chosen").childElementCount !== names.length) {
+    $("chosen").replaceChildren(...names.map((name, node) => html("button", { "data-node": node }, name)));
+  }
+  [...$("chosen").children].forEach((button, node) => button.setAttribute("aria-pressed", `${node === chosen.node}`));
+  const peer = $("peer").value;
+  $("peer").replaceChildren(...names.filter((_, node) => node !== chosen.node)
+    .map((name) => html("option", { value: name, ...(name === peer && { selected: "" }) }, `${names[chosen.node]} ↔ ${name}`)));
+}
+
+for (const id of Object.keys(STEPS)) {
+  $(id).onclick = (event) => {
+    event.preventDefault();
+    enqueue(() => act(id));
+  };
+}
+for (const id of ["chosen", "cluster"]) {
+  $(id).onclick = (event) => {
+    const node = /** @type {Element} */ (event.target).closest("[data-node]")?.getAttribute("data-node");
+    if (node) {
+      enqueue(() => {
+        chosen.node = Number(node);
+        seek(player.time);
+      });
+    }
+  };
+}
+form.onsubmit = (/** @type {Event} */ event) => {
+  event.preventDefault();
+  const value = (/** @type {HTMLInputElement} */ input) => (input.type === "checkbox" ? (input.checked ? "on" : "off") : input.value);
+  const scene = Object.keys(USUAL).map((name) => `${name}=${value(form[name])}`).join(" ");
+  history.pushState(null, "", link({ view: "sandbox", scene }));
+  dispatchEvent(new Event("hashchange"));
+};

@@ -1,0 +1,232 @@
+//! Plays each lesson and uses each control in Chromium. If `KONTIKI_PICTURES` names a directory,
+//! saves a picture of each view there: light, dark and on a phone.
+
+use std::path::Path;
+
+use base64::Engine;
+use kontiki_harness::browser::Browser;
+use kontiki_harness::poll;
+
+use crate::{MARKUP, Server, saved_failure};
+
+const ARROW_RIGHT: &str = "\u{e014}";
+const HOME: &str = "\u{e011}";
+const ENTER: &str = "\u{e007}";
+
+struct Page {
+    browser: Browser,
+    home: String,
+}
+
+#[test]
+fn the_page_works() {
+    let Some(browser) = Browser::start() else { return };
+    let failure = saved_failure();
+    let server = Server::start(&["open", failure.to_str().expect("UTF-8")]);
+    browser.resize(1366, 800);
+    browser.open(&server.url);
+    let page = Page { browser, home: format!("http://127.0.0.1:{}/", server.port) };
+    page.failure(&failure);
+    page.lessons();
+    page.sandbox();
+    page.time_and_links();
+    page.comparison();
+    assert_eq!(page.browser.errors(), [""; 0]);
+}
+
+impl Page {
+    fn failure(&self, file: &Path) {
+        self.expect("#failure", &format!("{MARKUP} is full"));
+        self.expect("#rows", MARKUP);
+        self.expect("[data-node='2'].node", "paused");
+        assert_eq!(self.browser.texts(".link.cut").len(), 2);
+        self.picture("failure");
+        self.click("#show-diagram");
+        self.browser.enter_frame(Some(0));
+        self.expect("#violation", &format!("{MARKUP} is full"));
+        self.browser.enter_frame(None);
+        self.picture("diagram");
+        self.click("#show-diagram");
+        self.browser.press("#file", file.with_extension("html").to_str().expect("UTF-8"));
+        self.expect("#message", "neither a saved failure nor a trace");
+        self.click("#dismiss");
+        self.browser.press("#file", file.to_str().expect("UTF-8"));
+        assert!(poll(|| self.hash().ends_with("file=1").then_some(())).is_some());
+    }
+
+    /// Always guesses the first choice.
+    fn lessons(&self) {
+        self.click("[data-to=lesson]");
+        let layout = self.layout();
+        let mut right = Vec::new();
+        for (lesson, parts) in (1..).zip([2, 2, 2, 2, 4, 2, 2]) {
+            for part in 1..=parts {
+                self.expect("#progress", &format!("Lesson {lesson}, question {part} of {parts}"));
+                if (lesson, part) == (6, 1) {
+                    self.click("#lesson-timeout [value='150']");
+                    self.expect("#setup", "every 15 ms");
+                }
+                self.skip("watch");
+                assert_eq!(self.browser.texts("#result"), [""], "the answer is hidden");
+                self.picture(&format!("lesson-{lesson}-{part}-question"));
+                self.browser.press("#choices button", ENTER);
+                self.skip("run");
+                self.picture(&format!("lesson-{lesson}-{part}-answer"));
+                assert_eq!(self.browser.texts("#choices [data-tone=good]").len(), 1);
+                let is_right = self.browser.texts("#result")[0].starts_with("Right.");
+                right.extend(is_right.then_some((lesson, part)));
+                assert_eq!(self.layout(), layout, "nothing moves");
+                self.click("#continue");
+            }
+        }
+        assert_eq!(right, [(3, 1), (5, 2), (7, 2)]);
+        self.expect("[data-for=sandbox]", "Sandbox");
+        self.click("[data-to=lesson]");
+        self.click("#contents :nth-child(4)");
+        self.click("#explore");
+        assert!(self.hash().contains("write+N1+z"), "{}", self.hash());
+    }
+
+    fn sandbox(&self) {
+        self.open("#view=sandbox&scene=nodes=4;20 campaign N1&at=300");
+        let act = |button: &str, event: &str| {
+            self.click(button);
+            self.wait_ms(100);
+            self.expect("#events", event);
+        };
+        self.browser.fill("#command", &format!("{MARKUP}=7"));
+        act("#write", &format!("write {MARKUP}=7 on N1: executed"));
+        self.click("#chosen [data-node='1']");
+        act("#read", "on N2: returns 7");
+        act("#transfer", "N2 leads term 2");
+        act("#add", "add N5: executed");
+        self.click(".node[data-node='2']");
+        act("#slow", "the disk of N3 takes 200 ms more");
+        act("#work", "the disk of N3 is repaired");
+        act("#pause", "N3 is paused");
+        act("#resume", "N3 resumes");
+        self.click("#peer [value=N4]");
+        for (button, cut) in [("#cut", 1), ("#mend", 0), ("#isolate", 4), ("#heal", 0)] {
+            self.click(button);
+            assert_eq!(self.browser.texts(".link.cut").len(), cut, "{button}");
+        }
+        for (button, role) in [("#crash", "down"), ("#restart", "follower"), ("#power", "down")] {
+            self.click(button);
+            self.expect("[data-node='2'] .role", role);
+        }
+        act("#remove", "remove N3: executed");
+        self.browser.fill("[name=nodes]", "7");
+        self.browser.fill("[name=timeout]", "300");
+        self.browser.fill("[name=seed]", "9");
+        self.click("[name=prevote]");
+        self.click("[name=checkquorum]");
+        self.click("#reset");
+        self.expect("#chosen", "N7");
+        assert!(self.hash().ends_with("300+seed%3D9+prevote%3Doff+checkquorum%3Doff"));
+        self.click("#speed [value='1']");
+        self.expect("#events", "leads term");
+        self.click("#play");
+        self.expect("#play", "Play");
+        self.picture("sandbox");
+    }
+
+    fn time_and_links(&self) {
+        self.open("#view=sandbox&scene=;20 campaign N1;300 write N1 x=1;400 crash N2&at=303");
+        self.browser.wait_for(".flight text", &["append", "append"]);
+        self.click("#back");
+        self.expect("#clock", "0.300 s");
+        self.browser.press("#events", ARROW_RIGHT);
+        self.expect("#events", "N1 commits");
+        self.click("#write");
+        self.click("#next");
+        self.click("#share");
+        let (link, events) = (self.hash(), self.browser.texts("#events"));
+        assert!(!link.contains("crash"), "a step in the past replaces the future");
+        self.browser.press("#time", HOME);
+        self.browser.wait_for("#events", &[""]);
+        self.browser.open("about:blank");
+        self.open(&link);
+        assert_eq!(self.browser.texts("#events"), events);
+
+        for (link, message) in [
+            ("#view=sandbox&scene=;1 <b> N1", "invalid step `1 <b> N1`"),
+            (&format!("#view=sandbox&scene={}", "x".repeat(9000)), "longer than 8000 bytes"),
+            ("#lesson=8", "no question 1 in lesson 8"),
+        ] {
+            self.open(link);
+            self.expect("#message", message);
+        }
+    }
+
+    fn comparison(&self) {
+        self.click("[data-to=compare]");
+        self.click("#failures :nth-child(3)");
+        self.browser.wait_for("#results dl > :first-child dd", &["N2", "N2", "no leader"]);
+        self.click("#failures :nth-child(5)");
+        self.picture("compare");
+        let colour = || self.browser.evaluate("getComputedStyle(document.body).backgroundColor");
+        let light = colour();
+        self.click("#theme");
+        assert_ne!(colour(), light);
+        self.click("#watch");
+        self.browser.resize(360, 740);
+        assert_eq!(self.browser.evaluate("document.documentElement.scrollWidth <= 360"), true);
+    }
+
+    /// Ends a phase of a lesson at once, unless it has ended by itself.
+    fn skip(&self, phase: &str) {
+        let is_in_phase = format!("document.querySelector('#choices[data-phase={phase}]')");
+        self.browser
+            .evaluate(&format!("{is_in_phase} && document.querySelector('#continue').click()"));
+    }
+
+    fn wait_ms(&self, ms: u64) {
+        let change = format!("it => (it.valueAsNumber += {ms}, it.oninput())");
+        self.browser.evaluate(&format!("[document.querySelector('#time')].forEach({change})"));
+    }
+
+    fn open(&self, hash: &str) {
+        self.browser.open(&format!("{}{hash}", self.home));
+        self.settle();
+    }
+
+    fn click(&self, selector: &str) {
+        self.browser.click(selector);
+        self.settle();
+    }
+
+    /// Waits until the page has handled its events and has no request in flight.
+    fn settle(&self) {
+        let is_idle = "new Promise(it => setTimeout(() => it(document.body.ariaBusy === 'false')))";
+        poll(|| (self.browser.evaluate(is_idle) == true).then_some(())).expect("the page is idle");
+    }
+
+    #[track_caller]
+    fn expect(&self, selector: &str, text: &str) {
+        let has = || self.browser.texts(selector).concat().contains(text).then_some(());
+        assert!(poll(has).is_some(), "{selector} lacks {text:?}: {:?}", self.browser.texts("body"));
+    }
+
+    fn hash(&self) -> String {
+        self.browser.evaluate("location.hash").as_str().expect("a text").to_owned()
+    }
+
+    fn layout(&self) -> serde_json::Value {
+        let boxes = "[...document.querySelectorAll('#theatre > *, #play, #time')]";
+        self.browser.evaluate(&format!("{boxes}.map(it => it.getBoundingClientRect().toJSON())"))
+    }
+
+    fn picture(&self, name: &str) {
+        let Some(dir) = std::env::var_os("KONTIKI_PICTURES") else { return };
+        for (variant, scheme, width) in
+            [("phone", "light", 390), ("dark", "dark", 1366), ("light", "light", 1366)]
+        {
+            self.browser.prefer(scheme);
+            self.browser.resize(width, 800);
+            self.settle();
+            let png = base64::prelude::BASE64_STANDARD.decode(self.browser.screenshot());
+            let path = Path::new(&dir).join(format!("{name}-{variant}.png"));
+            std::fs::write(path, png.expect("Base64")).expect("the directory is writable");
+        }
+    }
+}
