@@ -91,6 +91,8 @@ struct Measured {
     /// The memory of the largest process, in bytes.
     rss_at_rest: u64,
     rss_after: u64,
+    /// The same at the end of each case.
+    rss_of_cases: Vec<u64>,
     /// One report per case.
     reports: Vec<Report>,
     /// One gap per outage of the leader.
@@ -151,10 +153,12 @@ async fn measure(kind: Kind, args: &CompareArgs, dir: &Path) -> Result<Measured,
     tokio::time::sleep(REST).await;
     let rss_at_rest = system.rss_max();
     let mut reports = Vec::new();
+    let mut rss_of_cases = Vec::new();
     for case in cases() {
         let load = load_of(case, args, &endpoints, system.processes());
         let run = tokio::task::spawn_blocking(move || load::run(&load));
         let report = run.await.map_err(Failure::new)??;
+        rss_of_cases.push(system.rss_max());
         eprintln!(
             "{kind:?}: {}, {} clients: {:.0} op/s, p50 {:.2} ms, p99 {:.2} ms, \
              {:.0} µs of CPU time{}",
@@ -175,7 +179,7 @@ async fn measure(kind: Kind, args: &CompareArgs, dir: &Path) -> Result<Measured,
     };
     let version = system.version();
     system.stop().await;
-    Ok(Measured { kind, version, rss_at_rest, rss_after, reports, gaps })
+    Ok(Measured { kind, version, rss_at_rest, rss_after, rss_of_cases, reports, gaps })
 }
 
 fn load_of(case: Case, args: &CompareArgs, endpoints: &[ClientUrl], processes: Vec<u32>) -> Load {
@@ -204,12 +208,13 @@ impl Measured {
             reports.sort_by(|a, b| a.throughput.total_cmp(&b.throughput));
             reports[reports.len() / 2].clone()
         });
-        let most = |bytes: fn(&Self) -> u64| rounds.iter().map(bytes).max().unwrap_or(0);
+        let most = |bytes: &dyn Fn(&Self) -> u64| rounds.iter().map(bytes).max().unwrap_or(0);
         Self {
             kind: rounds[0].kind,
             version: rounds[0].version.clone(),
-            rss_at_rest: most(|round| round.rss_at_rest),
-            rss_after: most(|round| round.rss_after),
+            rss_at_rest: most(&|round| round.rss_at_rest),
+            rss_after: most(&|round| round.rss_after),
+            rss_of_cases: (0..cases().len()).map(|at| most(&|it| it.rss_of_cases[at])).collect(),
             reports: reports.collect(),
             gaps: rounds.iter().flat_map(|round| &round.gaps).copied().collect(),
         }

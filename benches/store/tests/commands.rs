@@ -63,6 +63,8 @@ fn check_maintenance(command: &[&str], expected_phases: usize) {
 fn the_comparison_measures_each_outage_of_the_leader() {
     let small = ["--duration=0.2", "--warmup=0.1", "--key-space=10", "--outages=1"];
     let result = measure(&["compare"], &small);
+    let memory = result["rss_of_cases"].as_array().expect("a list");
+    assert_eq!(memory.iter().filter(|bytes| bytes.as_u64() > Some(1 << 20)).count(), 4);
     let gaps = result["gaps"].as_array().expect("a list");
     let outages: Vec<_> = gaps.iter().map(|gap| &gap["outage"]).collect();
     assert_eq!(outages, ["killed", "terminated", "frozen"]);

@@ -13,6 +13,7 @@ pub(super) fn markdown(results: &[Measured]) -> String {
     let mut row = |name: String, cell: &dyn Fn(&Measured) -> String| {
         table.row(once(name).chain(results.iter().map(cell)));
     };
+    let megabytes = |bytes: u64| format!("{:.0}", bytes as f64 / 1e6);
     for (at, case) in cases().iter().enumerate() {
         let clients = match case.clients {
             1 => "1 client".to_owned(),
@@ -31,6 +32,7 @@ pub(super) fn markdown(results: &[Measured]) -> String {
         row(format!("{name}: CPU of all nodes, µs/op"), &|result| {
             format!("{:.0}", result.reports[at].cpu_us)
         });
+        row(format!("{name}: memory of a node, MB"), &|result| megabytes(result.rss_of_cases[at]));
     }
     for outage in OUTAGES {
         let event = match outage {
@@ -46,7 +48,6 @@ pub(super) fn markdown(results: &[Measured]) -> String {
         row(name("fixed rate"), &|result| cell(result, |gap| gap.fixed_rate_ms));
         row(name("sequential"), &|result| cell(result, |gap| gap.sequential_ms));
     }
-    let megabytes = |bytes: u64| format!("{:.0}", bytes as f64 / 1e6);
     row("memory of a node at rest, MB".to_owned(), &|result| megabytes(result.rss_at_rest));
     row("memory of a node after the load, MB".to_owned(), &|result| megabytes(result.rss_after));
     table.markdown()
