@@ -282,11 +282,11 @@ async fn rejects_a_log_older_than_its_store() {
 /// Writes until the store has flushed more than once. The last flush may be incomplete.
 pub(crate) async fn write_until_flushed(node: &Node) {
     const VALUE_BYTES: usize = 1 << 20;
-    const FLUSH_BYTES: u64 = 12 << 20;
+    const TABLES_BYTES: u64 = 24 << 20;
     let mut client = Client::new(node.serve.client_port);
     let tables = node.serve.data_dir.join("store/keyspaces");
     for number in 0.. {
-        if bytes_below(&tables) > 2 * FLUSH_BYTES {
+        if bytes_below(&tables) > TABLES_BYTES {
             break;
         }
         // Random data, because it cannot be compressed.

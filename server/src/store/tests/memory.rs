@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use super::{ANYONE, Fixture, delete, event_limit, lazy, lease_keys, put, range};
 use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use crate::proto::kontiki::command::Action;
-use crate::store::Answer;
 use crate::store::format::{INLINE_BYTES_MAX, Value};
 use crate::store::state::{CACHED_BYTES_MAX, NEWEST};
+use crate::store::{Answer, Options};
 
 #[test]
 fn the_changes_of_the_last_flush_are_read_from_memory() {
@@ -45,6 +45,17 @@ fn memory_holds_at_most_two_sets_of_changes() {
         assert!(Instant::now() < deadline, "the flushed changes are still in memory");
         std::thread::yield_now();
     }
+}
+
+#[test]
+fn by_default_changes_are_frozen_for_a_flush_at_four_mebibytes() {
+    let mut fixture =
+        Fixture::new(Options { flush_interval: lazy().flush_interval, ..Options::default() });
+    let active_mebibytes = ["a", "b", "c", "d"].map(|key| {
+        fixture.put(key, &key.repeat(1 << 20));
+        fixture.reader().0.read().active.bytes() >> 20
+    });
+    assert_eq!(active_mebibytes, [1, 2, 3, 0]);
 }
 
 /// A slow watcher or a long lease would otherwise keep a whole block for each small key.
