@@ -10,8 +10,9 @@
 //! Fjall never opens an existing store here, because it deletes what it does not understand.
 //!
 //! A restore writes a new *generation* of tables, and then replaces all rows of the catalog in one
-//! atomic step. Directories that the catalog does not name are leftovers. Older releases listed
-//! several generations at once, of which the newest one with a mark is the current one.
+//! atomic step. Directories that the catalog does not name are leftovers, except for a received
+//! snapshot that the log has recorded. Older releases listed several generations at once, of which
+//! the newest one with a mark is the current one.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,6 +20,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use kontiki::Index;
+
+use super::base::decode_mark;
 use super::directory::{self, Directory, number_of};
 use super::error::StoreError;
 use super::fault::At;
@@ -42,6 +46,13 @@ pub(super) struct Generation {
     pub ids: [u64; 3],
 }
 
+impl Generation {
+    /// Returns the next generation. Its ids are consecutive, so it can be found without the catalog.
+    fn next(self, keys: u64) -> Self {
+        Self { number: self.number + 1, ids: [0, 1, 2].map(|at| keys.saturating_add(at)) }
+    }
+}
+
 /// The catalog of an open store.
 pub(super) struct Catalog {
     pub table: Arc<Table>,
@@ -49,8 +60,14 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    /// Opens the catalog of a verified store, and deletes all tables except the `current` ones.
-    pub fn open(directory: &Arc<Directory>, current: Generation) -> Result<Self, StoreError> {
+    /// Opens the catalog of a verified store, and deletes all tables except the current ones: those
+    /// that were `received`, or else those that it has `named` so far.
+    pub fn open(
+        directory: &Arc<Directory>,
+        named: Generation,
+        received: Option<Generation>,
+    ) -> Result<Self, StoreError> {
+        let current = received.unwrap_or(named);
         let path = table_path(&directory.path, CATALOG_ID);
         tidy(&path)?;
         let table = Table::open(directory, &path, CATALOG_ID, Lookups::Searched)?;
@@ -63,7 +80,7 @@ impl Catalog {
         leftovers.retain(|id| !is_current(id));
         if leftovers.iter().any(|id| listed.contains(id)) {
             // A partly deleted table would look damaged as long as it is listed.
-            catalog.replace(current, current)?;
+            catalog.replace(named, current)?;
         }
         for id in leftovers {
             directory::remove(&table_path(&directory.path, id))?;
@@ -74,8 +91,7 @@ impl Catalog {
 
     /// Returns unused ids for the generation after `current`.
     pub fn next(&self, current: Generation) -> Generation {
-        let ids = current.ids.map(|_| self.next_id.fetch_add(1, Ordering::Relaxed));
-        Generation { number: current.number + 1, ids }
+        current.next(self.next_id.fetch_add(TABLES.len() as u64, Ordering::Relaxed))
     }
 
     /// Makes `new` the only generation, atomically and durably, with the settings of `old`.
@@ -151,6 +167,40 @@ pub(super) fn verify(path: &Path, depth: Depth) -> Result<Generation, StoreError
         }
     }
     Err(missing("keys"))
+}
+
+/// Returns the verified tables of the snapshot at `snapshot`, if they were received completely and are
+/// newer than the `current` ones. The mark is written last, so tables with a mark are complete.
+pub(super) fn find_received(
+    path: &Path,
+    current: Generation,
+    snapshot: Index,
+) -> Result<Option<Generation>, StoreError> {
+    let verify_table = |id| Manifest::verify(&table_path(path, id), Depth::Metadata);
+    let applied = |keys| -> Result<_, StoreError> {
+        let mark = verify_table(keys)?.runs.get(MARK)?;
+        mark.map(|row| Ok(decode_mark(&row)?.0.applied)).transpose()
+    };
+    let mut others = table_ids(path)?;
+    others.retain(|id| *id != CATALOG_ID && !current.ids.contains(id));
+    if others.is_empty() || applied(current.ids[0])? >= Some(snapshot) {
+        return Ok(None);
+    }
+    for generation in others.into_iter().map(|id| current.next(id)) {
+        let is_wanted = || -> Result<_, StoreError> {
+            let [keys, rest @ ..] = generation.ids;
+            let is_wanted = applied(keys)? == Some(snapshot);
+            rest.into_iter().filter(|_| is_wanted).try_for_each(|id| verify_table(id).map(drop))?;
+            Ok(is_wanted)
+        };
+        match is_wanted() {
+            Ok(true) => return Ok(Some(generation)),
+            Err(error) if !error.is_damage() => return Err(error),
+            // A leftover may be partly written or partly deleted.
+            Ok(false) | Err(_) => {}
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the directory of a table.

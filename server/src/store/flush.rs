@@ -26,20 +26,10 @@ pub(super) fn flush(base: &Base, frozen: &Frozen) -> Result<Base, StoreError> {
     local.kept_bytes += kept_bytes.sum::<u64>();
     local.keys = local.keys.saturating_add_signed(frozen.delta.keys());
     let mark = encode_mark(&frozen.mark, &local);
-    write_changes(&base.tables, &frozen.delta, frozen.mark.compacted, Some(mark))?;
+    write_revisions(&base.tables, &frozen.delta)?;
+    write_index(&base.tables, &frozen.delta, frozen.mark.compacted)?;
+    write_keys(&base.tables, &frozen.delta, mark)?;
     Base::read(base.tables.clone())
-}
-
-/// Writes changes to the tables. The mark, if given, is written atomically with the last table.
-pub(super) fn write_changes(
-    tables: &Tables,
-    delta: &Delta,
-    compacted: i64,
-    mark: Option<Vec<u8>>,
-) -> Result<(), StoreError> {
-    write_revisions(tables, delta)?;
-    write_index(tables, delta, compacted)?;
-    write_keys(tables, delta, mark)
 }
 
 /// Writes the rows of `revisions`.
@@ -68,14 +58,14 @@ pub(super) fn write_index(
 
 /// Writes the newest version of each key, removes deleted keys, and writes the mark atomically with
 /// them.
-fn write_keys(tables: &Tables, delta: &Delta, mark: Option<Vec<u8>>) -> Result<(), StoreError> {
+fn write_keys(tables: &Tables, delta: &Delta, mark: Vec<u8>) -> Result<(), StoreError> {
     let rows = delta.histories().filter_map(|history| {
         let newest = history.clone().next()?;
         let version = newest.put.as_ref().map(|put| encode_version(newest.at, put));
         let was_there = || history.last().is_some_and(|oldest| !oldest.previous.is_none());
         (version.is_some() || was_there()).then(|| (key_row(&newest.key), version))
     });
-    tables.keys.write(rows.chain(mark.map(|mark| (MARK.to_vec(), Some(mark)))))
+    tables.keys.write(rows.chain([(MARK.to_vec(), Some(mark))]))
 }
 
 /// Writes only the mark.

@@ -55,6 +55,7 @@ mod state;
 mod sweep;
 mod table;
 mod tables;
+mod transfers;
 mod txn;
 mod validate;
 mod view;
@@ -95,6 +96,7 @@ pub use view::StateView;
 pub(crate) use directory::{is_missing_or_empty, list, remove, sync_parent};
 pub(crate) use fault::At;
 pub(crate) use tables::{is_open, verify};
+pub(crate) use transfers::Transfers;
 
 use base::Base;
 use flusher::{Flusher, Shared};
@@ -148,7 +150,18 @@ impl Store {
     /// content is [damaged](StoreError::is_damage) or in a newer format. Damaged files are not
     /// changed.
     pub fn open(path: &Path, options: &Options) -> Result<(Self, StoreReader), StoreError> {
-        let base = Base::read(Tables::open(path, options.cache_bytes)?)?.with_key_count()?;
+        Self::open_at(path, options, Index::ZERO)
+    }
+
+    /// Opens the store beside a log whose newest snapshot ends at `snapshot`. If that snapshot was
+    /// received but not restored before the node stopped, it replaces the state now.
+    pub(crate) fn open_at(
+        path: &Path,
+        options: &Options,
+        snapshot: Index,
+    ) -> Result<(Self, StoreReader), StoreError> {
+        let tables = Tables::open_at(path, options.cache_bytes, snapshot)?;
+        let base = Base::read(tables)?.with_key_count()?;
         let shared = Arc::new(Shared::new(State::new(base)?));
         let merger = Merger::start(&shared.directory)?;
         let flusher = Flusher::start(&shared, options.flush_interval)?;
@@ -238,15 +251,14 @@ impl Store {
     pub fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), StoreError> {
         self.shared.check()?;
         let old = self.shared.read().base.tables.clone();
-        let mut incoming = Incoming::open(state)?;
-        let mark = incoming.mark.clone();
-        if mark.applied != applied {
-            let (expected, found) = (applied, mark.applied);
-            return Err(SnapshotError::IndexMismatch { expected, found }.into());
-        }
-        let new = old.next_generation()?;
-        let state = State::new(snapshot::load(&mut incoming, &new, &mark, self.flush_bytes)?)?;
-        new.replace(&old)?;
+        self.adopt(snapshot::load_beside(&old, applied, state, self.flush_bytes)?)
+    }
+
+    /// Replaces the state with that of complete tables of another generation, durably.
+    fn adopt(&mut self, base: Base) -> Result<(), StoreError> {
+        let old = self.shared.checked()?.base.tables.clone();
+        let state = State::new(base)?;
+        state.base.tables.replace(&old)?;
         self.shared.replace(state);
         Ok(())
     }

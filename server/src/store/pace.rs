@@ -79,7 +79,14 @@ impl Pace {
 
     pub fn syncs(&self) -> Syncs {
         let next_file = self.next_file.get().cloned().unwrap_or_default();
-        Syncs { directory: self.files.clone(), next_file, lengths: Vec::new(), unsynced_bytes: 0 }
+        let directory = self.files.clone();
+        Syncs {
+            directory,
+            next_file,
+            lengths: Vec::new(),
+            unsynced_bytes: 0,
+            sync: File::sync_data,
+        }
     }
 
     /// Waits for the right to change the manifest. Fails if the store has failed.
@@ -139,9 +146,15 @@ pub(super) struct Syncs {
     next_file: SequenceNumberCounter,
     lengths: Vec<(PathBuf, u64)>,
     unsynced_bytes: usize,
+    sync: fn(&File) -> io::Result<()>,
 }
 
 impl Syncs {
+    /// Lets each step only start the writes to the disk, where the system can do that.
+    pub fn without_waiting(self) -> Self {
+        Self { sync: start_writing, ..self }
+    }
+
     /// Counts a row, and returns true if that completed a step.
     pub fn on_row(&mut self, bytes: usize) -> io::Result<bool> {
         self.unsynced_bytes += bytes;
@@ -152,7 +165,7 @@ impl Syncs {
         for path in self.grown_files() {
             match File::open(path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {} // Merged in the meantime.
-                file => file?.sync_data()?,
+                file => (self.sync)(&file?)?,
             }
         }
         Ok(true)
@@ -169,6 +182,17 @@ impl Syncs {
         let grown = self.lengths.iter().filter(|file| !before.contains(file));
         grown.map(|(path, _)| path.clone()).collect()
     }
+}
+
+/// Linux starts to write the pages of a file that are not needed in memory.
+#[cfg(target_os = "linux")]
+fn start_writing(file: &File) -> io::Result<()> {
+    Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn start_writing(file: &File) -> io::Result<()> {
+    file.sync_data()
 }
 
 struct Filters(AssertUnwindSafe<Arc<Pace>>);

@@ -16,7 +16,7 @@
 //! before it is used.
 //!
 //! The changes are those that compaction keeps, ordered by revision. The tables can be rebuilt from
-//! them. Members with equal states write identical snapshots.
+//! them. Members with equal states write identical snapshots, in every release with this format.
 
 mod blocks;
 mod foreign;
@@ -31,7 +31,7 @@ pub use load::RevisionBump;
 #[cfg(test)]
 pub(super) use blocks::BlockWriter;
 pub(super) use incoming::Incoming;
-pub(super) use load::load;
+pub(super) use load::{load, load_beside};
 pub(super) use outgoing::Outgoing;
 
 use super::format::Change;

@@ -50,9 +50,14 @@ pub(super) struct State {
 
 impl State {
     pub fn new(base: Base) -> Result<Self, StoreError> {
-        let base = Arc::new(base);
-        let (mark, attached) = (base.mark.clone(), Attached::read(&base)?);
-        Ok(Self { active: Delta::default(), frozen: None, flushed: None, base, mark, attached })
+        let state = Self::of_tables(base);
+        Ok(Self { attached: Attached::read(&state.base)?, ..state })
+    }
+
+    /// Returns a [view](Self::view) of tables without further changes.
+    pub fn of_tables(base: Base) -> Self {
+        let (mark, base, attached) = (base.mark.clone(), Arc::new(base), Attached::default());
+        Self { active: Delta::default(), frozen: None, flushed: None, base, mark, attached }
     }
 
     /// Returns an immutable view of the current state. It shares all data except the list of active

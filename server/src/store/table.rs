@@ -20,7 +20,7 @@ use super::directory::{self, Directory};
 use super::error::StoreError;
 use super::fault::At;
 use super::manifest;
-use super::pace::Pace;
+use super::pace::{Pace, Syncs};
 use super::runs::{Row, Runs};
 use super::settings::{self, FILE_BYTES, Lookups};
 
@@ -102,12 +102,29 @@ impl Table {
         self: &Arc<Self>,
         rows: impl IntoIterator<Item = (impl Into<UserKey>, Option<impl Into<UserValue>>)>,
     ) -> Result<(), StoreError> {
+        self.write_paced(rows, self.pace.syncs())
+    }
+
+    /// Writes like [`write`](Self::write), but waits for the disk only at the end. This is faster,
+    /// and delays the syncs of the log more.
+    pub fn write_behind(
+        self: &Arc<Self>,
+        rows: impl IntoIterator<Item = (impl Into<UserKey>, Option<impl Into<UserValue>>)>,
+    ) -> Result<(), StoreError> {
+        self.write_paced(rows, self.pace.syncs().without_waiting())
+    }
+
+    fn write_paced(
+        self: &Arc<Self>,
+        rows: impl IntoIterator<Item = (impl Into<UserKey>, Option<impl Into<UserValue>>)>,
+        mut syncs: Syncs,
+    ) -> Result<(), StoreError> {
         let mut rows = rows.into_iter().peekable();
         if rows.peek().is_none() {
             return Ok(()); // An empty run would leave an empty file behind.
         }
         self.pace.take_turn()?;
-        let (first_file, mut syncs) = (self.tree.next_table_id(), self.pace.syncs());
+        let first_file = self.tree.next_table_id();
         let written = (|| {
             assert!(self.tree.l0_run_count() < RUNS_LIMIT, "writers wait for merges");
             let mut run = self.tree.ingestion()?;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kontiki::Index;
 use lsm_tree::AbstractTree;
 
 use super::base::{LocalMark, Mark};
@@ -39,9 +40,15 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    /// Verifies and opens the tables in `path`, and creates them if the directory is missing or
-    /// empty. A damaged store is not changed.
+    #[cfg(test)]
     pub fn open(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
+        Self::open_at(path, cache_bytes, Index::ZERO)
+    }
+
+    /// Verifies and opens the tables in `path`, and creates them if the directory is missing or
+    /// empty. A damaged store is not changed. The received tables of the snapshot at `snapshot`
+    /// replace older ones.
+    pub fn open_at(path: &Path, cache_bytes: u64, snapshot: Index) -> Result<Self, StoreError> {
         if is_missing_or_empty(path)? {
             Self::make(path, cache_bytes, |tables| {
                 write_mark(tables, &Mark::empty(), &LocalMark::default())
@@ -50,7 +57,9 @@ impl Tables {
         let lock = Lock::existing(path)?;
         let current = catalog::verify(path, Depth::Metadata)?;
         let lock = lock.map_or_else(|| Lock::create(path), Ok)?;
-        let tables = Self::open_verified(Directory::new(path, lock, cache_bytes), current)?;
+        let received = catalog::find_received(path, current, snapshot)?;
+        let directory = Directory::new(path, lock, cache_bytes);
+        let tables = Self::open_verified(directory, current, received)?;
         tables.seal();
         Ok(tables)
     }
@@ -67,7 +76,7 @@ impl Tables {
         directory::remove(temporary)?;
         let filled = catalog::create(temporary).and_then(|generation| {
             let directory = Directory::new(temporary, Lock::create(temporary)?, cache_bytes);
-            let tables = Self::open_verified(directory, generation)?;
+            let tables = Self::open_verified(directory, generation, None)?;
             let merger = Merger::start(&tables.directory)?;
             fill(&tables)?;
             drop(merger);
@@ -82,10 +91,14 @@ impl Tables {
         sync_parent(path)
     }
 
-    fn open_verified(directory: Directory, current: Generation) -> Result<Self, StoreError> {
+    fn open_verified(
+        directory: Directory,
+        current: Generation,
+        received: Option<Generation>,
+    ) -> Result<Self, StoreError> {
         let directory = Arc::new(directory);
-        let catalog = Arc::new(Catalog::open(&directory, current)?);
-        Self::of(directory, catalog, current)
+        let catalog = Arc::new(Catalog::open(&directory, current, received)?);
+        Self::of(directory, catalog, received.unwrap_or(current))
     }
 
     /// Opens the tables of a generation, or creates them empty.
@@ -103,8 +116,8 @@ impl Tables {
         Ok(Self { keys, revisions, index, generation, catalog, directory })
     }
 
-    /// Creates the empty tables of the next generation. They are deleted when they are dropped, or
-    /// after a crash, unless they have [replaced](Self::replace) these.
+    /// Creates the empty tables of the next generation. They are deleted when they are dropped,
+    /// unless they have [replaced](Self::replace) these.
     pub fn next_generation(&self) -> Result<Self, StoreError> {
         let next = self.catalog.next(self.generation);
         let new = Self::of(Arc::clone(&self.directory), Arc::clone(&self.catalog), next)?;

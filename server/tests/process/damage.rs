@@ -41,13 +41,6 @@ async fn other_members_repair_a_damaged_node() {
         let before = node.log().len();
         if what == Damage::Store {
             std::fs::remove_dir_all(node.serve.data_dir.join("store")).expect("removed");
-            // Remove snapshots that were built for peers, because they could replace the store.
-            for file in std::fs::read_dir(node.serve.data_dir.join("raft")).expect("a log") {
-                let path = file.expect("listed").path();
-                if path.extension().is_some_and(|ending| ending == "snap") {
-                    std::fs::remove_file(path).expect("removed");
-                }
-            }
         } else {
             damage_log(node);
         }

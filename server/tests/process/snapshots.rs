@@ -53,6 +53,11 @@ async fn sends_snapshots_to_new_and_lagging_members() {
     cluster.voters(leader, &[a, b, c, FOURTH]).await;
     println!("a new one votes after {:?}", began.elapsed());
     assert!(cluster.inspect(3).await.base > 0, "the new member received no snapshot");
+    for node in &cluster.nodes {
+        let files = std::fs::read_dir(node.serve.data_dir.join("raft")).expect("a log").flatten();
+        let copies = files.filter(|file| file.path().extension().is_some_and(|it| it == "snap"));
+        assert_eq!(copies.count(), 0, "a snapshot was written as a file");
+    }
     load.wait_for_writes(20).await;
 
     cluster.assert_stored(&load.stop().await).await;
@@ -61,7 +66,7 @@ async fn sends_snapshots_to_new_and_lagging_members() {
 
 /// ```text
 /// sender    ───▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒ kill -9
-/// receiver  ───▒▒▒ kill -9 ─▒▒▒ (resumes) ▒▒▒ (from another sender) ▒▒▒▒▒▒
+/// receiver  ───▒▒▒ kill -9 ─▒▒▒ (begins again) ▒▒▒ (from another sender) ▒▒▒▒▒▒
 /// ```
 /// The transfer is slow enough to interrupt it on both ends. It must complete nevertheless.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -84,8 +89,8 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() {
     let sent = sent(&cluster, leader, id, 1, 4).await;
     cluster.nodes[away].kill();
     cluster.nodes[away].start();
-    let resumed = self::sent(&cluster, leader, id, 1, 2).await;
-    println!("the receiver died after {sent} bytes, the sender after {resumed}");
+    let again = self::sent(&cluster, leader, id, 1, 2).await;
+    println!("the receiver died after {sent} bytes, the sender after {again}");
     cluster.nodes[leader].kill();
     cluster.leader_among(&[away, other]).await;
     cluster.assert_stored(&acknowledged).await;

@@ -127,12 +127,6 @@ fn members_keep_their_logs_if_all_stores_are_damaged() {
     let copies = nodes.each_ref().map(|node| Image::of(&node.dir.join("store")));
     for node in &mut nodes {
         damage_tables(&node.dir.join("store"));
-        // A snapshot that was written for a lagging member would replace the store.
-        for file in fs::read_dir(node.dir.join("raft")).expect("a log").flatten() {
-            if file.path().extension().is_some_and(|extension| extension == "snap") {
-                fs::remove_file(file.path()).expect("removed");
-            }
-        }
         node.start();
     }
     for node in &mut nodes {

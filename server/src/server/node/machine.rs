@@ -9,11 +9,12 @@ use kontiki::machine::{Entry, StateMachine};
 
 use super::corruption::Checks;
 use super::lessor::Lessor;
-use crate::store::{Response, Store, StoreError};
+use crate::store::{Response, Store, StoreError, Transfers};
 
 /// The store as the engine's state machine.
 pub(crate) struct Machine {
     pub(crate) store: Store,
+    pub(crate) transfers: Transfers,
     pub(crate) lessor: Lessor,
     pub(crate) checks: Arc<Checks>,
 }
@@ -51,10 +52,10 @@ impl StateMachine for Machine {
     }
 
     fn snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError> {
-        self.store.snapshot()
+        self.transfers.capture()
     }
 
     fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), StoreError> {
-        self.store.restore(applied, state)
+        self.transfers.restore(&mut self.store, applied, state)
     }
 }

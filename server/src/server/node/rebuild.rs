@@ -72,7 +72,10 @@ pub(crate) fn open(
         }
         Some(damage) => Err(damage),
         None if store::is_missing_or_empty(path).map_err(refuse)? => Ok(None),
-        None => Store::open(path, &Options::default()).map(Some),
+        None => {
+            let snapshot = opened.recovered().snapshot.index;
+            Store::open_at(path, &Options::default(), snapshot).map(Some)
+        }
     };
     let found = match found {
         Err(error) if error.is_damage() && !is_alone => {

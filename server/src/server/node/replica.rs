@@ -17,7 +17,7 @@ use crate::config::ServeConfig;
 use crate::server::ServeError;
 use crate::server::observe::metrics::Metrics;
 use crate::server::observe::trace::TraceFile;
-use crate::store::StoreError;
+use crate::store::{StoreError, Transfers};
 
 /// A running engine with its store. Clones share them.
 #[derive(Clone)]
@@ -68,9 +68,11 @@ impl Replica {
         }
         let lessor = Lessor::new(reader.clone(), config.lease_checkpoint_interval);
         let checks = Arc::new(Checks::new(is_rebuilding));
-        let machine = Machine { store, lessor: lessor.clone(), checks: Arc::clone(&checks) };
-        // The admin service of the peer port would bypass users and roles.
-        let node = opened.start_without_admin(machine)?;
+        let transfers = Transfers::new(&store, opened.snapshots());
+        let snapshots = Arc::new(transfers.clone());
+        let machine = Machine { store, transfers, lessor: lessor.clone(), checks: checks.clone() };
+        // This starts no admin service on the peer port, which would bypass users and roles.
+        let node = opened.start_with_snapshots(machine, snapshots)?;
         if let Some(warning) = alone_warning(&config, &node.membership().current().membership) {
             tracing::warn!("{warning}");
         }

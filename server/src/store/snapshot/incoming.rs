@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use bytes::Bytes;
 use kontiki::Index;
 
 use super::super::base::{Mark, decode_mark};
@@ -65,8 +66,8 @@ impl<'a> Incoming<'a> {
         Ok(Self { blocks, mark, totals: Totals::default(), newest: Revision::NONE })
     }
 
-    /// Returns the next change, or `None` after the end of the snapshot has been verified.
-    pub fn next(&mut self) -> Result<Option<Change>, StoreError> {
+    /// Returns the next change and its row, or `None` after the end of the snapshot has been verified.
+    pub fn next(&mut self) -> Result<Option<(Change, Bytes)>, StoreError> {
         let at = self.blocks.take(Revision::NONE.row().len())?;
         let at = Revision::from_row(&at).map_err(|_| self.blocks.corrupt())?;
         if at.is_none() {
@@ -87,7 +88,7 @@ impl<'a> Incoming<'a> {
         }
         self.newest = at;
         self.totals.add(&change, &row, self.mark.compacted);
-        Ok(Some(change))
+        Ok(Some((change, row)))
     }
 
     /// Returns the summary. Call this after [`next`](Self::next) has returned `None`.

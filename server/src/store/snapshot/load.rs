@@ -1,19 +1,29 @@
 //! Creates tables from a snapshot.
 //!
-//! The changes are collected in memory and flushed in batches, like other changes. The mark is
-//! written with the last batch, after the whole snapshot has been verified.
+//! The changes arrive in the order of `revisions`, so they are written to that table at once, in runs
+//! that never need a merge. The rows of the other two tables are sorted in memory, in batches. The
+//! mark is written with the last batch, after the whole snapshot has been verified.
 
+use std::collections::BTreeMap;
+use std::io::Read;
 use std::sync::Arc;
 
 use kontiki::Index;
 
 use super::super::base::{Base, LocalMark, Mark, encode_mark};
-use super::super::delta::Delta;
 use super::super::error::{SnapshotError, StoreError};
-use super::super::flush::write_changes;
+use super::super::format::{
+    Change, INDEX_PUT, MARK, encode_version, index_row, index_value, key_row,
+};
 use super::super::tables::Tables;
 use super::Incoming;
 use crate::proto::kontiki::SweepMark;
+
+/// The size of a run, in flushes. Each run costs several syncs.
+const FLUSHES_PER_RUN: usize = 4;
+
+/// Estimated memory overhead of a row, in addition to its key and value.
+const ROW_BYTES: usize = 128;
 
 /// The distance between the revisions of a snapshot and those of a new cluster restored from it.
 ///
@@ -57,27 +67,96 @@ impl RevisionBump {
     }
 }
 
-/// Fills empty tables from a snapshot and writes `mark`. Collects up to `flush_bytes` of changes in
-/// memory at a time.
+/// Loads the snapshot at `applied` into the generation after the `current` tables. The new tables are
+/// deleted when they are dropped.
+pub(in crate::store) fn load_beside(
+    current: &Tables,
+    applied: Index,
+    snapshot: &mut dyn Read,
+    flush_bytes: usize,
+) -> Result<Base, StoreError> {
+    let mut incoming = Incoming::open(snapshot)?;
+    let mark = incoming.mark.clone();
+    if mark.applied != applied {
+        return Err(SnapshotError::IndexMismatch { expected: applied, found: mark.applied }.into());
+    }
+    load(&mut incoming, &current.next_generation()?, &mark, flush_bytes)
+}
+
+/// Fills empty tables from a snapshot and writes `mark`. Writes runs of a few times `flush_bytes`.
 pub(in crate::store) fn load(
     incoming: &mut Incoming<'_>,
     tables: &Tables,
     mark: &Mark,
     flush_bytes: usize,
 ) -> Result<Base, StoreError> {
+    let run_bytes = flush_bytes.saturating_mul(FLUSHES_PER_RUN);
     let compacted = incoming.mark.compacted;
     let sweep = SweepMark { done: compacted, ..SweepMark::default() };
     let mut local = LocalMark { sweep, ..LocalMark::default() };
-    let mut delta = Delta::default();
-    while let Some(change) = incoming.next()? {
-        local.kept_bytes += change.kept_bytes();
-        delta.push(change);
-        if delta.bytes() >= flush_bytes {
-            tables.wait_for_merges()?;
-            write_changes(tables, &std::mem::take(&mut delta), compacted, None)?;
+    let mut by_key = ByKey::default();
+    let mut next = incoming.next();
+    while matches!(next, Ok(Some(_))) {
+        tables.wait_for_merges()?;
+        let mut bytes = 0;
+        tables.revisions.write_behind(std::iter::from_fn(|| {
+            let has_room = bytes < run_bytes && by_key.bytes < run_bytes;
+            let (change, row) = next.as_mut().ok()?.take_if(|_| has_room)?;
+            next = incoming.next();
+            bytes += row.len();
+            local.kept_bytes += change.kept_bytes();
+            by_key.push(&change, compacted);
+            Some((change.at.row(), Some(row)))
+        }))?;
+        if by_key.bytes >= run_bytes {
+            std::mem::take(&mut by_key).write(tables, None)?;
         }
     }
+    next?;
     local.keys = incoming.status().keys;
-    write_changes(tables, &delta, compacted, Some(encode_mark(mark, &local)))?;
+    tables.wait_for_merges()?;
+    by_key.write(tables, Some(encode_mark(mark, &local)))?;
     Base::read(tables.clone())
+}
+
+/// The rows of `keys` and `index` for some changes. They hold no long values.
+#[derive(Default)]
+struct ByKey {
+    keys: BTreeMap<Vec<u8>, Newest>,
+    index: BTreeMap<Vec<u8>, &'static [u8]>,
+    /// The estimated memory usage.
+    bytes: usize,
+}
+
+struct Newest {
+    /// The row, or `None` if the key is deleted.
+    version: Option<Vec<u8>>,
+    /// True if an earlier run may have a row for the key.
+    was_there: bool,
+}
+
+impl ByKey {
+    fn push(&mut self, change: &Change, compacted: i64) {
+        let Change { key, at, previous, put, .. } = change;
+        if change.keeps_previous(compacted) {
+            self.index.insert(index_row(key, *previous), INDEX_PUT);
+            self.bytes += ROW_BYTES + key.len();
+        }
+        if put.is_none() {
+            self.index.insert(index_row(key, *at), index_value(change));
+            self.bytes += ROW_BYTES + key.len();
+        }
+        let version = put.as_ref().map(|put| encode_version(*at, put));
+        self.bytes += ROW_BYTES + key.len() + version.as_ref().map_or(0, Vec::len);
+        let first = Newest { version: None, was_there: !previous.is_none() };
+        self.keys.entry(key_row(key)).or_insert(first).version = version;
+    }
+
+    /// Writes the rows. The mark, if given, is written atomically with the last table.
+    fn write(self, tables: &Tables, mark: Option<Vec<u8>>) -> Result<(), StoreError> {
+        tables.index.write(self.index.into_iter().map(|(row, kind)| (row, Some(kind))))?;
+        let keys = self.keys.into_iter().filter(|(_, it)| it.version.is_some() || it.was_there);
+        let keys = keys.map(|(row, newest)| (row, newest.version));
+        tables.keys.write(keys.chain(mark.map(|mark| (MARK.to_vec(), Some(mark)))))
+    }
 }

@@ -13,6 +13,7 @@ mod requests;
 mod restore;
 mod rules;
 mod snapshot;
+mod transfers;
 mod view;
 
 use std::time::Duration;

@@ -138,7 +138,7 @@ fn restore_until(crash: Crash, fixture: &Fixture, snapshot: &[u8]) {
 }
 
 /// Waits until the other tables are deleted. The merger may still be looking at one.
-fn wait_for_three_tables(store: &Path) {
+pub(super) fn wait_for_three_tables(store: &Path) {
     let deadline = Instant::now() + TIMEOUT;
     // The fourth directory is the catalog.
     while store.join("keyspaces").read_dir().expect("a directory").count() != 4 {
