@@ -11,7 +11,7 @@ pub fn three_of_five(_: u64) -> Result<Question, String> {
     Ok(Question {
         scene,
         from: 280.0,
-        ask: 400.0,
+        ask: 402.0,
         setup: "N1 leads five nodes, and two of them lose power. A client writes x=1. In the logs \
                 below, a filled entry is committed and an outlined one is not."
             .into(),
@@ -40,7 +40,7 @@ pub fn two_of_five(_: u64) -> Result<Question, String> {
     Ok(Question {
         scene,
         from: 480.0,
-        ask: 550.0,
+        ask: 552.0,
         setup: "N3 loses power too. N1 has not noticed yet, and a client writes y=2.".into(),
         question: "What happens to this write?",
         choices: vec![
