@@ -7,6 +7,8 @@
 #[doc(hidden)]
 pub mod admin;
 #[doc(hidden)]
+pub mod allocator;
+#[doc(hidden)]
 pub mod backup;
 #[doc(hidden)]
 pub mod certificates;

@@ -4,5 +4,6 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
+    kontiki_server::allocator::release_memory_promptly();
     kontiki_server::cli::main()
 }

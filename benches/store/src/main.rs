@@ -134,6 +134,7 @@ struct MixedArgs {
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    kontiki_server::allocator::release_memory_promptly();
     if let Some(code) = cli::run_as_node() {
         return code;
     }

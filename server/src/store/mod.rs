@@ -123,7 +123,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            flush_bytes: 4 << 20,
+            flush_bytes: 8 << 20,
             flush_interval: Duration::from_secs(10),
             cache_bytes: 8 << 20,
         }

@@ -20,7 +20,7 @@ use super::Incoming;
 use crate::proto::kontiki::SweepMark;
 
 /// The size of a run, in flushes. Each run costs several syncs.
-const FLUSHES_PER_RUN: usize = 4;
+const FLUSHES_PER_RUN: usize = 2;
 
 /// Estimated memory overhead of a row, in addition to its key and value.
 const ROW_BYTES: usize = 128;
@@ -83,7 +83,7 @@ pub(in crate::store) fn load_beside(
     load(&mut incoming, &current.next_generation()?, &mark, flush_bytes)
 }
 
-/// Fills empty tables from a snapshot and writes `mark`. Writes runs of a few times `flush_bytes`.
+/// Fills empty tables from a snapshot and writes `mark`. Writes runs of twice `flush_bytes`.
 pub(in crate::store) fn load(
     incoming: &mut Incoming<'_>,
     tables: &Tables,

@@ -48,14 +48,14 @@ fn memory_holds_at_most_two_sets_of_changes() {
 }
 
 #[test]
-fn by_default_changes_are_frozen_for_a_flush_at_four_mebibytes() {
+fn by_default_changes_are_frozen_for_a_flush_at_eight_mebibytes() {
     let mut fixture =
         Fixture::new(Options { flush_interval: lazy().flush_interval, ..Options::default() });
     let active_mebibytes = ["a", "b", "c", "d"].map(|key| {
-        fixture.put(key, &key.repeat(1 << 20));
+        fixture.put(key, &key.repeat(2 << 20));
         fixture.reader().0.read().active.bytes() >> 20
     });
-    assert_eq!(active_mebibytes, [1, 2, 3, 0]);
+    assert_eq!(active_mebibytes, [2, 4, 6, 0]);
 }
 
 /// A slow watcher or a long lease would otherwise keep a whole block for each small key.
