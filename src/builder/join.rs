@@ -20,7 +20,7 @@ const JOIN_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disk {
     Empty,
-    /// The node has joined before, but stopped before it received the members.
+    /// The node has joined before, but stopped before it received the members with itself among them.
     Joined,
 }
 

@@ -95,9 +95,19 @@ impl Builder {
             log.discard().map_err(storage_error)?;
             return self.enter(id, None, listeners, options).await;
         }
-        let knows_members = recovered.memberships.iter().any(|(_, it)| !it.members().is_empty());
-        if !knows_members && !self.seeds().is_empty() {
+        let known = || recovered.memberships.iter().map(|(_, it)| it);
+        let knows_members = known().any(|it| !it.members().is_empty());
+        // A new member first receives the log or a snapshot from before its own entry.
+        let lacks_address = listeners.is_empty()
+            && !known().any(|it| it.member(id).is_some() || it.was_removed(id));
+        if (!knows_members || lacks_address) && !self.seeds().is_empty() {
             return self.enter(id, Some((log, recovered)), listeners, options).await;
+        }
+        if lacks_address {
+            return Err(StartError::Settings(format!(
+                "node {id} stopped before it had received its own address from the group; start it \
+                 with join, or with listen"
+            )));
         }
         self.note_founders(&recovered);
         if listeners.is_empty() {

@@ -279,6 +279,29 @@ async fn a_node_that_stopped_before_it_received_the_membership_still_joins() {
     eventually("it becomes a voter", || two.status().members.membership.is_voter(id(2))).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stopped_with_only_the_members_before_itself_still_joins() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (first, second) = (free_address(), free_address());
+    let one = builder(1).members([(1, &first)]).data_dir(dir.path().join("1"));
+    let one: Handle<usize> = one.start_machine(List::default()).await.expect("starts");
+    let new = NewMember { id: id(2), address: second };
+    one.change_membership(Change::AddVoter(new).into()).await.expect("added");
+
+    let identity = kontiki_storage::Identity { cluster_id: 7, node_id: id(2), incarnation: 7 };
+    let earlier = kontiki::kontiki_core::Membership::founded([(id(1), first.as_str())]);
+    let (path, earlier) = (dir.path().join("2"), earlier.expect("a member"));
+    drop(
+        kontiki_storage::Wal::create(&path, identity, &earlier, &Default::default())
+            .expect("a log"),
+    );
+    let refused = builder(2).data_dir(&path).open().await.expect_err("it has no address");
+    assert!(refused.to_string().contains("start it with join"), "{refused}");
+    let two = builder(2).data_dir(&path).join([&first]).start_machine(List::default()).await;
+    let two = two.expect("restarts");
+    eventually("it becomes a voter", || two.status().members.membership.is_voter(id(2))).await;
+}
+
 async fn remove(leader: &Handle<usize>, number: u64) {
     leader.change_membership(Change::Remove(id(number)).into()).await.expect("removed");
 }
