@@ -119,15 +119,10 @@ impl<A: App> Node<A> {
         if service.has_diverged() {
             return Err(ExecuteError::Unknown); // The group may have responded differently.
         }
-        let index = match prepared.response::<A>(&response).map_err(ExecuteError::Executed)? {
-            Response::Executed(response) => return Ok(response),
-            Response::Rejected(reason) => return Err(NotExecuted::Rejected(reason).into()),
-            Response::Panicked(index) => index.0,
-        };
-        match service.propose(&Control::Reject { index }, deadline).await {
-            Ok(true) => Err(NotExecuted::Rejected(Rejected::Panicked).into()),
-            Ok(false) | Err(_) => Err(ExecuteError::Unknown),
-        }
+        conclude::<A, _>(&prepared, &response, |reject| async move {
+            service.propose(&reject, deadline).await == Ok(true)
+        })
+        .await
     }
 
     /// Declares the state of this node to be the state of the group. All other nodes replace theirs
@@ -154,6 +149,24 @@ impl<A: App> Node<A> {
         // Ignore the error: the group may have lost its majority already.
         let _ = timeout(LAST_CHECK_MAX, self.service.last_check()).await;
         self.handle.shutdown().await
+    }
+}
+
+/// Decodes the response to a command. If it has panicked, `propose` makes the rejection final, and
+/// returns whether that has taken effect.
+pub(crate) async fn conclude<A: App, F: Future<Output = bool>>(
+    command: &Prepared,
+    response: &[u8],
+    propose: impl FnOnce(Control) -> F,
+) -> Result<A::Response, ExecuteError> {
+    let index = match command.response::<A>(response).map_err(ExecuteError::Executed)? {
+        Response::Executed(response) => return Ok(response),
+        Response::Rejected(reason) => return Err(NotExecuted::Rejected(reason).into()),
+        Response::Panicked(index) => index.0,
+    };
+    match Box::pin(propose(Control::Reject { index })).await {
+        true => Err(NotExecuted::Rejected(Rejected::Panicked).into()),
+        false => Err(ExecuteError::Unknown),
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kontiki_core::{GroupId, Instant, NodeId};
-use kontiki_driver::protocol::{Control, Phase, Prepared, Registered, Response};
+use kontiki_driver::protocol::{Phase, Prepared, Registered};
 use kontiki_driver::sessions::client::{Call, NoAnswer};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Rejected};
@@ -22,6 +22,7 @@ use tokio::time::{self, timeout_at};
 use super::identity::AppId;
 use super::question::{Question, Reply};
 use super::shared::Shared;
+use crate::app::conclude;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::mailbox::lock;
 use crate::sessions::{Calls, Route};
@@ -105,15 +106,10 @@ impl<A: App> Remote<A> {
         let Outcome::Executed(response) = caller.run(call, deadline).await? else {
             return Err(ExecuteError::Unknown);
         };
-        let index = match prepared.response::<A>(&response).map_err(ExecuteError::Executed)? {
-            Response::Executed(response) => return Ok(response),
-            Response::Rejected(reason) => return Err(NotExecuted::Rejected(reason).into()),
-            Response::Panicked(index) => index.0,
-        };
-        match caller.run(Call::of_entry(Control::Reject { index }.encode()), deadline).await {
-            Ok(Outcome::Ticked) => Err(NotExecuted::Rejected(Rejected::Panicked).into()),
-            Ok(_) | Err(_) => Err(ExecuteError::Unknown),
-        }
+        conclude::<A, _>(&prepared, &response, |reject| async move {
+            caller.run(Call::of_entry(reject.encode()), deadline).await == Ok(Outcome::Ticked)
+        })
+        .await
     }
 }
 

@@ -114,6 +114,8 @@ impl<A: App> StateMachine for Runner<A> {
     }
 
     fn is_quick(&self, entries: &[Entry]) -> bool {
+        // The lock for writing shows that no reader is there. Readers that it turns away are woken
+        // after the entries are applied.
         A::IS_QUICK && self.0.0.try_write().is_ok_and(|replica| replica.is_quick(entries))
     }
 
