@@ -289,7 +289,7 @@ async fn a_node_that_stopped_with_only_the_members_before_itself_still_joins() {
     one.change_membership(Change::AddVoter(new).into()).await.expect("added");
 
     let identity = kontiki_storage::Identity { cluster_id: 7, node_id: id(2), incarnation: 7 };
-    let earlier = kontiki::kontiki_core::Membership::founded([(id(1), first.as_str())]);
+    let earlier = kontiki_core::Membership::founded([(id(1), first.as_str())]);
     let (path, earlier) = (dir.path().join("2"), earlier.expect("a member"));
     drop(
         kontiki_storage::Wal::create(&path, identity, &earlier, &Default::default())

@@ -122,11 +122,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self {
-            flush_bytes: 8 << 20,
-            flush_interval: Duration::from_secs(10),
-            cache_bytes: 8 << 20,
-        }
+        Self { flush_bytes: 8 << 20, flush_interval: Duration::from_secs(10), cache_bytes: 8 << 20 }
     }
 }
 
