@@ -37,6 +37,8 @@ pub struct State {
     pub role: Option<Role>,
     pub term: u64,
     pub vote: Option<usize>,
+    /// The last term in which the node campaigned. In another, a vote for itself is an abstention.
+    pub campaigned: u64,
     pub leader: Option<usize>,
     pub commit: u64,
     /// The index before the first entry of the log.
@@ -47,6 +49,9 @@ pub struct State {
     /// The number of voters in the node's configuration.
     pub voters: usize,
     pub is_voter: bool,
+    pub is_learner: bool,
+    /// The node has stopped outside of its configuration.
+    pub is_removed: bool,
     pub is_paused: bool,
     pub is_slow: bool,
 }

@@ -62,11 +62,11 @@ pub fn contents() -> Vec<(&'static str, usize)> {
 
 /// Returns a question. Lessons and their parts are counted from one.
 pub fn question(lesson: usize, part: usize, timeout_ms: u64) -> Result<Question, String> {
-    let parts = LESSONS.get(lesson.wrapping_sub(1)).map(|(_, parts)| *parts);
-    let make = parts.and_then(|parts| parts.get(part.wrapping_sub(1)));
-    make.ok_or(format!("there is no question {part} in lesson {lesson}; choose a lesson"))?(
-        timeout_ms,
-    )
+    let absent = |what, count| format!("there is no {what}; choose one from 1 to {count}");
+    let found = LESSONS.get(lesson.wrapping_sub(1));
+    let (_, parts) = found.ok_or(absent(format!("lesson {lesson}"), LESSONS.len()))?;
+    let make = parts.get(part.wrapping_sub(1));
+    make.ok_or(absent(format!("question {part} in lesson {lesson}"), parts.len()))?(timeout_ms)
 }
 
 /// Returns the error for a scene in which the engine has not done what the question presumes.

@@ -3,7 +3,7 @@
 mod database;
 mod map;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub fn run(text: &str) -> Result<Run, String> {
     let mut runner = Runner::new(&scene);
     let mut steps = scene.steps.iter();
     let failure = steps
-        .try_for_each(|(at, step)| runner.run_until(*at).map(|()| runner.perform(step)))
+        .try_for_each(|(at, step)| runner.run_until(*at).and_then(|()| runner.perform(*at, step)))
         .and_then(|()| runner.run_until(scene.end_ms));
     if runner.saved.records.len() > RECORDS_MAX {
         return Err(format!("the scene has over {RECORDS_MAX} events; end it earlier"));
@@ -66,6 +66,7 @@ pub fn run(text: &str) -> Result<Run, String> {
 struct Runner {
     cluster: Stepper<Map>,
     nodes: Vec<NodeId>,
+    paused: BTreeSet<NodeId>,
     records: Receiver<Record>,
     saved: SavedRun,
     labels: BTreeMap<Position, String>,
@@ -90,6 +91,7 @@ impl Runner {
         Self {
             cluster: Stepper::new(scene.nodes, seed, config, latency_ms, sink, Map::default),
             nodes,
+            paused: BTreeSet::new(),
             records,
             saved: SavedRun::default(),
             labels: BTreeMap::new(),
@@ -111,18 +113,9 @@ impl Runner {
         }
     }
 
-    fn perform(&mut self, step: &Step) {
+    fn perform(&mut self, ms: u64, step: &Step) -> Result<(), String> {
         match step.clone() {
-            Step::Fault(action) => {
-                if let Action::Restart(id) = action {
-                    self.cluster.perform(Action::Crash(id));
-                }
-                if let Action::Crash(id) | Action::PowerCut(id) | Action::Restart(id) = action {
-                    self.database.unsent.retain(|write| write.node != id);
-                }
-                self.saved.actions.push((self.cluster.now().0, action.to_string()));
-                self.cluster.perform(action);
-            }
+            Step::Fault(action) => self.inject(ms, action)?,
             Step::Write(id, text) => {
                 let call = self.begin(format!("write {text} on {id:?}"), None);
                 self.cluster.propose(id, call, text.into());
@@ -146,6 +139,43 @@ impl Runner {
             }
             Step::End => {}
         }
+        Ok(())
+    }
+
+    fn inject(&mut self, ms: u64, action: Action) -> Result<(), String> {
+        use Action::{Campaign, Crash, Pause, PowerCut, Restart, Resume};
+        let obstacle = match action {
+            Crash(id) | PowerCut(id) | Pause(id) | Resume(id) | Campaign(id)
+                if self.cluster.raft(id).is_none() =>
+            {
+                Some("the node is down")
+            }
+            Pause(id) => (!self.paused.insert(id)).then_some("the node is paused"),
+            Resume(id) => (!self.paused.remove(&id)).then_some("the node is not paused"),
+            _ => None,
+        };
+        if let Some(reason) = obstacle {
+            let call = self.begin(action.to_string(), None);
+            self.calls[call as usize].outcome = Outcome::NotExecuted(reason.into());
+            return Ok(());
+        }
+        if let Restart(id) = action {
+            self.cluster.perform(Crash(id));
+        }
+        if let Crash(id) | PowerCut(id) | Restart(id) = action {
+            self.database.unsent.retain(|write| write.node != id);
+            self.paused.remove(&id);
+        }
+        self.saved.actions.push((self.cluster.now().0, action.to_string()));
+        self.cluster.perform(action.clone());
+        if let Campaign(id) = action {
+            // A follower's first timer only makes it give up on its leader.
+            self.run_until(ms)?;
+            if self.cluster.raft(id).is_some_and(|raft| raft.role() == RoleKind::Follower) {
+                self.cluster.perform(action);
+            }
+        }
+        Ok(())
     }
 
     fn begin(&mut self, text: String, read: Option<(NodeId, String)>) -> u64 {

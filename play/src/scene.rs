@@ -143,8 +143,11 @@ impl Step {
             "end" => Self::End,
             _ if FAULTS.contains(&verb) => {
                 let names = if verb == "slow" { first } else { arguments };
-                let mut names = names.split([' ', '>', '|']).filter(|name| !name.is_empty());
-                names.try_for_each(|name| node(name, *nodes).map(drop))?;
+                let names = names.split([' ', '>', '|']).filter(|name| !name.is_empty());
+                let ids = names.map(|name| node(name, *nodes)).collect::<Result<Vec<_>, _>>()?;
+                if (1..ids.len()).any(|at| ids[..at].contains(&ids[at])) {
+                    return Err("name each node once".into());
+                }
                 if verb == "slow" {
                     number("the delay in ms", rest.trim_end_matches("ms"), 1, 5000)?;
                 }
@@ -190,6 +193,7 @@ mod tests {
             ("colour=red", "use nodes, seed"),
             ("; 5 crash N4", "invalid step `5 crash N4`: use a node N1 to N3"),
             ("; 5 cut N1>N0", "use a node N1 to N3"),
+            ("; 5 cut N1>N1", "name each node once"),
             ("; 5 wipe N1", "use write, read"),
             ("; 5 heal; 4 heal", "from 5 to 60000"),
             ("; 60001 end", "from 0 to 60000"),

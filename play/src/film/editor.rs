@@ -40,6 +40,9 @@ pub fn edit(run: &SavedRun, names: BTreeMap<u64, String>) -> Result<Film, String
             editor.on_record(record);
         }
     }
+    if let Some(line) = run.failure.as_ref().and_then(|text| text.lines().next()) {
+        editor.film.tell(editor.film.end, Tone::Bad, format!("failure: {line}"));
+    }
     editor.film.events.dedup_by(|one, other| one.at == other.at && one.text == other.text);
     Ok(editor.film)
 }
@@ -99,7 +102,12 @@ impl<'a> Editor<'a> {
     fn update(&self, id: u64, state: &mut State, what: &RecordKind) -> Option<(Tone, String)> {
         match what {
             RecordKind::Start(start) => {
+                if state.term < start.hard_state.term {
+                    // The records lack this term, so its vote is shown as it is stored.
+                    state.campaigned = start.hard_state.term;
+                }
                 state.role = Some(Role::Follower);
+                state.is_removed = false;
                 state.term = start.hard_state.term;
                 state.vote = start.hard_state.vote.and_then(|id| self.node(id));
                 state.commit = start.hard_state.commit;
@@ -112,7 +120,9 @@ impl<'a> Editor<'a> {
             RecordKind::Crash => state.role = None,
             RecordKind::Stop => {
                 state.role = None;
-                return Some((Tone::Bad, "stops".into()));
+                state.is_removed = state.voters > 0 && !state.is_voter && !state.is_learner;
+                let text = if state.is_removed { "is removed, and stops" } else { "stops" };
+                return Some((Tone::Bad, text.into()));
             }
             RecordKind::Members(members) => state.on_members(id, members),
             RecordKind::Role { term, role, leader, .. } => {
@@ -120,6 +130,9 @@ impl<'a> Editor<'a> {
                 state.vote = state.vote.filter(|_| state.term == *term);
                 state.term = *term;
                 state.leader = leader.and_then(|id| self.node(id));
+                if matches!(role, Role::Candidate | Role::Leader) {
+                    state.campaigned = *term;
+                }
                 return match (role, was) {
                     (Role::Leader, _) => Some((Tone::Good, format!("leads term {term}"))),
                     (Role::Candidate, _) => {
@@ -188,6 +201,7 @@ impl State {
     fn on_members(&mut self, id: u64, members: &MembersMark) {
         self.voters = members.voters.len();
         self.is_voter = members.voters.contains(&id) || members.outgoing.contains(&id);
+        self.is_learner = members.learners.contains(&id);
     }
 
     fn on_write(&mut self, write: &Persist) {

@@ -43,8 +43,9 @@ pub fn comeback(_: u64) -> Result<Question, String> {
         scene,
         from: 1500.0,
         ask: 2390.0,
-        setup: "The leader N2 loses power, and the others elect a successor. N2 is about to \
-                restart. Its disk still says term 1."
+        setup: "The leader N2 loses power. Nodes that have had regular heartbeats give up sooner \
+                than at the start, after half a second of silence (lesson 6), and elect a successor. \
+                N2 is about to restart. Its disk still says term 1."
             .into(),
         question: "What does N2 do?",
         choices: vec![
@@ -54,7 +55,8 @@ pub fn comeback(_: u64) -> Result<Question, String> {
         ],
         explanation: format!(
             "Every node starts as a follower. The first message from {} carried term {}, and a node \
-             that sees a newer term adopts it. N2 then received the entries that it had missed.",
+             that sees a newer term adopts it. N2 then received the entries that it had missed. It \
+             abstains in this term, whose election is over.",
             film.names[successor], state.term
         ),
         ..Question::default()

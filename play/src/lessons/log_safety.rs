@@ -10,7 +10,7 @@ const START: &str = "nodes=3 prevote=off checkquorum=off; 20 campaign N1; 200 wr
 
 /// Returns the scene in which this node campaigns first.
 fn head_start(node: &str, rest: &str) -> String {
-    format!("{START}; 330 campaign {node}; 330 campaign {node}; {rest}")
+    format!("{START}; 330 campaign {node}; {rest}")
 }
 
 pub fn winner(_: u64) -> Result<Question, String> {
@@ -24,7 +24,8 @@ pub fn winner(_: u64) -> Result<Question, String> {
         from: 190.0,
         ask: 320.0,
         setup: "N1 has x=1 y=2 z=3, N2 has x=1 y=2, and N3 has only x=1. Then N1 dies. The engine \
-                runs this twice, with a head start for each survivor. You see the one for N3."
+                runs this twice, with a head start for each survivor. You see the one for N3. \
+                PreVote and CheckQuorum are off, so only the logs decide."
             .into(),
         question: "Who can become the leader?",
         choices: vec![

@@ -44,14 +44,16 @@ fn two_leaders(_: u64) -> Result<Question, String> {
 }
 
 fn with_pre_vote(_: u64) -> Result<Question, String> {
-    let setup = "The partition has lasted for seconds. N1 and N2 have timed out again and again.";
+    let setup = "The partition has lasted for seconds. N1 and N2 have timed out, and keep \
+                 asking for pre-votes.";
     let reason = "With PreVote, a node first asks whether it could win. N1 and N2 could not, so \
                   they never raised their terms, and they rejoined as followers.";
     healing("", setup, reason)
 }
 
 fn without_pre_vote(_: u64) -> Result<Question, String> {
-    let setup = "This is the same partition without PreVote. Compare the terms on both sides.";
+    let setup = "This is the same partition without PreVote. Followers then wait longer, so the \
+                 majority had another election, with another winner. Compare the terms on both sides.";
     let reason = "Each timeout in the minority began a new term. A leader that sees a newer term \
                   must step down, so nodes that could never win have deposed a healthy leader.";
     healing("prevote=off", setup, reason)
@@ -103,7 +105,8 @@ fn without_check_quorum(_: u64) -> Result<Question, String> {
         explanation: format!(
             "N1 led for {:.1} s after the split, until a newer term reached it. The data stayed \
              safe, because neither a write nor a read succeeds without a majority. But its client \
-             waited {:.1} s for the read. CheckQuorum ends such a leadership after an election timeout.",
+             waited {:.1} s for the read. CheckQuorum ends such a leadership after an election timeout. \
+             In the end another entry replaced x=1, so N1 proposed it again, to the new leader.",
             (deposed - SPLIT) / 1000.0,
             (run.calls[1].ended - run.calls[1].began) / 1000.0
         ),

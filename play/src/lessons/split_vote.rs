@@ -10,13 +10,12 @@ use crate::run::run;
 const TIED: f64 = 541.0;
 const SEEDS: u64 = 50;
 
-/// Reaches term 3 by two transfers. The first `campaign` makes a node give up on the leader, and
-/// the second starts its election. Two links lose the requests, so that each voter sees only one.
+/// Reaches term 3 by two transfers. Two links lose the requests, so that each voter sees only one.
 fn scene(seed: u64) -> String {
     format!(
         "nodes=5 seed={seed} latency=20 prevote=off checkquorum=off; 10 campaign N1; \
          170 transfer N2; 310 transfer N1; 480 power N1; 500 cut N3>N4; 500 cut N5>N2; \
-         500 campaign N3; 500 campaign N3; 500 campaign N5; 500 campaign N5; 525 heal; 720 end"
+         500 campaign N3; 500 campaign N5; 525 heal; 720 end"
     )
 }
 
@@ -51,7 +50,8 @@ pub fn tie(_: u64) -> Result<Question, String> {
         explanation: format!(
             "A leader needs three of five votes, also while N1 is dead, and each node votes once in \
              a term. So term 4 can never have a leader. Each candidate waited for a random time, \
-             and {} won term {} after {:.0} ms more.",
+             and {} won term {} after {:.0} ms more. Its rival campaigned too, but a few \
+             milliseconds later, and each voter grants the first request that reaches it.",
             film.names[node],
             leader.term,
             leader.at - TIED

@@ -1,13 +1,14 @@
 // Draws the nodes in a ring, with their links and the messages on them.
 
-import { $, svg } from "./dom.js";
+import { $, set, svg } from "./dom.js";
 import { at, flightsAt, progress, statesAt } from "./film.js";
 
 /** @import {Film, Flight, State} from "./film.js" */
 /** @typedef {{x: number, y: number}} Point */
 
 const [WIDTH, HEIGHT] = [132, 78];
-const CENTRE = { x: 280, y: 220 };
+const CENTRE_X = 280;
+const phone = matchMedia("(max-width: 800px)");
 
 /** The node on which the sandbox acts. */
 export const chosen = { node: 0 };
@@ -21,15 +22,18 @@ let drawn = [];
 /** @param {Film} film @param {number} time */
 export function drawCluster(film, time) {
   const states = statesAt(film, time);
-  const places = placesOf(states.length);
+  // A flatter ring leaves room for the text on a phone.
+  const height = phone.matches && states.length <= 7 ? 240 : 340;
+  const places = placesOf(states.length, height);
   const [cuts, stored] = [at(film.cuts, time), at(film.stored, time)];
-  const shown = [film, chosen.node, cuts, stored, ...states];
+  const shown = [film, height, chosen.node, cuts, stored, ...states];
   if (shown.some((it, index) => it !== drawn[index])) {
     drawn = shown;
+    set($("cluster"), { viewBox: `0 0 560 ${height + 114}` });
     layers.links.replaceChildren(...links(states, places, cuts?.links ?? []));
     layers.nodes.replaceChildren(
       ...states.flatMap((state, node) => (state ? [card(film, states, node, state, places[node])] : [])),
-      ...(film.stored.length > 0 ? [database(stored)] : []),
+      ...(film.stored.length > 0 ? [database(stored, height)] : []),
     );
   }
   layers.timers.replaceChildren(...states.flatMap((state, node) => timer(film, time, node, state, places[node])));
@@ -40,12 +44,12 @@ export function drawCluster(film, time) {
   }));
 }
 
-/** Returns the centres of the nodes, centred as a whole. @param {number} count */
-function placesOf(count) {
+/** Returns the centres of the nodes, centred as a whole. @param {number} count @param {number} height */
+function placesOf(count, height) {
   const depth = count % 2 === 0 || count === 1 ? 1 : Math.cos(Math.PI / count);
-  const radius = 340 / (1 + depth);
+  const radius = height / (1 + depth);
   return Array.from({ length: count }, (_, node) => ({
-    x: CENTRE.x + 205 * Math.sin((2 * Math.PI * node) / count),
+    x: CENTRE_X + 205 * Math.sin((2 * Math.PI * node) / count),
     y: 50 + radius * (1 - Math.cos((2 * Math.PI * node) / count)),
   }));
 }
@@ -55,23 +59,24 @@ function links(states, places, cuts) {
   return places.flatMap((one, a) => places.slice(0, a).flatMap((other, b) => {
     const isCut = cuts.some((link) => link.includes(a) && link.includes(b));
     const ends = { x1: one.x, y1: one.y, x2: other.x, y2: other.y };
-    return states[a] && states[b] ? [svg("line", { class: isCut ? "link cut" : "link", ...ends })] : [];
+    return [a, b].every((node) => states[node]?.is_removed === false) ? [svg("line", { class: isCut ? "link cut" : "link", ...ends })] : [];
   }));
 }
 
 /** @param {Film} film @param {(State | undefined)[]} states @param {number} node @param {State} state @param {Point} place */
 function card(film, states, node, state, place) {
   const status = state.role ?? "down";
-  const role = status === "follower" && !state.is_voter ? "non-voter" : status.replace("_", "-");
+  const role = state.is_removed ? "removed" : status === "follower" && !state.is_voter ? "non-voter" : status.replace("_", "-");
   const votes = states.filter((it) => it?.term === state.term && it.vote === node).length;
-  const vote = state.vote === null ? "no vote" : `voted ${film.names[state.vote]}`;
+  const abstains = state.vote === node && state.campaigned !== state.term;
+  const vote = state.vote === null ? "no vote" : abstains ? "abstains" : `voted ${film.names[state.vote]}`;
   const isPaused = state.is_paused && state.role !== null;
   const detail = status === "candidate" ? `${votes} of ${state.voters} votes` : vote;
   const scale = Math.min(1, 8 / states.length);
   return svg("g", {
     class: `node${isPaused ? " paused" : ""}${node === chosen.node ? " chosen" : ""}`,
     "data-node": node,
-    "data-status": status,
+    "data-status": state.is_removed ? "removed" : status,
     transform: `translate(${place.x} ${place.y}) scale(${scale}) translate(${-WIDTH / 2} ${-HEIGHT / 2})`,
   },
   svg("rect", { class: "ring", x: -6, y: -6, width: WIDTH + 12, height: HEIGHT + 12, rx: 17 }),
@@ -80,7 +85,7 @@ function card(film, states, node, state, place) {
   svg("text", { class: "term", x: WIDTH - 10, y: 25 }, `term ${state.term}`),
   svg("text", { class: "role", x: 10, y: 46 }, role),
   svg("text", { class: "vote", x: 10, y: 63 }, detail),
-  svg("text", { class: "flag", x: WIDTH / 2, y: HEIGHT + 6 }, [isPaused && "paused", state.is_slow && "slow disk"].filter(Boolean).join(", ")));
+  svg("text", { class: "flag", x: WIDTH / 2, y: HEIGHT + 17 }, [isPaused && "paused", state.is_slow && "slow disk"].filter(Boolean).join(", ")));
 }
 
 /** Draws the rest of an election timer. @param {Film} film @param {number} time @param {number} node @param {State | undefined} state @param {Point} place */
@@ -95,9 +100,9 @@ function timer(film, time, node, state, place) {
   return [svg("rect", { class: "timer", "data-status": state.role, transform, x: 10 - WIDTH / 2, y: HEIGHT / 2 - 10, width, height: 4, rx: 2 })];
 }
 
-/** @param {{text: string, token: number | null} | undefined} stored */
-function database(stored) {
-  return svg("g", { class: "database", transform: `translate(${CENTRE.x} 240)` },
+/** @param {{text: string, token: number | null} | undefined} stored @param {number} height */
+function database(stored, height) {
+  return svg("g", { class: "database", transform: `translate(${CENTRE_X} ${height * 0.7})` },
     svg("rect", { x: -62, y: -10, width: 124, height: 76, rx: 26 }),
     svg("text", { class: "vote", y: 11 }, "database"),
     svg("text", { class: "content", y: 34 }, stored?.text.slice(0, 12) ?? "empty"),

@@ -22,6 +22,18 @@ export const svg = (tag, attributes, ...children) =>
 /** Returns the link to a view. @param {Record<string, string>} place */
 export const link = (place) => `#${new URLSearchParams(place)}`;
 
+/** Returns a number in a link, if it has one. @param {URLSearchParams} place @param {string} name */
+export function numberIn(place, name, form = /^\d{1,9}$/) {
+  const text = place.get(name);
+  if (text !== null && !form.test(text)) {
+    throw new Error(`\`${name}\` is not a valid number; correct it or leave it out`);
+  }
+  return text === null ? undefined : Number(text);
+}
+
+/** @param {URLSearchParams} place */
+export const timeIn = (place) => numberIn(place, "at", /^\d+(\.\d+)?$/);
+
 /** Returns the server's JSON, or throws its explanation. @param {string} path @param {string | Blob} [body] */
 export async function request(path, body) {
   const response = await fetch(path, body === undefined ? {} : { method: "POST", body }).catch(() => {

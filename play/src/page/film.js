@@ -2,7 +2,8 @@
 
 /**
  * @typedef {{at: number, role: string | null, term: number, vote: number | null, commit: number, base: number,
- *   last: number, terms: number[][], voters: number, is_voter: boolean, is_paused: boolean, is_slow: boolean}} State
+ *   last: number, terms: number[][], voters: number, is_voter: boolean, is_paused: boolean, is_slow: boolean,
+ *   campaigned: number, is_removed: boolean}} State
  * @typedef {{from: number, to: number, sent: number, received: number | null, kind: string, label: string}} Flight
  * @typedef {{title: string, failure: string | null, names: string[], end: number, states: State[][],
  *   timers: number[][][], labels: Record<string, string>, flights: Flight[], cuts: {at: number, links: number[][]}[],

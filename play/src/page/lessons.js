@@ -1,6 +1,6 @@
 // Leads through a question: watch, predict, watch the rest, read the explanation.
 
-import { $, html, link, request, set, svg } from "./dom.js";
+import { $, html, link, numberIn, request, set, svg, timeIn } from "./dom.js";
 import { load, play, player, seek, showDiagram } from "./player.js";
 
 /**
@@ -10,15 +10,15 @@ import { load, play, player, seek, showDiagram } from "./player.js";
  * @typedef {"watch" | "predict" | "run" | "explain"} Phase
  */
 
+/** The link to the open question, and the reader's choice, or -1. */
+let [opened, guess] = ["", -1];
+
+/** Returns the link to this moment. */
+export const lessonLink = () => `${opened}${guess < 0 ? "" : `&answer=${guess + 1}`}&at=${player.time}`;
+
 /** @param {URLSearchParams} place */
 export async function openLesson(place) {
-  const [lesson, part, timeout] = [["lesson", "1"], ["part", "1"], ["timeout", "1000"]].map(([name, usual]) => {
-    const text = place.get(name) ?? usual;
-    if (!/^\d{1,9}$/.test(text)) {
-      throw new Error(`the ${name} in this link is not a valid number; choose a lesson`);
-    }
-    return Number(text);
-  });
+  const [lesson = 1, part = 1, timeout = 1000, answer = 0] = ["lesson", "part", "timeout", "answer"].map((name) => numberIn(place, name));
   /** @param {number} toLesson @param {number} toPart */
   const to = (toLesson, toPart, toTimeout = timeout) =>
     link({ view: "lesson", lesson: `${toLesson}`, part: `${toPart}`, timeout: `${toTimeout}` });
@@ -26,7 +26,11 @@ export async function openLesson(place) {
   const contents = await request("api/lessons");
   /** @type {Question} */
   const question = await request(`api/lessons/${lesson}/${part}/${timeout}`);
+  if (answer > question.choices.length) {
+    throw new Error(`this question has no answer ${answer}; leave it out`);
+  }
   await load(question.scene);
+  [opened, guess] = [to(lesson, part), answer - 1];
 
   const [title, parts] = contents[lesson - 1];
   if ($("contents").childElementCount === 0) {
@@ -48,13 +52,15 @@ export async function openLesson(place) {
   } else {
     ask(question, "To the sandbox", link({ view: "sandbox" }));
   }
+  [$("panel"), document.documentElement].forEach((it) => it.scrollTo(0, 0));
+  seek(timeIn(place) ?? question.from);
+  play(!place.has("at"));
 }
 
 /** @param {Question} question @param {string} nextText @param {string} next */
 function ask(question, nextText, next) {
   /** @type {Phase} */
   let phase = "watch";
-  let guess = -1;
   const buttons = question.choices.map(([text]) => html("button", {}, text));
 
   /** @param {Phase} entered */
@@ -71,7 +77,15 @@ function ask(question, nextText, next) {
         set(button, { "data-tone": isRight ? "good" : "bad" });
       }
     });
-    $("result").replaceChildren(...(phase === "explain" ? explanation(question, guess) : []));
+    $("result").replaceChildren(...(phase === "explain" ? explanation(question) : []));
+    const focus = document.activeElement;
+    if (phase === "predict" && (focus === $("continue") || focus === document.body)) {
+      buttons[0].focus({ preventScroll: true });
+    } else if (phase === "run" && $("choices").contains(focus)) {
+      $("continue").focus({ preventScroll: true });
+    } else if (phase === "explain") {
+      $("result").scrollIntoView({ block: "nearest" });
+    }
   };
 
   buttons.forEach((button, choice) => button.addEventListener("click", () => {
@@ -84,23 +98,21 @@ function ask(question, nextText, next) {
     }
   }));
   $("choices").replaceChildren(...buttons);
-  $("continue").onclick = () => (phase === "explain" ? location.assign(next) : seek(player.limit));
+  $("continue").onclick = () => (phase === "explain" ? location.assign(next) : phase === "predict" ? buttons[0].focus() : seek(player.limit));
   player.onTime = () => {
     if (player.time >= player.limit && (phase === "watch" || phase === "run")) {
       enter(phase === "watch" ? "predict" : "explain");
     }
   };
   player.start = question.from;
-  player.limit = question.ask;
+  player.limit = guess < 0 ? question.ask : player.film.end;
   player.hurries = true;
   showDiagram(false);
-  enter("watch");
-  seek(question.from);
-  play(true);
+  enter(guess < 0 ? "watch" : "run");
 }
 
-/** @param {Question} question @param {number} guess */
-function explanation({ choices, bars, explanation: text }, guess) {
+/** @param {Question} question */
+function explanation({ choices, bars, explanation: text }) {
   const [, isRight] = choices[guess];
   const scale = 100 / Math.max(...bars.map((bar) => bar.to));
   return [

@@ -5,7 +5,7 @@ import { seconds, statesAt } from "./film.js";
 
 /** @import {Film, State} from "./film.js" */
 
-const COLUMN_PX = 92;
+const COLUMN_REM = 6.4;
 const EVENTS_MAX = 60;
 
 /** @type {Record<string, unknown[]>} */
@@ -21,7 +21,8 @@ function hasChanged(part, ...shown) {
 /** @param {Film} film @param {number} time */
 export function drawLogs(film, time) {
   const states = statesAt(film, time);
-  const columns = Math.max(5, Math.floor($("rows").clientWidth / COLUMN_PX));
+  const rem = parseFloat(globalThis.getComputedStyle(document.documentElement).fontSize);
+  const columns = Math.max(5, Math.floor($("rows").clientWidth / rem / COLUMN_REM));
   if (!hasChanged("logs", film, columns, ...states)) {
     return;
   }

@@ -1,8 +1,8 @@
 // Opens the view that the address names, and handles the controls that all views share.
 
 import { openComparison } from "./compare.js";
-import { $, enqueue, link, notify, request, set } from "./dom.js";
-import { openLesson } from "./lessons.js";
+import { $, enqueue, link, notify, numberIn, request, set, timeIn } from "./dom.js";
+import { lessonLink, openLesson } from "./lessons.js";
 import { load, play, player, seek, showDiagram } from "./player.js";
 import { openSandbox, sandboxLink } from "./sandbox.js";
 
@@ -13,16 +13,12 @@ const here = () => new URLSearchParams(location.hash.slice(1));
 
 /** @param {URLSearchParams} place */
 async function openFile(place) {
-  const number = place.get("file") ?? "";
-  if (!/^\d{0,9}$/.test(number)) {
-    throw new Error("the file in this link is not a number; choose the file again");
-  }
-  await load(number);
+  await load(`${numberIn(place, "file") ?? ""}`);
   $("file-title").textContent = player.film.title;
   $("failure").textContent = player.film.failure;
   $("failure").hidden = !player.film.failure;
   player.hurries = true;
-  seek(place.has("at") ? Number(place.get("at")) || 0 : player.limit);
+  seek(timeIn(place) ?? player.limit);
 }
 
 /** Opens a view. If its link is invalid, says why, and shows the start of that view instead. @param {URLSearchParams} place */
@@ -53,16 +49,22 @@ addEventListener("resize", () => seek(player.time));
 route();
 
 $("dismiss").onclick = () => notify("");
+// A clicked button gives up the focus, so that space plays instead of repeating it.
+addEventListener("click", ({ detail, target }) => detail > 0 && /** @type {Element} */ (target).closest("button")?.blur(), true);
+const { dataset } = document.documentElement;
+dataset.theme = /kontiki-theme=(light|dark)/.exec(document.cookie)?.[1] ?? "";
 $("theme").onclick = () => {
-  const { dataset } = document.documentElement;
   const isDark = dataset.theme ? dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
   dataset.theme = isDark ? "light" : "dark";
+  // Unlike `localStorage`, a cookie outlasts a change of the port.
+  document.cookie = `kontiki-theme=${dataset.theme}; max-age=31536000; samesite=strict`;
   showDiagram(!$("diagram").hidden);
 };
 $("share").onclick = () => enqueue(async () => {
   const { view } = document.body.dataset;
-  if (view === "sandbox" || view === "file") {
-    history.replaceState(null, "", view === "sandbox" ? sandboxLink() : link({ view, file: player.source, at: `${player.time}` }));
+  if (view !== "compare") {
+    const fileLink = link({ view: "file", ...(player.source && { file: player.source }), at: `${player.time}` });
+    history.replaceState(null, "", view === "sandbox" ? sandboxLink() : view === "lesson" ? lessonLink() : fileLink);
   }
   const done = await navigator.clipboard.writeText(location.href).then(() => "The link is copied.", () => "The link is in the address bar.");
   notify(view === "file" ? `${done} It works while this server keeps the file.` : done, "good");

@@ -1,7 +1,7 @@
 // Turns the controls into steps of a scene. `scene.rs` has their syntax.
 
 import { chosen } from "./cluster.js";
-import { $, enqueue, html, link, notify } from "./dom.js";
+import { $, enqueue, html, link, notify, timeIn } from "./dom.js";
 import { statesAt } from "./film.js";
 import { load, play, player, seek } from "./player.js";
 
@@ -39,7 +39,7 @@ export async function openSandbox(place) {
     Object.assign(form[name], { value: values[name], checked: values[name] === "on" });
   }
   player.onTime = onTime;
-  seek(Number(place.get("at")) || 0);
+  seek(timeIn(place) ?? 0);
   play(!place.has("at"));
 }
 
@@ -71,7 +71,9 @@ async function act(id) {
   const added = STEPS[id](player.film.names[chosen.node], $("peer").value).map((step) => `${at} ${step}`);
   const before = sandboxLink();
   notify("");
-  await loadScene(settings, [...past, ...added], at);
+  await loadScene(settings, [...past, ...added], at).catch((error) => {
+    throw new Error(error.message.replace(/^invalid step `.*`: /, ""));
+  });
   seek(at);
   history.replaceState(null, "", before);
   history.pushState(null, "", sandboxLink());

@@ -28,6 +28,7 @@ fn the_page_works() {
     let page = Page { browser, home: format!("http://127.0.0.1:{}/", server.port) };
     page.failure(&failure);
     page.lessons();
+    page.lesson_links();
     page.sandbox();
     page.time_and_links();
     page.comparison();
@@ -37,6 +38,7 @@ fn the_page_works() {
 impl Page {
     fn failure(&self, file: &Path) {
         self.expect("#failure", &format!("{MARKUP} is full"));
+        self.expect("#events li:first-child", "failure: an invariant");
         self.expect("#rows", MARKUP);
         self.expect("[data-node='2'].node", "paused");
         assert_eq!(self.browser.texts(".link.cut").len(), 2);
@@ -44,6 +46,7 @@ impl Page {
         self.click("#show-diagram");
         self.browser.enter_frame(Some(0));
         self.expect("#violation", &format!("{MARKUP} is full"));
+        self.expect("#figures", "1 election won");
         self.browser.enter_frame(None);
         self.picture("diagram");
         self.click("#show-diagram");
@@ -87,6 +90,23 @@ impl Page {
         assert!(self.hash().contains("write+N1+z"), "{}", self.hash());
     }
 
+    fn lesson_links(&self) {
+        self.open("#lesson=1&part=2&at=2390");
+        self.browser.press("#continue", ENTER);
+        assert_eq!(self.browser.texts("#choices :focus"), ["It leads again"]);
+        self.click("#choices :nth-child(3)");
+        self.skip("run");
+        self.click("#share");
+        let link = self.hash();
+        self.browser.open("about:blank");
+        self.open(&link);
+        assert_eq!(self.browser.texts("#clock"), ["2.700 s"]);
+        self.expect("#result", "Right.");
+        let mut votes = self.browser.texts(".node .vote");
+        assert_eq!(votes.remove(1), "abstains");
+        assert!(votes[0].starts_with("voted") && votes[0] == votes[1], "{votes:?}");
+    }
+
     fn sandbox(&self) {
         self.open("#view=sandbox&scene=nodes=4;20 campaign N1&at=300");
         let act = |button: &str, event: &str| {
@@ -94,6 +114,10 @@ impl Page {
             self.wait_ms(100);
             self.expect("#events", event);
         };
+        self.browser.fill("#command", "hello");
+        self.click("#write");
+        assert_eq!(self.browser.texts("#message"), ["write a key and a value: x=1"]);
+        assert_eq!(self.browser.texts("button:focus"), [""; 0], "space plays");
         self.browser.fill("#command", &format!("{MARKUP}=7"));
         act("#write", &format!("write {MARKUP}=7 on N1: executed"));
         self.click("#chosen [data-node='1']");
@@ -105,6 +129,7 @@ impl Page {
         act("#work", "the disk of N3 is repaired");
         act("#pause", "N3 is paused");
         act("#resume", "N3 resumes");
+        act("#resume", "resume N3: not executed, the node is not paused");
         self.click("#peer [value=N4]");
         for (button, cut) in [("#cut", 1), ("#mend", 0), ("#isolate", 4), ("#heal", 0)] {
             self.click(button);
@@ -114,7 +139,11 @@ impl Page {
             self.click(button);
             self.expect("[data-node='2'] .role", role);
         }
+        act("#crash", "crash N3: not executed, the node is down");
         act("#remove", "remove N3: executed");
+        self.click("#chosen [data-node='3']");
+        act("#remove", "N4 is removed");
+        self.expect("[data-node='3'] .role", "removed");
         self.browser.fill("[name=nodes]", "7");
         self.browser.fill("[name=timeout]", "300");
         self.browser.fill("[name=seed]", "9");
@@ -151,7 +180,8 @@ impl Page {
         for (link, message) in [
             ("#view=sandbox&scene=;1 <b> N1", "invalid step `1 <b> N1`"),
             (&format!("#view=sandbox&scene={}", "x".repeat(9000)), "longer than 8000 bytes"),
-            ("#lesson=8", "no question 1 in lesson 8"),
+            ("#lesson=8", "no lesson 8"),
+            ("#view=sandbox&at=abc", "`at` is not a valid number"),
         ] {
             self.open(link);
             self.expect("#message", message);
@@ -167,6 +197,8 @@ impl Page {
         let colour = || self.browser.evaluate("getComputedStyle(document.body).backgroundColor");
         let light = colour();
         self.click("#theme");
+        self.browser.open("about:blank");
+        self.open("#view=compare");
         assert_ne!(colour(), light);
         self.click("#watch");
         self.browser.resize(360, 740);
@@ -218,6 +250,7 @@ impl Page {
 
     fn picture(&self, name: &str) {
         let Some(dir) = std::env::var_os("KONTIKI_PICTURES") else { return };
+        self.browser.evaluate("document.activeElement.blur()");
         for (variant, scheme, width) in
             [("phone", "light", 390), ("dark", "dark", 1366), ("light", "light", 1366)]
         {

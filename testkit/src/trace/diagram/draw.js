@@ -230,7 +230,7 @@ class Drawing {
       pen.beginPath(); pen.moveTo(x, TOP - 6); pen.lineTo(x, this.height); pen.stroke();
       pen.setLineDash([]);
       this.ring(x, y, 15, this.colours.bad, 3);
-      this.word(`rule ${model.violation.rule}`, x + 20, y - 18, this.colours.bad, true);
+      this.word(model.verdict, x + 20, y - 18, this.colours.bad, true);
     }
   }
 

@@ -11,6 +11,7 @@ const model = {
     ({ at, t, lane, group, term, text, event: event === 1, what, run, sent: false })),
   spans: raw.spans,
   violation: raw.violation,
+  verdict: raw.violation?.rule === "simulation" ? "failure" : `rule ${raw.violation?.rule}`,
   view: { from: 0, to: 1 },
   lanes: raw.nodes.map((_, lane) => lane),
   hidden: new Set(),
@@ -307,13 +308,13 @@ function theme(name) {
 function figures() {
   const count = (test) => model.records.filter(test).length;
   const lost = model.links.filter((it) => it.receipt === null).length;
-  const crashes = count((it) => it.group === "crash");
+  const [won, crashes] = ["leader", "crash"].map((group) => count((it) => it.group === group));
   $("figures").textContent = `${model.records.length} records of ${model.nodes.length} nodes over ` +
     `${span(raw.micros)} · ${model.links.length} messages, ${lost} lost · ` +
-    `${count((it) => it.group === "leader")} elections won · ${crashes} crashes`;
+    `${won} ${won === 1 ? "election" : "elections"} won · ${crashes} ${crashes === 1 ? "crash" : "crashes"}`;
   if (model.violation) {
     $("violation").hidden = false;
-    $("violation").textContent = `rule ${model.violation.rule}: ${model.violation.what}`;
+    $("violation").textContent = `${model.verdict}: ${model.violation.what}`;
   }
 }
 
