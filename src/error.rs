@@ -168,6 +168,16 @@ pub enum NotExecuted {
         /// The name of its `App`.
         app: String,
     },
+    /// A remote call names a group of which no host has a replica any more.
+    #[error("the command was not executed: {}", lost(*.0))]
+    Lost(GroupId),
+}
+
+pub(crate) fn lost(group: GroupId) -> String {
+    format!(
+        "no host has a replica of group {group}: its hosts have left the root, were replaced, or \
+         have removed it; restore a backup of it under another id"
+    )
 }
 
 fn no_group(group: GroupId) -> String {
@@ -297,6 +307,20 @@ pub enum ChangeMembershipError {
     /// The members were not changed, because this node has stopped. Use another node.
     #[error("this node has stopped; use another one")]
     Stopped,
+    /// The members of the root were not changed, because a host that would leave has replicas. Move
+    /// or remove them first.
+    #[error(
+        "host {host} still has replicas ({replicas}, the first of group {first}), and would stop \
+         for good; move them with Host::move_replica, or delete them with Host::remove"
+    )]
+    HostInUse {
+        /// The host.
+        host: u64,
+        /// The number of its replicas.
+        replicas: u64,
+        /// The lowest id of their groups.
+        first: GroupId,
+    },
 }
 
 /// The reason why a leadership transfer failed. The leader stays, unless another one was elected.
@@ -379,11 +403,12 @@ pub enum StopReason {
     /// members then repair its log.
     #[error("{0}; start this node again to repair its log from the other members")]
     Damaged(String),
-    /// The group has removed this node permanently. Delete its data. To add the node again, use a
-    /// new id.
+    /// The group has removed this node permanently. Delete its data, unless it is on a host. To add
+    /// the node again, use a new id.
     #[error(
-        "this node was removed from its group; delete its data directory, and use a new id to add \
-         it again (if it was a replica on a host, keep the directory: it has the other groups)"
+        "this node was removed from its group; on a host, keep the directory, which may have the \
+         only replicas of other groups; otherwise delete its data directory, and use a new id to \
+         add it again"
     )]
     Removed,
     /// The group knows this member with another disk, the member runs twice, or its committed
@@ -426,7 +451,7 @@ mod tests {
     fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
         let mut expected = [
             variants!(ExecuteError: NotExecuted, Unknown, Executed),
-            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp),
+            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost),
             variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged),
         ]
         .concat();

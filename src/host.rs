@@ -31,6 +31,7 @@ mod peers;
 mod placement;
 mod question;
 mod remote;
+mod search;
 mod shared;
 mod status;
 mod transfer;
@@ -82,7 +83,8 @@ impl<R: App> Host<R> {
         self.shared.id
     }
 
-    /// Returns this host's node of the root group. Change its members to add or remove a host.
+    /// Returns this host's node of the root group. Change its members to add or remove a host. A
+    /// host that answers and has replicas is not removed; move them first.
     pub fn root(&self) -> &Node<R> {
         &self.root
     }
@@ -96,7 +98,7 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// [`HostError::Conflict`] if the id was registered with other arguments,
-    /// [`HostError::TooManyGroups`], and others.
+    /// [`HostError::Lost`] if no host has the group any more, [`HostError::TooManyGroups`], and others.
     pub async fn create(
         &self,
         group: GroupId,
@@ -139,7 +141,8 @@ impl<R: App> Host<R> {
     }
 
     /// Replaces the replica on the host `from` by one on the host `to`. The old one leaves, and is
-    /// deleted, once the new one has caught up. Call this on a host that has a replica.
+    /// deleted, once the new one has caught up. Call this on a host that has a replica. A finished
+    /// move can be repeated there, and on `from`.
     ///
     /// # Errors
     /// [`HostError::TooManyGroups`] if `to` has no room; the members are then as before. After
@@ -158,7 +161,8 @@ impl<R: App> Host<R> {
     }
 
     /// Deletes this host's replica of a group **permanently**, without asking the other members. To
-    /// delete a group, call this on each of its hosts. The id cannot be created again.
+    /// delete a group, call this on each of its hosts. Once the last replica is gone,
+    /// [`create`](Self::create) refuses the id.
     ///
     /// # Errors
     /// The host has stopped, its disk is stalled, or the root has no majority. Repeat the call.

@@ -39,6 +39,7 @@ impl<A: App> Relay for Node<A> {
                 Err(NotExecuted::Unreadable { node, reason }) => {
                     return Attempt::Unreadable { node, reason };
                 }
+                Err(NotExecuted::Diverged(reason)) => return Attempt::Diverged(reason),
                 Err(_) => return Attempt::Failed(NoAnswer::NoLeader),
             }
             match Route::propose(&service.link, entry, deadline).await {

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::HostError;
 use super::groups::HostGroups;
 use super::question::{Question, Reply};
+use super::search::Search;
 use super::shared::Shared;
 use crate::error::ReadError;
 use crate::reads::Consistency;
@@ -37,8 +38,8 @@ pub(super) enum Presence {
 pub(super) enum Reserved {
     /// The founders may still have to store the group.
     Pending,
-    /// A founder has given its replica away, so the group was stored before.
-    Moved,
+    /// The group was stored before, and a host has a replica. Its founders may have none.
+    Exists,
 }
 
 impl Shared {
@@ -72,16 +73,29 @@ impl Shared {
         loop {
             let record = self.newest_record(group).await?;
             match &record {
-                Some(record) => check_record(group, founding, record)?,
+                Some(record) => {
+                    // The removal of one replica does not end a group that has others.
+                    if let Registered::Removed(_) = record
+                        && let Search::Found(other) = self.search(group).await
+                    {
+                        check_founding(group, founding, &other)?;
+                        return Ok((Reserved::Exists, Vec::new()));
+                    }
+                    check_record(group, founding, record)?;
+                }
                 None => {
                     let mut founders = founding.founders().iter();
                     founders.try_for_each(|id| self.known_host(id.get()).map(drop))?;
                 }
             }
             let found = self.find_on_founders(group, founding).await?;
-            let has_left = |it: &Presence| matches!(it, Presence::Absent { was_removed: true, .. });
-            if record.is_some() && found.iter().any(|(_, it)| has_left(it)) {
-                return Ok((Reserved::Moved, Vec::new()));
+            if record.is_some() && self.is_past_founding(founding, &found) {
+                match self.search(group).await {
+                    Search::Found(_) => return Ok((Reserved::Exists, Vec::new())),
+                    Search::Nowhere(_) => return Err(HostError::Lost(group)),
+                    Search::Undecided => self.pause().await,
+                }
+                continue;
             }
             found.iter().try_for_each(|(host, it)| check(group, founding, *host, it))?;
             if is_majority(founding, found.len() + self.departed(founding)) {
@@ -93,13 +107,16 @@ impl Shared {
         }
     }
 
-    /// Deletes this host's replica, and lets the root refuse the id from now on.
+    /// Deletes this host's replica, and records that in the root. A host without a replica leaves
+    /// the record of an existing group alone.
     pub(super) async fn remove(&self, group: GroupId) -> Result<(), HostError> {
         let remove = || self.change(move |host| host.remove(group));
         // A replica goes even if the root has no majority. A mere tombstone waits for the root,
         // because it converts the directory, which an earlier release may still need.
         if let Presence::Replica(_) = self.find(group).await? {
             remove().await?;
+        } else if let Some(Registered::Created(_)) = self.newest_record(group).await? {
+            return remove().await;
         }
         self.register(group, Registered::Removed(self.id.get())).await?;
         remove().await
@@ -132,7 +149,7 @@ impl Shared {
     }
 
     /// Returns the number of founders that are no longer hosts.
-    fn departed(&self, founding: &Founding) -> usize {
+    pub(super) fn departed(&self, founding: &Founding) -> usize {
         founding.founders().iter().filter(|id| self.known_host(id.get()).is_err()).count()
     }
 
@@ -176,7 +193,7 @@ impl Shared {
         replies
     }
 
-    async fn pause(&self) {
+    pub(super) async fn pause(&self) {
         sleep(self.election_timeout / 50).await;
     }
 
@@ -211,7 +228,7 @@ pub(super) fn presence(founding: &Founding, created: Result<(), CreateRefused>) 
     }
 }
 
-fn is_majority(founding: &Founding, count: usize) -> bool {
+pub(super) fn is_majority(founding: &Founding, count: usize) -> bool {
     count > founding.founders().len() / 2
 }
 

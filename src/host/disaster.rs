@@ -20,7 +20,7 @@ use tokio::task::spawn_blocking;
 
 use super::creating::{Presence, Reserved, check, presence};
 use super::{Host, HostError, founding};
-use crate::error::ReadError;
+use crate::error::{ReadError, StopReason};
 use crate::reads::Consistency;
 use crate::status::Status;
 
@@ -40,6 +40,7 @@ impl<R: App> Host<R> {
     /// # Errors
     /// [`HostError::Backup`] if the file is not an intact backup, which changes nothing, and those
     /// of `create`. After [`HostError::TimedOut`], repeat the call on this host.
+    /// [`HostError::UnfitBackup`] if the `App` cannot read the state, which uses up the id.
     pub async fn restore(
         &self,
         group: GroupId,
@@ -60,10 +61,12 @@ impl<R: App> Host<R> {
         .await?;
         let founding = founding.with_backup(checksum(&file));
         let reserved = self.in_time(group, shared.reserve(group, &founding)).await?;
-        if let (Reserved::Moved, _) = reserved {
+        if let (Reserved::Exists, _) = reserved {
             return Ok(());
         }
-        if let Presence::Absent { .. } = self.in_time(group, shared.find(group)).await? {
+        let is_new =
+            matches!(self.in_time(group, shared.find(group)).await?, Presence::Absent { .. });
+        if is_new {
             let store = shared.files.snapshots(ReplicaId { group, member: shared.id });
             let snapshot = first_snapshot(group, &founding, &file);
             let (copied, created) = (snapshot.clone(), founding.clone());
@@ -77,9 +80,12 @@ impl<R: App> Host<R> {
         let replica = self.in_time(group, shared.started(group)).await?;
         match replica.link.read(Consistency::Linearizable).await {
             Ok(_) => Ok(()),
-            Err(ReadError::Stopped) => {
-                Err(HostError::Failed { group, reason: replica.link.stopped().await.to_string() })
-            }
+            Err(ReadError::Stopped) => Err(match replica.link.stopped().await {
+                StopReason::StateMachine(reason) if is_new => {
+                    HostError::UnfitBackup { group, reason }
+                }
+                reason => HostError::Failed { group, reason: reason.to_string() },
+            }),
             Err(_) => Err(HostError::TimedOut(group)),
         }
     }

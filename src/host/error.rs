@@ -55,6 +55,22 @@ pub enum HostError {
         /// The cause.
         reason: String,
     },
+    /// A restored group was created, but cannot start from its backup. Its id is used up.
+    #[error(
+        "group {group} cannot start from this backup, which may be of another App or of a later \
+         version ({}); its id is used up: remove the group on its hosts, and restore a fitting \
+         backup under another id",
+        without_advice(.reason)
+    )]
+    UnfitBackup {
+        /// The group.
+        group: GroupId,
+        /// The reason why the replica has stopped.
+        reason: String,
+    },
+    /// The group was created, but no host has a replica any more.
+    #[error("{}", crate::error::lost(*.0))]
+    Lost(GroupId),
     /// The root has registered as many ids as it may.
     #[error(
         "cannot register group {0}: the root has {max} ids, with those of removed groups; use \
@@ -91,9 +107,18 @@ pub enum HostError {
     },
     /// A host has no replica of the group.
     #[error(
-        "host {host} has no replica of group {group}; use a host that has one, or Host::remote"
+        "host {host} has no replica of group {group}; use a host that has one (kontiki status \
+         --groups lists them)"
     )]
     NoReplica {
+        /// The group.
+        group: GroupId,
+        /// The host.
+        host: u64,
+    },
+    /// The target of a move has a replica of the group already.
+    #[error("host {host} already has a replica of group {group}; choose another host")]
+    HasReplica {
         /// The group.
         group: GroupId,
         /// The host.
@@ -131,4 +156,9 @@ pub enum HostError {
     /// This host has stopped.
     #[error("this host has stopped; use another one")]
     Stopped,
+}
+
+/// Returns the cause in a message. The advice after it is for an upgrade, not for a restore.
+fn without_advice(message: &str) -> &str {
+    message.split_once("; ").map_or(message, |(cause, _)| cause)
 }

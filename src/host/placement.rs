@@ -10,18 +10,21 @@ use tokio::time::sleep;
 
 use super::HostError;
 use super::creating::Presence;
-use super::question::Question;
+use super::question::{Question, Reply, ask_own_host};
 use super::shared::Shared;
 use crate::error::{ChangeMembershipError, StopReason};
 use crate::link::Link;
 use crate::status::Members;
 
 /// Refuses to add a member on an unknown host, or a second one on any host. The result is refused in
-/// turn if the members change before it is executed.
+/// turn if the members change before it is executed. In the root, refuses to remove a host in use.
 pub(crate) async fn check_placement<R: Send + 'static>(
     link: &Link<R>,
     mut set: ChangeSet,
 ) -> Result<ChangeSet, ChangeMembershipError> {
+    if link.root.is_none() {
+        return check_departures(link, &set.changes).await.map(|()| set);
+    }
     let added = set.changes.iter().filter_map(|change| match change {
         Change::AddVoter(member) | Change::AddLearner(member) => Some(member.id),
         _ => None,
@@ -48,6 +51,23 @@ pub(crate) async fn check_placement<R: Send + 'static>(
     Ok(set)
 }
 
+/// Refuses to remove a host that answers and has replicas, because it would stop for good. One that
+/// has lost its disk does not answer under its old id.
+async fn check_departures<R: Send + 'static>(
+    root: &Link<R>,
+    changes: &[Change],
+) -> Result<(), ChangeMembershipError> {
+    for change in changes {
+        if let Change::Remove(host) = *change
+            && let Some(Reply::Replicas(Some((replicas, first)))) =
+                ask_own_host(root, Question::ReplicasOn(host)).await
+        {
+            return Err(ChangeMembershipError::HostInUse { host: host.get(), replicas, first });
+        }
+    }
+    Ok(())
+}
+
 impl Shared {
     pub(super) async fn move_replica(
         self: &Arc<Self>,
@@ -55,7 +75,14 @@ impl Shared {
         from: u64,
         to: u64,
     ) -> Result<(), HostError> {
-        let link = self.started(group).await?.link.clone();
+        let link = match self.started(group).await {
+            Err(HostError::NoReplica { .. })
+                if from == self.id.get() && self.has_moved(group, to).await? =>
+            {
+                return Ok(());
+            }
+            replica => replica?.link.clone(),
+        };
         if self.known_host(to).is_err() {
             self.root().link().newest_members().await?;
         }
@@ -66,10 +93,8 @@ impl Shared {
         match (on_host(&membership, from), on_host(&membership, to)) {
             (None, Some(_)) if membership.removed().iter().any(|id| id.host().get() == from) => {}
             (None, _) => return Err(HostError::NoReplica { group, host: from }),
-            (Some(old), Some(new)) if !is_moving(old) => {
-                return Err(
-                    ChangeMembershipError::Refused(ChangeError::DuplicateMember(new.id)).into()
-                );
+            (Some(old), Some(_)) if !is_moving(old) => {
+                return Err(HostError::HasReplica { group, host: to });
             }
             (Some(_), Some(_)) => {} // An earlier call has begun the move.
             (Some(old), None) => {
@@ -109,6 +134,20 @@ impl Shared {
             biased;
             moved = moved => moved,
             refusal = refused => cancel_move(&link, to).await.and(Err(refusal)),
+        }
+    }
+
+    /// Returns whether this host has given its replica away, and the host `to` has one.
+    async fn has_moved(&self, group: GroupId, to: u64) -> Result<bool, HostError> {
+        let Presence::Absent { was_removed: true, .. } = self.find(group).await? else {
+            return Ok(false);
+        };
+        let to = self.known_host(to)?;
+        loop {
+            match self.ask(to, Question::Find(group)).await {
+                Ok(Reply::Found(there)) => return Ok(matches!(there, Presence::Replica(_))),
+                Ok(_) | Err(_) => self.pause().await,
+            }
         }
     }
 

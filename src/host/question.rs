@@ -16,6 +16,7 @@ use super::identity::AppId;
 use super::remote::Attempt;
 use super::shared::Shared;
 use super::transfer::Offer;
+use crate::link::Link;
 use crate::transport::{AnswerFn, FOR_HOST};
 
 /// The first byte of a reply. Earlier releases refuse the question with another one.
@@ -49,6 +50,10 @@ pub(super) enum Question {
         offset: u64,
         bytes: Bytes,
     },
+    /// Asks for the replicas of the host.
+    Replicas,
+    /// Asks for the replicas that another host keeps. Only the host's own root asks this.
+    ReplicasOn(NodeId),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -63,6 +68,8 @@ pub(super) enum Reply {
     Busy,
     /// The host has this many bytes of the snapshot. If that is all, the snapshot is durable.
     Received(u64),
+    /// The number of a host's replicas and the first of their groups, if it has any.
+    Replicas(Option<(u64, GroupId)>),
 }
 
 /// The two replicas between which a question travels.
@@ -72,6 +79,16 @@ pub(super) struct Address {
     pub(super) fingerprint: u64,
     pub(super) from: NodeId,
     pub(super) to: NodeId,
+}
+
+/// Asks the host whose root has this link. `None` if the node is not the root of a host.
+pub(super) async fn ask_own_host<R: Send + 'static>(
+    link: &Link<R>,
+    question: Question,
+) -> Option<Reply> {
+    let question = encode(&(FOR_HOST, question)).ok()?;
+    let reply = link.questions.answerer().answer(link.current_status().id, question).await;
+    decode(reply.strip_prefix(&[REPLY])?).ok()
 }
 
 impl Shared {
@@ -144,6 +161,9 @@ impl Shared {
                 Question::Chunk { transfer, offset, bytes } => {
                     self.receiving.on_chunk(from, transfer, offset, bytes).await?
                 }
+                Question::Replicas => self.own_replicas().await,
+                Question::ReplicasOn(host) if from == self.id => self.lasting_replicas(host).await,
+                Question::ReplicasOn(_) => return Err("ask that host itself".to_owned()),
             })
         };
         reply.await.unwrap_or_else(Reply::Refused)
@@ -156,16 +176,24 @@ mod tests {
 
     #[test]
     fn no_byte_in_a_question_or_a_reply_makes_its_decoder_panic() {
-        let questions: [&[u8]; 6] = [
+        let questions: [&[u8]; 7] = [
             &[0, 7],
             &[1, 7, 1, 8],
             &[2, 7, 1, 2, 3, 1, 8],
             &[3, 7, 9, 1, 2, 1, 8],
             &[4, 7, 9, 1, 2, 3, 4, 4, 5, 1, 8, 0, 6, 7],
             &[5, 3, 0, 1, 8],
+            &[7, 4],
         ];
-        let replies: [&[u8]; 6] =
-            [&[0, 1, b'x'], &[1, 1, 0, 1], &[2, 0, 5, 1, 1, 8, 1, 2], &[3, 1, 8], &[4], &[5, 6]];
+        let replies: [&[u8]; 7] = [
+            &[0, 1, b'x'],
+            &[1, 1, 0, 1],
+            &[2, 0, 5, 1, 1, 8, 1, 2],
+            &[3, 1, 8],
+            &[4],
+            &[5, 6],
+            &[6, 1, 2, 7],
+        ];
         for (question, reply) in questions.into_iter().zip(replies) {
             mutate::<Question>(question);
             mutate::<Reply>(reply);

@@ -70,6 +70,8 @@ pub(crate) enum Attempt {
     },
     /// The group runs the `App` with this name.
     OtherApp(String),
+    /// The state of the replica differs from the group's, for this reason.
+    Diverged(String),
 }
 
 /// The node of a replica, of any `App`.
@@ -144,14 +146,19 @@ impl RemoteCaller {
         *lock(&self.hosts) = hosts;
     }
 
-    /// Returns whether the root knows that the group was never created, or was removed.
-    async fn is_gone(&self, deadline: time::Instant) -> bool {
+    /// Returns the reason why no host has a replica, if waiting does not help.
+    async fn absence(&self) -> Option<NotExecuted> {
         let Self { shared, group, .. } = self;
         let known = match shared.registry().look(|it| it.get(shared.cluster, group.0)).await {
-            None => timeout_at(deadline, shared.newest_record(*group)).await,
-            known => Ok(Ok(known)),
+            None => shared.newest_record(*group).await.ok()?,
+            known => known,
         };
-        matches!(known, Ok(Ok(None | Some(Registered::Removed(_)))))
+        match known {
+            None | Some(Registered::Removed(_)) => Some(NotExecuted::NoGroup(*group)),
+            Some(Registered::Created(founding)) => {
+                shared.is_lost(*group, &founding).await.then_some(NotExecuted::Lost(*group))
+            }
+        }
     }
 
     /// Proposes an entry through one host. `None` if it has no replica that runs.
@@ -173,7 +180,7 @@ impl RemoteCaller {
         match timeout_at(patience, shared.ask(host, question)).await {
             Ok(Ok(Reply::Proposed(attempt, leader))) => {
                 match attempt {
-                    Attempt::Failed(_) => self.try_last(host),
+                    Attempt::Failed(_) | Attempt::Diverged(_) => self.try_last(host),
                     _ => self.try_first(leader.map_or(host, NodeId::host)),
                 }
                 Some(attempt)
@@ -216,12 +223,17 @@ impl Route for RemoteRoute<'_> {
         if root.stopped.borrow().is_some() {
             return Err(NoAnswer::Stopped);
         }
-        let mut has_replica = false;
+        *lock(&self.refusal) = None;
+        let (mut has_replica, mut diverged) = (false, None);
         for host in caller.candidates().filter(|host| caller.shared.is_reachable(*host)) {
             let refusal = match caller.propose_at(host, entry.clone(), deadline).await {
                 None => continue,
                 Some(Attempt::Failed(NoAnswer::Stopped | NoAnswer::NoLeader)) => {
                     has_replica = true;
+                    continue;
+                }
+                Some(Attempt::Diverged(reason)) => {
+                    diverged = Some(NotExecuted::Diverged(format!("on host {host}, {reason}")));
                     continue;
                 }
                 Some(Attempt::OtherApp(app)) => NotExecuted::OtherApp { group: caller.group, app },
@@ -236,8 +248,18 @@ impl Route for RemoteRoute<'_> {
             };
             return Err(self.refuse(refusal));
         }
-        if !has_replica && caller.is_gone(deadline).await {
-            return Err(self.refuse(NotExecuted::NoGroup(caller.group)));
+        let refusal = match diverged {
+            _ if has_replica => None,
+            None => Box::pin(timeout_at(deadline, caller.absence())).await.ok().flatten(),
+            Some(_) if caller.candidates().all(|host| caller.shared.is_reachable(host)) => diverged,
+            Some(_) => {
+                // A sound replica may come back. If none does, the call ends with this reason.
+                *lock(&self.refusal) = diverged;
+                return Err(NoAnswer::LeaderChanged);
+            }
+        };
+        if let Some(refusal) = refusal {
+            return Err(self.refuse(refusal));
         }
         Err(NoAnswer::LeaderChanged) // A replica may be starting or moving, so retry.
     }

@@ -5,6 +5,7 @@ mod calls;
 mod disasters;
 mod faults;
 mod ids;
+mod leaving;
 mod limits;
 mod malformed;
 mod moves;

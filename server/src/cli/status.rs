@@ -12,7 +12,7 @@ use crate::proto::etcdserverpb::{AlarmType, StatusResponse};
 use crate::proto::kontiki::{InspectResponse, InspectedMember, Progress};
 use clap::Args;
 use kontiki::kontiki_grpc::operator::NodeState;
-use kontiki_client::{Client, ClientUrl};
+use kontiki_client::{Client, ClientError, ClientUrl};
 use serde_json::json;
 
 use super::embedded::{Group, of_store};
@@ -53,8 +53,10 @@ pub(super) fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
     let Group(peers) = args.connect.group()?;
     block_on(async {
         let endpoints = client.per_endpoint().zip(peers.per_endpoint());
-        let asking = endpoints
-            .map(|((endpoint, store), (_, peer))| tokio::spawn(ask(endpoint, store, Group(peer))));
+        let is_alone = client.per_endpoint().count() == 1;
+        let asking = endpoints.map(|((endpoint, store), (_, peer))| {
+            tokio::spawn(ask(endpoint, store, Group(peer), is_alone))
+        });
         for asked in asking.collect::<Vec<_>>() {
             match asked.await.unwrap_or_else(|panic| Err(Failure::new(panic))) {
                 Ok(answer) => answers.push(answer),
@@ -78,8 +80,21 @@ pub(super) fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
 }
 
 /// Asks one endpoint as a store, and otherwise as an embedded node.
-async fn ask(endpoint: ClientUrl, store: Client, group: Group) -> Result<Answer, Failure> {
-    if let Some(status) = of_store(store.status().await)? {
+async fn ask(
+    endpoint: ClientUrl,
+    store: Client,
+    group: Group,
+    is_alone: bool,
+) -> Result<Answer, Failure> {
+    let status = match store.status().await {
+        // The client's own message would say that no endpoint has answered.
+        Err(ClientError::Unreachable(failures)) if !is_alone => {
+            let reasons: Vec<_> = failures.into_iter().map(|(_, reason)| reason).collect();
+            return Err(Failure::new(format!("{endpoint}: no answer: {}", reasons.join("; "))));
+        }
+        status => status,
+    };
+    if let Some(status) = of_store(status)? {
         let inspected = store.inspect().await.ok();
         return Ok(Answer { endpoint, status, inspected, embedded: None });
     }

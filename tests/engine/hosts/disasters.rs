@@ -54,7 +54,9 @@ async fn a_wrong_restore_says_what_is_wrong() {
     one.restore(new, [1], "texts", &file).await.expect("the id is still free");
     assert_eq!(one.create(new, [1], "texts").await, Err(HostError::OtherOrigin(new)));
     let other_kind = one.restore(GroupId(9), [1], "watch", &file).await;
-    assert!(matches!(other_kind, Err(HostError::Failed { .. })), "{other_kind:?}");
+    assert!(matches!(other_kind, Err(HostError::UnfitBackup { .. })), "{other_kind:?}");
+    let message = other_kind.expect_err("refused").to_string();
+    assert!(message.contains("another id") && !message.contains("default"), "{message}");
     let other_app = one.salvage(old, Watch, &file).await;
     assert!(matches!(other_app, Err(HostError::OtherApp { .. })), "{other_app:?}");
     stop([one, two]).await;

@@ -40,11 +40,16 @@ async fn of_two_creations_at_once_exactly_one_succeeds() {
 }
 
 #[tokio::test]
-async fn a_removal_on_one_host_ends_the_id_and_keeps_a_late_invitation_out() {
+async fn only_the_last_removal_ends_the_id_and_each_one_keeps_a_late_invitation_out() {
     let (site, [one, two, three]) = found(|it| it).await;
     let (known, unknown) = (GroupId(7), GroupId(8));
     one.create(known, [1, 2], "texts").await.expect("created");
-    two.remove(known).await.expect("removed");
+    for host in [&three, &two, &one] {
+        three.create(known, [1, 2], "texts").await.expect("repeated");
+        let other = three.create(known, [3], "texts").await;
+        assert!(matches!(other, Err(HostError::Conflict { .. })), "{other:?}");
+        host.remove(known).await.expect("removed");
+    }
     for host in [&one, &two, &three] {
         let created = host.create(known, [1, 2], "texts").await;
         assert_eq!(created, Err(HostError::Removed { group: known, host: 2 }));

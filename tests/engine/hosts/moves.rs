@@ -32,6 +32,7 @@ async fn a_replica_moves_to_another_host_and_back_with_its_data() {
     assert_eq!(texts(four, 7).await, [large.as_str()]);
     until(one, "the preference has moved too", |groups| leader(&groups[0]) == Some(4)).await;
     one.move_replica(group, 3, 4).await.expect("repeated");
+    three.move_replica(group, 3, 4).await.expect("repeated on the old host");
     one.create(group, [1, 2, 3], "texts").await.expect("repeated");
 
     node.execute("second".into()).await.expect("executed");
@@ -57,10 +58,7 @@ async fn a_group_has_at_most_one_member_on_each_known_host() {
         Err(refused(ChangeError::DuplicateMember(id(2))))
     );
     assert_eq!(add(id(9)).await, Err(refused(ChangeError::UnknownMember(id(9)))));
-    assert_eq!(
-        one.move_replica(group, 1, 2).await,
-        Err(refused(ChangeError::DuplicateMember(id(2))).into())
-    );
+    assert_eq!(one.move_replica(group, 1, 2).await, Err(HostError::HasReplica { group, host: 2 }));
     assert_eq!(one.move_replica(group, 1, 9).await, Err(HostError::UnknownHost(9)));
     assert_eq!(one.prefer_leader(group, 9).await, Err(HostError::UnknownHost(9)));
     assert_eq!(one.move_replica(group, 9, 2).await, Err(HostError::NoReplica { group, host: 9 }));

@@ -73,6 +73,11 @@ async fn a_replica_that_replays_differently_refuses_its_first_call() {
     let host = start_as::<Sum<1, 2>>(site.founder(1)).await;
     let refused = host.open::<Sum<1, 2>>(GROUP).await.expect("opens").execute(()).await;
     assert!(matches!(refused, Err(ExecuteError::NotExecuted(NotExecuted::Diverged(_)))));
+    let remote = host.remote::<Sum<1, 2>>(GROUP, []).execute(()).await;
+    assert!(
+        matches!(remote, Err(ExecuteError::NotExecuted(NotExecuted::Diverged(_)))),
+        "{remote:?}"
+    );
     stop([host]).await;
 }
 

@@ -1,0 +1,96 @@
+//! Asks the hosts where replicas are. The root knows only where each group was founded.
+
+use std::sync::Arc;
+
+use kontiki_core::{Founding, GroupId, NodeId};
+use tokio::time::{Instant, timeout};
+
+use super::creating::{Presence, is_majority};
+use super::question::{Question, Reply};
+use super::shared::Shared;
+
+/// The time that a host has to delete the replicas that were moved away, in election timeouts.
+const LEAVING_TIMEOUTS: u32 = 2;
+
+/// The result of asking all hosts for a group.
+pub(super) enum Search {
+    /// A host has a replica with this encoded founding.
+    Found(Vec<u8>),
+    /// All hosts have given these answers, and none has a replica.
+    Nowhere(Vec<(NodeId, Presence)>),
+    /// Some hosts have not answered, and the others have no replica.
+    Undecided,
+}
+
+impl Shared {
+    pub(super) async fn search(self: &Arc<Self>, group: GroupId) -> Search {
+        match self.search_once(group).await {
+            // A replica may have moved between two answers, or to a host that has just joined.
+            Search::Nowhere(_) => match self.root().link().newest_members().await {
+                Ok(_) => self.search_once(group).await,
+                Err(_) => Search::Undecided,
+            },
+            result => result,
+        }
+    }
+
+    async fn search_once(self: &Arc<Self>, group: GroupId) -> Search {
+        let all = Arc::clone(&self.root().link().members.borrow().membership);
+        let hosts = all.members().iter().map(|it| it.id).filter(|id| self.is_reachable(*id));
+        let hosts: Vec<NodeId> = hosts.collect();
+        let answers = self.ask_all(&hosts, self.election_timeout, || Question::Find(group)).await;
+        let founding = answers.iter().find_map(|(_, presence)| match presence {
+            Presence::Replica(founding) => Some(founding.clone()),
+            Presence::Absent { .. } => None,
+        });
+        match founding {
+            Some(founding) => Search::Found(founding),
+            None if answers.len() == all.members().len() => Search::Nowhere(answers),
+            None => Search::Undecided,
+        }
+    }
+
+    /// Returns whether the founders can no longer store a group: one has given its replica away, or
+    /// most have left the root.
+    pub(super) fn is_past_founding(
+        &self,
+        founding: &Founding,
+        answers: &[(NodeId, Presence)],
+    ) -> bool {
+        let has_given_away = |(host, presence): &(NodeId, Presence)| {
+            founding.founders().contains(host)
+                && matches!(presence, Presence::Absent { was_removed: true, .. })
+        };
+        answers.iter().any(has_given_away) || is_majority(founding, self.departed(founding))
+    }
+
+    /// Returns whether no host has a replica of a registered group, and none will get one.
+    pub(super) async fn is_lost(self: &Arc<Self>, group: GroupId, founding: &[u8]) -> bool {
+        let Search::Nowhere(answers) = self.search(group).await else { return false };
+        Founding::decode(founding).is_some_and(|it| self.is_past_founding(&it, &answers))
+    }
+
+    /// Returns the number of this host's replicas, and the first of their groups.
+    pub(super) async fn own_replicas(&self) -> Reply {
+        let replicas = self.call(|groups| {
+            let first = groups.host.replicas().next().map(|(id, _)| id.group);
+            Reply::Replicas(first.map(|first| (groups.host.replicas().count() as u64, first)))
+        });
+        replicas.await.unwrap_or_else(|error| Reply::Refused(error.to_string()))
+    }
+
+    /// Returns the replicas that `host` keeps, or none if it does not answer.
+    pub(super) async fn lasting_replicas(&self, host: NodeId) -> Reply {
+        let deadline = Instant::now() + self.election_timeout * LEAVING_TIMEOUTS;
+        let mut known = None;
+        while self.is_reachable(host) && Instant::now() < deadline {
+            match timeout(self.election_timeout, self.ask(host, Question::Replicas)).await {
+                Ok(Ok(Reply::Replicas(None))) => return Reply::Replicas(None),
+                Ok(Ok(Reply::Replicas(replicas))) => known = replicas,
+                _ => {}
+            }
+            self.pause().await;
+        }
+        Reply::Replicas(known)
+    }
+}

@@ -1,0 +1,53 @@
+//! Hosts that leave the root, and the groups that they had.
+
+use kontiki::host::HostError;
+use kontiki::membership::{Change, ChangeMembershipError};
+use kontiki::{GroupId, NotExecuted, StopReason};
+
+use super::{Texts, found, open, start, stop};
+use crate::kit::{eventually, id};
+
+#[tokio::test]
+async fn a_running_host_leaves_the_root_only_without_replicas() {
+    let (_site, [one, two, three]) = found(|it| it).await;
+    let group = GroupId(7);
+    one.create(group, [3], "texts").await.expect("created");
+    open(&three, 7).await.execute("a".into()).await.expect("executed");
+    let in_use = ChangeMembershipError::HostInUse { host: 3, replicas: 1, first: group };
+    for host in [&one, &three] {
+        let removed = host.root().change_membership(Change::Remove(id(3)).into()).await;
+        assert_eq!(removed, Err(in_use.clone()));
+    }
+    assert_eq!(one.root().replace_member(id(3)).await, Err(in_use));
+
+    three.move_replica(group, 3, 2).await.expect("moved");
+    one.root().change_membership(Change::Remove(id(3)).into()).await.expect("removed");
+    assert_eq!(three.root().stopped().await, StopReason::Removed);
+    one.create(group, [3], "texts").await.expect("repeated");
+    assert_eq!(one.remote::<Texts>(group, []).execute("b".into()).await, Ok(2));
+    stop([one, two]).await;
+}
+
+#[tokio::test]
+async fn the_groups_that_were_only_on_a_replaced_host_are_reported_as_lost() {
+    let (site, [one, two, three]) = found(|it| it).await;
+    let groups = [(GroupId(7), 3), (GroupId(8), 1)];
+    for (group, founder) in groups {
+        one.create(group, [founder], "texts").await.expect("created");
+    }
+    one.move_replica(GroupId(8), 1, 3).await.expect("moved");
+    stop([three]).await;
+    site.lose_disk(3);
+    let new = one.root().replace_member(id(3)).await.expect("replaced");
+    let three =
+        start(site.node(new.get()).listen(&site.addresses[2]).join([&site.addresses[0]])).await;
+    let has_left = || one.root().status().members.membership.member(id(3)).is_none();
+    eventually("the old host has left", has_left).await;
+
+    for (group, founder) in groups {
+        assert_eq!(one.create(group, [founder], "texts").await, Err(HostError::Lost(group)));
+        let called = one.remote::<Texts>(group, []).execute("a".into()).await;
+        assert_eq!(called, Err(NotExecuted::Lost(group).into()));
+    }
+    stop([one, two, three]).await;
+}
