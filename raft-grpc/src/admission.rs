@@ -192,6 +192,9 @@ impl Shared {
         hello: &Hello,
     ) -> Result<Arc<Peer>, HandshakeError> {
         let (from, node) = (hello.from.node, self.identity.node);
+        if let Some(peer) = self.peer(from).filter(|peer| peer.is_confirmed(hello.session)) {
+            return Ok(peer); // Another handshake was confirmed while this one waited.
+        }
         let address = match self.confirm(hello).await {
             Ok(address) => address,
             Err(Unconfirmed::Denied) => {

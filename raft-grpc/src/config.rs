@@ -48,7 +48,8 @@ pub struct Identity {
 pub struct Config {
     /// The timeout for establishing a connection. Default: 500 ms.
     pub connect_timeout: Duration,
-    /// The timeout for the handshake on a new stream. Default: 500 ms.
+    /// The timeout for the handshake on a new stream. It grows to at most eight times as much while
+    /// attempts fail. Default: 500 ms.
     pub handshake_timeout: Duration,
     /// The pause after the first failed attempt to connect. Doubles after each further failure,
     /// with jitter. Default: 20 ms.

@@ -39,6 +39,9 @@ use crate::shared::Shared;
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 /// The most addresses that are queried to confirm one handshake.
 const ADDRESSES_MAX: usize = 32;
+/// The time for an answer, in handshake timeouts. A late answer serves the caller's next handshake.
+/// Without it, overloaded nodes would begin their searches again and again, and never connect.
+const PATIENCE: u32 = 10;
 
 /// The reason why a handshake is not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -188,7 +191,7 @@ async fn ask(
 ) -> Result<Option<Answer>, Failure> {
     let channel = connect(&shared.config, shared.tls.as_ref(), node, address).await?;
     let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-    let max_wait = shared.config.handshake_timeout;
+    let max_wait = shared.config.handshake_timeout * PATIENCE;
     let Ok(answer) = timeout(max_wait, client.confirm(question)).await else {
         return Err("connected, but the request timed out".to_owned().into());
     };

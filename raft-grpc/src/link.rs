@@ -36,6 +36,9 @@ const REPLY_BYTES_MAX: usize = 1024;
 /// The interval between measurements of the round trip to a peer.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(4);
 
+/// The longest wait for a handshake, in handshake timeouts.
+const PATIENCE_MAX: f64 = 8.0;
+
 /// The reason why a stream failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
@@ -64,7 +67,8 @@ async fn run(shared: Arc<Shared>, peer: Arc<Peer>, lane: Lane) {
         let mut opened_at = None;
         for address in &addresses {
             let queue = peer.queues.of(lane);
-            let opened = open(&shared, &peer, lane, address, queue.begin()).await;
+            let patience = backoff.patience(shared.config.handshake_timeout);
+            let opened = open(&shared, &peer, lane, address, queue.begin(), patience).await;
             let is_opened = opened.is_ok();
             let failure = match opened {
                 Ok(probes) => {
@@ -98,6 +102,7 @@ async fn open(
     lane: Lane,
     address: &Uri,
     outgoing: Outgoing,
+    patience: Duration,
 ) -> Result<Streaming<proto::Probe>, Failure> {
     let mut client = call(shared, peer.id, address).await?;
     let session = outgoing.session();
@@ -105,7 +110,7 @@ async fn open(
     shared.hello(peer, StreamKind::Messages(lane)).write(request.metadata_mut());
     // The queue yields no message before it is opened, which is after the handshake.
     let handshake = client.talk(request);
-    let Ok(response) = timeout(shared.config.handshake_timeout, handshake).await else {
+    let Ok(response) = timeout(patience, handshake).await else {
         return Err("connected, but the handshake timed out".to_owned().into());
     };
     let response = response?;
@@ -232,6 +237,12 @@ impl Backoff {
         self.next = self.min;
     }
 
+    /// Returns the timeout of the next attempt, which grows with the pauses. Overloaded nodes would
+    /// otherwise spend all of their time on handshakes that they give up.
+    fn patience(&self, first: Duration) -> Duration {
+        first.mul_f64(self.next.div_duration_f64(self.min).min(PATIENCE_MAX))
+    }
+
     pub(crate) fn pause(&mut self) -> Duration {
         self.attempt += 1;
         let pause = self.next;
@@ -244,6 +255,17 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_failure_doubles_the_time_for_a_handshake_up_to_a_limit() {
+        let mut backoff = Backoff::new(&Config::default());
+        for seconds in [1, 2, 4, 8, 8] {
+            assert_eq!(backoff.patience(Duration::from_secs(1)), Duration::from_secs(seconds));
+            backoff.pause();
+        }
+        backoff.reset();
+        assert_eq!(backoff.patience(Duration::from_secs(1)), Duration::from_secs(1));
+    }
 
     #[test]
     fn pauses_double_up_to_the_maximum_until_reset() {
