@@ -98,7 +98,7 @@ impl<R: App> Host<R> {
     /// [`Group::start`](super::Group::start). The replica is not changed. The call has no timeout.
     ///
     /// # Errors
-    /// Those of [`open`](Self::open), and [`HostError::Backup`].
+    /// The errors of [`open`](Self::open), and [`HostError::Backup`].
     pub async fn salvage<A: App>(
         &self,
         group: GroupId,

@@ -1,17 +1,17 @@
 //! Gathers the requests of many callers into few batches.
 //!
-//! A batch costs every node a sync or a message, however small it is, and that is more than a
-//! hundred small commands cost. So while many callers wait for their answers, new requests wait too.
-//! They leave together with the next requests of those callers, or after [`WAIT_MAX`].
+//! A batch costs every node a sync or a message, however small it is. So while many callers wait for
+//! their answers, new requests wait too, and leave together with the next requests of those callers,
+//! or after [`WAIT_MAX`].
 
 use std::mem;
 use std::time::Duration;
 
 use kontiki_core::Instant;
 
-/// The number of unanswered callers from which on new requests wait.
+/// The number of unanswered callers at which new requests begin to wait.
 const CROWD: usize = 8;
-/// The number of requests that need no more company.
+/// The size at which a batch leaves without waiting.
 const ENOUGH: usize = 512;
 /// The time after the last batch at which the next one leaves in any case.
 const WAIT_MAX: Duration = Duration::from_millis(2);
