@@ -5,7 +5,8 @@
 //!   ┌─► connect ─► handshake ─► open ─► closed by the peer, or timed out ─┐
 //!   └───────────── backoff with jitter ◄── any failure ◄──────────────────┘
 //! ```
-//! If the peer has several addresses, all are tried before each pause.
+//! If the peer has several addresses, all are tried before each pause. A pause ends early if the
+//! peer connects to this node: after its restart, an election may need its vote at once.
 //!
 //! Each lane has its own connection. On a shared connection, a heartbeat could wait behind
 //! megabytes of entries in HTTP/2's flow-control window, in the socket's send buffer, or after a
@@ -36,6 +37,9 @@ const REPLY_BYTES_MAX: usize = 1024;
 /// The interval between measurements of the round trip to a peer.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(4);
 
+/// The part of a pause that the peer cannot cut short, so that two nodes whose streams fail at once
+/// do not keep each other busy.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The longest wait for a handshake, in handshake timeouts.
 const PATIENCE_MAX: f64 = 8.0;
 
@@ -90,7 +94,12 @@ async fn run(shared: Arc<Shared>, peer: Arc<Peer>, lane: Lane) {
         // A stream often closes because the peer's process has ended. Find out at once, because the
         // group needs a new leader then.
         if opened_at.is_none_or(|at| at.elapsed() < shared.config.backoff_max) {
-            sleep(backoff.pause()).await;
+            let has_called = async {
+                sleep(PAUSE_MIN).await;
+                peer.has_called.of(lane).notified().await;
+            };
+            // Either outcome ends the pause.
+            let _ = timeout(backoff.pause(), has_called).await;
         }
         addresses = peer.addresses();
     }

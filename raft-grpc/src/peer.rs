@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use kontiki_core::{Incarnation, Lane, NodeId};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tonic::transport::Uri;
 
@@ -71,6 +71,8 @@ pub(crate) struct Peer {
     pub(crate) queues: PerLane<Arc<Queue>>,
     /// The streams from the peer.
     pub(crate) inbound: InboundStreams,
+    /// Notified when the peer opens a stream to this node, which shows that it is running.
+    pub(crate) has_called: PerLane<Notify>,
     /// The snapshot that is being sent to the peer.
     pub(crate) outgoing_transfer: OutgoingTransfer,
     pub(crate) questions: QuestionConnection,
@@ -138,6 +140,7 @@ impl Peer {
             confirming: Arc::new(Semaphore::new(CONFIRMING_MAX)),
             queues,
             inbound: InboundStreams::default(),
+            has_called: PerLane::default(),
             outgoing_transfer: OutgoingTransfer::default(),
             questions: QuestionConnection::default(),
             state: Mutex::new(state),

@@ -5,8 +5,8 @@
 //!            begin            open              close
 //!   Closed ─────────► Opening ─────────► Open ─────────► Closed
 //! ```
-//! Without an open connection, the queue keeps only recent messages. The first vote requests after
-//! a start are therefore not lost, and a reconnected peer is not flooded with outdated messages.
+//! Without an open connection, the queue keeps only recent messages. A vote request to a peer that
+//! has just started is therefore not lost, and the peer is not flooded with outdated messages.
 //!
 //! The messages of a [host](crate::host) wait apart from those of the root group, and are sent when
 //! none of those waits.
@@ -91,6 +91,21 @@ impl Counts {
         true
     }
 
+    /// Drops the messages that have waited longer than `stale_after`. Returns their size.
+    pub(crate) fn drop_stale<M>(
+        &mut self,
+        waiting: &mut VecDeque<Waiting<M>>,
+        now: Instant,
+        stale_after: Duration,
+    ) -> usize {
+        let stale = waiting.partition_point(|it| now.duration_since(it.since) > stale_after);
+        let bytes = waiting.drain(..stale).map(|it| it.bytes).sum();
+        self.dropped_messages += stale as u64;
+        self.queued_messages -= stale;
+        self.queued_bytes -= bytes;
+        bytes
+    }
+
     /// Counts all queued messages as dropped.
     pub(crate) fn drop_queued(&mut self) {
         self.dropped_messages += std::mem::take(&mut self.queued_messages) as u64;
@@ -113,10 +128,18 @@ impl Add for Counts {
     }
 }
 
+/// A queued message.
+#[derive(Debug)]
+pub(crate) struct Waiting<M> {
+    pub(crate) message: M,
+    pub(crate) bytes: usize,
+    pub(crate) since: Instant,
+}
+
 /// Invariants: `counts.queued_*` describe `waiting`. `waker` belongs to the stream of `session`.
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    waiting: VecDeque<(Envelope, usize)>,
+    waiting: VecDeque<Waiting<Envelope>>,
     counts: Counts,
     for_host: HostQueue,
     /// The number of the current connection. Streams of earlier connections end.
@@ -124,8 +147,8 @@ pub(crate) struct State {
     open: bool,
     /// The last connection on which the peer has said that it is a host.
     host_session: Option<u64>,
-    /// The time since which the oldest message waits. `None` while the queue is open.
-    since: Option<Instant>,
+    /// The last time at which stale messages were dropped.
+    swept_at: Option<Instant>,
     /// The peer's last probe, until the stream of `session` replies to it.
     probe: Option<u64>,
     waker: Option<Waker>,
@@ -139,10 +162,13 @@ impl Queue {
     /// Locks the queue to push several messages.
     pub(crate) fn pusher(&self) -> Pusher<'_> {
         let mut state = self.lock();
-        if !state.open {
-            state.drop_stale(Instant::now(), self.limits.stale_after);
+        let now = Instant::now();
+        let stale_after = self.limits.stale_after;
+        // A sweep visits every group that has messages, so it does not run for each push.
+        if !state.open && state.swept_at.is_none_or(|at| now.duration_since(at) > stale_after) {
+            state.drop_stale(now, stale_after);
         }
-        Pusher { limits: &self.limits, state }
+        Pusher { limits: &self.limits, state, now }
     }
 
     /// Begins a connection. Its stream yields nothing before [`open`](Self::open).
@@ -165,8 +191,6 @@ impl Queue {
         let mut state = self.lock();
         state.drop_stale(Instant::now(), self.limits.stale_after);
         state.open = true;
-        state.since = None;
-        state.for_host.end_waiting();
         wake(state);
     }
 
@@ -177,7 +201,8 @@ impl Queue {
         let mut state = self.lock();
         state.session += 1;
         if std::mem::take(&mut state.open) {
-            state.drop_waiting();
+            state.counts.drop_queued();
+            state.waiting.clear();
             state.for_host.drop_all();
         }
         wake(state);
@@ -214,6 +239,7 @@ fn wake(mut state: MutexGuard<'_, State>) {
 pub(crate) struct Pusher<'a> {
     limits: &'a Limits,
     state: MutexGuard<'a, State>,
+    now: Instant,
 }
 
 impl Pusher<'_> {
@@ -229,47 +255,32 @@ impl Pusher<'_> {
         }
         counts.queued_messages += 1;
         counts.queued_bytes += size;
-        waiting.push_back((envelope, size));
+        waiting.push_back(Waiting { message: envelope, bytes: size, since: self.now });
     }
 
     /// Queues a message for a host, or drops it if it exceeds a limit.
     pub(crate) fn push_for_host(&mut self, message: HostMessage) {
-        self.state.for_host.push(message, self.limits);
+        self.state.for_host.push(message, self.now, self.limits);
     }
 
     /// Unlocks the queue. Returns the waker of the stream if it has to be woken.
     pub(crate) fn into_waker(mut self) -> Option<Waker> {
-        if !self.state.open {
-            if self.state.since.is_none() && !self.state.waiting.is_empty() {
-                self.state.since = Some(Instant::now());
-            }
-            self.state.for_host.begin_waiting();
-            return None;
-        }
-        self.state.waker.take()
+        if self.state.open { self.state.waker.take() } else { None }
     }
 }
 
 impl State {
-    /// Drops the root group's messages if the oldest one is stale, and likewise those for a host.
     fn drop_stale(&mut self, now: Instant, stale_after: Duration) {
-        if self.since.is_some_and(|since| now.duration_since(since) > stale_after) {
-            self.drop_waiting();
-        }
+        self.counts.drop_stale(&mut self.waiting, now, stale_after);
         self.for_host.drop_stale(now, stale_after);
-    }
-
-    fn drop_waiting(&mut self) {
-        self.counts.drop_queued();
-        self.waiting.clear();
-        self.since = None;
+        self.swept_at = Some(now);
     }
 
     /// Moves messages for one gRPC message to `taken`.
     fn take(&mut self, limits: &Limits, taken: &mut Vec<Envelope>) {
         let mut bytes = 0;
-        while let Some((_, size)) = self.waiting.front() {
-            if !taken.is_empty() && bytes + size > limits.batch_bytes_max {
+        while let Some(front) = self.waiting.front() {
+            if !taken.is_empty() && bytes + front.bytes > limits.batch_bytes_max {
                 return;
             }
             // A message larger than a batch is split. A single large entry is sent alone.
@@ -294,7 +305,7 @@ impl State {
 
     /// Takes the first message, or the part of it that fits into `bytes_max`.
     fn take_front(&mut self, bytes_max: usize) -> Option<(Envelope, usize)> {
-        let (envelope, size) = self.waiting.front_mut()?;
+        let Waiting { message: envelope, bytes: size, .. } = self.waiting.front_mut()?;
         if *size > bytes_max
             && let Some(part) = split::front(envelope, bytes_max)
         {
@@ -304,7 +315,7 @@ impl State {
             let part_size = size_bytes(&part);
             return Some((part, part_size));
         }
-        let (envelope, size) = self.waiting.pop_front()?;
+        let Waiting { message: envelope, bytes: size, .. } = self.waiting.pop_front()?;
         self.counts.queued_messages -= 1;
         self.counts.queued_bytes -= size;
         Some((envelope, size))
@@ -360,5 +371,46 @@ impl Stream for Outgoing {
             false => host::encoding::encode(for_host),
         };
         Poll::Ready(Some(proto::Batch { probe_reply: probe.unwrap_or(0), ..batch }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_core::{GroupId, LogPosition, Message, NodeId, Term};
+
+    use super::*;
+
+    fn pre_vote(term: u64) -> Envelope {
+        let id = |id| NodeId::new(id).expect("not zero");
+        let message = Message::PreVote { last: LogPosition::ZERO };
+        Envelope { from: id(1), to: id(2), term: Term(term), message }
+    }
+
+    fn of(group: u64, term: u64) -> HostMessage {
+        HostMessage::Raft { group: GroupId(group), fingerprint: 0, envelope: pre_vote(term) }
+    }
+
+    /// A node that has failed to reach a peer must not lose its request of a moment ago, which it
+    /// repeats only after an election timeout.
+    #[test]
+    fn stale_messages_do_not_take_recent_ones_with_them() {
+        let limits = Limits::new(&Config::default(), Lane::Control);
+        let queue = Queue::new(limits);
+        let mut pusher = queue.pusher();
+        pusher.push(pre_vote(1));
+        pusher.push_for_host(of(7, 1));
+        pusher.push_for_host(of(8, 1));
+        pusher.now += limits.stale_after;
+        pusher.push(pre_vote(2));
+        pusher.push_for_host(of(8, 2));
+
+        let Pusher { mut state, now, .. } = pusher;
+        state.drop_stale(now + limits.stale_after / 2, limits.stale_after);
+        let mut taken = Vec::new();
+        state.take(&limits, &mut taken);
+        assert_eq!(taken, [pre_vote(2)]);
+        assert_eq!(state.for_host.take(&limits), [of(8, 2)]);
+        let counts = state.counts + state.for_host.counts();
+        assert_eq!((counts.dropped_messages, counts.queued_bytes), (3, 0));
     }
 }

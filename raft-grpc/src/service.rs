@@ -69,6 +69,7 @@ impl proto::peer_server::Peer for PeerService {
             return Err(Status::invalid_argument("this method transfers messages, not snapshots"));
         };
         let open = peer.inbound.open(lane, hello.session).ok_or_else(closed)?;
+        peer.has_called.of(lane).notify_one();
         let answer = self.shared.hello(&peer, hello.stream);
         let groups = self.shared.groups.as_ref().filter(|_| hello.is_host);
         let backlog = groups.map(|it| Backlog::new(peer.id, lane, it, &self.shared.config));

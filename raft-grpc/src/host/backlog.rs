@@ -52,12 +52,13 @@ impl Backlog {
         {
             return permit.send(messages);
         }
+        let now = Instant::now();
         let mut dropped = 0;
         for message in messages {
-            dropped += usize::from(!queue.push(message, &self.limits));
+            dropped += usize::from(!queue.push(message, now, &self.limits));
         }
         self.queued.notify_one();
-        if dropped > 0 && lock(&self.log_limiter).should_log("overload", Instant::now()) {
+        if dropped > 0 && lock(&self.log_limiter).should_log("overload", now) {
             tracing::warn!(peer = %self.peer, dropped, "groups are overloaded; messages dropped");
         }
     }

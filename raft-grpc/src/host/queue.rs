@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use kontiki_core::{GroupId, HostMessage};
 
 use super::encoding::{GROUP_BYTES, size_bytes};
-use crate::queue::{Counts, Limits};
+use crate::queue::{Counts, Limits, Waiting};
 use crate::split;
 
 /// The number of groups for which an empty queue keeps memory.
@@ -23,11 +23,11 @@ pub(crate) struct HostQueue {
 
 impl HostQueue {
     /// Queues `message`, or drops it. Returns whether it was queued.
-    pub(crate) fn push(&mut self, message: HostMessage, limits: &Limits) -> bool {
+    pub(crate) fn push(&mut self, message: HostMessage, now: Instant, limits: &Limits) -> bool {
         match &message {
-            HostMessage::Raft { group, .. } => self.groups.push(*group, message, limits),
+            HostMessage::Raft { group, .. } => self.groups.push(*group, message, now, limits),
             HostMessage::Note { bytes, .. } if bytes.len() <= HostMessage::NOTE_BYTES_MAX => {
-                self.notes.push(GroupId::ROOT, message, limits)
+                self.notes.push(GroupId::ROOT, message, now, limits)
             }
             // The peer would close the stream, which the root group shares.
             _ => {
@@ -51,22 +51,9 @@ impl HostQueue {
         self.notes.counts + self.groups.counts
     }
 
-    /// Records that the queued messages wait for a connection.
-    pub(crate) fn begin_waiting(&mut self) {
-        for part in self.parts().filter(|it| !it.turns.is_empty()) {
-            part.since.get_or_insert_with(Instant::now);
-        }
-    }
-
-    /// Records that a connection is open.
-    pub(crate) fn end_waiting(&mut self) {
-        self.parts().for_each(|part| part.since = None);
-    }
-
-    /// Drops the notes if the oldest one is stale, and likewise the messages of the groups.
+    /// Drops the messages that have waited longer than `stale_after`.
     pub(crate) fn drop_stale(&mut self, now: Instant, stale_after: Duration) {
-        let is_stale = |since| now.duration_since(since) > stale_after;
-        self.parts().filter(|it| it.since.is_some_and(is_stale)).for_each(RoundRobin::drop_all);
+        self.parts().for_each(|part| part.drop_stale(now, stale_after));
     }
 
     pub(crate) fn drop_all(&mut self) {
@@ -85,21 +72,19 @@ struct RoundRobin {
     by_group: HashMap<GroupId, Group>,
     turns: VecDeque<GroupId>,
     counts: Counts,
-    /// The time since which the oldest message waits for a connection.
-    since: Option<Instant>,
 }
 
 /// The waiting messages of one group, and their size.
 #[derive(Debug)]
 struct Group {
-    messages: VecDeque<HostMessage>,
+    messages: VecDeque<Waiting<HostMessage>>,
     bytes: usize,
 }
 
 impl RoundRobin {
     /// Queues `message` if its group leaves as much space free as it has taken before. An empty
     /// queue accepts any message, which could otherwise never be sent.
-    fn push(&mut self, id: GroupId, message: HostMessage, limits: &Limits) -> bool {
+    fn push(&mut self, id: GroupId, message: HostMessage, now: Instant, limits: &Limits) -> bool {
         let size = size_bytes(&message);
         let entry = self.by_group.entry(id);
         let own = match &entry {
@@ -116,7 +101,7 @@ impl RoundRobin {
             // In a burst of many groups, most have a single message.
             Group { messages: VecDeque::with_capacity(1), bytes: 0 }
         });
-        group.messages.push_back(message);
+        group.messages.push_back(Waiting { message, bytes: size, since: now });
         group.bytes += size;
         self.counts.queued_messages += 1;
         self.counts.queued_bytes += size;
@@ -147,10 +132,17 @@ impl RoundRobin {
         batch.messages
     }
 
+    fn drop_stale(&mut self, now: Instant, stale_after: Duration) {
+        self.by_group.retain(|_, group| {
+            group.bytes -= self.counts.drop_stale(&mut group.messages, now, stale_after);
+            !group.messages.is_empty()
+        });
+        self.turns.retain(|id| self.by_group.contains_key(id));
+    }
+
     fn drop_all(&mut self) {
         self.by_group = HashMap::new();
         self.turns = VecDeque::new();
-        self.since = None;
         self.counts.drop_queued();
     }
 }
@@ -165,16 +157,19 @@ impl Group {
     /// Moves messages to `batch` until it is full.
     fn fill(&mut self, batch: &mut Batch, limits: &Limits, counts: &mut Counts) {
         while let Some(front) = self.messages.front_mut() {
-            let whole = size_bytes(front);
+            let whole = front.bytes;
             if batch.bytes > 0 && batch.bytes + whole > limits.batch_bytes_max {
                 return;
             }
             // A message larger than a batch is split. A single large entry is sent alone.
-            let (message, rest) = match split_front(front, limits.batch_bytes_max) {
-                Some(part) => (part, size_bytes(front)),
+            let (message, rest) = match split_front(&mut front.message, limits.batch_bytes_max) {
+                Some(part) => {
+                    front.bytes = size_bytes(&front.message);
+                    (part, front.bytes)
+                }
                 None => {
                     counts.queued_messages -= 1;
-                    (self.messages.pop_front().expect("the front exists"), 0)
+                    (self.messages.pop_front().expect("the front exists").message, 0)
                 }
             };
             self.bytes -= whole - rest;

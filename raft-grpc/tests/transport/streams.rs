@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use crate::common::{
-    Node, TIMEOUT, append, appended, heartbeat, id, identity, incarnation, listen, pair, receive,
+    Node, TIMEOUT, append, appended, heartbeat, id, identity, incarnation, listen, listen_at, pair,
+    receive,
 };
 use kontiki_core::{Index, LogPosition, Payload, Term};
-use kontiki_grpc::{Config, PeerEvent};
+use kontiki_grpc::{Config, LaneStats, PeerEvent};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_arrive_in_order_on_each_lane_in_both_directions() {
@@ -140,6 +141,23 @@ async fn a_restarted_peer_receives_no_stale_messages() {
     let control = a.stats(2).control;
     assert_eq!(control.dropped_messages, 2, "the messages sent while the peer was down");
     assert_eq!(control.queued_messages, 1, "the last one is not stale yet");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_that_starts_is_reached_without_the_rest_of_the_pause() {
+    let (listener, address) = listen().await;
+    drop(listener);
+    let (own, own_address) = listen().await;
+    let hour = Duration::from_secs(3600);
+    let config = Config { backoff_min: hour, backoff_max: hour, ..Config::default() };
+    let a = Node::start(identity(1), config, &[(2, address)]);
+    a.serve(own);
+    let has_failed = |lane: &LaneStats| lane.last_error.is_some();
+    a.until(2, "refusal", |peer| has_failed(&peer.control) && has_failed(&peer.bulk)).await;
+
+    let b = Node::start(identity(2), Config::default(), &[(1, own_address)]);
+    b.serve(listen_at(address).await);
+    a.until(2, "connection", |peer| peer.connected).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
