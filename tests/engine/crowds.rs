@@ -12,6 +12,7 @@ use kontiki::machine::{self, Config, Entry, Inbox, Parts};
 use kontiki::storage::{LogReader, LogStore, Saved, Write};
 use kontiki::transport::{Peers, Transport};
 use kontiki::{App, Context, Index, Node, StopReason};
+use kontiki_driver::{Runner, StateMachine, protocol};
 use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::channel;
@@ -86,6 +87,34 @@ async fn a_quick_app_waits_for_a_reader_on_another_thread_than_the_engine() {
     drop(release);
     assert!(reading.join().expect("no panic").is_ok());
     assert!(calls.join_all().await.iter().all(Result::is_ok));
+}
+
+/// Counts how often waiting readers would be woken.
+#[derive(Default)]
+struct Wakings(AtomicUsize);
+
+impl protocol::Host for Wakings {
+    fn on_unlock(&self, _: bool) {
+        self.0.fetch_add(1, Ordering::SeqCst);
+    }
+
+    fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> std::io::Result<()> {
+        thread::Builder::new().spawn(job).map(drop)
+    }
+
+    fn now(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+#[test]
+fn the_check_for_readers_wakes_those_that_it_has_turned_away() {
+    let machine = Runner::new(Counter::<true>::default()).expect("encodable");
+    let wakings = Arc::new(Wakings::default());
+    machine.view().change(|replica| replica.set_host(wakings.clone()));
+    wakings.0.store(0, Ordering::SeqCst);
+    machine.is_quick(&[]);
+    assert_eq!(wakings.0.load(Ordering::SeqCst), 1, "no batch need follow");
 }
 
 #[tokio::test(start_paused = true)]

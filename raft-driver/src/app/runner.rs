@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io::{self, Read};
-use std::sync::{Arc, PoisonError, RwLock, TryLockError};
+use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard, TryLockError};
 use std::time::Duration;
 
 use kontiki_core::{Entry, Index};
@@ -61,15 +61,23 @@ impl<A> View<A> {
     /// Changes the replica. Blocks while it is being read or changed.
     #[doc(hidden)]
     pub fn change<T>(&self, change: impl FnOnce(&mut Replica<A>) -> T) -> T {
-        let mut replica = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        let result = change(&mut replica);
-        let (host, is_news) = replica.take_news();
-        drop(replica);
-        if let Some(host) = host {
-            host.on_unlock(is_news);
-        }
-        result
+        with_lock(self.0.write().unwrap_or_else(PoisonError::into_inner), change)
     }
+}
+
+/// Calls `change`, unlocks the replica, and wakes the readers that the lock has turned away. Every
+/// lock for writing must end here.
+fn with_lock<A, T>(
+    mut replica: RwLockWriteGuard<'_, Replica<A>>,
+    change: impl FnOnce(&mut Replica<A>) -> T,
+) -> T {
+    let result = change(&mut replica);
+    let (host, is_news) = replica.take_news();
+    drop(replica);
+    if let Some(host) = host {
+        host.on_unlock(is_news);
+    }
+    result
 }
 
 impl<A> Clone for View<A> {
@@ -114,9 +122,9 @@ impl<A: App> StateMachine for Runner<A> {
     }
 
     fn is_quick(&self, entries: &[Entry]) -> bool {
-        // The lock for writing shows that no reader is there. Readers that it turns away are woken
-        // after the entries are applied.
-        A::IS_QUICK && self.0.0.try_write().is_ok_and(|replica| replica.is_quick(entries))
+        // The lock for writing shows that no reader is there.
+        let is_quick = |replica| with_lock(replica, |it| it.is_quick(entries));
+        A::IS_QUICK && self.0.0.try_write().is_ok_and(is_quick)
     }
 
     fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
