@@ -1,5 +1,5 @@
 //! The first release of the bank in `tests/service`, for the crates of an earlier release of Kontiki.
-//! `tests/releases/build` builds it.
+//! `tests/releases/build` builds it, and the tests of hosts run the same `Bank` beside it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 type Failure = Box<dyn std::error::Error>;
 
 #[derive(Default, Serialize, Deserialize)]
-struct Bank {
-    balances: BTreeMap<String, u64>,
+pub struct Bank {
+    pub balances: BTreeMap<String, u64>,
 }
 
 #[derive(Serialize, Deserialize)]
-enum Deposits {
+pub enum Deposits {
     Deposit { name: String, amount: u64 },
 }
 

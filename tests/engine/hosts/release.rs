@@ -1,5 +1,9 @@
 //! Hosts beside a process of the last release without groups, and that release on their files.
 
+#[path = "../../releases/bank.rs"]
+#[expect(dead_code, reason = "its `main` runs in the old release")]
+mod bank;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -7,32 +11,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use kontiki::host::HostError;
-use kontiki::{App, Context, GroupId, Host};
-use serde::{Deserialize, Serialize};
+use kontiki::{GroupId, Host};
 
+use self::bank::Bank;
 use super::{Texts, start_group};
 use crate::kit::site::Site;
-
-/// The app of `tests/releases/bank.rs`.
-#[derive(Default, Serialize, Deserialize)]
-struct Bank {
-    balances: BTreeMap<String, u64>,
-}
-
-#[derive(Serialize, Deserialize)]
-enum Deposits {
-    Deposit { name: String, amount: u64 },
-}
-
-impl App for Bank {
-    type Command = Deposits;
-    type Response = u64;
-
-    fn apply(&mut self, _: &Context, Deposits::Deposit { name, amount }: Deposits) -> u64 {
-        *self.balances.entry(name).or_default() += amount;
-        amount
-    }
-}
 
 /// A process of the old release.
 struct Old(Child);
