@@ -53,7 +53,7 @@ impl<R: Send + 'static> Operated for Admin<R> {
         if let Some(host) = self.host.upgrade() {
             let groups = host.groups().await;
             let groups = groups.map_err(|error| Failure::Unavailable(error.to_string()))?;
-            state.host = Some(groups::describe(groups));
+            state.host = Some(groups::describe(groups, host.lost_groups().await));
         }
         Ok(state)
     }

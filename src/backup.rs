@@ -62,7 +62,7 @@ impl<R: Send + 'static> Link<R> {
     /// readable after a newer snapshot has replaced it.
     pub(crate) async fn backup_source(&self) -> Result<Arc<dyn SnapshotSource>, BackupError> {
         self.read(Consistency::Linearizable).await.map_err(BackupError::Read)?;
-        self.fresh_snapshot().await.map_err(BackupError::Snapshot)
+        self.fresh_snapshot().await.map_err(|error| BackupError::Snapshot(self.explain(error)))
     }
 
     /// Returns a snapshot with everything that this node has applied. Retries until the call

@@ -1,5 +1,6 @@
 //! The errors of calls on a node. Each variant says what to do next.
 
+mod down;
 mod start;
 
 use std::fmt;
@@ -8,6 +9,10 @@ use kontiki_core::{ChangeError, GroupId, Index, NodeId};
 use kontiki_driver::Rejected;
 use kontiki_driver::codec::CodecError;
 
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) use down::RESTART;
+pub use down::ReplicaDown;
+pub(crate) use down::Symptom;
 pub use start::*;
 
 /// Any error of this crate, for functions that pass errors on. `Debug` prints a sentence with all
@@ -171,6 +176,9 @@ pub enum NotExecuted {
     /// A remote call names a group of which no host has a replica any more.
     #[error("the command was not executed: {}", lost(*.0))]
     Lost(GroupId),
+    /// On a host, the replica of this group is down. A remote call has found no other one.
+    #[error("the command was not executed: {0}")]
+    ReplicaDown(Box<ReplicaDown>),
 }
 
 pub(crate) fn lost(group: GroupId) -> String {
@@ -239,6 +247,9 @@ pub enum ProposeError {
     /// The command was not executed, because this node has stopped. Use another node.
     #[error("this node has stopped; use another one")]
     Stopped,
+    /// The command was not executed, because the replica of this group on a host is down.
+    #[error(transparent)]
+    ReplicaDown(Box<ReplicaDown>),
 }
 
 /// The reason why a proposal was refused.
@@ -281,6 +292,9 @@ pub enum ReadError {
     /// The state of this node differs from the group's. The text says where, and what to do.
     #[error("this node does not serve: {0}")]
     Diverged(String),
+    /// On a host, the replica of this group is down.
+    #[error(transparent)]
+    ReplicaDown(Box<ReplicaDown>),
 }
 
 /// The reason why a membership change failed.
@@ -321,6 +335,9 @@ pub enum ChangeMembershipError {
         /// The lowest id of their groups.
         first: GroupId,
     },
+    /// The members were not changed, because the replica of this group on a host is down.
+    #[error(transparent)]
+    ReplicaDown(Box<ReplicaDown>),
 }
 
 /// The reason why a leadership transfer failed. The leader stays, unless another one was elected.
@@ -360,6 +377,9 @@ pub enum TransferLeadershipError {
     /// This node has stopped, perhaps during the transfer. Check which node is the leader.
     #[error("this node has stopped; use another one")]
     Stopped,
+    /// On a host, the replica of this group is down, perhaps since the transfer began.
+    #[error(transparent)]
+    ReplicaDown(Box<ReplicaDown>),
 }
 
 /// The reason why no snapshot was taken.
@@ -384,6 +404,9 @@ pub enum SnapshotError {
     /// The node has stopped.
     #[error("the node has stopped")]
     Stopped,
+    /// On a host, the replica of this group is down.
+    #[error(transparent)]
+    ReplicaDown(Box<ReplicaDown>),
 }
 
 /// The reason why a node has stopped.
@@ -451,8 +474,8 @@ mod tests {
     fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
         let mut expected = [
             variants!(ExecuteError: NotExecuted, Unknown, Executed),
-            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost),
-            variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged),
+            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown),
+            variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged, ReplicaDown),
         ]
         .concat();
         expected.retain(|path| *path != "ExecuteError::NotExecuted"); // Its reasons are listed.

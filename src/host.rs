@@ -27,6 +27,7 @@ mod error;
 mod factory;
 mod groups;
 mod identity;
+mod lost;
 mod peers;
 mod placement;
 mod question;
@@ -40,6 +41,7 @@ use std::any::type_name;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::App;
@@ -113,7 +115,8 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// [`HostError::NoReplica`], [`HostError::OtherApp`], or [`HostError::Failed`] if the replica
-    /// could not start.
+    /// could not start. If it has stopped since, the calls of the node fail with
+    /// [`ReplicaDown`](crate::ReplicaDown).
     pub async fn open<A: App>(&self, group: GroupId) -> Result<Node<A>, HostError> {
         let replica = self.in_time(group, self.shared.started(group)).await?;
         replica.service.node().downcast_ref().cloned().ok_or_else(|| HostError::OtherApp {
@@ -162,7 +165,8 @@ impl<R: App> Host<R> {
 
     /// Deletes this host's replica of a group **permanently**, without asking the other members. To
     /// delete a group, call this on each of its hosts. Once the last replica is gone,
-    /// [`create`](Self::create) refuses the id.
+    /// [`create`](Self::create) refuses the id. For a [lost](HostError::Lost) group, one call on any
+    /// host suffices.
     ///
     /// # Errors
     /// The host has stopped, its disk is stalled, or the root has no majority. Repeat the call.
@@ -200,6 +204,7 @@ impl<R: App> Host<R> {
     /// Stops all groups, then the root. Leaders transfer their leadership first, and open calls
     /// have an election timeout to complete.
     pub async fn shutdown(&self) -> StopReason {
+        self.shared.is_shutting_down.store(true, Ordering::Relaxed);
         let mut stopping = JoinSet::new();
         for link in self.shared.links() {
             stopping.spawn(async move {

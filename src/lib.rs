@@ -167,8 +167,8 @@ pub use backup::BackupError;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub use builder::Builder;
 pub use error::{
-    ActivateError, Error, ExecuteError, NotExecuted, ReadError, StartError, StartErrorKind,
-    StopReason,
+    ActivateError, Error, ExecuteError, NotExecuted, ReadError, ReplicaDown, StartError,
+    StartErrorKind, StopReason,
 };
 #[doc(hidden)]
 pub use former_names::*;

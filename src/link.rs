@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
 use crate::error::{
-    ChangeMembershipError, ProposeError, ReadError, Refused, SnapshotError, StopReason,
-    TransferLeadershipError,
+    ChangeMembershipError, ProposeError, ReadError, Refused, ReplicaDown, SnapshotError,
+    StopReason, Symptom, TransferLeadershipError,
 };
 use crate::mailbox::{Mailbox, lock};
 use crate::metrics::Sources;
@@ -54,6 +54,8 @@ pub(crate) struct Shared<R> {
     pub(crate) root: Option<Session>,
     /// The number of starts of members that the replica of an `App` has seen.
     pub(crate) starts: AtomicU64,
+    /// Set by a host before the callers of a replica that is down get their errors.
+    pub(crate) down: Mutex<Option<Box<ReplicaDown>>>,
 }
 
 /// A request to the driver.
@@ -105,7 +107,7 @@ impl<R: Send + 'static> Link<R> {
     }
 
     pub(crate) async fn propose(&self, command: Bytes) -> Result<Applied<R>, ProposeError> {
-        self.propose_until(command, self.deadline()).await
+        self.propose_until(command, self.deadline()).await.map_err(|error| self.explain(error))
     }
 
     pub(crate) async fn propose_until(
@@ -158,11 +160,12 @@ impl<R: Send + 'static> Link<R> {
         deadline: Instant,
     ) -> Result<ReadPermit, ReadError> {
         let answer = self.ask(|answer| Request::Read(kind, answer), deadline).await;
-        answer.unwrap_or_else(|reason| match reason {
+        let result = answer.unwrap_or_else(|reason| match reason {
             NoAnswer::NotSent => Err(ReadError::Overloaded),
             NoAnswer::Stopped | NoAnswer::Dropped => Err(ReadError::Stopped),
             NoAnswer::TimedOut => Err(ReadError::TimedOut),
-        })
+        });
+        result.map_err(|error| self.explain(error))
     }
 
     async fn read_stale(&self, at_least: Index) -> Result<ReadPermit, ReadError> {
@@ -170,7 +173,7 @@ impl<R: Send + 'static> Link<R> {
         let index = applied.wait_for(|applied| *applied >= at_least).await.map(|index| *index);
         match (index, &*self.stopped.borrow()) {
             (Ok(index), None) => Ok(ReadPermit::new(index, None, self.clock)),
-            (Ok(_), Some(_)) | (Err(_), _) => Err(ReadError::Stopped),
+            (Ok(_), Some(_)) | (Err(_), _) => Err(self.explain(ReadError::Stopped)),
         }
     }
 
@@ -181,11 +184,12 @@ impl<R: Send + 'static> Link<R> {
         #[cfg(all(feature = "wal", feature = "grpc"))]
         let set = crate::host::check_placement(self, set).await?;
         let answer = self.ask(|answer| Request::Change(set, answer), self.deadline()).await;
-        answer.unwrap_or_else(|reason| match reason {
+        let result = answer.unwrap_or_else(|reason| match reason {
             NoAnswer::NotSent => Err(ChangeMembershipError::Busy),
             NoAnswer::Stopped => Err(ChangeMembershipError::Stopped),
             NoAnswer::Dropped | NoAnswer::TimedOut => Err(ChangeMembershipError::Unknown),
-        })
+        });
+        result.map_err(|error| self.explain(error))
     }
 
     pub(crate) async fn transfer_leadership(
@@ -193,16 +197,17 @@ impl<R: Send + 'static> Link<R> {
         to: Option<NodeId>,
     ) -> Result<NodeId, TransferLeadershipError> {
         let answer = self.ask(|answer| Request::Transfer(to, answer), self.deadline()).await;
-        answer.unwrap_or_else(|reason| match reason {
+        let result = answer.unwrap_or_else(|reason| match reason {
             NoAnswer::NotSent => Err(TransferLeadershipError::Busy),
             NoAnswer::Stopped | NoAnswer::Dropped => Err(TransferLeadershipError::Stopped),
             NoAnswer::TimedOut => Err(TransferLeadershipError::TimedOut),
-        })
+        });
+        result.map_err(|error| self.explain(error))
     }
 
     pub(crate) async fn snapshot(&self) -> Result<Index, SnapshotError> {
         let result = self.ask(Request::Snapshot, deadline(Duration::MAX)).await;
-        result.unwrap_or(Err(SnapshotError::Stopped))
+        result.unwrap_or(Err(SnapshotError::Stopped)).map_err(|error| self.explain(error))
     }
 
     /// Lets the next snapshot remove the entries up to `index`, although they are recent.
@@ -241,6 +246,22 @@ impl<R: Send + 'static> Link<R> {
         }
     }
 
+    /// Returns the reason why this replica of a host is down, if it is.
+    pub(crate) fn down(&self) -> Option<Box<ReplicaDown>> {
+        let down = lock(&self.down).clone()?;
+        let status = lock(&self.status);
+        let is_unaided = status.repair_target.is_some() && status.leadership.leader.is_none();
+        (!down.awaits_repair || is_unaided).then_some(down)
+    }
+
+    /// Replaces a symptom by its cause, if this replica is down.
+    pub(crate) fn explain<E: Symptom>(&self, error: E) -> E {
+        match self.down() {
+            Some(down) => error.caused_by(down),
+            None => error,
+        }
+    }
+
     pub(crate) fn current_status(&self) -> Status {
         lock(&self.status).clone()
     }
@@ -249,6 +270,7 @@ impl<R: Send + 'static> Link<R> {
     pub(crate) async fn newest_members(&self) -> Result<Members, ChangeMembershipError> {
         self.read(Consistency::Linearizable).await.map_err(|error| match error {
             ReadError::Stopped => ChangeMembershipError::Stopped,
+            ReadError::ReplicaDown(down) => ChangeMembershipError::ReplicaDown(down),
             ReadError::Overloaded => ChangeMembershipError::Busy,
             _ => ChangeMembershipError::NotLeader { leader: None },
         })?;

@@ -154,7 +154,8 @@ impl Session {
     }
 
     async fn run(&self, call: Call, deadline: Instant) -> Result<Outcome, ExecuteError> {
-        self.0.calls.run(&self.0.link, call, deadline).await
+        let Shared { link, calls } = &*self.0;
+        calls.run(link, call, deadline).await.map_err(|error| link.explain(error))
     }
 
     pub(crate) fn delay(&self) -> NotExecuted {

@@ -1,5 +1,6 @@
 //! Describes the groups of a host for the command line.
 
+use kontiki_core::GroupId;
 use kontiki_grpc::operator::{GroupState, HostState};
 
 use crate::host::{Counts, GroupStatus};
@@ -7,12 +8,20 @@ use crate::host::{Counts, GroupStatus};
 /// The maximum number of groups that are listed one by one.
 const LISTED_MAX: usize = 1000;
 
-pub(super) fn describe(replicas: Vec<GroupStatus>) -> HostState {
+pub(super) fn describe(replicas: Vec<GroupStatus>, lost: Vec<(GroupId, String)>) -> HostState {
     let Counts { groups, leading, asleep, leaderless, incomplete, failed } = Counts::of(&replicas);
-    let mut listed: Vec<_> = replicas.into_iter().map(state).collect();
+    let mut listed: Vec<_> =
+        lost.into_iter().map(lost_state).chain(replicas.into_iter().map(state)).collect();
     listed.sort_by_key(|it| (it.failure.is_none(), it.leader != 0, it.missing_hosts.is_empty()));
     listed.truncate(LISTED_MAX);
     HostState { groups, leading, asleep, leaderless, incomplete, failed, listed }
+}
+
+fn lost_state((id, kind): (GroupId, String)) -> GroupState {
+    let failure = "no host has a replica; restore a backup under another id, and end this one with \
+                   Host::remove";
+    let (role, failure) = ("lost".to_owned(), Some(failure.to_owned()));
+    GroupState { id: id.0, kind, role, failure, ..GroupState::default() }
 }
 
 fn state(group: GroupStatus) -> GroupState {

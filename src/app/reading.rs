@@ -62,7 +62,8 @@ impl<A: App> Node<A> {
     /// Commands are applied in batches, so a state that lasts only briefly may be missed.
     ///
     /// # Errors
-    /// This node has [stopped](ReadError::Stopped) or [diverged](ReadError::Diverged).
+    /// This node has [stopped](ReadError::Stopped) or [diverged](ReadError::Diverged), or is a
+    /// replica of a host that is [down](ReadError::ReplicaDown).
     pub async fn wait_for(&self, mut holds: impl FnMut(&A) -> bool) -> Result<(), ReadError> {
         let mut changes = self.changes();
         while !changes.next(&mut holds).await? {}
@@ -88,7 +89,8 @@ impl<A: App> Changes<A> {
     /// for a leader without a timeout. Dropping the future loses no change.
     ///
     /// # Errors
-    /// The node has [stopped](ReadError::Stopped) or [diverged](ReadError::Diverged).
+    /// The node has [stopped](ReadError::Stopped) or [diverged](ReadError::Diverged), or is a
+    /// replica of a host that is [down](ReadError::ReplicaDown).
     pub async fn next<T>(&mut self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
         let Self { service, seen } = self;
         let mut applied = service.link.applied.clone();
@@ -110,12 +112,18 @@ impl<A: App> Changes<A> {
             };
             let is_unchanged = match looking.await {
                 Ok(Some(value)) => return Ok(value),
-                Err(error @ (ReadError::Stopped | ReadError::Diverged(_))) => return Err(error),
+                Err(
+                    error @ (ReadError::Stopped
+                    | ReadError::Diverged(_)
+                    | ReadError::ReplicaDown(_)),
+                ) => return Err(error),
                 Ok(None) => true,
                 Err(_) => false,
             };
             match is_unchanged {
-                true => applied.changed().await.map_err(|_| ReadError::Stopped)?,
+                true => {
+                    applied.changed().await.map_err(|_| service.link.explain(ReadError::Stopped))?
+                }
                 false => sleep(RETRY_AFTER).await,
             }
         }
@@ -142,6 +150,7 @@ impl<A: App> Service<A> {
             Ok(_) => Ok(()),
             Err(NotExecuted::Diverged(reason)) => Err(ReadError::Diverged(reason)),
             Err(NotExecuted::Stopped) => Err(ReadError::Stopped),
+            Err(NotExecuted::ReplicaDown(down)) => Err(ReadError::ReplicaDown(down)),
             Err(_) => Err(ReadError::TimedOut),
         }
     }
@@ -183,7 +192,7 @@ impl<A: App> Service<A> {
                 let mut facts = facts.expect("set unless there is a result");
                 tokio::select! {
                     _ = facts.changed() => {}
-                    _ = self.link.stopped() => return Err(ReadError::Stopped),
+                    _ = self.link.stopped() => return Err(self.link.explain(ReadError::Stopped)),
                 }
             }
         };

@@ -154,7 +154,9 @@ impl<A: App> Service<A> {
         let known = self.facts.borrow().serving();
         let serving = match known {
             Some(serving) => serving,
-            None => Box::pin(self.wait_for_serving(deadline)).await?,
+            None => Box::pin(self.wait_for_serving(deadline))
+                .await
+                .map_err(|error| self.link.explain(error))?,
         };
         let mut serving = serving.map_err(NotExecuted::Diverged)?;
         // The replicas of a host announce their starts late, but its root does at once.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::Node;
 use super::registry::Kind;
 use super::service::Service;
-use crate::error::{ActivateError, ExecuteError, NotExecuted};
+use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
 use crate::reads::Consistency;
 use crate::transport::AskError;
 
@@ -136,14 +136,14 @@ impl<A: App> Service<A> {
         deadline: Instant,
     ) -> Result<(), NotExecuted> {
         let caught_up = async {
-            self.link.read(Consistency::Linearizable).await.ok()?;
-            Some(self.look(|replica| replica.overview().active_version).await)
+            self.link.read(Consistency::Linearizable).await?;
+            Ok(self.look(|replica| replica.overview().active_version).await)
         };
-        let active = timeout_at(deadline, caught_up)
-            .await
-            .ok()
-            .flatten()
-            .ok_or_else(|| self.session.delay())?;
+        let active = timeout_at(deadline, caught_up).await.unwrap_or(Err(ReadError::TimedOut));
+        let active = active.map_err(|error| match error {
+            ReadError::Stopped => NotExecuted::Stopped,
+            _ => self.link.explain(self.session.delay()),
+        })?;
         if needed > active { Err(NotExecuted::Inactive { needed, active }) } else { Ok(()) }
     }
 }

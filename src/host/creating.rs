@@ -108,14 +108,16 @@ impl Shared {
     }
 
     /// Deletes this host's replica, and records that in the root. A host without a replica leaves
-    /// the record of an existing group alone.
-    pub(super) async fn remove(&self, group: GroupId) -> Result<(), HostError> {
+    /// the record of a group alone, unless that is lost.
+    pub(super) async fn remove(self: &Arc<Self>, group: GroupId) -> Result<(), HostError> {
         let remove = || self.change(move |host| host.remove(group));
         // A replica goes even if the root has no majority. A mere tombstone waits for the root,
         // because it converts the directory, which an earlier release may still need.
         if let Presence::Replica(_) = self.find(group).await? {
             remove().await?;
-        } else if let Some(Registered::Created(_)) = self.newest_record(group).await? {
+        } else if let Some(Registered::Created(founding)) = self.newest_record(group).await?
+            && !self.is_lost(group, &founding).await
+        {
             return remove().await;
         }
         self.register(group, Registered::Removed(self.id.get())).await?;

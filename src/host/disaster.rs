@@ -4,7 +4,7 @@
 //! without a configuration, like new members, so none of them can lead without that state.
 
 use std::error::Error;
-use std::io::Read;
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -19,12 +19,14 @@ use kontiki_storage::{Backup, BackupWriter, GroupReader, Restore, SnapshotFile};
 use tokio::task::spawn_blocking;
 
 use super::creating::{Presence, Reserved, check, presence};
+use super::factory::Trial;
 use super::{Host, HostError, founding};
-use crate::error::{ReadError, StopReason};
+use crate::error::ReadError;
 use crate::reads::Consistency;
 use crate::status::Status;
 
 const CHUNK_BYTES: usize = 256 << 10;
+const CHANGED: &str = "its log has changed during the call, which can be repeated";
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -38,9 +40,9 @@ impl<R: App> Host<R> {
     /// hosts has the state. Reading the file has no timeout.
     ///
     /// # Errors
-    /// [`HostError::Backup`] if the file is not an intact backup, which changes nothing, and those
-    /// of `create`. After [`HostError::TimedOut`], repeat the call on this host.
-    /// [`HostError::UnfitBackup`] if the `App` cannot read the state, which uses up the id.
+    /// [`HostError::Backup`] if the file is not an intact backup, and [`HostError::UnfitBackup`] if
+    /// the `App` of this `kind` cannot read it; both change nothing. Also those of `create`. After
+    /// [`HostError::TimedOut`], repeat the call on this host.
     pub async fn restore(
         &self,
         group: GroupId,
@@ -56,17 +58,16 @@ impl<R: App> Host<R> {
         let (file, term) = blocking(group, move || {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let term = Restore::new(&path, now).first_term(&Backup::verify(&path)?)?;
-            Ok((SnapshotFile::open(&path)?, term))
+            Ok((Arc::new(SnapshotFile::open(&path)?), term))
         })
         .await?;
+        self.try_backup(group, kind, &file).await?;
         let founding = founding.with_backup(checksum(&file));
         let reserved = self.in_time(group, shared.reserve(group, &founding)).await?;
         if let (Reserved::Exists, _) = reserved {
             return Ok(());
         }
-        let is_new =
-            matches!(self.in_time(group, shared.find(group)).await?, Presence::Absent { .. });
-        if is_new {
+        if let Presence::Absent { .. } = self.in_time(group, shared.find(group)).await? {
             let store = shared.files.snapshots(ReplicaId { group, member: shared.id });
             let snapshot = first_snapshot(group, &founding, &file);
             let (copied, created) = (snapshot.clone(), founding.clone());
@@ -80,14 +81,28 @@ impl<R: App> Host<R> {
         let replica = self.in_time(group, shared.started(group)).await?;
         match replica.link.read(Consistency::Linearizable).await {
             Ok(_) => Ok(()),
-            Err(ReadError::Stopped) => Err(match replica.link.stopped().await {
-                StopReason::StateMachine(reason) if is_new => {
-                    HostError::UnfitBackup { group, reason }
-                }
-                reason => HostError::Failed { group, reason: reason.to_string() },
-            }),
+            Err(ReadError::Stopped) => Err(HostError::Stopped),
+            Err(ReadError::ReplicaDown(down)) if !down.awaits_repair => {
+                Err(HostError::of_stopped(&replica.link).await)
+            }
             Err(_) => Err(HostError::TimedOut(group)),
         }
+    }
+
+    /// Fails unless the `App` that the application chooses for this group reads the backup.
+    async fn try_backup(
+        &self,
+        group: GroupId,
+        kind: &str,
+        file: &Arc<SnapshotFile>,
+    ) -> Result<(), HostError> {
+        let factory = self.shared.call(|groups| Arc::clone(&groups.factory));
+        let factory = self.in_time(group, factory).await?;
+        let state = StateReader { file: Arc::clone(file), offset: 0 };
+        let state = Box::new(BufReader::with_capacity(CHUNK_BYTES, state));
+        let trial = Trial { group, kind: kind.into(), index: file.snapshot().last.index, state };
+        let verdict = blocking(group, move || Ok(trial.call(&*factory)?)).await?;
+        verdict.map_err(|error| HostError::UnfitBackup { group, reason: error.to_string() })
     }
 
     /// Writes a backup from this host's replica alone, for a group whose majority is lost for good.
@@ -98,7 +113,8 @@ impl<R: App> Host<R> {
     /// [`Group::start`](super::Group::start). The replica is not changed. The call has no timeout.
     ///
     /// # Errors
-    /// The errors of [`open`](Self::open), and [`HostError::Backup`].
+    /// The errors of [`open`](Self::open), [`HostError::Unsalvageable`], and [`HostError::Backup`] if
+    /// the file cannot be written.
     pub async fn salvage<A: App>(
         &self,
         group: GroupId,
@@ -108,13 +124,31 @@ impl<R: App> Host<R> {
         let status = self.open::<A>(group).await?.status();
         let replica = ReplicaId { group, member: status.id };
         let (files, path) = (self.shared.files.clone(), path.as_ref().to_owned());
-        blocking(group, move || {
-            let (last, state) =
-                replay(app, &status, files.reader(replica), files.snapshots(replica))?;
-            let membership = status.members.membership;
-            save(&Snapshot { last, membership, membership_index: Index::ZERO }, state, path)
-        })
-        .await
+        let (host, membership) = (self.id().get(), Arc::clone(&status.members.membership));
+        let replayed = blocking(group, move || {
+            Ok(replay(app, &status, files.reader(replica), files.snapshots(replica)))
+        });
+        let (last, state) = replayed.await?.map_err(|error| HostError::Unsalvageable {
+            group,
+            host,
+            reason: error.to_string(),
+        })?;
+        let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
+        blocking(group, move || save(&snapshot, state, path)).await
+    }
+}
+
+/// Reads the state in a backup.
+struct StateReader {
+    file: Arc<SnapshotFile>,
+    offset: u64,
+}
+
+impl Read for StateReader {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(self.offset, into).map_err(io::Error::other)?;
+        self.offset += count as u64;
+        Ok(count)
     }
 }
 
@@ -153,7 +187,7 @@ fn replay<A: App>(
     let position = |index| -> Result<LogPosition, Failure> {
         let mut entries = Vec::new();
         reader.read(index, index, 0, &mut entries)?;
-        Ok(entries.first().ok_or("the log has changed; try again")?.position())
+        Ok(entries.first().ok_or(CHANGED)?.position())
     };
     let snapshot = snapshots.newest()?.map_or(LogPosition::ZERO, |it| it.snapshot().last);
     // A snapshot that was received, but not installed, may contradict the log.
@@ -176,14 +210,14 @@ fn replay<A: App>(
     let first = snapshot.index.next();
     perform(Task::Apply(Batch { first, last: last.index, entries: None, waiters: Vec::new() }))?;
     if view.look(Replica::phase) == Phase::New {
-        return Err("this replica has no state; use another one, or an earlier backup".into());
+        return Err("the replica has no state".into());
     }
     let TaskOutput::Captured(captured) = perform(Task::Capture)? else {
         unreachable!("a capture returns the state");
     };
     match captured? {
         captured if captured.index == last.index => Ok((last, captured.state)),
-        _ => Err("the log has changed; try again".into()),
+        _ => Err(CHANGED.into()),
     }
 }
 

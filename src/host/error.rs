@@ -2,8 +2,10 @@
 
 use kontiki_core::{Founding, GroupId};
 use kontiki_driver::protocol::Registry;
+use kontiki_driver::sessions::Answer;
 
-use crate::error::ChangeMembershipError;
+use crate::error::{ChangeMembershipError, RESTART};
+use crate::link::Link;
 
 /// The reason why a call of a [`Host`](super::Host) has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,17 +57,30 @@ pub enum HostError {
         /// The cause.
         reason: String,
     },
-    /// A restored group was created, but cannot start from its backup. Its id is used up.
+    /// The `App` of the new group cannot read the backup. Nothing was changed.
     #[error(
-        "group {group} cannot start from this backup, which may be of another App or of a later \
-         version ({}); its id is used up: remove the group on its hosts, and restore a fitting \
-         backup under another id",
+        "cannot restore group {group}: its App cannot read this backup, which may be of another \
+         App or of a later version ({}); correct the kind or the file, or upgrade this host",
         without_advice(.reason)
     )]
     UnfitBackup {
         /// The group.
         group: GroupId,
-        /// The reason why the replica has stopped.
+        /// The error of the decoder.
+        reason: String,
+    },
+    /// The snapshot and the log of this host's replica yield no state.
+    #[error(
+        "cannot salvage group {group} on host {host}: {}; salvage a replica on another host, or \
+         restore an earlier backup",
+        without_advice(.reason)
+    )]
+    Unsalvageable {
+        /// The group.
+        group: GroupId,
+        /// This host.
+        host: u64,
+        /// The cause.
         reason: String,
     },
     /// The group was created, but no host has a replica any more.
@@ -137,7 +152,7 @@ pub enum HostError {
         requested: &'static str,
     },
     /// The replica could not start, or has stopped. Its data is unchanged.
-    #[error("the replica of group {group} has failed: {reason}")]
+    #[error("the replica of group {group} on this host has failed: {reason}; {RESTART}")]
     Failed {
         /// The group.
         group: GroupId,
@@ -158,7 +173,15 @@ pub enum HostError {
     Stopped,
 }
 
-/// Returns the cause in a message. The advice after it is for an upgrade, not for a restore.
+impl HostError {
+    /// Waits until a replica has stopped. Returns its own failure, or else that of its host.
+    pub(super) async fn of_stopped(replica: &Link<Answer>) -> Self {
+        let reason = replica.stopped().await.to_string();
+        replica.down().map_or(Self::Stopped, |down| Self::Failed { group: down.group, reason })
+    }
+}
+
+/// Returns the cause in a message. The advice after it is for a running node, not for a backup.
 fn without_advice(message: &str) -> &str {
     message.split_once("; ").map_or(message, |(cause, _)| cause)
 }

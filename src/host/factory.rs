@@ -1,12 +1,15 @@
 //! Starts the `App` of a replica, with the function that the application has given.
 
 use std::fmt;
+use std::io::Read;
+use std::panic::{self, AssertUnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Instant, ReplicaId, SavedReplica};
+use kontiki_core::{GroupId, Index, Instant, ReplicaId, SavedReplica};
+use kontiki_driver::codec::CodecError;
 use kontiki_driver::host::{self, ReplicaState};
-use kontiki_driver::{App, Runner};
+use kontiki_driver::{App, Runner, StateMachine, describe};
 use kontiki_storage::GroupReader;
 use tokio::sync::{oneshot, watch};
 
@@ -17,21 +20,47 @@ use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
 use crate::replica::{Facilities, Replica, Seed};
 
+const OTHER_GROUP: &str = "the function of start_host returned another group";
+
 /// The function that starts each replica of a host.
 pub(crate) type Factory = dyn Fn(Group) -> Result<Started, StartError> + Send + Sync;
 
 /// A replica that is about to start: after its creation, after a move to this host, or after a
-/// restart of the host.
-pub struct Group {
+/// restart of the host. [`Host::restore`](super::Host::restore) also passes one to check its backup
+/// with the group's `App`; that one never runs.
+pub struct Group(Purpose);
+
+/// A replica that [`Group::start`] has prepared. Return it to the host.
+#[must_use]
+pub struct Started(Outcome);
+
+enum Purpose {
+    Launch(Box<Launch>),
+    Trial(Trial),
+}
+
+enum Outcome {
+    Launched(Box<Launched>),
+    Tried(Result<(), CodecError>),
+}
+
+/// A backup that the `App` of a future group must be able to read.
+pub(super) struct Trial {
+    pub(super) group: GroupId,
+    pub(super) kind: String,
+    pub(super) index: Index,
+    pub(super) state: Box<dyn Read + Send + Sync>,
+}
+
+/// The parts of a replica besides its `App`.
+pub(super) struct Launch {
     pub(super) saved: SavedReplica,
     pub(super) config: kontiki_core::Config,
     pub(super) facilities: Arc<Facilities>,
     pub(super) shared: Arc<Shared>,
 }
 
-/// A replica that [`Group::start`] has prepared. Return it to the host.
-#[must_use]
-pub struct Started {
+pub(super) struct Launched {
     pub(super) hosted: Box<dyn Hosted>,
     pub(super) running: Running,
     pub(super) stopped: watch::Sender<Option<StopReason>>,
@@ -53,12 +82,18 @@ pub(super) trait Hosted: Send {
 impl Group {
     /// Returns the id of the group.
     pub fn id(&self) -> GroupId {
-        self.saved.id.group
+        match &self.0 {
+            Purpose::Launch(launch) => launch.saved.id.group,
+            Purpose::Trial(trial) => trial.group,
+        }
     }
 
     /// Returns the kind with which the group was [created](super::Host::create).
     pub fn kind(&self) -> &str {
-        self.saved.founding.kind()
+        match &self.0 {
+            Purpose::Launch(launch) => launch.saved.founding.kind(),
+            Purpose::Trial(trial) => &trial.kind,
+        }
     }
 
     /// Runs `app` in this replica. As with [`Builder::start`](crate::Builder::start), it is the state
@@ -67,6 +102,47 @@ impl Group {
     /// # Errors
     /// The state cannot be encoded, or the replica's snapshot is missing or damaged.
     pub fn start<A: App>(self, app: A) -> Result<Started, StartError> {
+        Ok(Started(match self.0 {
+            Purpose::Launch(launch) => Outcome::Launched(Box::new(launch.start(app)?)),
+            Purpose::Trial(Trial { index, mut state, .. }) => {
+                let mut machine = Runner::new(app).map_err(StartError::State)?;
+                Outcome::Tried(machine.restore(index, &mut state))
+            }
+        }))
+    }
+}
+
+impl Purpose {
+    /// Calls the application's function. Returns its error or its panic as text.
+    fn call(self, factory: &Factory) -> Result<Outcome, String> {
+        match panic::catch_unwind(AssertUnwindSafe(|| factory(Group(self)))) {
+            Ok(Ok(Started(outcome))) => Ok(outcome),
+            Ok(Err(error)) => Err(format!("{:?}", crate::Error::from(error))),
+            Err(panic) => Err(describe(&*panic)),
+        }
+    }
+}
+
+impl Trial {
+    /// Returns whether the `App` reads the backup, or the reason why there is no `App`.
+    pub(super) fn call(self, factory: &Factory) -> Result<Result<(), CodecError>, String> {
+        match Purpose::Trial(self).call(factory)? {
+            Outcome::Tried(verdict) => Ok(verdict),
+            Outcome::Launched(_) => Err(OTHER_GROUP.to_owned()),
+        }
+    }
+}
+
+impl Launch {
+    pub(super) fn call(self, factory: &Factory) -> Result<Launched, String> {
+        let id = self.saved.id;
+        match Purpose::Launch(Box::new(self)).call(factory)? {
+            Outcome::Launched(launched) if launched.running.id == id => Ok(*launched),
+            _ => Err(OTHER_GROUP.to_owned()),
+        }
+    }
+
+    fn start<A: App>(self, app: A) -> Result<Launched, StartError> {
         let Self { saved, config, facilities, shared } = self;
         let SavedReplica { id, founding, saved, knowledge, .. } = saved;
         let mut created = None;
@@ -92,7 +168,7 @@ impl Group {
         let completions = Arc::clone(replica.completions());
         let running =
             Running { id, founding, link: node.link(), completions, service: Box::new(node) };
-        Ok(Started { hosted: Box::new(replica), running, stopped })
+        Ok(Launched { hosted: Box::new(replica), running, stopped })
     }
 }
 
@@ -108,6 +184,9 @@ impl<A: App> Hosted for Replica<Runner<A>, GroupReader, GroupPeers> {
         self.has_room = host.has_room();
         let reason = self.take_mail(now).or_else(|| self.perform_tasks(now));
         host.end_turn(now, id, &mut self.driver, &mut self.work);
+        if let Some(reason) = reason.or_else(|| self.has_finished(now)) {
+            return Some(reason); // The callers get their errors once the host has left the reason.
+        }
         self.dispatch();
         if let Some(due) = self.gathering_until() {
             host.notify_at(id, due);
@@ -115,7 +194,7 @@ impl<A: App> Hosted for Replica<Runner<A>, GroupReader, GroupPeers> {
         if host.state(id.group) == Some(ReplicaState::Asleep) {
             self.work = Default::default(); // Frees the buffers.
         }
-        reason.or_else(|| self.has_finished(now))
+        None
     }
 
     fn stop(
@@ -141,6 +220,6 @@ impl fmt::Debug for Group {
 
 impl fmt::Debug for Started {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Started").field(&self.running.id).finish()
+        f.debug_struct("Started").finish_non_exhaustive()
     }
 }

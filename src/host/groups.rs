@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
-use std::panic::{self, AssertUnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -12,15 +11,14 @@ use std::thread::{JoinHandle, available_parallelism};
 use kontiki_core::{
     GroupId, HostMessage, Instant, Membership, NodeId, Raft, ReplicaId, SavedReplica,
 };
-use kontiki_driver::describe;
 use kontiki_driver::host::{Host, HostLimits, ReplicaChange, ReplicaState};
 use kontiki_storage::SavedGroups;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::factory::{Factory, Group, Hosted, Started, span};
+use super::factory::{Factory, Hosted, Launch, Launched, span};
 use super::shared::{CALLS_MAX, Call, Shared};
-use super::status::beyond_repair;
+use super::status::note_damage;
 use super::transfer::TRANSFERS_MAX;
 use crate::completion::Completion;
 use crate::engine::{Groups, drain};
@@ -51,7 +49,7 @@ pub(crate) struct Setup {
 pub(crate) struct HostGroups {
     pub(super) host: Host,
     shared: Arc<Shared>,
-    factory: Arc<Factory>,
+    pub(super) factory: Arc<Factory>,
     facilities: Arc<Facilities>,
     threads: Vec<JoinHandle<()>>,
     log_bytes_max: u64,
@@ -91,7 +89,7 @@ struct Changing {
 
 enum Event {
     Persisted(u64),
-    Started(ReplicaId, Box<Result<Started, String>>),
+    Started(ReplicaId, Box<Result<Launched, String>>),
     Stopped(GroupId),
 }
 
@@ -212,6 +210,7 @@ impl HostGroups {
                     None => self.start_replica(*saved),
                 },
                 ReplicaChange::Stop(id) => {
+                    self.shared.on_replica_stopping(id.group, &StopReason::Removed);
                     self.shared.set_replica(id.group, None);
                     self.stop_replica(id.group, StopReason::Removed);
                     self.changing.entry(id.group).and_modify(|changing| changing.next = None);
@@ -225,7 +224,7 @@ impl HostGroups {
     fn start_replica(&mut self, saved: SavedReplica) {
         let id = saved.id;
         self.changing.insert(id.group, Changing::default());
-        let group = Group {
+        let launch = Launch {
             saved,
             config: self.host.config_of(id),
             facilities: Arc::clone(&self.facilities),
@@ -236,27 +235,20 @@ impl HostGroups {
         self.facilities.pool.run(self.facilities.clock.hold(), move || {
             let _runtime = runtime.enter();
             let _span = span(id.group).entered();
-            let started = match panic::catch_unwind(AssertUnwindSafe(|| factory(group))) {
-                Ok(Ok(started)) if started.running.id == id => Ok(started),
-                Ok(Ok(_)) => Err("the function of start_host returned another group".to_owned()),
-                Ok(Err(error)) => Err(format!("{:?}", crate::Error::from(error))),
-                Err(panic) => Err(describe(&*panic)),
-            };
+            let started = launch.call(&*factory);
             events.send(Event::Started(id, Box::new(started)));
         });
     }
 
-    fn on_started(&mut self, id: ReplicaId, started: Result<Started, String>) {
+    fn on_started(&mut self, id: ReplicaId, started: Result<Launched, String>) {
         let is_removed = self.host.replica(id.group).is_none_or(|(present, _)| present != id);
         match started {
-            Ok(Started { hosted, running, stopped }) => {
+            Ok(Launched { hosted, running, stopped }) => {
                 self.running.insert(id.group, Running { id, hosted, stopped });
                 if is_removed {
                     return self.stop_replica(id.group, StopReason::Removed);
                 }
-                if let Some(reason) = beyond_repair(&running, &running.link.current_status()) {
-                    tracing::error!(group = %id.group, reason, "a replica cannot serve");
-                }
+                note_damage(&running);
                 self.shared.set_replica(id.group, Some(Ok(Arc::new(running))));
                 self.host.on_started(id);
             }
@@ -296,6 +288,7 @@ impl HostGroups {
         if !matches!(reason, StopReason::Shutdown | StopReason::Removed) {
             tracing::error!(group = %id.group, %reason, "a replica has stopped");
         }
+        self.shared.on_replica_stopping(id.group, &reason);
         self.stop_replica(id.group, reason);
     }
 

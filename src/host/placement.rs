@@ -116,7 +116,7 @@ impl Shared {
             }
             match link.stopped().await {
                 StopReason::Removed => Ok(()),
-                _ => Err(HostError::Stopped),
+                _ => Err(HostError::of_stopped(&link).await),
             }
         };
         // Other groups may take the last places on the host meanwhile.

@@ -54,6 +54,8 @@ pub(super) enum Question {
     Replicas,
     /// Asks for the replicas that another host keeps. Only the host's own root asks this.
     ReplicasOn(NodeId),
+    /// Asks of which of these groups the host has no replica.
+    Lacking(Vec<GroupId>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -70,6 +72,7 @@ pub(super) enum Reply {
     Received(u64),
     /// The number of a host's replicas and the first of their groups, if it has any.
     Replicas(Option<(u64, GroupId)>),
+    Lacking(Vec<GroupId>),
 }
 
 /// The two replicas between which a question travels.
@@ -164,6 +167,7 @@ impl Shared {
                 Question::Replicas => self.own_replicas().await,
                 Question::ReplicasOn(host) if from == self.id => self.lasting_replicas(host).await,
                 Question::ReplicasOn(_) => return Err("ask that host itself".to_owned()),
+                Question::Lacking(groups) => self.lacking(groups).await?,
             })
         };
         reply.await.unwrap_or_else(Reply::Refused)
@@ -176,7 +180,7 @@ mod tests {
 
     #[test]
     fn no_byte_in_a_question_or_a_reply_makes_its_decoder_panic() {
-        let questions: [&[u8]; 7] = [
+        let questions: [&[u8]; 8] = [
             &[0, 7],
             &[1, 7, 1, 8],
             &[2, 7, 1, 2, 3, 1, 8],
@@ -184,8 +188,9 @@ mod tests {
             &[4, 7, 9, 1, 2, 3, 4, 4, 5, 1, 8, 0, 6, 7],
             &[5, 3, 0, 1, 8],
             &[7, 4],
+            &[8, 2, 7, 9],
         ];
-        let replies: [&[u8]; 7] = [
+        let replies: [&[u8]; 8] = [
             &[0, 1, b'x'],
             &[1, 1, 0, 1],
             &[2, 0, 5, 1, 1, 8, 1, 2],
@@ -193,6 +198,7 @@ mod tests {
             &[4],
             &[5, 6],
             &[6, 1, 2, 7],
+            &[7, 1, 9],
         ];
         for (question, reply) in questions.into_iter().zip(replies) {
             mutate::<Question>(question);

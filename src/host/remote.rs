@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use kontiki_core::{GroupId, Instant, NodeId};
+use kontiki_core::{GroupId, Instant, NodeId, ReplicaId};
 use kontiki_driver::protocol::{Phase, Prepared, Registered};
 use kontiki_driver::sessions::client::{Call, NoAnswer};
 use kontiki_driver::sessions::{Answer, Outcome};
@@ -19,11 +19,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{self, timeout_at};
 
+use super::HostError;
 use super::identity::AppId;
 use super::question::{Question, Reply};
 use super::shared::Shared;
 use crate::app::conclude;
-use crate::error::{ExecuteError, NotExecuted};
+use crate::error::{ExecuteError, NotExecuted, RESTART, ReplicaDown};
 use crate::mailbox::lock;
 use crate::sessions::{Calls, Route};
 
@@ -72,6 +73,8 @@ pub(crate) enum Attempt {
     OtherApp(String),
     /// The state of the replica differs from the group's, for this reason.
     Diverged(String),
+    /// The replica is down, for this reason.
+    Down(String),
 }
 
 /// The node of a replica, of any `App`.
@@ -161,7 +164,7 @@ impl RemoteCaller {
         }
     }
 
-    /// Proposes an entry through one host. `None` if it has no replica that runs.
+    /// Proposes an entry through one host. `None` if it has no replica.
     async fn propose_at(
         &self,
         host: NodeId,
@@ -180,7 +183,9 @@ impl RemoteCaller {
         match timeout_at(patience, shared.ask(host, question)).await {
             Ok(Ok(Reply::Proposed(attempt, leader))) => {
                 match attempt {
-                    Attempt::Failed(_) | Attempt::Diverged(_) => self.try_last(host),
+                    Attempt::Failed(_) | Attempt::Diverged(_) | Attempt::Down(_) => {
+                        self.try_last(host)
+                    }
                     _ => self.try_first(leader.map_or(host, NodeId::host)),
                 }
                 Some(attempt)
@@ -224,7 +229,7 @@ impl Route for RemoteRoute<'_> {
             return Err(NoAnswer::Stopped);
         }
         *lock(&self.refusal) = None;
-        let (mut has_replica, mut diverged) = (false, None);
+        let (mut has_replica, mut unfit) = (false, None);
         for host in caller.candidates().filter(|host| caller.shared.is_reachable(*host)) {
             let refusal = match caller.propose_at(host, entry.clone(), deadline).await {
                 None => continue,
@@ -233,7 +238,12 @@ impl Route for RemoteRoute<'_> {
                     continue;
                 }
                 Some(Attempt::Diverged(reason)) => {
-                    diverged = Some(NotExecuted::Diverged(format!("on host {host}, {reason}")));
+                    unfit = Some(NotExecuted::Diverged(format!("on host {host}, {reason}")));
+                    continue;
+                }
+                Some(Attempt::Down(reason)) => {
+                    let replica = ReplicaId { group: caller.group, member: host };
+                    unfit = Some(NotExecuted::ReplicaDown(ReplicaDown::new(replica, reason)));
                     continue;
                 }
                 Some(Attempt::OtherApp(app)) => NotExecuted::OtherApp { group: caller.group, app },
@@ -248,13 +258,13 @@ impl Route for RemoteRoute<'_> {
             };
             return Err(self.refuse(refusal));
         }
-        let refusal = match diverged {
+        let refusal = match unfit {
             _ if has_replica => None,
             None => Box::pin(timeout_at(deadline, caller.absence())).await.ok().flatten(),
-            Some(_) if caller.candidates().all(|host| caller.shared.is_reachable(host)) => diverged,
+            Some(_) if caller.candidates().all(|host| caller.shared.is_reachable(host)) => unfit,
             Some(_) => {
                 // A sound replica may come back. If none does, the call ends with this reason.
-                *lock(&self.refusal) = diverged;
+                *lock(&self.refusal) = unfit;
                 return Err(NoAnswer::LeaderChanged);
             }
         };
@@ -272,7 +282,17 @@ impl Shared {
         app: AppId,
         entry: Bytes,
     ) -> Result<Reply, String> {
-        let replica = self.replica(group).ok_or("the host has no replica")??;
+        let down = |reason| Ok(Reply::Proposed(Attempt::Down(reason), None));
+        let replica = match self.started(group).await {
+            Ok(replica) => replica,
+            Err(HostError::Failed { reason, .. }) => {
+                return down(format!("it could not start: {reason}; {RESTART}"));
+            }
+            Err(error) => return Err(error.to_string()),
+        };
+        if let Some(it) = replica.link.down() {
+            return down(it.reason);
+        }
         let attempt = replica.service.propose(app, entry).await;
         Ok(Reply::Proposed(attempt, replica.link.leadership().current().leader))
     }

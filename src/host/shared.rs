@@ -1,6 +1,7 @@
 //! The state that the engine shares with the callers of a host, and their way to the engine.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use super::transfer::Receiving;
 use crate::app::RootRegistry;
 use crate::callers::Caller;
 use crate::completion::{Completion, Completions};
+use crate::error::{ReplicaDown, StopReason};
 use crate::link::Link;
 use crate::mailbox::lock;
 use crate::meters::Meters;
@@ -46,6 +48,8 @@ pub(crate) struct Shared {
     pub(super) receiving: Receiving,
     /// For each host, a permit for each remote call that may still be in flight.
     pub(super) calling: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+    /// True once all replicas are asked to stop.
+    pub(super) is_shutting_down: AtomicBool,
 }
 
 struct Root {
@@ -92,6 +96,7 @@ impl Shared {
             replicas: Mutex::default(),
             receiving: Receiving::default(),
             calling: Mutex::default(),
+            is_shutting_down: AtomicBool::new(false),
         };
         (Arc::new(shared), called)
     }
@@ -186,6 +191,15 @@ impl Shared {
         if let Some(replica) = self.replica(id.group).and_then(Result::ok).filter(|it| it.id == id)
         {
             replica.completions.send(Completion::Notice(Notice::SnapshotDamaged));
+        }
+    }
+
+    /// Leaves the reason for the callers of a replica that stops while its host runs.
+    pub(super) fn on_replica_stopping(&self, group: GroupId, reason: &StopReason) {
+        if let Some(Ok(replica)) = self.replica(group)
+            && !self.is_shutting_down.load(Ordering::Relaxed)
+        {
+            *lock(&replica.link.down) = Some(ReplicaDown::stopped(replica.id, reason));
         }
     }
 

@@ -5,6 +5,8 @@ use kontiki_driver::host::ReplicaState;
 
 use super::HostError;
 use super::shared::{Running, Shared};
+use crate::error::ReplicaDown;
+use crate::mailbox::lock;
 use crate::status::Status;
 
 /// The state of one replica of a host.
@@ -88,24 +90,20 @@ fn missing_hosts(status: &Status, is_asleep: bool, live: &[NodeId]) -> impl Iter
 }
 
 fn failure(replica: &Running, status: &Status) -> Option<String> {
-    let stopped = replica.link.stopped.borrow().as_ref().map(ToString::to_string);
-    stopped
-        .or_else(|| status.app.as_ref()?.divergence.clone())
-        .or_else(|| beyond_repair(replica, status))
+    let down = replica.link.down().map(|down| down.reason);
+    down.or_else(|| status.app.as_ref()?.divergence.clone())
 }
 
-/// Explains a replica that waits for a repair, although it knows no member that could make it.
-pub(super) fn beyond_repair(replica: &Running, status: &Status) -> Option<String> {
-    let target = status.repair_target.filter(|_| status.leadership.leader.is_none())?;
+/// Marks a replica as down if it waits for a repair, although it knows no member that could make it.
+pub(super) fn note_damage(replica: &Running) {
+    let status = replica.link.current_status();
     let is_alone = match status.members.membership.members() {
         [] => replica.founding.founders() == [status.id],
         members => members.iter().all(|member| member.id == status.id),
     };
-    is_alone.then(|| {
-        format!(
-            "damage has shortened its log from {} to {} entries, and it knows no other member that \
-             has them; restore a backup, or what Host::salvage saves, as a new group",
-            target.last.index, status.last
-        )
-    })
+    if let Some(target) = status.repair_target.filter(|_| is_alone) {
+        let down = ReplicaDown::damaged(replica.id, target.last.index, status.last);
+        tracing::error!(group = %down.group, reason = down.reason, "a replica cannot serve");
+        *lock(&replica.link.down) = Some(down);
+    }
 }

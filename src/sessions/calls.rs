@@ -167,6 +167,6 @@ pub(super) fn no_answer(error: &ProposeError) -> NoAnswer {
         }
         ProposeError::Refused(Refused::Overloaded) => NoAnswer::Overloaded,
         ProposeError::Refused(Refused::TooLarge) => NoAnswer::TooLarge,
-        ProposeError::Stopped => NoAnswer::Stopped,
+        ProposeError::Stopped | ProposeError::ReplicaDown(_) => NoAnswer::Stopped,
     }
 }

@@ -1,8 +1,10 @@
 //! Hosts with many groups, on the real log and the real transport. The rules of sleep, creation and
 //! removal are tested in the simulator.
 
+mod batches;
 mod calls;
 mod disasters;
+mod down;
 mod faults;
 mod ids;
 mod leaving;

@@ -3,6 +3,7 @@
 //! An id is registered once, before any host stores its group, so two groups never have one id.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -51,6 +52,12 @@ impl Registry {
         let created = self.created.get(&group).cloned().map(Registered::Created);
         let removed = self.removed.get(&group).copied().map(Registered::Removed);
         removed.or(created).filter(|_| cluster == self.cluster)
+    }
+
+    /// Returns the ids above `after` of the groups that were not removed, in ascending order.
+    pub fn created_after(&self, cluster: u64, after: u64) -> impl Iterator<Item = u64> {
+        let ids = self.created.range((Bound::Excluded(after), Bound::Unbounded)).map(|it| *it.0);
+        ids.take_while(move |_| cluster == self.cluster)
     }
 
     /// Returns whether no further id is registered.

@@ -253,8 +253,9 @@ impl Call {
         }
         Err(match (self.may_be_executed(), self.is_retry) {
             (true, _) => NoAnswer::Unknown,
-            (false, true) => NoAnswer::Overloaded, // Only the session is in doubt.
-            (false, false) => failure,
+            // Only the session is in doubt.
+            (false, true) if may_retry => NoAnswer::Overloaded,
+            (false, _) => failure,
         })
     }
 

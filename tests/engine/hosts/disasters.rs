@@ -1,9 +1,11 @@
 //! Restoring one group from a backup, and saving one that has lost its majority.
 
 use kontiki::GroupId;
-use kontiki::host::HostError;
+use kontiki::host::{Group, HostError};
 
-use super::{Texts, Watch, found, open, start, stop, texts, until};
+use super::versions::Release;
+use super::{Root, Texts, Watch, found, open, start, stop, texts, until};
+use crate::kit::site::Site;
 
 #[tokio::test]
 async fn a_backup_becomes_a_new_group_with_later_indexes_and_tokens() {
@@ -53,13 +55,44 @@ async fn a_wrong_restore_says_what_is_wrong() {
 
     one.restore(new, [1], "texts", &file).await.expect("the id is still free");
     assert_eq!(one.create(new, [1], "texts").await, Err(HostError::OtherOrigin(new)));
-    let other_kind = one.restore(GroupId(9), [1], "watch", &file).await;
-    assert!(matches!(other_kind, Err(HostError::UnfitBackup { .. })), "{other_kind:?}");
-    let message = other_kind.expect_err("refused").to_string();
-    assert!(message.contains("another id") && !message.contains("default"), "{message}");
     let other_app = one.salvage(old, Watch, &file).await;
     assert!(matches!(other_app, Err(HostError::OtherApp { .. })), "{other_app:?}");
     stop([one, two]).await;
+}
+
+#[tokio::test]
+async fn a_backup_of_another_app_or_of_a_later_version_changes_nothing() {
+    let (site, file, new) = (Site::new(1), "backup", GroupId(8));
+    let start_kind = |group: Group| match group.kind() {
+        "1" => group.start(Release::<1>),
+        "2" => group.start(Release::<2>),
+        "texts" => group.start(Texts::default()),
+        other => panic!("what is {other}?"),
+    };
+    let host = site.founder(1).start_host(Root, start_kind).await.expect("starts");
+    host.create(GroupId(7), [1], "2").await.expect("created");
+    let node = host.open::<Release<2>>(GroupId(7)).await.expect("opens");
+    node.execute(()).await.expect("executed");
+    node.backup(site.path(file)).await.expect("saved");
+    host.create(GroupId(6), [1], "texts").await.expect("created");
+    let node = open(&host, 6).await;
+    node.execute("a".into()).await.expect("executed");
+    node.backup(site.path("texts")).await.expect("saved");
+
+    for (kind, file, cause) in [
+        ("1", file, "has activated version 2"),
+        ("2", "texts", "cannot restore it"),
+        ("this", file, "what is this?"),
+    ] {
+        let refused = host.restore(new, [1], kind, site.path(file)).await.expect_err("refused");
+        let message = refused.to_string();
+        assert!(message.contains(cause) && !message.contains("default"), "{message}");
+        assert_eq!(matches!(refused, HostError::UnfitBackup { .. }), kind != "this", "{message}");
+        assert_eq!(host.groups().await.expect("runs").len(), 2, "{message}");
+    }
+    host.restore(new, [1], "2", site.path(file)).await.expect("the id is still free");
+    assert_eq!(host.remote::<Release<2>>(new, []).execute(()).await, Ok(2));
+    stop([host]).await;
 }
 
 #[tokio::test]
@@ -80,6 +113,18 @@ async fn the_last_replica_of_a_group_saves_its_snapshot_and_all_of_its_log() {
     stop([one, two]).await;
 }
 
+/// Damages the entry that repeats the word "lost", on host 1.
+pub(super) fn damage_log(site: &Site) {
+    let files = site.path(1).read_dir().expect("readable").flatten().map(|entry| entry.path());
+    for path in files.filter(|path| path.extension().is_some_and(|it| it == "seg")) {
+        let mut bytes = std::fs::read(&path).expect("readable");
+        if let Some(at) = bytes.windows(8).position(|it| it == b"lostlost") {
+            bytes[at + 4000] ^= 1;
+            std::fs::write(path, bytes).expect("written");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_damaged_group_with_one_replica_says_so_and_saves_what_is_left() {
     let (site, [host]) = found(|it| it).await;
@@ -89,14 +134,7 @@ async fn a_damaged_group_with_one_replica_says_so_and_saves_what_is_left() {
         node.execute(text).await.expect("executed");
     }
     host.shutdown().await;
-    let files = site.path(1).read_dir().expect("readable").flatten().map(|entry| entry.path());
-    for path in files.filter(|path| path.extension().is_some_and(|it| it == "seg")) {
-        let mut bytes = std::fs::read(&path).expect("readable");
-        if let Some(at) = bytes.windows(8).position(|it| it == b"lostlost") {
-            bytes[at + 4000] ^= 1;
-            std::fs::write(path, bytes).expect("written");
-        }
-    }
+    damage_log(&site);
 
     let (host, file) = (start(site.founder(1)).await, site.path("backup"));
     until(&host, "the replica has failed", |groups| {

@@ -48,6 +48,12 @@ async fn the_groups_that_were_only_on_a_replaced_host_are_reported_as_lost() {
         assert_eq!(one.create(group, [founder], "texts").await, Err(HostError::Lost(group)));
         let called = one.remote::<Texts>(group, []).execute("a".into()).await;
         assert_eq!(called, Err(NotExecuted::Lost(group).into()));
+
+        two.remove(group).await.expect("removed");
+        assert_eq!(
+            one.create(group, [founder], "texts").await,
+            Err(HostError::Removed { group, host: 2 })
+        );
     }
     stop([one, two, three]).await;
 }

@@ -1,5 +1,6 @@
 //! A restarted replica proposes nothing until it is needed, and still keeps the rules of its `App`.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use kontiki::{ActivateError, App, Builder, Context, ExecuteError, GroupId, Host, NotExecuted};
@@ -102,4 +103,74 @@ async fn a_replica_that_was_rolled_back_says_so_without_a_call() {
     let behind = ActivateError::Behind { version: 2, members: vec![(id(3), Some(1))] };
     assert_eq!(node.activate_version(2).await, Err(behind));
     stop([one, two, three]).await;
+}
+
+thread_local! {
+    /// The number of commands that host 2 has decoded on the thread of the runtime. It executes them
+    /// on other threads, so these are the probes that it has answered.
+    static PROBES: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Counts the probes if it runs on host 2.
+#[derive(Default, Serialize, Deserialize)]
+struct Probed<const HOST: u64>;
+
+#[derive(Serialize, Deserialize)]
+#[serde(from = "Fields")]
+struct Probe<const HOST: u64> {
+    field: u8,
+}
+
+#[derive(Deserialize)]
+struct Fields {
+    field: u8,
+}
+
+impl<const HOST: u64> From<Fields> for Probe<HOST> {
+    fn from(Fields { field }: Fields) -> Self {
+        PROBES.set(PROBES.get() + u32::from(HOST == 2));
+        Self { field }
+    }
+}
+
+impl<const HOST: u64> App for Probed<HOST> {
+    type Command = Probe<HOST>;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, _: Probe<HOST>) {}
+}
+
+#[tokio::test]
+async fn the_first_command_after_the_restart_of_a_host_is_probed_again() {
+    let site = Site::new(2);
+    let start_two = || start_as::<Probed<2>>(site.founder(2));
+    let mut hosts = [start_as::<Probed<1>>(site.founder(1)).await, start_two().await];
+    hosts[0].create(GROUP, [1, 2], "").await.expect("created");
+    let node = hosts[0].open::<Probed<1>>(GROUP).await.expect("opens");
+    let is_probed = async || {
+        let before = PROBES.get();
+        node.execute(Probe { field: 1 }).await.expect("executed");
+        PROBES.get() > before
+    };
+    // A member that answers late is not waited for, so a busy machine may need another attempt.
+    for _ in 0..3 {
+        is_probed().await;
+        rest(&hosts).await;
+        is_probed().await;
+        if is_probed().await {
+            continue; // An earlier start was announced late.
+        }
+        rest(&hosts).await;
+        let [one, two] = hosts;
+        stop([two]).await;
+        hosts = [one, start_two().await];
+        hosts[1].open::<Probed<2>>(GROUP).await.expect("opens");
+        for host in hosts.iter().rev() {
+            host.root().execute(()).await.expect("the root knows of the start");
+        }
+        if is_probed().await {
+            return stop(hosts).await;
+        }
+    }
+    panic!("no restart has caused a probe, or each command has");
 }

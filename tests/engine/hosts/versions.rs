@@ -8,7 +8,7 @@ use crate::kit::site::Site;
 
 /// Responds with the active version.
 #[derive(Serialize, Deserialize)]
-struct Release<const VERSION: u32>;
+pub(super) struct Release<const VERSION: u32>;
 
 impl<const VERSION: u32> App for Release<VERSION> {
     const VERSION: u32 = VERSION;
@@ -20,7 +20,7 @@ impl<const VERSION: u32> App for Release<VERSION> {
     }
 }
 
-async fn start<const VERSION: u32>(builder: Builder) -> Host<Root> {
+pub(super) async fn start<const VERSION: u32>(builder: Builder) -> Host<Root> {
     builder.start_host(Root, |group| group.start(Release::<VERSION>)).await.expect("starts")
 }
 

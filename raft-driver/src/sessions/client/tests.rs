@@ -56,6 +56,7 @@ fn a_session_in_doubt_leaves_the_command_unexecuted() {
     let (mut client, mut call) = (Client::new(Client::LIFETIME), command());
     assert!(client.prepare(&mut call, NOW));
     assert_eq!(call.on_failure(NoAnswer::Unknown, Duration::ZERO), Err(NoAnswer::Overloaded));
+    assert_eq!(call.on_failure(NoAnswer::Stopped, LONG), Err(NoAnswer::Stopped));
     open(&mut client, &mut call, 7);
     assert_eq!(call.on_failure(NoAnswer::NoLeader, LONG), Err(NoAnswer::NoLeader));
 }

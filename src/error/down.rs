@@ -1,0 +1,94 @@
+//! The error of a replica that is down while its host runs, and the errors that it replaces.
+
+use kontiki_core::{GroupId, Index, ReplicaId};
+
+use super::{
+    ChangeMembershipError, ExecuteError, NotExecuted, ProposeError, ReadError, SnapshotError,
+    StopReason, TransferLeadershipError,
+};
+
+/// The advice for a replica that has failed.
+pub(crate) const RESTART: &str =
+    "use a replica on another host, or correct the cause and restart its host";
+
+/// The replica of one group has stopped, could not start, or is damaged beyond repair. Its host
+/// and the other groups are not affected. A retry on this replica fails too.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the replica of group {group} on host {host} is down: {reason}")]
+#[non_exhaustive]
+pub struct ReplicaDown {
+    /// The group.
+    pub group: GroupId,
+    /// The host.
+    pub host: u64,
+    /// The cause, and what to do.
+    pub reason: String,
+    /// True if the replica still runs, so that a member which it does not know could repair it.
+    pub(crate) awaits_repair: bool,
+}
+
+#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+impl ReplicaDown {
+    pub(crate) fn new(replica: ReplicaId, reason: String) -> Box<Self> {
+        let host = replica.member.host().get();
+        Box::new(Self { group: replica.group, host, reason, awaits_repair: false })
+    }
+
+    pub(crate) fn stopped(replica: ReplicaId, reason: &StopReason) -> Box<Self> {
+        let reason = match reason {
+            StopReason::Shutdown => {
+                "it was shut down; use a replica on another host, or restart its host".to_owned()
+            }
+            StopReason::Removed => "it was moved or removed; open the group on a host that has a \
+                                    replica, or use Host::remote"
+                .to_owned(),
+            failure => format!("{failure}; {RESTART}"),
+        };
+        Self::new(replica, reason)
+    }
+
+    pub(crate) fn damaged(replica: ReplicaId, had: Index, has: Index) -> Box<Self> {
+        let reason = format!(
+            "damage has shortened its log from {had} to {has} entries, and it knows no other \
+             member that has them; restore a backup, or what Host::salvage saves, as a new group"
+        );
+        Box::new(Self { awaits_repair: true, ..*Self::new(replica, reason) })
+    }
+}
+
+/// An error that may be a mere symptom of a replica that is down.
+pub(crate) trait Symptom: Sized {
+    /// Returns the cause instead, if this error is such a symptom.
+    fn caused_by(self, down: Box<ReplicaDown>) -> Self;
+}
+
+macro_rules! symptoms {
+    ($($error:ident: $($variant:ident)|+),* $(,)?) => {$(
+        impl Symptom for $error {
+            fn caused_by(self, down: Box<ReplicaDown>) -> Self {
+                match self {
+                    $(Self::$variant { .. })|+ => Self::ReplicaDown(down),
+                    other => other,
+                }
+            }
+        }
+    )*};
+}
+
+symptoms!(
+    NotExecuted: Stopped | Unavailable | Overloaded,
+    ProposeError: Stopped | NotLeader,
+    ReadError: Stopped | NoLeader | TimedOut,
+    ChangeMembershipError: Stopped | NotLeader,
+    TransferLeadershipError: Stopped | NotLeader,
+    SnapshotError: Stopped,
+);
+
+impl Symptom for ExecuteError {
+    fn caused_by(self, down: Box<ReplicaDown>) -> Self {
+        match self {
+            Self::NotExecuted(reason) => reason.caused_by(down).into(),
+            other => other,
+        }
+    }
+}

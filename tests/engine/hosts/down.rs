@@ -1,0 +1,150 @@
+//! The errors of calls on a replica that is down, while its host runs.
+
+use std::fmt::Display;
+
+use kontiki::membership::Change;
+use kontiki::{App, Context, GroupId, Host, Node, NotExecuted, StartError};
+use kontiki_testkit::nodes::Nodes;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::disasters::damage_log;
+use super::versions::{Release, start as start_release};
+use super::{Root, Texts, found, open, start, stop, until};
+use crate::kit::site::Site;
+use crate::kit::{ELECTION, LIMIT, id};
+
+const GROUP: GroupId = GroupId(7);
+
+fn text<T, E: Display>(result: Result<T, E>) -> String {
+    result.map_or_else(|error| error.to_string(), |_| "no error".to_owned())
+}
+
+/// Returns the errors of the calls that need a leader, which are made at once.
+async fn errors<A: App>(site: &Site, node: &Node<A>, command: A::Command) -> Vec<String> {
+    let errors = tokio::join!(
+        async { text(node.execute(command).await) },
+        async { text(node.read(|_| ()).await) },
+        async { text(node.read_with(kontiki::Consistency::Lease, |_| ()).await) },
+        async { text(timeout(LIMIT, node.wait_for(|_| false)).await.expect("ends")) },
+        async { format!("{:?}", node.activate_version(1).await.map_err(kontiki::Error::from)) },
+        async { text(node.backup(site.path("backup")).await) },
+        async { text(node.change_membership(Change::SetPriority(id(1), 9).into()).await) },
+        async { text(node.transfer_leadership(None).await) },
+    );
+    <[String; 8]>::from(errors).into()
+}
+
+#[track_caller]
+fn assert_down(errors: &[String], cause_and_advice: [&str; 2]) {
+    let says_all = |error: &String| {
+        error.contains("the replica of group 7 on host 1 ")
+            && cause_and_advice.iter().all(|part| error.contains(part))
+    };
+    assert!(errors.iter().all(says_all), "{errors:#?}");
+}
+
+#[tokio::test]
+async fn every_call_names_the_failure_of_a_state_machine() {
+    let site = Site::new(1);
+    let host = start_release::<2>(site.founder(1)).await;
+    host.create(GROUP, [1], "").await.expect("created");
+    host.open::<Release<2>>(GROUP).await.expect("opens").execute(()).await.expect("executed");
+    stop([host]).await;
+
+    let host = start_release::<1>(site.founder(1)).await;
+    let node = host.open::<Release<1>>(GROUP).await.expect("opens");
+    text(node.execute(()).await); // The replica stops when it executes its log.
+    let mut errors = errors(&site, &node, ()).await;
+    errors.extend([
+        text(node.snapshot().await),
+        text(node.propose("".into()).await),
+        text(node.force_state().await),
+        text(host.remote::<Release<1>>(GROUP, []).execute(()).await),
+        text(host.prefer_leader(GROUP, 1).await),
+        text(host.move_replica(GROUP, 1, 1).await),
+    ]);
+    assert_down(&errors, ["has activated version 2", "restart its host"]);
+    let salvaged = text(host.salvage(GROUP, Release::<1>, site.path("backup")).await);
+    assert!(salvaged.starts_with("cannot salvage group 7 on host 1: "), "{salvaged}");
+    assert!(salvaged.contains("has activated version 2"), "{salvaged}");
+    stop([host]).await;
+}
+
+#[tokio::test]
+async fn a_replica_that_was_moved_or_shut_down_says_so() {
+    let (site, [one, two]) = found(|it| it).await;
+    one.create(GROUP, [1], "texts").await.expect("created");
+    let moved = open(&one, 7).await;
+    moved.execute("a".into()).await.expect("executed");
+    one.move_replica(GROUP, 1, 2).await.expect("moved");
+    assert_down(&errors(&site, &moved, "b".into()).await, ["was moved", "Host::remote"]);
+
+    two.move_replica(GROUP, 2, 1).await.expect("moved back");
+    let node = open(&one, 7).await;
+    node.shutdown().await;
+    let mut errors = errors(&site, &node, "b".into()).await;
+    errors.push(text(two.remote::<Texts>(GROUP, []).execute("b".into()).await));
+    assert_down(&errors, ["was shut down", "restart its host"]);
+    stop([one, two]).await;
+}
+
+#[tokio::test]
+async fn a_damaged_replica_without_other_members_does_not_blame_an_election() {
+    let (site, [host]) = found(|it| it).await;
+    host.create(GROUP, [1], "texts").await.expect("created");
+    open(&host, 7).await.execute("lost".repeat(2000)).await.expect("executed");
+    host.shutdown().await;
+    damage_log(&site);
+
+    let host = start(site.founder(1).call_timeout(2 * ELECTION)).await;
+    until(&host, "the replica has failed", |groups| groups[0].failure.is_some()).await;
+    let mut errors = errors(&site, &open(&host, 7).await, "a".into()).await;
+    errors.push(text(host.remote::<Texts>(GROUP, []).execute("a".into()).await));
+    assert_down(&errors, ["damage has shortened its log", "Host::salvage"]);
+    stop([host]).await;
+}
+
+async fn start_without_groups(site: &Site) -> Host<Root> {
+    let refuse = |_| Err(StartError::Settings("the kind is unknown".into()));
+    site.founder(1).start_host(Root, refuse).await.expect("starts")
+}
+
+#[tokio::test]
+async fn a_remote_call_names_a_replica_that_cannot_start_unless_another_one_serves() {
+    let site = Site::new(3);
+    let one = start_without_groups(&site).await;
+    let (two, three) = (start(site.founder(2)).await, start(site.founder(3)).await);
+    two.create(GROUP, [1], "texts").await.expect("created");
+    let remote = text(two.remote::<Texts>(GROUP, []).execute("a".into()).await);
+    assert_down(&[remote], ["could not start: the kind is unknown", "restart its host"]);
+    let salvaged = text(one.salvage(GROUP, Texts::default(), site.path("backup")).await);
+    assert!(salvaged.contains("the kind is unknown; use a replica on another host"), "{salvaged}");
+
+    two.create(GroupId(8), [1, 2, 3], "texts").await.expect("created");
+    assert_eq!(one.remote::<Texts>(GroupId(8), [1]).execute("a".into()).await, Ok(1));
+    stop([one, two, three]).await;
+}
+
+/// Has a command of a version that is never active.
+#[derive(Default, Serialize, Deserialize)]
+struct Early;
+
+impl App for Early {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (): ()) {}
+
+    fn version_of((): &()) -> u32 {
+        2
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_node_is_not_overloaded_by_a_command_of_a_later_version() {
+    let nodes = Nodes::start(1, Early::default);
+    nodes[1].read(|_| ()).await.expect("serves");
+    nodes[1].shutdown().await;
+    assert_eq!(nodes[1].execute(()).await, Err(NotExecuted::Stopped.into()));
+}
