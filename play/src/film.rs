@@ -3,32 +3,41 @@
 
 mod editor;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use kontiki_testkit::trace::{Position, Role, SavedRun};
+use kontiki_testkit::trace::{MessageSummary, Position, Record, Role, SavedRun};
 use serde::Serialize;
 
 /// The most trace records of a film. The test kit saves as many.
 pub const RECORDS_MAX: usize = 200_000;
-const NODES_MAX: usize = 16;
 
 #[derive(Default, Serialize)]
 pub struct Film {
     pub title: String,
     pub failure: Option<String>,
     pub names: Vec<String>,
+    /// The end, which is the present while the film is made.
     pub end: f64,
     /// The states of each node. A node that is added later has none before that.
     pub states: Vec<Vec<State>>,
     /// The start and the end of each election timer of each node. Traces have none.
     pub timers: Vec<Vec<[f64; 2]>>,
-    /// The text of each entry, by `term:index`.
+    /// The text of each entry.
     pub labels: BTreeMap<String, String>,
     pub flights: Vec<Flight>,
-    pub cuts: Vec<Cuts>,
+    pub faults: Vec<Faults>,
     pub events: Vec<Event>,
     pub stored: Vec<Stored>,
+    #[serde(skip)]
+    pub records: Vec<Record>,
+    #[serde(skip)]
+    ids: Vec<u64>,
+    #[serde(skip)]
+    sent: BTreeMap<(usize, usize), Unreceived>,
 }
+
+/// The number, the term and the content of each message on a link that has not arrived.
+type Unreceived = VecDeque<(usize, u64, MessageSummary)>;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct State {
@@ -37,8 +46,9 @@ pub struct State {
     pub role: Option<Role>,
     pub term: u64,
     pub vote: Option<usize>,
-    /// The last term in which the node campaigned. In another, a vote for itself is an abstention.
-    pub campaigned: u64,
+    /// The ids whose votes the node has received in this term. Without its own, a vote for itself
+    /// is an abstention.
+    pub granted: BTreeSet<u64>,
     pub leader: Option<usize>,
     pub commit: u64,
     /// The index before the first entry of the log.
@@ -52,8 +62,6 @@ pub struct State {
     pub is_learner: bool,
     /// The node has stopped outside of its configuration.
     pub is_removed: bool,
-    pub is_paused: bool,
-    pub is_slow: bool,
 }
 
 /// A message.
@@ -64,25 +72,17 @@ pub struct Flight {
     pub sent: f64,
     /// `None` if the message is lost.
     pub received: Option<f64>,
-    pub kind: Kind,
-    pub label: &'static str,
+    pub label: String,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Kind {
-    Heartbeat,
-    Vote,
-    Append,
-    Rejection,
-    Request,
-}
-
-/// The links that lose all messages from a time on, as sender and receiver.
+/// The faults that are in force from a time on.
 #[derive(Clone, Default, Serialize)]
-pub struct Cuts {
+pub struct Faults {
     pub at: f64,
-    pub links: BTreeSet<(usize, usize)>,
+    /// The links that lose all messages, as sender and receiver.
+    pub cut: BTreeSet<(usize, usize)>,
+    pub paused: BTreeSet<usize>,
+    pub slow: BTreeSet<usize>,
 }
 
 #[derive(Serialize)]
@@ -111,16 +111,33 @@ pub struct Stored {
 }
 
 impl Film {
-    pub fn of(run: &SavedRun) -> Result<Self, String> {
-        let names = names(run);
-        if names.len() > NODES_MAX {
-            return Err(format!("the trace has over {NODES_MAX} nodes; pass that of one group"));
+    /// Begins the film of the nodes with these ids. The long ids of real nodes are shortened.
+    pub fn new(ids: BTreeSet<u64>) -> Self {
+        let name = |id: &u64| match id {
+            ..1000 => format!("N{id}"),
+            _ => format!("{id:04x}")[..4].to_owned(),
+        };
+        Self {
+            names: ids.iter().map(name).collect(),
+            states: vec![Vec::new(); ids.len()],
+            timers: vec![Vec::new(); ids.len()],
+            faults: vec![Faults::default()],
+            ids: ids.into_iter().collect(),
+            ..Self::default()
         }
-        editor::edit(run, names)
     }
 
-    pub fn tell(&mut self, at: f64, tone: Tone, text: String) {
-        self.events.push(Event { at, tone, text });
+    /// Returns the page of HTML with the space-time diagram.
+    pub fn diagram(&self) -> String {
+        let mut run = SavedRun::default();
+        run.title = self.title.clone();
+        run.failure = self.failure.clone();
+        run.records = self.records.clone();
+        run.diagram(self.ids.iter().copied().zip(self.names.clone()).collect())
+    }
+
+    pub fn faults(&self) -> &Faults {
+        self.faults.last().expect("a film begins with an empty set")
     }
 
     pub fn state(&self, node: usize, at: f64) -> State {
@@ -152,16 +169,14 @@ impl Film {
     pub fn index_of(&self, state: &State, label: &str) -> Option<u64> {
         (1..=state.last).find(|index| {
             let term = state.terms.iter().rfind(|first| first.1 <= *index).map_or(0, |it| it.0);
-            self.labels.get(&format!("{term}:{index}")).is_some_and(|it| it == label)
+            self.labels.get(&key(Position(term, *index))).is_some_and(|it| it == label)
         })
     }
 }
 
-/// Returns the name of each node by its id. The long ids of real nodes are shortened.
-pub fn names(run: &SavedRun) -> BTreeMap<u64, String> {
-    let ids: BTreeSet<u64> = run.records.iter().map(|record| record.node).collect();
-    let name = |id| if id < 1000 { format!("N{id}") } else { format!("{id:04x}")[..4].to_owned() };
-    ids.into_iter().map(|id| (id, name(id))).collect()
+/// Returns the key of an entry in [`Film::labels`].
+pub fn key(Position(term, index): Position) -> String {
+    format!("{term}:{index}")
 }
 
 /// Converts nanoseconds, rounded to a microsecond.

@@ -11,6 +11,8 @@ mod window;
 
 use serde::Serialize;
 
+use crate::run::Run;
+
 const N1: usize = 0;
 const N2: usize = 1;
 const N3: usize = 2;
@@ -36,29 +38,19 @@ pub struct Question {
     from: f64,
     /// The time at which the scene stops for the prediction.
     ask: f64,
-    setup: String,
+    setup: &'static str,
     question: &'static str,
     /// The choices, each with `true` if the engine did that.
     choices: Vec<(&'static str, bool)>,
     explanation: String,
-    /// The reader may choose the election timeout.
-    has_timeout: bool,
     bars: Vec<Bar>,
+    /// The title of each lesson, and its number of questions.
+    contents: [(&'static str, usize); 7],
 }
 
-/// A bar in a chart beside the explanation.
+/// A bar in a chart beside the explanation: its label, its extent and its value.
 #[derive(Serialize)]
-struct Bar {
-    label: String,
-    from: f64,
-    to: f64,
-    value: String,
-}
-
-/// Returns the title of each lesson, and its number of questions.
-pub fn contents() -> Vec<(&'static str, usize)> {
-    LESSONS.iter().map(|(title, parts)| (*title, parts.len())).collect()
-}
+struct Bar(String, std::ops::Range<f64>, String);
 
 /// Returns a question. Lessons and their parts are counted from one.
 pub fn question(lesson: usize, part: usize, timeout_ms: u64) -> Result<Question, String> {
@@ -67,6 +59,12 @@ pub fn question(lesson: usize, part: usize, timeout_ms: u64) -> Result<Question,
     let (_, parts) = found.ok_or(absent(format!("lesson {lesson}"), LESSONS.len()))?;
     let make = parts.get(part.wrapping_sub(1));
     make.ok_or(absent(format!("question {part} in lesson {lesson}"), parts.len()))?(timeout_ms)
+}
+
+/// Returns a question without texts that plays the scene of `run` from `from`, and stops at `ask`.
+fn about(run: &Run, from: f64, ask: f64) -> Question {
+    let contents = LESSONS.map(|(title, parts)| (title, parts.len()));
+    Question { scene: run.scene.text.clone(), from, ask, contents, ..Question::default() }
 }
 
 /// Returns the error for a scene in which the engine has not done what the question presumes.
@@ -91,12 +89,7 @@ mod tests {
             assert_eq!(answers.len(), LESSONS[lesson - 1].1.len());
             for (part, answer) in (1..).zip(answers) {
                 let question = question(lesson, part, 1000).expect("a question");
-                assert_eq!(
-                    right(&question),
-                    [*answer],
-                    "{lesson}.{part}: {}",
-                    question.explanation
-                );
+                assert_eq!(right(&question), [*answer], "{}", question.explanation);
             }
         }
     }
@@ -105,7 +98,7 @@ mod tests {
     fn the_window_is_between_its_computed_bounds() {
         for timeout_ms in (150..=300).step_by(10).chain([1000]) {
             let question = question(6, 1, timeout_ms).expect("a question");
-            let [least, measured, most] = [0, 1, 2].map(|bar| question.bars[bar].to);
+            let [least, measured, most] = [0, 1, 2].map(|bar| question.bars[bar].1.end);
             assert!((least..=most).contains(&measured), "{timeout_ms}: {least} {measured} {most}");
             assert_eq!(right(&question), [1], "{timeout_ms}");
             assert_eq!(right(&super::question(6, 2, timeout_ms).expect("a question")), [2]);

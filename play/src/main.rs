@@ -3,7 +3,8 @@
 //! ```text
 //!   lessons ─▶ scene ─▶ run ──┐
 //!   a link ────┘              ├─▶ film ─▶ server ─▶ page/
-//!   a failure ─▶ file ────────┘     └─▶ compare ◀─ Bully, Ring
+//!   a failure ─▶ file ────────┤     └─▶ compare
+//!   Bully, Ring ─▶ network ───┘
 //! ```
 //! The page has no rules of Raft. It plays a film, in which time can go back, and it changes the
 //! future by asking for the film of a longer scene.
@@ -41,7 +42,8 @@ struct Arguments {
 enum Command {
     /// Shows a failure that the test kit has found, or a trace
     Open {
-        /// The .json file in the report of the failure, or lines of trace records
+        /// The .json file in the report of the failure, or lines of trace records. A search on
+        /// hosts saves no such file
         file: PathBuf,
     },
     /// Prints how Bully, Ring and Raft handle the same failures
@@ -55,10 +57,12 @@ fn main() -> ExitCode {
         Some(Command::Open { file }) => file::read(&file).and_then(|it| serve(port, Some(it))),
         Some(Command::Compare) => compare::table().map(|table| show(&table)),
     };
-    result.map_or_else(fail, |()| ExitCode::SUCCESS)
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    eprintln!("error: {error}");
+    ExitCode::FAILURE
 }
 
-fn serve(port: Option<u16>, file: Option<kontiki_testkit::trace::SavedRun>) -> Result<(), String> {
+fn serve(port: Option<u16>, file: Option<film::Film>) -> Result<(), String> {
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let listener = port.map_or_else(|| bind(PORT).or_else(|_| bind(0)), bind);
     let listener = listener.map_err(|error| {
@@ -73,9 +77,4 @@ fn serve(port: Option<u16>, file: Option<kontiki_testkit::trace::SavedRun>) -> R
 fn show(text: &str) {
     // Ignore the error: the reader of a pipe has seen enough.
     let _ = io::stdout().write_all(text.as_bytes());
-}
-
-fn fail(error: String) -> ExitCode {
-    eprintln!("error: {error}");
-    ExitCode::FAILURE
 }

@@ -17,14 +17,15 @@ const NODES_MAX: u64 = 9;
 const TEXT_CHARS_MAX: usize = 40;
 /// The time after the last step of a scene without an `end`.
 const TAIL_MS: u64 = 5000;
+const DEFAULTS: &str = "nodes=3 seed=1 timeout=1000 latency=5 prevote=on checkquorum=on";
 /// The simulator's actions that a scene may use.
-const FAULTS: [&str; 11] = [
-    "crash", "power", "restart", "pause", "resume", "cut", "split", "heal", "slow", "work",
-    "campaign",
-];
+const FAULTS: &str = "crash, power, restart, pause, resume, cut, split, heal, slow, work, campaign";
 
-#[derive(Clone, Debug)]
+#[derive(Debug, Default)]
 pub struct Scene {
+    pub text: String,
+    pub founders: u64,
+    /// The number of nodes, with those that the steps add.
     pub nodes: u64,
     pub seed: u64,
     /// The election timeout. The heartbeat interval is a tenth of it.
@@ -34,12 +35,11 @@ pub struct Scene {
     pub check_quorum: bool,
     /// The database outside of the group checks fencing tokens.
     pub fencing: bool,
-    /// The steps in the order of their times.
+    /// The steps in the order of their times. The last is the end.
     pub steps: Vec<(u64, Step)>,
-    pub end_ms: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub enum Step {
     Fault(Action),
     /// Proposes `key=value` on a node.
@@ -61,41 +61,36 @@ impl FromStr for Scene {
         if text.len() > BYTES_MAX {
             return Err(format!("the scene is longer than {BYTES_MAX} bytes; use fewer steps"));
         }
-        let mut scene = Self {
-            nodes: 3,
-            seed: 1,
-            timeout_ms: 1000,
-            latency_ms: 5,
-            pre_vote: true,
-            check_quorum: true,
-            fencing: false,
-            steps: Vec::new(),
-            end_ms: 0,
-        };
+        let mut scene = Self { text: text.into(), ..Self::default() };
         let (settings, steps) = text.split_once(';').unwrap_or((text, ""));
-        settings.split_whitespace().try_for_each(|setting| scene.set(setting))?;
-        let mut nodes = scene.nodes;
-        for step in steps.split(';').map(str::trim).filter(|step| !step.is_empty()) {
-            let pushed = scene.push(step, &mut nodes);
-            pushed.map_err(|reason| format!("invalid step `{}`: {reason}", shortened(step)))?;
+        for setting in DEFAULTS.split(' ').chain(settings.split_whitespace()) {
+            scene.set(setting).map_err(|why| format!("invalid setting `{setting:.60}`: {why}"))?;
         }
-        scene.end_ms = match scene.steps.last() {
-            Some((at, Step::End)) => *at,
-            last => (last.map_or(0, |(at, _)| *at) + TAIL_MS).min(TIME_MAX_MS),
-        };
+        scene.nodes = scene.founders;
+        for step in steps.split(';').map(str::trim).filter(|step| !step.is_empty()) {
+            scene.push(step).map_err(|why| format!("invalid step `{step:.60}`: {why}"))?;
+        }
+        if !matches!(scene.steps.last(), Some((_, Step::End))) {
+            scene.steps.push(((scene.last_ms() + TAIL_MS).min(TIME_MAX_MS), Step::End));
+        }
         Ok(scene)
     }
 }
 
 impl Scene {
+    /// Returns the time of the last step.
+    pub fn last_ms(&self) -> u64 {
+        self.steps.last().map_or(0, |(at, _)| *at)
+    }
+
     fn set(&mut self, setting: &str) -> Result<(), String> {
         let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
         let switch = || match value {
             "on" | "off" => Ok(value == "on"),
             _ => Err(format!("{name} must be on or off")),
         };
-        let set = match name {
-            "nodes" => number(name, value, 3, 7).map(|it| self.nodes = it),
+        match name {
+            "nodes" => number(name, value, 3, 7).map(|it| self.founders = it),
             "seed" => number(name, value, 0, u64::MAX).map(|it| self.seed = it),
             "timeout" => number(name, value, 150, 1000).map(|it| self.timeout_ms = it),
             "latency" => number(name, value, 1, 50).map(|it| self.latency_ms = it),
@@ -103,21 +98,19 @@ impl Scene {
             "checkquorum" => switch().map(|it| self.check_quorum = it),
             "fencing" => switch().map(|it| self.fencing = it),
             _ => Err("use nodes, seed, timeout, latency, prevote, checkquorum or fencing".into()),
-        };
-        set.map_err(|reason| format!("invalid setting `{}`: {reason}", shortened(setting)))
+        }
     }
 
-    /// Appends a step. `nodes` is the highest id so far.
-    fn push(&mut self, text: &str, nodes: &mut u64) -> Result<(), String> {
+    fn push(&mut self, text: &str) -> Result<(), String> {
         let (time, step) = text.split_once(' ').unwrap_or((text, ""));
-        let earliest = self.steps.last().map_or(0, |(at, _)| *at);
-        let at = number("its time in milliseconds", time, earliest, TIME_MAX_MS)?;
-        self.steps.push((at, Step::parse(step.trim(), nodes)?));
+        let at = number("its time in milliseconds", time, self.last_ms(), TIME_MAX_MS)?;
+        self.steps.push((at, Step::parse(step.trim(), &mut self.nodes)?));
         Ok(())
     }
 }
 
 impl Step {
+    /// Parses a step. `nodes` is the highest id so far.
     fn parse(text: &str, nodes: &mut u64) -> Result<Self, String> {
         let (verb, arguments) = text.split_once(' ').unwrap_or((text, ""));
         let (first, rest) = arguments.split_once(' ').unwrap_or((arguments, ""));
@@ -141,7 +134,7 @@ impl Step {
             }
             "add" => return Err(format!("the next node is N{}", *nodes + 1)),
             "end" => Self::End,
-            _ if FAULTS.contains(&verb) => {
+            _ if FAULTS.split(", ").any(|fault| fault == verb) => {
                 let names = if verb == "slow" { first } else { arguments };
                 let names = names.split([' ', '>', '|']).filter(|name| !name.is_empty());
                 let ids = names.map(|name| node(name, *nodes)).collect::<Result<Vec<_>, _>>()?;
@@ -154,9 +147,8 @@ impl Step {
                 Self::Fault(text.parse()?)
             }
             _ => {
-                let faults = FAULTS.join(", ");
                 return Err(format!(
-                    "use write, read, store, add, remove, transfer, end, {faults}"
+                    "use write, read, store, add, remove, transfer, end, {FAULTS}"
                 ));
             }
         })
@@ -171,13 +163,6 @@ fn node(name: &str, nodes: u64) -> Result<NodeId, String> {
 fn number(name: &str, text: &str, least: u64, most: u64) -> Result<u64, String> {
     let number = text.parse().ok().filter(|number| (least..=most).contains(number));
     number.ok_or(format!("{name} must be a number from {least} to {most}"))
-}
-
-fn shortened(text: &str) -> String {
-    match text.char_indices().nth(60) {
-        Some((at, _)) => format!("{}…", &text[..at]),
-        None => text.to_owned(),
-    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! | request | answer |
 //! |---|---|
 //! | `GET /`, `GET /FILE` | the files in `page/` |
-//! | `GET /api/lessons` | the titles |
 //! | `GET /api/lessons/LESSON/PART/TIMEOUT` | a question, judged by a run |
 //! | `GET /api/compare` | Bully, Ring and Raft under each failure |
 //! | `POST /api/files` | the number of the file in the body |
@@ -16,17 +15,16 @@ use std::io;
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use axum::body::{Body, Bytes, to_bytes};
-use axum::extract::{Path, Request, State};
+use axum::body::{Body, to_bytes};
+use axum::extract::{Path, Request};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use kontiki_testkit::trace::SavedRun;
 
-use crate::film::{self, Film};
-use crate::{compare, file, lessons, run};
+use crate::film::Film;
+use crate::{compare, file, lessons, run::run};
 
 macro_rules! page {
     ($($name:literal)+) => { [$(($name, include_str!(concat!("page/", $name)))),+] };
@@ -45,26 +43,22 @@ const DIAGRAM_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; \
 /// The number of opened files that are kept.
 const FILES_MAX: usize = 4;
 
-#[derive(Clone, Default)]
-struct Files(Arc<Mutex<BTreeMap<u64, SavedRun>>>);
+static FILES: Mutex<BTreeMap<u64, Arc<Film>>> = Mutex::new(BTreeMap::new());
 
-struct Refused(String);
+type Answer<T> = Result<T, (StatusCode, String)>;
 
 /// Serves until the process ends. `file` gets the number zero.
-pub fn serve(listener: TcpListener, file: Option<SavedRun>) -> io::Result<()> {
-    let files = Files::default();
-    files.lock().extend(file.map(|file| (0, file)));
+pub fn serve(listener: TcpListener, file: Option<Film>) -> io::Result<()> {
+    files().extend(file.map(|file| (0, Arc::new(file))));
     let router = Router::new()
         .route("/", get(|| page(Path("index.html".into()))))
         .route("/{name}", get(page))
-        .route("/api/lessons", get(async || Json(lessons::contents())))
         .route("/api/lessons/{lesson}/{part}/{timeout}", get(question))
-        .route("/api/compare", get(async || compare::all().map(Json).map_err(Refused)))
+        .route("/api/compare", get(async || compare::all().map(Json).map_err(refused)))
         .route("/api/files", post(open))
         .route("/api/film", post(film))
         .route("/diagram/{source}", get(diagram))
-        .layer(middleware::from_fn(guard))
-        .with_state(files);
+        .layer(middleware::from_fn(guard));
     listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime
@@ -105,69 +99,41 @@ async fn page(Path(name): Path<String>) -> Response {
     ([(header::CONTENT_TYPE, kind)], *text).into_response()
 }
 
-async fn question(
-    Path((lesson, part, timeout_ms)): Path<(usize, usize, u64)>,
-) -> Result<Json<lessons::Question>, Refused> {
-    Ok(Json(lessons::question(lesson, part, timeout_ms)?))
+async fn question(Path((lesson, part, timeout_ms)): Path<(usize, usize, u64)>) -> Answer<Response> {
+    Ok(Json(lessons::question(lesson, part, timeout_ms).map_err(refused)?).into_response())
 }
 
-async fn open(State(files): State<Files>, body: Body) -> Result<Json<u64>, Refused> {
-    let run = file::parse(&read(body).await?)?;
-    let mut files = files.lock();
+async fn open(body: Body) -> Answer<Json<u64>> {
+    let bytes = to_bytes(body, file::BYTES_MAX).await.map_err(|_| file::TOO_LARGE.to_owned());
+    let film = bytes.and_then(|bytes| file::parse(&bytes)).map_err(refused)?;
+    let mut files = files();
     let number = files.last_key_value().map_or(1, |(last, _)| last + 1);
-    files.insert(number, run);
+    files.insert(number, Arc::new(film));
     if files.len() > FILES_MAX {
         files.pop_first();
     }
     Ok(Json(number))
 }
 
-async fn film(State(files): State<Files>, body: Body) -> Result<Json<Film>, Refused> {
-    let source = read(body).await?;
-    let source = String::from_utf8_lossy(&source);
-    Ok(Json(match source.parse() {
-        Ok(number) => files.look(number, Film::of)??,
-        Err(_) => run::run(&source)?.film,
-    }))
+async fn film(source: String) -> Answer<Response> {
+    Ok(Json(&*find(&source)?).into_response())
 }
 
-async fn diagram(
-    State(files): State<Files>,
-    Path(source): Path<String>,
-) -> Result<Response, Refused> {
-    let draw = |run: &SavedRun| run.diagram(film::names(run));
-    let html = match source.parse() {
-        Ok(number) => files.look(number, draw)?,
-        Err(_) => draw(&run::run(&source)?.saved),
-    };
-    Ok(([(header::CONTENT_SECURITY_POLICY, DIAGRAM_POLICY)], Html(html)).into_response())
+async fn diagram(Path(source): Path<String>) -> Answer<Response> {
+    let html = Html(find(&source)?.diagram());
+    Ok(([(header::CONTENT_SECURITY_POLICY, DIAGRAM_POLICY)], html).into_response())
 }
 
-async fn read(body: Body) -> Result<Bytes, Refused> {
-    to_bytes(body, file::BYTES_MAX).await.map_err(|_| Refused(file::TOO_LARGE.into()))
+fn find(source: &str) -> Answer<Arc<Film>> {
+    let Ok(number) = source.parse() else { return Ok(run(source).map_err(refused)?.film.into()) };
+    let file = files().get(&number).cloned();
+    file.ok_or(refused(format!("file {number} is not open; open it again")))
 }
 
-impl Files {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, SavedRun>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn look<T>(&self, number: u64, look: impl FnOnce(&SavedRun) -> T) -> Result<T, String> {
-        self.lock()
-            .get(&number)
-            .map(look)
-            .ok_or(format!("file {number} is not open; open it again"))
-    }
+fn files() -> MutexGuard<'static, BTreeMap<u64, Arc<Film>>> {
+    FILES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl From<String> for Refused {
-    fn from(reason: String) -> Self {
-        Self(reason)
-    }
-}
-
-impl IntoResponse for Refused {
-    fn into_response(self) -> Response {
-        (StatusCode::BAD_REQUEST, self.0).into_response()
-    }
+fn refused(reason: String) -> (StatusCode, String) {
+    (StatusCode::BAD_REQUEST, reason)
 }

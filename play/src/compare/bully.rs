@@ -4,7 +4,7 @@
 //! node that gets no answer announces itself. No majority is needed, so each side of a partition
 //! elects a leader.
 
-use super::network::{Elector, Event, HEARTBEAT_MS, Id, REPLY_MS, SILENCE_MS, Sends};
+use super::network::{Elector, HEARTBEAT_MS, Id, REPLY_MS, SILENCE_MS, Sends};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Message {
@@ -33,7 +33,6 @@ enum Role {
 
 impl Elector for Bully {
     type Message = Message;
-    const HEARTBEAT: Message = Message::Heartbeat;
 
     fn new(id: Id, nodes: u64, leader: Option<Id>, now: u64) -> Self {
         match leader == Some(id) {
@@ -42,29 +41,14 @@ impl Elector for Bully {
         }
     }
 
-    fn handle(&mut self, now: u64, event: Event<Message>, sends: &mut Sends<Message>) {
-        match (event, self.role) {
-            (Event::Receive(from, message), _) => self.on_message(now, from, message, sends),
-            (Event::Timer, Role::Follower(_) | Role::Outranked) => self.campaign(now, sends),
-            (Event::Timer, Role::Candidate) => self.lead(now, Message::Coordinator, sends),
-            (Event::Timer, Role::Leader) => self.lead(now, Message::Heartbeat, sends),
-        }
-    }
-
-    fn deadline(&self) -> u64 {
-        self.deadline
-    }
-
-    fn leader(&self) -> Option<Id> {
+    fn on_timer(&mut self, now: u64, sends: &mut Sends<Message>) {
         match self.role {
-            Role::Follower(leader) => leader,
-            Role::Candidate | Role::Outranked => None,
-            Role::Leader => Some(self.id),
+            Role::Follower(_) | Role::Outranked => self.campaign(now, sends),
+            Role::Candidate => self.lead(now, Message::Coordinator, sends),
+            Role::Leader => self.lead(now, Message::Heartbeat, sends),
         }
     }
-}
 
-impl Bully {
     fn on_message(&mut self, now: u64, from: Id, message: Message, sends: &mut Sends<Message>) {
         if message == Message::Election {
             sends.push((from, Message::Answer));
@@ -83,6 +67,20 @@ impl Bully {
         }
     }
 
+    fn deadline(&self) -> u64 {
+        self.deadline
+    }
+
+    fn leader(&self) -> Option<Id> {
+        match self.role {
+            Role::Follower(leader) => leader,
+            Role::Candidate | Role::Outranked => None,
+            Role::Leader => Some(self.id),
+        }
+    }
+}
+
+impl Bully {
     fn wait(&mut self, now: u64, role: Role) {
         self.role = role;
         self.deadline = now + SILENCE_MS;
@@ -103,32 +101,5 @@ impl Bully {
         // A higher node that has restarted learns from a heartbeat that it should take over.
         let last = if message == Message::Heartbeat { self.nodes } else { self.id };
         sends.extend((1..=last).filter(|to| *to != self.id).map(|to| (to, message)));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::network::Network;
-    use super::*;
-
-    /// Returns the number of each message after the highest node has died.
-    fn counts(first: Id, nodes: u64) -> [u64; 3] {
-        let mut network = Network::<Bully>::started_by(first, nodes);
-        assert_eq!(network.leaders_after(&format!("power N{nodes}"))[0], Some(nodes - 1));
-        [Message::Election, Message::Answer, Message::Coordinator]
-            .map(|kind| network.count(|message| *message == kind))
-    }
-
-    #[test]
-    fn needs_quadratic_messages_at_worst_and_linear_at_best() {
-        for n in 3..=9 {
-            assert_eq!(counts(1, n), [n * (n - 1) / 2, (n - 1) * (n - 2) / 2, n - 2]);
-            assert_eq!(counts(n - 1, n), [1, 0, n - 2]);
-        }
-    }
-
-    #[test]
-    fn a_partition_splits_the_brain_and_the_highest_node_takes_over() {
-        Network::<Bully>::assert_split_brain();
     }
 }

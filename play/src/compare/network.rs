@@ -1,10 +1,12 @@
 //! The contract of Bully and Ring, and a network that runs either in virtual milliseconds.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
+use std::fmt::Debug;
 
 use kontiki_testkit::sim::Action;
+use kontiki_testkit::trace::Role;
 
-use super::Status;
+use crate::film::{Film, Flight, State};
 
 /// A node, from 1 to the number of nodes.
 pub type Id = u64;
@@ -16,23 +18,24 @@ pub const SILENCE_MS: u64 = 500;
 pub const REPLY_MS: u64 = 4 * LATENCY_MS;
 const LATENCY_MS: u64 = 5;
 
-pub enum Event<M> {
-    Timer,
-    Receive(Id, M),
-}
-
 /// The messages that a node wants to send, each with its receiver.
 pub type Sends<M> = Vec<(Id, M)>;
 
 /// An election algorithm on one node: events in, messages out.
 pub trait Elector {
-    type Message: Copy + PartialEq;
-    const HEARTBEAT: Self::Message;
+    /// A message. Its name in lower case is its label in the film.
+    type Message: Debug;
 
     /// Starts a node that knows this leader.
     fn new(id: Id, nodes: u64, leader: Option<Id>, now: u64) -> Self;
-    /// Handles an event, and adds its messages to `sends`.
-    fn handle(&mut self, now: u64, event: Event<Self::Message>, sends: &mut Sends<Self::Message>);
+    fn on_timer(&mut self, now: u64, sends: &mut Sends<Self::Message>);
+    fn on_message(
+        &mut self,
+        now: u64,
+        from: Id,
+        message: Self::Message,
+        sends: &mut Sends<Self::Message>,
+    );
     /// Returns when the timer is due.
     fn deadline(&self) -> u64;
     /// Returns the node that this one takes for the leader.
@@ -44,42 +47,24 @@ pub struct Network<E: Elector> {
     /// `None` for a node that is down.
     nodes: Vec<Option<E>>,
     /// The arrival, the sender and the receiver of each message.
-    in_flight: VecDeque<(u64, Id, Id, E::Message)>,
-    cut: BTreeSet<(Id, Id)>,
-    /// The time and the sender of each message that is not a heartbeat.
-    pub sent: Vec<(u64, Id, E::Message)>,
-    pub(super) lanes: Vec<Vec<(f64, Status)>>,
+    in_flight: VecDeque<(u64, usize, usize, E::Message)>,
+    pub film: Film,
 }
 
 impl<E: Elector> Network<E> {
-    pub fn new(nodes: impl Iterator<Item = E>) -> Self {
-        let nodes: Vec<_> = nodes.map(Some).collect();
-        let lanes = vec![Vec::new(); nodes.len()];
-        Self {
-            now: 0,
-            nodes,
-            in_flight: VecDeque::new(),
-            cut: BTreeSet::new(),
-            sent: Vec::new(),
-            lanes,
-        }
+    pub fn new(nodes: u64, start: impl Fn(Id) -> E) -> Self {
+        let film = Film::new((1..=nodes).collect());
+        let nodes = (1..=nodes).map(|id| Some(start(id))).collect();
+        Self { now: 0, nodes, in_flight: VecDeque::new(), film }
     }
 
-    /// Injects a fault that means the same to all three algorithms, and ignores any other.
+    /// Injects a power cut, a restart, or a fault of the links.
     pub fn perform(&mut self, action: &Action) {
-        match action {
-            Action::PowerCut(id) => self.nodes[id.get() as usize - 1] = None,
-            Action::Restart(id) => {
-                let node = E::new(id.get(), self.nodes.len() as u64, None, self.now);
-                self.nodes[id.get() as usize - 1] = Some(node);
-            }
-            Action::Split(left, right) => {
-                for one in left.iter().map(|id| id.get()) {
-                    self.cut.extend(right.iter().flat_map(|id| [(one, id.get()), (id.get(), one)]));
-                }
-            }
-            Action::Heal => self.cut.clear(),
-            _ => {}
+        self.film.on_action(action);
+        if let Action::PowerCut(id) | Action::Restart(id) = action {
+            let node = E::new(id.get(), self.nodes.len() as u64, None, self.now);
+            self.nodes[id.get() as usize - 1] =
+                matches!(action, Action::Restart(_)).then_some(node);
         }
     }
 
@@ -87,76 +72,35 @@ impl<E: Elector> Network<E> {
         while self.now < end {
             let now = self.now;
             while let Some((_, from, to, message)) = self.in_flight.pop_front_if(|it| it.0 <= now) {
-                if !self.cut.contains(&(from, to)) {
-                    self.handle(to, Event::Receive(from, message));
+                if !self.film.faults().cut.contains(&(from, to)) {
+                    self.call(to, |it, sends| it.on_message(now, from as Id + 1, message, sends));
                 }
             }
-            for id in 1..=self.nodes.len() as u64 {
-                if self.node(id).is_some_and(|node| node.deadline() <= now) {
-                    self.handle(id, Event::Timer);
+            for node in 0..self.nodes.len() {
+                if self.nodes[node].as_ref().is_some_and(|it| it.deadline() <= now) {
+                    self.call(node, |it, sends| it.on_timer(now, sends));
                 }
-                let (status, lane) = (self.status(id), &mut self.lanes[id as usize - 1]);
-                if lane.last().is_none_or(|(_, last)| *last != status) {
-                    lane.push((now as f64, status));
-                }
+                let elector = self.nodes[node].as_ref();
+                let leader = elector.and_then(E::leader).map(|id| id as usize - 1);
+                let role = if leader == Some(node) { Role::Leader } else { Role::Follower };
+                let before = self.film.state(node, self.film.end);
+                self.film.set(node, State { role: elector.map(|_| role), leader, ..before });
             }
             self.now += 1;
+            self.film.end = self.now as f64;
         }
     }
 
-    fn node(&self, id: Id) -> Option<&E> {
-        self.nodes[id as usize - 1].as_ref()
-    }
-
-    fn status(&self, id: Id) -> Status {
-        match self.node(id).map(E::leader) {
-            None => Status::Down,
-            Some(None) => Status::Candidate,
-            Some(Some(leader)) if leader == id => Status::Leader,
-            Some(Some(_)) => Status::Follower,
-        }
-    }
-
-    fn handle(&mut self, id: Id, event: Event<E::Message>) {
-        let Some(node) = &mut self.nodes[id as usize - 1] else { return };
+    /// Lets a node handle an event unless it is down, and sends its messages.
+    fn call(&mut self, from: usize, handle: impl FnOnce(&mut E, &mut Sends<E::Message>)) {
+        let Some(node) = &mut self.nodes[from] else { return };
         let mut sends = Vec::new();
-        node.handle(self.now, event, &mut sends);
-        for (to, message) in sends {
-            self.in_flight.push_back((self.now + LATENCY_MS, id, to, message));
-            if message != E::HEARTBEAT {
-                self.sent.push((self.now, id, message));
-            }
+        handle(node, &mut sends);
+        for (id, message) in sends {
+            let to = id as usize - 1;
+            let label = format!("{message:?}").to_lowercase();
+            self.film.flights.push(Flight { from, to, sent: self.film.end, received: None, label });
+            self.in_flight.push_back((self.now + LATENCY_MS, from, to, message));
         }
-    }
-}
-
-#[cfg(test)]
-impl<E: Elector> Network<E> {
-    /// Starts nodes without a leader. Only `first` times out within ten seconds.
-    pub fn started_by(first: Id, nodes: u64) -> Self {
-        Self::new(
-            (1..=nodes).map(|id| E::new(id, nodes, None, if id == first { 0 } else { 10_000 })),
-        )
-    }
-
-    /// Injects a fault, and returns whom each node takes for the leader two seconds later.
-    pub fn leaders_after(&mut self, fault: &str) -> Vec<Option<Id>> {
-        self.perform(&fault.parse().expect("a fault"));
-        self.run_until(self.now + 2000);
-        self.nodes.iter().map(|node| node.as_ref()?.leader()).collect()
-    }
-
-    pub fn assert_split_brain() {
-        let mut network = Self::started_by(1, 5);
-        assert_eq!(network.leaders_after("heal"), [Some(5); 5]);
-        assert_eq!(network.leaders_after("split N1 N2 | N3 N4 N5"), [2, 2, 5, 5, 5].map(Some));
-        assert_eq!(network.leaders_after("heal"), [Some(5); 5]);
-        assert_eq!(network.leaders_after("power N5")[..4], [Some(4); 4]);
-        assert_eq!(network.leaders_after("restart N5"), [Some(5); 5]);
-        assert_eq!(network.leaders_after("split N1 | N2 N3 N4 N5"), [1, 5, 5, 5, 5].map(Some));
-    }
-
-    pub fn count(&self, is_counted: impl Fn(&E::Message) -> bool) -> u64 {
-        self.sent.iter().filter(|(.., message)| is_counted(message)).count() as u64
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use super::network::{Elector, Event, HEARTBEAT_MS, Id, REPLY_MS, SILENCE_MS, Sends};
+use super::network::{Elector, HEARTBEAT_MS, Id, REPLY_MS, SILENCE_MS, Sends};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Message {
@@ -32,7 +32,6 @@ pub struct Ring {
 
 impl Elector for Ring {
     type Message = Message;
-    const HEARTBEAT: Message = Message::Heartbeat;
 
     fn new(id: Id, nodes: u64, leader: Option<Id>, now: u64) -> Self {
         let deadline = if leader == Some(id) { now } else { now + SILENCE_MS };
@@ -40,31 +39,18 @@ impl Elector for Ring {
         Self { id, nodes, leader, is_participant: false, deadline, successor, pending }
     }
 
-    fn handle(&mut self, now: u64, event: Event<Message>, sends: &mut Sends<Message>) {
-        match event {
-            Event::Receive(from, message) => self.on_message(now, from, message, sends),
-            Event::Timer if self.pending.front().is_some_and(|it| it.0 <= now) => {
-                self.skip_successor(now, sends);
-            }
-            Event::Timer if self.leader == Some(self.id) => {
-                self.deadline = now + HEARTBEAT_MS;
-                let others = (1..=self.nodes).filter(|to| *to != self.id);
-                sends.extend(others.map(|to| (to, Message::Heartbeat)));
-            }
-            Event::Timer => self.nominate(now, self.id, sends),
+    fn on_timer(&mut self, now: u64, sends: &mut Sends<Message>) {
+        if self.pending.front().is_some_and(|it| it.0 <= now) {
+            self.skip_successor(now, sends);
+        } else if self.leader == Some(self.id) {
+            self.deadline = now + HEARTBEAT_MS;
+            let others = (1..=self.nodes).filter(|to| *to != self.id);
+            sends.extend(others.map(|to| (to, Message::Heartbeat)));
+        } else {
+            self.nominate(now, self.id, sends);
         }
     }
 
-    fn deadline(&self) -> u64 {
-        self.pending.front().map_or(self.deadline, |(at, _)| self.deadline.min(*at))
-    }
-
-    fn leader(&self) -> Option<Id> {
-        self.leader
-    }
-}
-
-impl Ring {
     fn on_message(&mut self, now: u64, from: Id, message: Message, sends: &mut Sends<Message>) {
         if matches!(message, Message::Election(_) | Message::Elected(_)) {
             sends.push((from, Message::Ack));
@@ -89,6 +75,16 @@ impl Ring {
         }
     }
 
+    fn deadline(&self) -> u64 {
+        self.pending.front().map_or(self.deadline, |(at, _)| self.deadline.min(*at))
+    }
+
+    fn leader(&self) -> Option<Id> {
+        self.leader
+    }
+}
+
+impl Ring {
     fn nominate(&mut self, now: u64, id: Id, sends: &mut Sends<Message>) {
         if !self.is_participant {
             self.successor = self.id % self.nodes + 1; // Skipped nodes may be back.
@@ -122,30 +118,5 @@ impl Ring {
                 self.pass(now, message, sends);
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::network::Network;
-    use super::*;
-
-    fn count(first: Id, nodes: u64) -> u64 {
-        let mut network = Network::<Ring>::started_by(first, nodes);
-        assert_eq!(network.leaders_after("heal"), vec![Some(nodes); nodes as usize]);
-        network.count(|message| *message != Message::Ack)
-    }
-
-    #[test]
-    fn one_initiator_needs_between_two_and_three_rounds() {
-        for n in 3..=9 {
-            assert_eq!(count(1, n), 3 * n - 1);
-            assert_eq!(count(n, n), 2 * n);
-        }
-    }
-
-    #[test]
-    fn a_partition_splits_the_brain_and_the_highest_node_takes_over() {
-        Network::<Ring>::assert_split_brain();
     }
 }

@@ -1,110 +1,109 @@
-//! Makes a film from the records and the faults of a run.
+//! Adds the records and the faults of a run to its film, in the order of their times.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeSet;
 
 use kontiki_core::NodeId;
 use kontiki_testkit::sim::Action;
 use kontiki_testkit::trace::{
-    EntryMark, MembersMark, MessageSummary, Persist, Position, Record, RecordKind, Role, SavedRun,
+    EntryMark, MembersMark, MessageSummary as Says, Persist, Position, Record, RecordKind, Role,
 };
 
-use super::{Cuts, Film, Flight, Kind, State, Tone, millis};
+use super::{Event, Faults, Film, Flight, State, Tone, millis};
 
 /// The number of terms that a state keeps of its log. The page shows fewer entries than that.
 const TERMS_MAX: usize = 16;
 /// The number of messages on a link that may still arrive. Older ones count as lost.
 const IN_FLIGHT_MAX: usize = 256;
 
-pub fn edit(run: &SavedRun, names: BTreeMap<u64, String>) -> Result<Film, String> {
-    let label = |(at, text): &(Position, String)| (format!("{}:{}", at.0, at.1), text.clone());
-    let film = Film {
-        title: run.title.clone(),
-        failure: run.failure.clone(),
-        states: vec![Vec::new(); names.len()],
-        labels: run.commands.iter().map(label).collect(),
-        names: names.values().cloned().collect(),
-        ..Film::default()
-    };
-    let mut editor = Editor { film, ids: names.into_keys().collect(), sent: BTreeMap::new() };
-    let began = run.records.first().map_or(0, |record| record.at);
-    let mut actions = run.actions.iter().peekable();
-    for record in run.records.iter().map(Some).chain([None]) {
-        let until = record.map_or(u64::MAX, |record| record.at);
-        // An action precedes its effects, but not the start of the first nodes.
-        while let Some((at, text)) = actions.next_if(|(at, _)| *at <= until && until > began) {
-            editor.advance(at.saturating_sub(began));
-            editor.on_action(text.parse().map_err(|reason| format!("invalid fault: {reason}"))?);
-        }
-        if let Some(record) = record {
-            editor.advance(record.at.saturating_sub(began));
-            editor.on_record(record);
+impl Film {
+    pub fn advance(&mut self, nanos: u64) {
+        self.end = self.end.max(millis(nanos));
+    }
+
+    pub fn tell(&mut self, tone: Tone, text: String) {
+        self.events.push(Event { at: self.end, tone, text });
+    }
+
+    pub fn set(&mut self, node: usize, state: State) {
+        let states = &mut self.states[node];
+        if states.last() != Some(&state) {
+            states.pop_if(|last| last.at == self.end);
+            states.push(State { at: self.end, ..state });
         }
     }
-    if let Some(line) = run.failure.as_ref().and_then(|text| text.lines().next()) {
-        editor.film.tell(editor.film.end, Tone::Bad, format!("failure: {line}"));
+
+    pub fn on_record(&mut self, record: Record) {
+        let Some(node) = self.node(record.node) else { return };
+        self.on_message(node, &record.what);
+        let mut state = self.state(node, self.end);
+        if let Some((tone, text)) = self.update(record.node, &mut state, &record.what) {
+            self.tell(tone, format!("{} {text}", self.names[node]));
+        }
+        self.set(node, state);
+        self.records.push(record);
     }
-    editor.film.events.dedup_by(|one, other| one.at == other.at && one.text == other.text);
-    Ok(editor.film)
-}
 
-struct Editor<'a> {
-    /// The film so far. Its end is the present.
-    film: Film,
-    ids: Vec<u64>,
-    sent: BTreeMap<(usize, usize), VecDeque<Sent<'a>>>,
-}
+    pub fn finish(&mut self, title: String, failure: Option<String>) {
+        if let Some(line) = failure.as_ref().and_then(|text| text.lines().next()) {
+            self.tell(Tone::Bad, format!("failure: {line}"));
+        }
+        self.title = title;
+        self.failure = failure;
+    }
 
-/// The number, the term and the content of a message that has not arrived.
-type Sent<'a> = (usize, u64, &'a MessageSummary);
-
-impl<'a> Editor<'a> {
-    fn advance(&mut self, nanos: u64) {
-        self.film.end = self.film.end.max(millis(nanos));
+    pub fn on_action(&mut self, action: &Action) {
+        // A node without records is not drawn.
+        let node = |id: &NodeId| self.node(id.get()).unwrap_or(usize::MAX);
+        let nodes = |ids: &[NodeId]| ids.iter().map(node).collect();
+        let present = (0..self.ids.len()).filter(|node| !self.states[*node].is_empty());
+        let mut faults = self.faults().clone();
+        match action {
+            Action::Cut((from, to)) => _ = faults.cut.insert((node(from), node(to))),
+            Action::HealLink((from, to)) => _ = faults.cut.remove(&(node(from), node(to))),
+            Action::Isolate(id) => faults.split(nodes(&[*id]), present.collect()),
+            Action::Split(left, right) => faults.split(nodes(left), nodes(right)),
+            Action::Heal => faults.cut.clear(),
+            Action::Pause(id) => _ = faults.paused.insert(node(id)),
+            Action::Resume(id) | Action::Restart(id) | Action::Crash(id) | Action::PowerCut(id) => {
+                faults.paused.remove(&node(id));
+            }
+            Action::Slow(id, _) | Action::Stall(id) => _ = faults.slow.insert(node(id)),
+            Action::Work(id) => _ = faults.slow.remove(&node(id)),
+            Action::Calm => faults = Faults::default(),
+            _ => {}
+        }
+        self.faults.push(Faults { at: self.end, ..faults });
+        self.tell(Tone::Step, sentence(action));
     }
 
     fn node(&self, id: u64) -> Option<usize> {
         self.ids.binary_search(&id).ok()
     }
 
-    fn on_record(&mut self, record: &'a Record) {
-        let Some(node) = self.node(record.node) else { return };
-        match &record.what {
-            RecordKind::Send { to, term, says } => {
-                let Some(to) = self.node(*to) else { return };
-                let link = self.sent.entry((node, to)).or_default();
-                link.push_front((self.film.flights.len(), *term, says));
-                link.truncate(IN_FLIGHT_MAX);
-                let (kind, label) = describe(says);
-                let sent = self.film.end;
-                let flight = Flight { from: node, to, sent, received: None, kind, label };
-                self.film.flights.push(flight);
-            }
-            RecordKind::Receive { from, term, says } => {
-                let link = self.node(*from).and_then(|from| self.sent.get_mut(&(from, node)));
-                let Some(link) = link else { return };
-                let found = link.iter().position(|sent| (sent.1, sent.2) == (*term, says));
-                if let Some((flight, ..)) = found.and_then(|at| link.remove(at)) {
-                    self.film.flights[flight].received = Some(self.film.end);
-                }
-            }
-            what => {
-                let mut state = self.film.states[node].last().cloned().unwrap_or_default();
-                if let Some((tone, text)) = self.update(record.node, &mut state, what) {
-                    let text = format!("{} {text}", self.film.names[node]);
-                    self.film.tell(self.film.end, tone, text);
-                }
-                self.set(node, state);
-            }
+    /// Begins a flight, or ends the one that matches.
+    fn on_message(&mut self, node: usize, what: &RecordKind) -> Option<()> {
+        if let RecordKind::Send { to, term, says } = what {
+            let to = self.node(*to)?;
+            let link = self.sent.entry((node, to)).or_default();
+            link.push_front((self.flights.len(), *term, says.clone()));
+            link.truncate(IN_FLIGHT_MAX);
+            let label = describe(says).into();
+            self.flights.push(Flight { from: node, to, sent: self.end, received: None, label });
+        } else if let RecordKind::Receive { from, term, says } = what {
+            let link = self.sent.get_mut(&(self.node(*from)?, node))?;
+            let found = link.iter().position(|sent| (sent.1, &sent.2) == (*term, says))?;
+            self.flights[link.remove(found)?.0].received = Some(self.end);
         }
+        None
     }
 
     /// Applies a record to the state of its node. Returns an event that the reader should know of.
     fn update(&self, id: u64, state: &mut State, what: &RecordKind) -> Option<(Tone, String)> {
         match what {
             RecordKind::Start(start) => {
-                if state.term < start.hard_state.term {
+                if state.term != start.hard_state.term {
                     // The records lack this term, so its vote is shown as it is stored.
-                    state.campaigned = start.hard_state.term;
+                    state.granted = [id].into();
                 }
                 state.role = Some(Role::Follower);
                 state.is_removed = false;
@@ -127,21 +126,22 @@ impl<'a> Editor<'a> {
             RecordKind::Members(members) => state.on_members(id, members),
             RecordKind::Role { term, role, leader, .. } => {
                 let was = state.role.replace(*role);
-                state.vote = state.vote.filter(|_| state.term == *term);
-                state.term = *term;
-                state.leader = leader.and_then(|id| self.node(id));
-                if matches!(role, Role::Candidate | Role::Leader) {
-                    state.campaigned = *term;
+                if std::mem::replace(&mut state.term, *term) != *term {
+                    state.vote = None;
+                    state.granted.clear();
                 }
-                return match (role, was) {
-                    (Role::Leader, _) => Some((Tone::Good, format!("leads term {term}"))),
-                    (Role::Candidate, _) => {
-                        Some((Tone::Plain, format!("campaigns in term {term}")))
-                    }
-                    (Role::PreCandidate, _) => Some((Tone::Plain, "asks for pre-votes".into())),
-                    (Role::Follower, Some(Role::Leader)) => Some((Tone::Bad, "steps down".into())),
-                    (Role::Follower, _) => None,
-                };
+                state.leader = leader.and_then(|id| self.node(id));
+                state.granted.extend(matches!(role, Role::Candidate | Role::Leader).then_some(id));
+                return Some(match role {
+                    Role::Leader => (Tone::Good, format!("leads term {term}")),
+                    Role::Candidate => (Tone::Plain, format!("campaigns in term {term}")),
+                    Role::PreCandidate => (Tone::Plain, "asks for pre-votes".into()),
+                    Role::Follower if was == Some(Role::Leader) => (Tone::Bad, "steps down".into()),
+                    Role::Follower => return None,
+                });
+            }
+            RecordKind::Receive { from, term, says: Says::VoteReply { granted: true } } => {
+                state.granted.extend((*term == state.term).then_some(from));
             }
             RecordKind::Persist(write) => {
                 if let Some(hard_state) = write.hard_state {
@@ -160,39 +160,12 @@ impl<'a> Editor<'a> {
         }
         None
     }
+}
 
-    fn on_action(&mut self, action: Action) {
-        let all: Vec<usize> =
-            (0..self.ids.len()).filter(|node| !self.film.states[*node].is_empty()).collect();
-        let nodes = |ids: &[NodeId]| -> Vec<usize> {
-            ids.iter().filter_map(|id| self.node(id.get())).collect()
-        };
-        let mut links = self.film.cuts.last().map(|cuts| cuts.links.clone()).unwrap_or_default();
-        match &action {
-            Action::Cut((from, to)) => links.extend(pairs(&nodes(&[*from]), &nodes(&[*to]))),
-            Action::HealLink((from, to)) => {
-                links.retain(|link| !pairs(&nodes(&[*from]), &nodes(&[*to])).contains(link));
-            }
-            Action::Isolate(id) => links.extend(both_ways(&nodes(&[*id]), &all)),
-            Action::Split(left, right) => links.extend(both_ways(&nodes(left), &nodes(right))),
-            Action::Heal | Action::Calm => links.clear(),
-            _ => {}
-        }
-        self.film.cuts.push(Cuts { at: self.film.end, links });
-        for node in all {
-            let mut state = self.film.states[node].last().cloned().unwrap_or_default();
-            state.on_action(self.ids[node], &action);
-            self.set(node, state);
-        }
-        self.film.tell(self.film.end, Tone::Step, sentence(&action));
-    }
-
-    fn set(&mut self, node: usize, mut state: State) {
-        let states = &mut self.film.states[node];
-        if states.last() != Some(&state) {
-            state.at = self.film.end;
-            states.pop_if(|last| last.at == state.at);
-            states.push(state);
+impl Faults {
+    fn split(&mut self, left: BTreeSet<usize>, right: BTreeSet<usize>) {
+        for one in left {
+            self.cut.extend(right.iter().flat_map(|other| [(one, *other), (*other, one)]));
         }
     }
 }
@@ -221,32 +194,6 @@ impl State {
             self.last = self.last.max(self.base);
         }
     }
-
-    fn on_action(&mut self, own: u64, action: &Action) {
-        match *action {
-            Action::Pause(id) if id.get() == own => self.is_paused = true,
-            Action::Resume(id) | Action::Restart(id) | Action::Crash(id) | Action::PowerCut(id)
-                if id.get() == own =>
-            {
-                self.is_paused = false;
-            }
-            Action::Slow(id, _) | Action::Stall(id) if id.get() == own => self.is_slow = true,
-            Action::Work(id) if id.get() == own => self.is_slow = false,
-            Action::Calm => {
-                self.is_paused = false;
-                self.is_slow = false;
-            }
-            _ => {}
-        }
-    }
-}
-
-fn pairs(from: &[usize], to: &[usize]) -> Vec<(usize, usize)> {
-    from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))).collect()
-}
-
-fn both_ways(left: &[usize], right: &[usize]) -> Vec<(usize, usize)> {
-    [pairs(left, right), pairs(right, left)].concat()
 }
 
 fn sentence(action: &Action) -> String {
@@ -268,25 +215,21 @@ fn sentence(action: &Action) -> String {
     }
 }
 
-fn describe(says: &MessageSummary) -> (Kind, &'static str) {
-    use MessageSummary as Says;
+/// Returns the label of a message. `style.css` chooses its colour by that.
+fn describe(says: &Says) -> &'static str {
     match says {
-        Says::Heartbeat { .. } | Says::HeartbeatReply { .. } => (Kind::Heartbeat, ""),
-        Says::PreVote { .. } => (Kind::Vote, "pre-vote?"),
-        Says::Vote { .. } => (Kind::Vote, "vote?"),
-        Says::PreVoteReply { granted, .. } | Says::VoteReply { granted } => match granted {
-            true => (Kind::Vote, "yes"),
-            false => (Kind::Rejection, "no"),
-        },
-        Says::TimeoutNow => (Kind::Vote, "take over"),
-        Says::Append { .. } => (Kind::Append, "append"),
-        Says::Accept { .. } => (Kind::Append, "ok"),
-        Says::Reject { .. } => (Kind::Rejection, "mismatch"),
-        Says::Commit { .. } => (Kind::Append, "commit"),
-        Says::Read { .. } => (Kind::Request, "read"),
-        Says::Propose { .. } | Says::Admin { .. } => (Kind::Request, "forward"),
-        Says::ReadReply { .. } | Says::ProposeReply { .. } | Says::AdminReply { .. } => {
-            (Kind::Request, "reply")
-        }
+        Says::Heartbeat { .. } | Says::HeartbeatReply { .. } => "heartbeat",
+        Says::PreVote { .. } => "pre-vote?",
+        Says::Vote { .. } => "vote?",
+        Says::PreVoteReply { granted: true, .. } | Says::VoteReply { granted: true } => "yes",
+        Says::PreVoteReply { .. } | Says::VoteReply { .. } => "no",
+        Says::TimeoutNow => "take over",
+        Says::Append { .. } => "append",
+        Says::Accept { .. } => "ok",
+        Says::Reject { .. } => "mismatch",
+        Says::Commit { .. } => "commit",
+        Says::Read { .. } => "read",
+        Says::Propose { .. } | Says::Admin { .. } => "forward",
+        Says::ReadReply { .. } | Says::ProposeReply { .. } | Says::AdminReply { .. } => "reply",
     }
 }

@@ -2,24 +2,20 @@
 
 use kontiki_testkit::trace::Role;
 
-use super::{N1, N2, N3, Question, missing};
+use super::{N1, N2, N3, Question, about, missing};
 use crate::run::run;
 
 const START: &str = "nodes=3 seed=7";
 
 pub fn first(_: u64) -> Result<Question, String> {
-    let scene = format!("{START}; 1600 end");
-    let film = run(&scene)?.film;
+    let run = run(&format!("{START}; 1600 end"))?;
+    let film = &run.film;
     let (node, leader) = film.elected(0.0).ok_or_else(|| missing("leader"))?;
     let asking = film.first(0.0, |state| state.role == Some(Role::PreCandidate));
     let expired = asking.ok_or_else(|| missing("timeout"))?.1.at;
     Ok(Question {
-        scene,
-        ask: expired - 150.0,
-        setup:
-            "Three nodes start as followers, and none hears from a leader. The bar in each node \
-                is its election timer, which was set to a random time between one and two seconds."
-                .into(),
+        setup: "Three nodes start as followers, and none hears from a leader. The bar in each node \
+                is its election timer, which was set to a random time between one and two seconds.",
         question: "Which node becomes the leader?",
         choices: vec![("N1", node == N1), ("N2", node == N2), ("N3", node == N3)],
         explanation: format!(
@@ -30,23 +26,19 @@ pub fn first(_: u64) -> Result<Question, String> {
             leader.term,
             leader.at - expired
         ),
-        ..Question::default()
+        ..about(&run, 0.0, expired - 150.0)
     })
 }
 
 pub fn comeback(_: u64) -> Result<Question, String> {
-    let scene = format!("{START}; 1600 power N2; 2400 restart N2; 2700 end");
-    let film = run(&scene)?.film;
+    let run = run(&format!("{START}; 1600 power N2; 2400 restart N2; 2700 end"))?;
+    let film = &run.film;
     let (successor, state) = film.elected(1600.0).ok_or_else(|| missing("second leader"))?;
     let returned = film.state(N2, film.end);
     Ok(Question {
-        scene,
-        from: 1500.0,
-        ask: 2390.0,
         setup: "The leader N2 loses power. Nodes that have had regular heartbeats give up sooner \
                 than at the start, after half a second of silence (lesson 6), and elect a successor. \
-                N2 is about to restart. Its disk still says term 1."
-            .into(),
+                N2 is about to restart. Its disk still says term 1.",
         question: "What does N2 do?",
         choices: vec![
             ("It leads again", returned.role == Some(Role::Leader)),
@@ -59,6 +51,6 @@ pub fn comeback(_: u64) -> Result<Question, String> {
              abstains in this term, whose election is over.",
             film.names[successor], state.term
         ),
-        ..Question::default()
+        ..about(&run, 1500.0, 2390.0)
     })
 }

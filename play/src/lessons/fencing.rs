@@ -1,6 +1,6 @@
 //! Lesson 7: Raft protects its log, but a resource outside of it needs a fencing token.
 
-use super::{Question, missing};
+use super::{Question, about, missing};
 use crate::run::run;
 
 pub fn without_token(_: u64) -> Result<Question, String> {
@@ -22,7 +22,7 @@ pub fn with_token(_: u64) -> Result<Question, String> {
     resume("on", setup, explanation)
 }
 
-fn resume(fencing: &str, setup: &str, explanation: &str) -> Result<Question, String> {
+fn resume(fencing: &str, setup: &'static str, explanation: &str) -> Result<Question, String> {
     let start = format!(
         "nodes=3 fencing={fencing}; 20 campaign N1; 200 store N1 price=5; 300 store N1 price=10; \
          310 pause N1"
@@ -30,20 +30,17 @@ fn resume(fencing: &str, setup: &str, explanation: &str) -> Result<Question, Str
     let film = run(&format!("{start}; 1000 end"))?.film;
     let (successor, _) = film.elected(310.0).ok_or_else(|| missing("second leader"))?;
     let successor = &film.names[successor];
-    let scene = format!("{start}; 1000 store {successor} price=20; 1100 resume N1; 1200 end");
-    let film = run(&scene)?.film;
+    let run = run(&format!("{start}; 1000 store {successor} price=20; 1100 resume N1; 1200 end"))?;
+    let film = &run.film;
     let price = film.stored.last().map(|write| write.text.as_str());
     Ok(Question {
-        scene,
-        from: 250.0,
-        ask: 1090.0,
-        setup: setup.into(),
+        setup,
         question: "N1 resumes. Which price does the database end with?",
         choices: vec![
             ("20, from the new leader", price == Some("price=20")),
             ("10, from the old leader", price == Some("price=10")),
         ],
         explanation: explanation.into(),
-        ..Question::default()
+        ..about(&run, 250.0, 1090.0)
     })
 }

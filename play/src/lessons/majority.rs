@@ -1,20 +1,16 @@
 //! Lesson 3: an entry is committed when a majority has it on disk (Raft §5.3).
 
-use super::{N1, N2, Question};
+use super::{N1, N2, Question, about};
 use crate::run::{Outcome, run};
 
 const START: &str = "nodes=5; 20 campaign N1; 300 power N4; 320 power N5; 400 write N1 x=1";
 
 pub fn three_of_five(_: u64) -> Result<Question, String> {
-    let scene = format!("{START}; 480 end");
-    let write = &run(&scene)?.calls[0];
+    let run = run(&format!("{START}; 480 end"))?;
+    let write = &run.calls[0];
     Ok(Question {
-        scene,
-        from: 280.0,
-        ask: 402.0,
         setup: "N1 leads five nodes, and two of them lose power. A client writes x=1. In the logs \
-                below, a filled entry is committed and an outlined one is not."
-            .into(),
+                below, a filled entry is committed and an outlined one is not.",
         question: "What happens to the write?",
         choices: vec![
             ("It is committed", write.outcome == Outcome::Executed(None)),
@@ -27,21 +23,17 @@ pub fn three_of_five(_: u64) -> Result<Question, String> {
              the entry.",
             write.ended - write.began
         ),
-        ..Question::default()
+        ..about(&run, 280.0, 402.0)
     })
 }
 
 pub fn two_of_five(_: u64) -> Result<Question, String> {
-    let scene = format!("{START}; 500 power N3; 550 write N1 y=2; 3000 end");
-    let run = run(&scene)?;
+    let run = run(&format!("{START}; 500 power N3; 550 write N1 y=2; 3000 end"))?;
     let (film, outcome) = (&run.film, &run.calls[1].outcome);
     let index = film.index_of(&film.state(N2, film.end), "y=2");
     let is_committed = index.map(|index| index <= film.state(N1, film.end).commit);
     Ok(Question {
-        scene,
-        from: 480.0,
-        ask: 552.0,
-        setup: "N3 loses power too. N1 has not noticed yet, and a client writes y=2.".into(),
+        setup: "N3 loses power too. N1 has not noticed yet, and a client writes y=2.",
         question: "What happens to this write?",
         choices: vec![
             ("It is committed: all running nodes have it", is_committed == Some(true)),
@@ -54,6 +46,6 @@ pub fn two_of_five(_: u64) -> Result<Question, String> {
              later leader may commit the entry or replace it.",
             outcome.text()
         ),
-        ..Question::default()
+        ..about(&run, 480.0, 552.0)
     })
 }

@@ -1,9 +1,7 @@
 //! Lesson 5: two nodes believe that they lead, and what PreVote (thesis §9.6) and CheckQuorum
 //! (thesis §6.2) change about that.
 
-use kontiki_testkit::trace::Role;
-
-use super::{N1, N2, Part, Question, missing};
+use super::{N1, N2, Part, Question, about, missing};
 use crate::run::{Outcome, run};
 
 pub const PARTS: [Part; 4] = [two_leaders, with_pre_vote, without_pre_vote, without_check_quorum];
@@ -15,19 +13,13 @@ fn scene(settings: &str, rest: &str) -> String {
 }
 
 fn two_leaders(_: u64) -> Result<Question, String> {
-    let scene = scene("", "1000 write N1 x=1; 1000 write N4 x=2; 1500 end");
-    let run = run(&scene)?;
-    let [_, new] = run.film.leaders(995.0)[..] else { return Err(missing("second leader")) };
+    let run = run(&scene("", "1000 write N1 x=1; 1000 write N4 x=2; 1500 end"))?;
+    let [_, _] = run.film.leaders(995.0)[..] else { return Err(missing("second leader")) };
     let executed = [0, 1].map(|call| run.calls[call].outcome == Outcome::Executed(None));
     Ok(Question {
-        scene,
-        from: 280.0,
-        ask: 995.0,
-        setup: format!(
-            "A partition separates N1 and N2 from the rest, who elect {}. Now two nodes believe \
-             that they lead. One client writes x=1 on the side of N1, another x=2 on the other side.",
-            run.film.names[new]
-        ),
+        setup: "A partition separates N1 and N2 from the rest, who elect a leader. Now two nodes \
+                believe that they lead. One client writes x=1 on the side of N1, another x=2 on \
+                the other side.",
         question: "Which writes are committed?",
         choices: vec![
             ("Both: the brain is split", executed == [true, true]),
@@ -39,7 +31,7 @@ fn two_leaders(_: u64) -> Result<Question, String> {
                       allows two leaders in different terms, because only one of them can reach a \
                       majority. N1 heard from none for an election timeout, and stepped down."
             .into(),
-        ..Question::default()
+        ..about(&run, 280.0, 995.0)
     })
 }
 
@@ -59,17 +51,14 @@ fn without_pre_vote(_: u64) -> Result<Question, String> {
     healing("prevote=off", setup, reason)
 }
 
-fn healing(settings: &str, setup: &str, reason: &str) -> Result<Question, String> {
-    let scene = scene(settings, &format!("{HEALED} heal; 8200 end"));
-    let film = run(&scene)?.film;
+fn healing(settings: &str, setup: &'static str, reason: &str) -> Result<Question, String> {
+    let run = run(&scene(settings, &format!("{HEALED} heal; 8200 end")))?;
+    let film = &run.film;
     let [leader] = film.leaders(HEALED)[..] else { return Err(missing("single leader")) };
     let (before, after) = (film.state(leader, HEALED).term, film.state(leader, film.end).term);
     let minority = film.state(N1, HEALED).term.max(film.state(N2, HEALED).term);
     Ok(Question {
-        scene,
-        from: HEALED - 200.0,
-        ask: HEALED - 5.0,
-        setup: setup.into(),
+        setup,
         question: "The partition heals. What happens to the leader of the majority?",
         choices: vec![
             ("It keeps leading", after == before),
@@ -78,24 +67,18 @@ fn healing(settings: &str, setup: &str, reason: &str) -> Result<Question, String
         explanation: format!(
             "The minority returned in term {minority}, and the leader was in term {before}. {reason}"
         ),
-        ..Question::default()
+        ..about(&run, HEALED - 200.0, HEALED - 5.0)
     })
 }
 
 fn without_check_quorum(_: u64) -> Result<Question, String> {
-    let scene = scene("checkquorum=off", "1100 write N1 x=1; 1100 read N1 x; 4000 heal; 4300 end");
-    let run = run(&scene)?;
-    let deposed =
-        run.film.states[N1].iter().find(|it| it.at > SPLIT && it.role != Some(Role::Leader));
+    let steps = "1100 write N1 x=1; 1100 read N1 x; 4000 heal; 4300 end";
+    let run = run(&scene("checkquorum=off", steps))?;
+    let deposed = run.film.states[N1].iter().find(|it| it.at > SPLIT && it.leader != Some(N1));
     let deposed = deposed.ok_or_else(|| missing("deposed leader"))?.at;
     Ok(Question {
-        scene,
-        from: 700.0,
-        ask: 1095.0,
-        setup:
-            "This is the same partition with PreVote, but without CheckQuorum. A client is about \
-                to write and to read on N1. The partition heals at 4 s."
-                .into(),
+        setup: "This is the same partition with PreVote, but without CheckQuorum. A client is \
+                about to write and to read on N1. The partition heals at 4 s.",
         question: "How long does N1 believe that it leads?",
         choices: vec![
             ("Until a request fails", deposed < 1200.0),
@@ -110,6 +93,6 @@ fn without_check_quorum(_: u64) -> Result<Question, String> {
             (deposed - SPLIT) / 1000.0,
             (run.calls[1].ended - run.calls[1].began) / 1000.0
         ),
-        ..Question::default()
+        ..about(&run, 700.0, 1095.0)
     })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Bar, N3, N5, Question, missing};
+use super::{Bar, N3, N5, Question, about, missing};
 use crate::film::Film;
 use crate::run::run;
 
@@ -28,19 +28,13 @@ fn is_tied(film: &Film) -> bool {
 }
 
 pub fn tie(_: u64) -> Result<Question, String> {
-    let scene = scene(1);
-    let film = run(&scene)?.film;
-    let (node, leader) = film
-        .elected(TIED)
-        .filter(|_| is_tied(&film))
-        .ok_or_else(|| missing("tie with a winner"))?;
+    let run = run(&scene(1))?;
+    let film = &run.film;
+    let (node, leader) =
+        film.elected(TIED).filter(|_| is_tied(film)).ok_or_else(|| missing("tie with a winner"))?;
     Ok(Question {
-        scene,
-        from: 470.0,
-        ask: TIED,
         setup: "Five nodes are in term 3 when the leader N1 dies. N3 and N5 campaign at the same \
-                moment, and get two votes each. PreVote is off here, because it avoids most ties."
-            .into(),
+                moment, and get two votes each. PreVote is off here, because it avoids most ties.",
         question: "What happens next?",
         choices: vec![
             ("N5 wins term 4, because its id is higher", leader.term == 4 && node == N5),
@@ -56,7 +50,7 @@ pub fn tie(_: u64) -> Result<Question, String> {
             leader.term,
             leader.at - TIED
         ),
-        ..Question::default()
+        ..about(&run, 470.0, TIED)
     })
 }
 
@@ -70,30 +64,23 @@ pub fn certainty(_: u64) -> Result<Question, String> {
         }
     }
     let (latest, longest) = seeds.last_key_value().ok_or_else(|| missing("tie"))?;
-    let bar = |(term, seeds): (&Option<u64>, &Vec<u64>)| Bar {
-        label: term.map_or("won after the end".into(), |term| format!("won in term {term}")),
-        from: 0.0,
-        to: seeds.len() as f64,
-        value: format!("{} of the runs", seeds.len()),
+    let bar = |(term, seeds): (&Option<u64>, &Vec<u64>)| {
+        let label = term.map_or("won after the end".into(), |term| format!("won in term {term}"));
+        Bar(label, 0.0..seeds.len() as f64, format!("{} of the runs", seeds.len()))
     };
-    let runs: usize = seeds.values().map(Vec::len).sum();
     Ok(Question {
-        scene: scene(longest[0]),
-        from: 495.0,
-        ask: TIED,
-        setup: format!("The engine has run this tie {runs} times, each with other random timers."),
+        setup: "The engine has run this tie many times, each with other random timers.",
         question: "When does a candidate win for certain?",
         choices: vec![
             ("Never: the two keep tying", latest.is_none()),
             ("In term 5: the second round always decides", seeds.keys().eq([&Some(5)])),
             ("In no fixed term: only once it has a head start", *latest > Some(5)),
         ],
-        explanation:
-            "A candidate is sure to win only if its requests reach a majority before those \
-                      of any rival. Random timers make such a head start likely in each round, but \
-                      never certain. The run that you saw tied again."
-                .into(),
+        explanation: "A candidate is sure to win only if its requests reach a majority before \
+                      those of any rival. Random timers make such a head start likely in each \
+                      round, but never certain. The run that you saw tied again."
+            .into(),
         bars: seeds.iter().map(bar).collect(),
-        ..Question::default()
+        ..about(&run(&scene(longest[0]))?, 495.0, TIED)
     })
 }

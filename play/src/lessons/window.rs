@@ -2,7 +2,7 @@
 
 use kontiki_testkit::trace::Role;
 
-use super::{Bar, N1, Question, missing};
+use super::{Bar, N1, Question, about, missing};
 use crate::run::{Call, Outcome, Run, run};
 
 const DIES: u64 = 450;
@@ -11,7 +11,7 @@ const MESSAGE_MS: [f64; 2] = [0.8, 1.0];
 const SYNC_MS: [f64; 2] = [0.2, 2.0];
 
 /// Runs the scene with these calls, and measures the window.
-fn measure(timeout_ms: u64, calls: &str) -> Result<(String, Run, f64), String> {
+fn measure(timeout_ms: u64, calls: &str) -> Result<(Run, f64), String> {
     let end = DIES + timeout_ms.min(1000) * 4 / 5;
     let scene = format!(
         "nodes=3 seed=3 latency=1 timeout={timeout_ms}; 10 campaign N1; 100 write N1 x=1; \
@@ -21,7 +21,7 @@ fn measure(timeout_ms: u64, calls: &str) -> Result<(String, Run, f64), String> {
     let committed = run.film.state(N1, DIES as f64).commit;
     let first = run.film.first(0.0, |it| it.role == Some(Role::Leader) && it.commit > committed);
     let window = first.ok_or_else(|| missing("second leader"))?.1.at - DIES as f64;
-    Ok((scene, run, window))
+    Ok((run, window))
 }
 
 /// Computes the shortest and the longest window if the first campaign succeeds.
@@ -36,22 +36,16 @@ fn bounds(timeout: f64) -> [f64; 2] {
 }
 
 fn span(label: &str, ms: f64) -> Bar {
-    Bar { label: label.into(), from: 0.0, to: ms, value: format!("{ms:.0} ms") }
+    Bar(label.into(), 0.0..ms, format!("{ms:.0} ms"))
 }
 
 pub fn length(timeout_ms: u64) -> Result<Question, String> {
-    let (scene, _, window) = measure(timeout_ms, "")?;
+    let (run, window) = measure(timeout_ms, "")?;
     let timeout = timeout_ms as f64;
     let [least, most] = bounds(timeout);
     Ok(Question {
-        scene,
-        from: DIES as f64 - timeout / 10.0,
-        ask: DIES as f64,
-        setup: format!(
-            "The leader sends a heartbeat every {} ms, and a message takes 1 ms. Its machine loses \
-             power, so the others notice only silence.",
-            timeout / 10.0
-        ),
+        setup: "The leader sends ten heartbeats per election timeout, and a message takes 1 ms. \
+                Its machine loses power, so the others notice only silence.",
         question: "How long is it until a new leader commits?",
         choices: vec![
             ("About one heartbeat interval", window < timeout * 0.25),
@@ -65,12 +59,12 @@ pub fn length(timeout_ms: u64) -> Result<Question, String> {
              second campaign would add more.",
             timeout * 2.0
         ),
-        has_timeout: true,
         bars: vec![
             span("computed minimum", least),
             span("this run", window),
             span("computed maximum", most),
         ],
+        ..about(&run, DIES as f64 - timeout / 10.0, DIES as f64)
     })
 }
 
@@ -78,7 +72,7 @@ pub fn calls(timeout_ms: u64) -> Result<Question, String> {
     let [early, late] = [10, 35].map(|percent| DIES + timeout_ms.min(1000) * percent / 100);
     let calls =
         format!("{early} read N2 x; {early} write N2 y=2; {late} read N3 x; {late} write N3 z=3; ");
-    let (scene, run, window) = measure(timeout_ms, &calls)?;
+    let (run, window) = measure(timeout_ms, &calls)?;
     let [least, most] = bounds(timeout_ms as f64);
     let tried = &run.calls[1..];
     let closes = DIES as f64 + window;
@@ -87,21 +81,12 @@ pub fn calls(timeout_ms: u64) -> Result<Question, String> {
     let (reads, writes) = ([&tried[0], &tried[2]], [&tried[1], &tried[3]]);
     let have_waited = reads.into_iter().all(has_waited);
     let are_unknown = writes.iter().all(|write| write.outcome == Outcome::Unknown);
-    let bar = |call: &Call| Bar {
-        label: call.text.clone(),
-        from: call.began - DIES as f64,
-        to: call.ended - DIES as f64,
-        value: call.outcome.text(),
-    };
-    let window =
-        Bar { label: format!("window, computed {least:.0} to {most:.0} ms"), ..span("", window) };
+    let extent = |call: &Call| call.began - DIES as f64..call.ended - DIES as f64;
+    let bar = |call: &Call| Bar(call.text.clone(), extent(call), call.outcome.text());
+    let window = span(&format!("window, computed {least:.0} to {most:.0} ms"), window);
     Ok(Question {
-        scene,
-        from: DIES as f64 - 5.0,
-        ask: early as f64 - 1.0,
         setup: "The leader is dead, and the followers do not know yet. Clients are about to read \
-                and to write on both of them."
-            .into(),
+                and to write on both of them.",
         question: "What do the clients see?",
         choices: vec![
             ("All calls wait, and then succeed", tried.iter().all(has_waited)),
@@ -112,7 +97,7 @@ pub fn calls(timeout_ms: u64) -> Result<Question, String> {
                       too. The writes were forwarded to the dead leader, which might have taken them. \
                       Node::execute retries such a write in a session, so that it counts once."
             .into(),
-        has_timeout: true,
         bars: [window].into_iter().chain(tried.iter().map(bar)).collect(),
+        ..about(&run, DIES as f64 - 5.0, early as f64 - 1.0)
     })
 }

@@ -1,9 +1,9 @@
 // Draws the nodes in a ring, with their links and the messages on them.
 
-import { $, set, svg } from "./dom.js";
+import { $, hasChanged, set, svg } from "./dom.js";
 import { at, flightsAt, progress, statesAt } from "./film.js";
 
-/** @import {Film, Flight, State} from "./film.js" */
+/** @import {Faults, Film, Flight, State} from "./film.js" */
 /** @typedef {{x: number, y: number}} Point */
 
 const [WIDTH, HEIGHT] = [132, 78];
@@ -16,23 +16,18 @@ export const chosen = { node: 0 };
 const layers = { links: svg("g", {}), nodes: svg("g", {}), timers: svg("g", {}), flights: svg("g", {}) };
 $("cluster").append(...Object.values(layers));
 
-/** @type {unknown[]} */
-let drawn = [];
-
 /** @param {Film} film @param {number} time */
 export function drawCluster(film, time) {
   const states = statesAt(film, time);
   // A flatter ring leaves room for the text on a phone.
   const height = phone.matches && states.length <= 7 ? 240 : 340;
   const places = placesOf(states.length, height);
-  const [cuts, stored] = [at(film.cuts, time), at(film.stored, time)];
-  const shown = [film, height, chosen.node, cuts, stored, ...states];
-  if (shown.some((it, index) => it !== drawn[index])) {
-    drawn = shown;
+  const [faults, stored] = [at(film.faults, time), at(film.stored, time)];
+  if (hasChanged("cluster", film, height, chosen.node, faults, stored, ...states)) {
     set($("cluster"), { viewBox: `0 0 560 ${height + 114}` });
-    layers.links.replaceChildren(...links(states, places, cuts?.links ?? []));
+    layers.links.replaceChildren(...links(states, places, faults?.cut ?? []));
     layers.nodes.replaceChildren(
-      ...states.flatMap((state, node) => (state ? [card(film, states, node, state, places[node])] : [])),
+      ...states.flatMap((state, node) => (state ? [card(film, faults, node, state, places[node])] : [])),
       ...(film.stored.length > 0 ? [database(stored, height)] : []),
     );
   }
@@ -63,21 +58,22 @@ function links(states, places, cuts) {
   }));
 }
 
-/** @param {Film} film @param {(State | undefined)[]} states @param {number} node @param {State} state @param {Point} place */
-function card(film, states, node, state, place) {
+/** Returns the transform of a node's card. Many cards are smaller. @param {Film} film @param {Point} place */
+const corner = (film, { x, y }) => `translate(${x} ${y}) scale(${Math.min(1, 8 / film.names.length)}) translate(${-WIDTH / 2} ${-HEIGHT / 2})`;
+
+/** @param {Film} film @param {Faults | undefined} faults @param {number} node @param {State} state @param {Point} place */
+function card(film, faults, node, state, place) {
   const status = state.role ?? "down";
   const role = state.is_removed ? "removed" : status === "follower" && !state.is_voter ? "non-voter" : status.replace("_", "-");
-  const votes = states.filter((it) => it?.term === state.term && it.vote === node).length;
-  const abstains = state.vote === node && state.campaigned !== state.term;
+  const abstains = state.vote === node && state.granted.length === 0;
   const vote = state.vote === null ? "no vote" : abstains ? "abstains" : `voted ${film.names[state.vote]}`;
-  const isPaused = state.is_paused && state.role !== null;
-  const detail = status === "candidate" ? `${votes} of ${state.voters} votes` : vote;
-  const scale = Math.min(1, 8 / states.length);
+  const isPaused = faults?.paused.includes(node) && state.role !== null;
+  const detail = status === "candidate" ? `${state.granted.length} of ${state.voters} votes` : vote;
   return svg("g", {
     class: `node${isPaused ? " paused" : ""}${node === chosen.node ? " chosen" : ""}`,
     "data-node": node,
     "data-status": state.is_removed ? "removed" : status,
-    transform: `translate(${place.x} ${place.y}) scale(${scale}) translate(${-WIDTH / 2} ${-HEIGHT / 2})`,
+    transform: corner(film, place),
   },
   svg("rect", { class: "ring", x: -6, y: -6, width: WIDTH + 12, height: HEIGHT + 12, rx: 17 }),
   svg("rect", { class: "box", width: WIDTH, height: HEIGHT, rx: 12 }),
@@ -85,7 +81,7 @@ function card(film, states, node, state, place) {
   svg("text", { class: "term", x: WIDTH - 10, y: 25 }, `term ${state.term}`),
   svg("text", { class: "role", x: 10, y: 46 }, role),
   svg("text", { class: "vote", x: 10, y: 63 }, detail),
-  svg("text", { class: "flag", x: WIDTH / 2, y: HEIGHT + 17 }, [isPaused && "paused", state.is_slow && "slow disk"].filter(Boolean).join(", ")));
+  svg("text", { class: "flag", x: WIDTH / 2, y: 3 }, [isPaused && "paused", faults?.slow.includes(node) && "slow disk"].filter(Boolean).join(", ")));
 }
 
 /** Draws the rest of an election timer. @param {Film} film @param {number} time @param {number} node @param {State | undefined} state @param {Point} place */
@@ -94,10 +90,8 @@ function timer(film, time, node, state, place) {
   if (!state?.role || state.role === "leader" || due <= time) {
     return [];
   }
-  const scale = Math.min(1, 8 / film.names.length);
   const width = ((WIDTH - 20) * (due - time)) / (due - since);
-  const transform = `translate(${place.x} ${place.y}) scale(${scale})`;
-  return [svg("rect", { class: "timer", "data-status": state.role, transform, x: 10 - WIDTH / 2, y: HEIGHT / 2 - 10, width, height: 4, rx: 2 })];
+  return [svg("rect", { class: "timer", "data-status": state.role, transform: corner(film, place), x: 10, y: HEIGHT - 10, width, height: 4, rx: 2 })];
 }
 
 /** @param {{text: string, token: number | null} | undefined} stored @param {number} height */
@@ -119,11 +113,11 @@ function message(flight, done, ahead, places) {
   const edge = Math.min((WIDTH / 2 + 6) / Math.abs(dx), (HEIGHT / 2 + 6) / Math.abs(dy), 0.4);
   const pixel = 1 / (Math.hypot(dx, dy) || 1);
   const along = done < 1 ? edge + (1 - 2 * edge) * done : 1 - edge - pixel * 12 * Math.min(ahead + 1, 6);
-  const [aside, label] = [7 * pixel, done < 1 ? flight.label : ""];
+  const [aside, label] = [7 * pixel, done < 1 && flight.label !== "heartbeat" ? flight.label : ""];
   const [width, height] = label ? [label.length * 7.5 + 16, 22] : [11, 11];
   return svg("g", {
     class: "flight",
-    "data-kind": flight.kind,
+    "data-kind": flight.label,
     transform: `translate(${from.x + dx * along - dy * aside} ${from.y + dy * along + dx * aside})`,
     opacity: flight.received === null ? Math.min(1, (0.7 - done) * 3) : 1,
   },

@@ -2,11 +2,7 @@
 
 import { $, html, link, request, set, svg } from "./dom.js";
 
-/**
- * @typedef {{algorithm: string, lanes: [number, string][][], messages: number[][], overlaps: number[][],
- *   figures: string[][]}} Outcome
- * @typedef {{failure: string, scene: string, end: number, steps: number[], results: Outcome[]}} Comparison
- */
+/** @typedef {{algorithm: string, film: import("./film.js").Film, overlaps: number[][], figures: string[][]}} Outcome */
 
 /** @type {Record<string, string>} */
 const RULES = {
@@ -16,12 +12,12 @@ const RULES = {
 };
 const [LEFT, WIDTH, LANE] = [28, 340, 34];
 
-/** @type {Comparison[] | undefined} */
+/** @type {{failure: string, scene: string, results: Outcome[]}[]} */
 let comparisons;
 
 /** @param {URLSearchParams} place */
 export async function openComparison(place) {
-  const all = (comparisons ??= /** @type {Comparison[]} */ (await request("api/compare")));
+  const all = (comparisons ??= await request("api/compare"));
   const shown = all[Number(place.get("failure") ?? 1) - 1];
   if (!shown) {
     throw new Error(`the failure in this link must be a number from 1 to ${all.length}`);
@@ -33,24 +29,25 @@ export async function openComparison(place) {
   set($("watch"), { href: link({ view: "sandbox", scene: shown.scene, at: "490" }) });
   $("results").replaceChildren(...shown.results.map((outcome) => html("section", { class: "card" },
     html("h2", {}, outcome.algorithm),
-    chart(shown, outcome),
+    chart(outcome),
     html("dl", {}, ...outcome.figures.map(([name, value]) => html("div", {}, html("dt", { class: "caption" }, name), html("dd", {}, value)))),
     html("p", { class: "caption" }, RULES[outcome.algorithm]))));
 }
 
-/** @param {Comparison} comparison @param {Outcome} outcome */
-function chart({ end, steps }, { algorithm, lanes, messages, overlaps }) {
+/** @param {Outcome} outcome */
+function chart({ algorithm, film: { end, states: lanes, flights, faults }, overlaps }) {
   const x = (/** @type {number} */ ms) => LEFT + (ms / end) * WIDTH;
   const bottom = lanes.length * LANE;
   return svg("svg", { viewBox: `0 0 ${LEFT + WIDTH + 12} ${bottom + 20}`, role: "img", "aria-label": `The roles under ${algorithm}` },
     ...overlaps.map(([from, to]) => svg("rect", { class: "overlap", x: x(from), width: x(to) - x(from), height: bottom })),
     ...lanes.flatMap((lane, node) => [
       svg("text", { y: node * LANE + 19 }, `N${node + 1}`),
-      ...lane.map(([from, status], index) => svg("rect", {
-        "data-status": status, x: x(from), y: node * LANE + 5, width: x(lane[index + 1]?.[0] ?? end) - x(from), height: 18,
+      ...lane.map(({ at, role, leader }, index) => svg("rect", {
+        "data-status": role === null ? "down" : role === "leader" ? role : leader === null ? "candidate" : "follower",
+        x: x(at), y: node * LANE + 5, width: x(lane[index + 1]?.at ?? end) - x(at), height: 18,
       })),
     ]),
-    ...messages.map(([at, node]) => svg("rect", { class: "tick", x: x(at), y: node * LANE + 24, height: 7 })),
-    ...steps.map((at) => svg("line", { x1: x(at), x2: x(at), y2: bottom })),
+    ...flights.map(({ sent, from }) => svg("rect", { class: "tick", x: x(sent), y: from * LANE + 24, height: 7 })),
+    ...faults.map(({ at }) => svg("line", { x1: x(at), x2: x(at), y2: bottom })),
     ...[0, 1, 2, 3].map((second) => svg("text", { x: x(second * 1000), y: bottom + 16, "text-anchor": "middle" }, `${second} s`)));
 }

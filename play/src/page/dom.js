@@ -51,15 +51,23 @@ export function notify(text, tone = "bad") {
   set($("notice"), { "data-tone": tone }).hidden = text === "";
 }
 
+/** @type {Record<string, unknown[]>} */
+const seen = {};
+
+/** Returns whether the values differ from those of the last call with this name. @param {string} name @param {unknown[]} values */
+export function hasChanged(name, ...values) {
+  const before = seen[name];
+  seen[name] = values;
+  return values.some((it, index) => it !== before?.[index]);
+}
+
 let queue = Promise.resolve();
-let waiting = 0;
 
 /** Runs a task after the earlier ones, so that quick clicks keep their order. @param {() => unknown} task */
 export function enqueue(task) {
-  waiting += 1;
   document.body.ariaBusy = "true";
-  queue = queue.then(task).catch((error) => notify(error.message)).then(() => {
-    waiting -= 1;
-    document.body.ariaBusy = String(waiting > 0);
+  const done = queue.then(task).catch((error) => notify(error.message)).then(() => {
+    document.body.ariaBusy = String(queue !== done);
   });
+  queue = done;
 }

@@ -2,18 +2,19 @@
 
 /**
  * @typedef {{at: number, role: string | null, term: number, vote: number | null, commit: number, base: number,
- *   last: number, terms: number[][], voters: number, is_voter: boolean, is_paused: boolean, is_slow: boolean,
- *   campaigned: number, is_removed: boolean}} State
- * @typedef {{from: number, to: number, sent: number, received: number | null, kind: string, label: string}} Flight
+ *   last: number, terms: number[][], voters: number, is_voter: boolean, is_removed: boolean,
+ *   leader: number | null, granted: number[]}} State
+ * @typedef {{at: number, cut: number[][], paused: number[], slow: number[]}} Faults
+ * @typedef {{from: number, to: number, sent: number, received: number | null, label: string}} Flight
  * @typedef {{title: string, failure: string | null, names: string[], end: number, states: State[][],
- *   timers: number[][][], labels: Record<string, string>, flights: Flight[], cuts: {at: number, links: number[][]}[],
+ *   timers: number[][][], labels: Record<string, string>, flights: Flight[], faults: Faults[],
  *   events: {at: number, tone: string, text: string}[], stored: {at: number, text: string, token: number | null}[],
  *   latency: number}} Film
  */
 
 /** @type {Film} */
 export const EMPTY = {
-  title: "", failure: null, names: [], end: 0, states: [], timers: [], labels: {}, flights: [], cuts: [], events: [],
+  title: "", failure: null, names: [], end: 0, states: [], timers: [], labels: {}, flights: [], faults: [], events: [],
   stored: [], latency: 1,
 };
 

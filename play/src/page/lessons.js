@@ -4,17 +4,14 @@ import { $, html, link, numberIn, request, set, svg, timeIn } from "./dom.js";
 import { load, play, player, seek, showDiagram } from "./player.js";
 
 /**
- * @typedef {{label: string, from: number, to: number, value: string}} Bar
+ * @typedef {[string, {start: number, end: number}, string]} Bar
  * @typedef {{scene: string, from: number, ask: number, setup: string, question: string,
- *   choices: [string, boolean][], explanation: string, has_timeout: boolean, bars: Bar[]}} Question
+ *   choices: [string, boolean][], explanation: string, bars: Bar[], contents: [string, number][]}} Question
  * @typedef {"watch" | "predict" | "run" | "explain"} Phase
  */
 
-/** The link to the open question, and the reader's choice, or -1. */
-let [opened, guess] = ["", -1];
-
-/** Returns the link to this moment. */
-export const lessonLink = () => `${opened}${guess < 0 ? "" : `&answer=${guess + 1}`}&at=${player.time}`;
+/** The reader's choice, or -1. */
+let guess = -1;
 
 /** @param {URLSearchParams} place */
 export async function openLesson(place) {
@@ -22,16 +19,16 @@ export async function openLesson(place) {
   /** @param {number} toLesson @param {number} toPart */
   const to = (toLesson, toPart, toTimeout = timeout) =>
     link({ view: "lesson", lesson: `${toLesson}`, part: `${toPart}`, timeout: `${toTimeout}` });
-  /** @type {[string, number][]} */
-  const contents = await request("api/lessons");
   /** @type {Question} */
   const question = await request(`api/lessons/${lesson}/${part}/${timeout}`);
   if (answer > question.choices.length) {
     throw new Error(`this question has no answer ${answer}; leave it out`);
   }
   await load(question.scene);
-  [opened, guess] = [to(lesson, part), answer - 1];
+  guess = answer - 1;
+  player.link = () => `${to(lesson, part)}${guess < 0 ? "" : `&answer=${guess + 1}`}&at=${player.time}`;
 
+  const { contents } = question;
   const [title, parts] = contents[lesson - 1];
   if ($("contents").childElementCount === 0) {
     $("contents").append(...contents.map(([name], index) => html("a", { title: name, "aria-label": `${index + 1}. ${name}` }, `${index + 1}`)));
@@ -41,7 +38,7 @@ export async function openLesson(place) {
   $("title").textContent = title;
   $("setup").textContent = question.setup;
   $("question").textContent = question.question;
-  $("choose-timeout").hidden = !question.has_timeout;
+  $("choose-timeout").hidden = !question.scene.includes("timeout=");
   $("lesson-timeout").value = `${timeout}`;
   $("lesson-timeout").onchange = () => location.assign(to(lesson, part, Number($("lesson-timeout").value)));
   set($("explore"), { href: link({ view: "sandbox", scene: question.scene, at: `${question.from}` }) });
@@ -79,12 +76,14 @@ function ask(question, nextText, next) {
     });
     $("result").replaceChildren(...(phase === "explain" ? explanation(question) : []));
     const focus = document.activeElement;
-    if (phase === "predict" && (focus === $("continue") || focus === document.body)) {
+    // An answer takes the focus only from a key, or it would look chosen, and space would give it.
+    if (phase === "predict" && focus === $("continue")) {
       buttons[0].focus({ preventScroll: true });
     } else if (phase === "run" && $("choices").contains(focus)) {
       $("continue").focus({ preventScroll: true });
-    } else if (phase === "explain") {
-      $("result").scrollIntoView({ block: "nearest" });
+    }
+    if (phase === "predict" || phase === "explain") {
+      $(phase === "predict" ? "choices" : "result").scrollIntoView({ block: "nearest" });
     }
   };
 
@@ -114,10 +113,10 @@ function ask(question, nextText, next) {
 /** @param {Question} question */
 function explanation({ choices, bars, explanation: text }) {
   const [, isRight] = choices[guess];
-  const scale = 100 / Math.max(...bars.map((bar) => bar.to));
+  const scale = 100 / Math.max(...bars.map(([, { end }]) => end));
   return [
     html("p", { "data-tone": isRight ? "good" : "bad" }, html("b", {}, isRight ? "Right. " : "Not this time. "), text),
-    ...bars.map(({ label, from, to, value }) => html("div", { class: "bar row" }, html("span", {}, label), html("b", {}, value),
-      svg("svg", {}, svg("rect", { x: `${from * scale}%`, width: `${(to - from) * scale}%`, height: "100%" })))),
+    ...bars.map(([label, { start, end }, value]) => html("div", { class: "bar row" }, html("span", {}, label), html("b", {}, value),
+      svg("svg", {}, svg("rect", { x: `${start * scale}%`, width: `${(end - start) * scale}%`, height: "100%" })))),
   ];
 }

@@ -1,38 +1,29 @@
 // Draws the newest entries of each log, and the list of events.
 
-import { $, html } from "./dom.js";
+import { $, hasChanged, html } from "./dom.js";
 import { seconds, statesAt } from "./film.js";
 
 /** @import {Film, State} from "./film.js" */
 
-const COLUMN_REM = 6.4;
 const EVENTS_MAX = 60;
-
-/** @type {Record<string, unknown[]>} */
-const drawn = { logs: [], events: [] };
-
-/** @param {string} part @param {unknown[]} shown */
-function hasChanged(part, ...shown) {
-  const before = drawn[part];
-  drawn[part] = shown;
-  return shown.some((it, index) => it !== before[index]);
-}
 
 /** @param {Film} film @param {number} time */
 export function drawLogs(film, time) {
   const states = statesAt(film, time);
   const rem = parseFloat(globalThis.getComputedStyle(document.documentElement).fontSize);
-  const columns = Math.max(5, Math.floor($("rows").clientWidth / rem / COLUMN_REM));
+  const columns = Math.max(5, Math.floor($("rows").clientWidth / rem / (document.body.dataset.view === "file" ? 11 : 6.4)));
   if (!hasChanged("logs", film, columns, ...states)) {
     return;
   }
   const first = Math.max(columns, ...states.map((state) => state?.last ?? 0)) - columns + 1;
   const indexes = Array.from({ length: states.length > 0 ? columns : 0 }, (_, column) => first + column);
+  const rows = states.map((state) => indexes.map((index) => entry(film, state, index, index === first)));
+  // A long command, such as one of a service, gets a wider column.
+  const widths = indexes.map((_, column) => (rows.some((cells) => cells[column].textContent.length > 14) ? 4 : 1));
+  $("rows").style.setProperty("--columns", widths.map((width) => `minmax(0, ${width}fr)`).join(" "));
   $("rows").replaceChildren(
     html("div", { class: "caption" }, html("span", {}), ...indexes.map((index) => html("span", {}, String(index)))),
-    ...states.map((state, node) => html("div", { class: state?.role ? "" : "down" },
-      html("b", {}, state ? film.names[node] : ""),
-      ...indexes.map((index) => entry(film, state, index, index === first)))),
+    ...states.map((state, node) => html("div", { class: state?.role ? "" : "down" }, html("b", {}, state ? film.names[node] : ""), ...rows[node])),
   );
 }
 

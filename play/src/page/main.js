@@ -2,14 +2,12 @@
 
 import { openComparison } from "./compare.js";
 import { $, enqueue, link, notify, numberIn, request, set, timeIn } from "./dom.js";
-import { lessonLink, openLesson } from "./lessons.js";
+import { openLesson } from "./lessons.js";
 import { load, play, player, seek, showDiagram } from "./player.js";
-import { openSandbox, sandboxLink } from "./sandbox.js";
+import { openSandbox } from "./sandbox.js";
 
 const FILE_BYTES_MAX = 64 << 20;
 const VIEWS = new Map([["lesson", openLesson], ["sandbox", openSandbox], ["compare", openComparison], ["file", openFile]]);
-
-const here = () => new URLSearchParams(location.hash.slice(1));
 
 /** @param {URLSearchParams} place */
 async function openFile(place) {
@@ -18,6 +16,7 @@ async function openFile(place) {
   $("failure").textContent = player.film.failure;
   $("failure").hidden = !player.film.failure;
   player.hurries = true;
+  player.link = () => link({ view: "file", ...(player.source && { file: player.source }), at: `${player.time}` });
   seek(timeIn(place) ?? player.limit);
 }
 
@@ -28,8 +27,7 @@ async function open(place) {
   const openView = VIEWS.get(view) ?? openLesson;
   notify(view === name ? "" : "this link names an unknown view; use lesson, sandbox, compare or file");
   play(false);
-  player.hurries = false;
-  player.onTime = () => {};
+  Object.assign(player, { hurries: false, onTime() {}, link: () => location.hash });
   $("show-diagram").disabled = false;
   document.body.dataset.view = view;
   document.querySelectorAll("[data-to]").forEach((tab) => set(tab, { "aria-current": tab.getAttribute("data-to") === view }));
@@ -40,11 +38,12 @@ async function open(place) {
 }
 
 function route() {
-  const place = here();
+  const place = new URLSearchParams(location.hash.slice(1));
   enqueue(() => open(place));
 }
 
-addEventListener("hashchange", route);
+// Unlike `hashchange`, this event comes with the change of the address, so the page is busy from then on.
+addEventListener("popstate", route);
 addEventListener("resize", () => seek(player.time));
 route();
 
@@ -61,13 +60,9 @@ $("theme").onclick = () => {
   showDiagram(!$("diagram").hidden);
 };
 $("share").onclick = () => enqueue(async () => {
-  const { view } = document.body.dataset;
-  if (view !== "compare") {
-    const fileLink = link({ view: "file", ...(player.source && { file: player.source }), at: `${player.time}` });
-    history.replaceState(null, "", view === "sandbox" ? sandboxLink() : view === "lesson" ? lessonLink() : fileLink);
-  }
+  history.replaceState(null, "", player.link());
   const done = await navigator.clipboard.writeText(location.href).then(() => "The link is copied.", () => "The link is in the address bar.");
-  notify(view === "file" ? `${done} It works while this server keeps the file.` : done, "good");
+  notify(document.body.dataset.view === "file" ? `${done} It works while this server keeps the file.` : done, "good");
 });
 $("file").onchange = () => enqueue(async () => {
   const [file] = $("file").files ?? [];

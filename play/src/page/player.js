@@ -22,12 +22,15 @@ export const player = {
   hurries: false,
   /** Is called after each change of the time. */
   onTime() {},
+  /** Returns the link to this moment. */
+  link: () => location.hash,
 };
 
 /** Shows the film of a source, or nothing for "". @param {string} source */
 export async function load(source) {
   player.film = source === "" ? EMPTY : withLatency(await request("api/film", source));
   player.source = source;
+  $("transport").inert = source === "";
   player.start = Math.max(0, (player.film.events[0]?.at ?? 0) - player.film.latency);
   player.limit = player.film.end;
   if (player.film.failure && !/^\d+$/.test(source)) {
@@ -74,13 +77,13 @@ function advanced(elapsed) {
     return time + elapsed * speed;
   }
   const moving = flightsAt(film, time).filter((flight) => progress(film, flight, time) < 1);
-  if (moving.some((flight) => flight.kind !== "heartbeat")) {
+  if (moving.some((flight) => flight.label !== "heartbeat")) {
     return time + (elapsed * film.latency) / MESSAGE_MS;
   }
   const event = Math.min(film.events.find((it) => it.at > time)?.at ?? limit, limit);
   const hurries = player.hurries && event - time > film.latency * 40;
   const rate = hurries ? 0.7 : moving.length > 0 ? film.latency / HEARTBEAT_MS : 0.3;
-  const next = film.flights.find((flight) => flight.sent > time && !(hurries && flight.kind === "heartbeat"));
+  const next = film.flights.find((flight) => flight.sent > time && !(hurries && flight.label === "heartbeat"));
   return Math.min(time + elapsed * rate, next?.sent ?? limit);
 }
 
@@ -97,7 +100,8 @@ let previous = 0;
 function frame(now) {
   if (player.isPlaying) {
     seek(advanced(Math.min(now - previous, 200)));
-    play(player.isPlaying && player.time < player.limit);
+    // While the page is busy, a longer film may be on its way.
+    play(player.isPlaying && (player.time < player.limit || document.body.ariaBusy === "true"));
   }
   previous = now;
   requestAnimationFrame(frame);
@@ -105,7 +109,7 @@ function frame(now) {
 
 requestAnimationFrame(frame);
 $("play").onclick = () => {
-  seek(player.time < player.limit ? player.time : player.start);
+  seek(player.isPlaying || player.time < player.limit ? player.time : player.start);
   play(!player.isPlaying);
 };
 $("back").onclick = () => step(false);

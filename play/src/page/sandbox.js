@@ -1,7 +1,7 @@
 // Turns the controls into steps of a scene. `scene.rs` has their syntax.
 
 import { chosen } from "./cluster.js";
-import { $, enqueue, html, link, notify, timeIn } from "./dom.js";
+import { $, enqueue, hasChanged, html, link, notify, timeIn } from "./dom.js";
 import { statesAt } from "./film.js";
 import { load, play, player, seek } from "./player.js";
 
@@ -26,9 +26,6 @@ const STEPS = {
 
 const form = /** @type {HTMLFormElement} */ (document.getElementById("settings"));
 const present = () => player.film.names.filter((_, node) => statesAt(player.film, player.time)[node]);
-let shown = "";
-/** The last film for which a longer one was requested. */
-let extended = player.film;
 
 /** @param {URLSearchParams} place */
 export async function openSandbox(place) {
@@ -39,12 +36,10 @@ export async function openSandbox(place) {
     Object.assign(form[name], { value: values[name], checked: values[name] === "on" });
   }
   player.onTime = onTime;
+  player.link = () => link({ view: "sandbox", scene: player.source, at: player.time.toFixed(3) });
   seek(timeIn(place) ?? 0);
   play(!place.has("at"));
 }
-
-/** Returns the link to this moment. */
-export const sandboxLink = () => link({ view: "sandbox", scene: player.source, at: player.time.toFixed(3) });
 
 /** Returns the settings of the scene, and its steps without the end. @returns {[string, string[]]} */
 function parts() {
@@ -69,26 +64,23 @@ async function act(id) {
   const at = Math.floor(player.time) + 1;
   const past = steps.filter((step) => parseInt(step, 10) < at);
   const added = STEPS[id](player.film.names[chosen.node], $("peer").value).map((step) => `${at} ${step}`);
-  const before = sandboxLink();
+  const before = player.link();
   notify("");
   await loadScene(settings, [...past, ...added], at).catch((error) => {
     throw new Error(error.message.replace(/^invalid step `.*`: /, ""));
   });
   seek(at);
   history.replaceState(null, "", before);
-  history.pushState(null, "", sandboxLink());
+  history.pushState(null, "", player.link());
 }
 
 function onTime() {
   const { film, time } = player;
   drawChoices();
-  if (time > film.end - AHEAD_MS / 4 && film.end < END_MS && !film.failure && film !== extended && $("diagram").hidden) {
-    extended = film;
-    const wasPlaying = player.isPlaying;
+  if (time > film.end - AHEAD_MS / 4 && film.end < END_MS && !film.failure && $("diagram").hidden && hasChanged("extended", film)) {
     enqueue(async () => {
       if (player.film === film) {
         await loadScene(...parts(), film.end);
-        play(player.isPlaying || (wasPlaying && player.time === film.end));
         seek(player.time);
       }
     });
@@ -100,10 +92,9 @@ function onTime() {
 function drawChoices() {
   const names = present();
   chosen.node = Math.min(chosen.node, names.length - 1);
-  if (shown === `${names} ${chosen.node}`) {
+  if (!hasChanged("choices", `${names}`, chosen.node)) {
     return;
   }
-  shown = `${names} ${chosen.node}`;
   if ($("chosen").childElementCount !== names.length) {
     $("chosen").replaceChildren(...names.map((name, node) => html("button", { "data-node": node }, name)));
   }
@@ -119,21 +110,19 @@ for (const id of Object.keys(STEPS)) {
     enqueue(() => act(id));
   };
 }
-for (const id of ["chosen", "cluster"]) {
-  $(id).onclick = (event) => {
-    const node = /** @type {Element} */ (event.target).closest("[data-node]")?.getAttribute("data-node");
-    if (node) {
-      enqueue(() => {
-        chosen.node = Number(node);
-        seek(player.time);
-      });
-    }
-  };
-}
+$("theatre").onclick = (event) => {
+  const node = /** @type {Element} */ (event.target).closest("[data-node]")?.getAttribute("data-node");
+  if (node) {
+    enqueue(() => {
+      chosen.node = Number(node);
+      seek(player.time);
+    });
+  }
+};
 form.onsubmit = (/** @type {Event} */ event) => {
   event.preventDefault();
   const value = (/** @type {HTMLInputElement} */ input) => (input.type === "checkbox" ? (input.checked ? "on" : "off") : input.value);
   const scene = Object.keys(USUAL).map((name) => `${name}=${value(form[name])}`).join(" ");
   history.pushState(null, "", link({ view: "sandbox", scene }));
-  dispatchEvent(new Event("hashchange"));
+  dispatchEvent(new Event("popstate"));
 };

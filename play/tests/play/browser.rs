@@ -44,6 +44,8 @@ impl Page {
         assert_eq!(self.browser.texts(".link.cut").len(), 2);
         self.picture("failure");
         self.click("#show-diagram");
+        // The page loses its access to the frame when the diagram has replaced the blank one.
+        self.until("document.querySelector('#diagram').contentDocument === null");
         self.browser.enter_frame(Some(0));
         self.expect("#violation", &format!("{MARKUP} is full"));
         self.expect("#figures", "1 election won");
@@ -54,7 +56,7 @@ impl Page {
         self.expect("#message", "neither a saved failure nor a trace");
         self.click("#dismiss");
         self.browser.press("#file", file.to_str().expect("UTF-8"));
-        assert!(poll(|| self.hash().ends_with("file=1").then_some(())).is_some());
+        self.until("location.hash.endsWith('file=1')");
     }
 
     /// Always guesses the first choice.
@@ -67,7 +69,7 @@ impl Page {
                 self.expect("#progress", &format!("Lesson {lesson}, question {part} of {parts}"));
                 if (lesson, part) == (6, 1) {
                     self.click("#lesson-timeout [value='150']");
-                    self.expect("#setup", "every 15 ms");
+                    self.until("document.querySelector('#explore').href.includes('timeout%3D150')");
                 }
                 self.skip("watch");
                 assert_eq!(self.browser.texts("#result"), [""], "the answer is hidden");
@@ -92,13 +94,13 @@ impl Page {
 
     fn lesson_links(&self) {
         self.open("#lesson=1&part=2&at=2390");
+        assert_eq!(self.browser.texts("#choices :focus"), [""; 0], "no answer looks chosen");
         self.browser.press("#continue", ENTER);
         assert_eq!(self.browser.texts("#choices :focus"), ["It leads again"]);
         self.click("#choices :nth-child(3)");
         self.skip("run");
         self.click("#share");
         let link = self.hash();
-        self.browser.open("about:blank");
         self.open(&link);
         assert_eq!(self.browser.texts("#clock"), ["2.700 s"]);
         self.expect("#result", "Right.");
@@ -114,9 +116,9 @@ impl Page {
             self.wait_ms(100);
             self.expect("#events", event);
         };
-        self.browser.fill("#command", "hello");
+        self.browser.fill("#command", &format!("x={}", "1".repeat(39)));
         self.click("#write");
-        assert_eq!(self.browser.texts("#message"), ["write a key and a value: x=1"]);
+        assert_eq!(self.browser.texts("#message"), ["the text must have 1 to 40 characters"]);
         assert_eq!(self.browser.texts("button:focus"), [""; 0], "space plays");
         self.browser.fill("#command", &format!("{MARKUP}=7"));
         act("#write", &format!("write {MARKUP}=7 on N1: executed"));
@@ -149,23 +151,29 @@ impl Page {
         self.browser.fill("[name=seed]", "9");
         self.click("[name=prevote]");
         self.click("[name=checkquorum]");
+        // At this speed the scene outlasts the test, so it cannot stop by itself.
+        self.click("#speed [value='0.005']");
         self.click("#reset");
         self.expect("#chosen", "N7");
         assert!(self.hash().ends_with("300+seed%3D9+prevote%3Doff+checkquorum%3Doff"));
-        self.click("#speed [value='1']");
-        self.expect("#events", "leads term");
         self.click("#play");
         self.expect("#play", "Play");
+        self.click("#speed [value='1']");
+        self.click("#play");
+        self.expect("#events", "leads term");
+        self.click("#next");
         self.picture("sandbox");
     }
 
     fn time_and_links(&self) {
+        self.open("#view=sandbox&at=117");
+        self.expect(".node[data-node='0']", "candidate1 of 5 votes"); // The others are on their way.
         self.open("#view=sandbox&scene=;20 campaign N1;300 write N1 x=1;400 crash N2&at=303");
         self.browser.wait_for(".flight text", &["append", "append"]);
         self.click("#back");
         self.expect("#clock", "0.300 s");
         self.browser.press("#events", ARROW_RIGHT);
-        self.expect("#events", "N1 commits");
+        self.expect("#events", "N1 commits up to 3");
         self.click("#write");
         self.click("#next");
         self.click("#share");
@@ -173,7 +181,6 @@ impl Page {
         assert!(!link.contains("crash"), "a step in the past replaces the future");
         self.browser.press("#time", HOME);
         self.browser.wait_for("#events", &[""]);
-        self.browser.open("about:blank");
         self.open(&link);
         assert_eq!(self.browser.texts("#events"), events);
 
@@ -197,7 +204,6 @@ impl Page {
         let colour = || self.browser.evaluate("getComputedStyle(document.body).backgroundColor");
         let light = colour();
         self.click("#theme");
-        self.browser.open("about:blank");
         self.open("#view=compare");
         assert_ne!(colour(), light);
         self.click("#watch");
@@ -218,6 +224,7 @@ impl Page {
     }
 
     fn open(&self, hash: &str) {
+        self.browser.open("about:blank");
         self.browser.open(&format!("{}{hash}", self.home));
         self.settle();
     }
@@ -229,8 +236,11 @@ impl Page {
 
     /// Waits until the page has handled its events and has no request in flight.
     fn settle(&self) {
-        let is_idle = "new Promise(it => setTimeout(() => it(document.body.ariaBusy === 'false')))";
-        poll(|| (self.browser.evaluate(is_idle) == true).then_some(())).expect("the page is idle");
+        self.until("document.body.ariaBusy === 'false'");
+    }
+
+    fn until(&self, condition: &str) {
+        poll(|| (self.browser.evaluate(condition) == true).then_some(())).expect(condition);
     }
 
     #[track_caller]
