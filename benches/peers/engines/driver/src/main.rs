@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 
 use crate::cluster::{Cluster, Sample, Timing};
 use crate::plan::{System, Workload};
@@ -33,24 +33,28 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
 /// Compares Kontiki's engine with other Raft libraries.
 ///
-/// Builds the node programs, runs each workload on each system, and prints tables of the medians.
-/// Progress goes to the standard error. Needs Linux, and Go for dragonboat and hashicorp/raft.
+/// Each system has a node program: a small server around the library, with its own callers. This
+/// command builds those programs, runs each workload on three nodes of each system, prints Markdown
+/// tables of the medians, and draws a picture. Progress goes to the standard error.
+///
+/// The defaults take about seven minutes after the build, and need an idle machine. For a first look,
+/// pass --systems execute --workloads disk/16/64 --rounds 1. Needs Linux, and Go for dragonboat and
+/// hashicorp/raft.
 #[derive(Parser)]
-#[command(name = "compare", bin_name = "compare")]
+#[command(name = "compare", bin_name = "compare", after_help = plan::help())]
 struct Options {
-    /// The systems; `execute` and `propose` are Kontiki's
+    /// The systems to compare, separated by commas
     #[arg(long, value_delimiter = ',')]
     #[arg(default_value = "execute,propose,dragonboat,hashicorp,openraft,limit")]
     systems: Vec<System>,
-    /// Sets, or single workloads: disk/BYTES/CALLERS, memory/BYTES/CALLERS, groups/GROUPS/CALLERS;
-    /// BYTES may be `read`
+    /// Workloads or sets of them, separated by commas; see below
     #[arg(long, value_delimiter = ',', value_parser = Workload::parse_set)]
     #[arg(default_value = "disk,memory,overload,groups")]
     workloads: Vec<std::vec::Vec<Workload>>, // The full path makes clap parse a `Vec` as one value.
     /// The number of runs of each system and workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// The time before each measurement
+    /// The time for which the callers run before each measurement
     #[arg(long, value_name = "SECONDS", default_value = "0.4", value_parser = seconds)]
     warmup: Duration,
     /// The time of each measurement; both times double above 50,000 callers
@@ -59,16 +63,18 @@ struct Options {
     /// A directory on the disk to measure [default: the temporary directory]
     #[arg(long, env = "BENCH_DIR")]
     dir: Option<PathBuf>,
-    /// The file for the picture [default: engines.svg beside the node programs]
+    /// The file for the picture [default: engines/engines.svg in the build directory]
     #[arg(long, value_name = "FILE")]
     picture: Option<PathBuf>,
-    /// Replace the tables and the picture of docs/reference/performance.md
+    /// Write the results into docs/reference/performance.md and engines.svg of this checkout. Runs
+    /// all default systems and workloads, and uploads nothing
     #[arg(long, conflicts_with_all = ["systems", "workloads", "picture", "perf"])]
     publish: bool,
     /// Attach perf to the nodes during each measurement, as in --perf 'record -o perf.data'
     #[arg(long, value_name = "ARGUMENTS")]
     perf: Option<String>,
-    /// Build nothing, and run the node programs in this directory
+    /// Skip the build, and take the node programs from this directory, for example to measure those
+    /// of another commit. An earlier run has left them in engines/ of its build directory
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
 }
@@ -107,9 +113,10 @@ fn compare(options: &Options) -> Result<(), Error> {
     if options.publish {
         page_with(&Results::default())?; // Fail before the run if a table is missing.
     }
-    if options.programs.is_none() {
-        let systems = plan.iter().flat_map(|(_, systems)| systems).copied().collect();
-        programs::build(&systems, &output)?;
+    let systems = plan.iter().flat_map(|(_, systems)| systems).copied().collect();
+    match &options.programs {
+        Some(dir) => programs::check(&systems, dir)?,
+        None => programs::build(&systems, &output)?,
     }
 
     let (results, failures) =
@@ -138,12 +145,13 @@ fn plan(options: &Options) -> Result<Plan, Error> {
         let able = systems.iter().copied().filter(|system| workload.variant(*system).is_some());
         Some((workload, able.collect::<Vec<_>>())).filter(|(_, able)| !able.is_empty())
     };
-    let plan: Plan = workloads.into_iter().filter_map(with_systems).collect();
+    let plan: Plan = workloads.iter().copied().filter_map(with_systems).collect();
     if plan.is_empty() {
-        return Err("none of these systems runs these workloads: `memory` needs propose or \
-                    openraft, `groups` needs execute or dragonboat, openraft runs only in memory, \
-                    and the limit only writes to disk without overload"
-            .into());
+        let workload = *workloads.first().expect("clap requires a value");
+        let all = System::value_variants().iter().filter(|it| workload.variant(**it).is_some());
+        let able: Vec<_> = all.filter_map(ValueEnum::to_possible_value).collect();
+        let able = able.iter().map(|it| it.get_name()).collect::<Vec<_>>().join(",");
+        return Err(format!("none of these systems runs {workload}; pass --systems {able}").into());
     }
     Ok(plan)
 }
@@ -233,5 +241,23 @@ mod tests {
     #[test]
     fn the_page_has_every_table() {
         page_with(&Results::default()).expect("--publish finds its tables");
+    }
+
+    #[test]
+    fn wrong_arguments_are_refused_before_the_build() {
+        let error = |arguments: &str| {
+            let options = Options::parse_from(["compare"].into_iter().chain(arguments.split(' ')));
+            plan(&options).expect_err("nothing to run").to_string()
+        };
+        assert_eq!(
+            error("--systems execute --workloads memory"),
+            "none of these systems runs memory/16/1; pass --systems propose,openraft"
+        );
+        let dir = tempfile::tempdir().expect("a directory");
+        let check = || programs::check(&[System::Execute].into(), dir.path());
+        let missing = check().expect_err("empty").to_string();
+        assert!(missing.contains("node-kontiki, the node program of execute"), "{missing}");
+        fs::write(dir.path().join("node-kontiki"), "").expect("written");
+        check().expect("complete");
     }
 }

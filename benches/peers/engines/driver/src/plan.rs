@@ -15,14 +15,38 @@ const SETS: [(&str, &str); 4] = [
     ("groups", "groups/1/256 groups/64/256"),
 ];
 
+/// Returns the part of `--help` that explains the workloads.
+pub fn help() -> String {
+    let sets: String = SETS.map(|(name, workloads)| format!("  {name:<9} {workloads}\n")).concat();
+    format!(
+        "Workloads:
+  disk/BYTES/CALLERS     one group in three processes, with TCP and synced logs
+  memory/BYTES/CALLERS   one group in one process, without disk and network
+  groups/GROUPS/CALLERS  like disk, with 16-byte commands that are spread over many groups
+
+  BYTES is the size of a command, or `read` for linearizable reads. CALLERS is the number of calls
+  in flight. A system skips the workloads that it cannot run.
+
+Sets of workloads:
+{sets}
+Each system runs each workload once per round, for --warmup plus --duration, after its election."
+    )
+}
+
 /// A library, or one way to call it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum System {
+    /// Kontiki with an App and exactly-once calls: disk and groups
     Execute,
+    /// Kontiki with a plain state machine: disk and memory
     Propose,
+    /// The Go library: disk and groups
     Dragonboat,
+    /// The Go library hashicorp/raft: disk
     Hashicorp,
+    /// The Rust library: memory
     Openraft,
+    /// No Raft, only sends and syncs the bytes: disk, without reads and overload
     Limit,
 }
 
@@ -95,7 +119,9 @@ impl Workload {
     fn parse(text: &str) -> Result<Self, String> {
         let call = |bytes| match bytes {
             "read" => Ok(Call::Read),
-            _ => number("BYTES", bytes, 1 << 20).map(Call::Write),
+            _ => number("BYTES", bytes, 1 << 20)
+                .map(Call::Write)
+                .map_err(|it| it + "; `read` measures reads"),
         };
         let (setup, call, callers) = match text.split('/').collect::<Vec<_>>()[..] {
             ["disk", bytes, callers] => (Setup::Disk, call(bytes)?, callers),
@@ -104,9 +130,11 @@ impl Workload {
                 (Setup::Groups(number("GROUPS", groups, 1000)?), Call::Write(16), callers)
             }
             _ => {
-                return Err("expected disk, memory, overload, groups, disk/BYTES/CALLERS, \
-                            memory/BYTES/CALLERS or groups/GROUPS/CALLERS"
-                    .into());
+                return Err(
+                    "expected a set (disk, memory, overload, groups), disk/BYTES/CALLERS, \
+                            memory/BYTES/CALLERS or groups/GROUPS/CALLERS, such as disk/16/64"
+                        .into(),
+                );
             }
         };
         let workload = Self { setup, call, callers: number("CALLERS", callers, 1_000_000)? };
@@ -190,7 +218,7 @@ mod tests {
     #[test]
     fn a_wrong_workload_is_explained() {
         for (text, explanation) in [
-            ("disk/16", "expected disk, memory"),
+            ("disk/16", "expected a set (disk, memory"),
             ("disk/0/1", "BYTES must be a number from 1 to 1048576, not \"0\""),
             ("memory/16/many", "CALLERS must be"),
             ("groups/read/1", "GROUPS must be"),

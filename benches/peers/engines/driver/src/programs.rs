@@ -21,6 +21,20 @@ pub fn output() -> Result<PathBuf, Error> {
     Ok(driver.ancestors().nth(2).ok_or("the driver is in no build directory")?.join("engines"))
 }
 
+/// Fails unless `dir` has the program of each system.
+pub fn check(systems: &BTreeSet<System>, dir: &Path) -> Result<(), Error> {
+    let Some(system) = systems.iter().find(|it| !dir.join(it.program()).is_file()) else {
+        return Ok(());
+    };
+    Err(format!(
+        "cannot find {}, the node program of {}; leave out --programs to build it, or choose other \
+         --systems",
+        dir.join(system.program()).display(),
+        system.name()
+    )
+    .into())
+}
+
 pub fn build(systems: &BTreeSet<System>, output: &Path) -> Result<(), Error> {
     let (go, rust): (Vec<System>, _) = systems.iter().partition(|system| system.is_go());
     if !go.is_empty() {
