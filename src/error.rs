@@ -214,7 +214,7 @@ pub enum ActivateError {
         active: u32,
     },
     /// The group did not answer. The call can always be retried.
-    #[error("cannot activate the version; retry")]
+    #[error("cannot activate the version")]
     Call(#[from] ExecuteError),
 }
 

@@ -48,9 +48,10 @@ impl ReplicaDown {
     }
 
     pub(crate) fn damaged(replica: ReplicaId, had: Index, has: Index) -> Box<Self> {
+        let or_salvage = if has == Index::ZERO { "" } else { ", or what Host::salvage saves," };
         let reason = format!(
             "damage has shortened its log from {had} to {has} entries, and it knows no other \
-             member that has them; restore a backup, or what Host::salvage saves, as a new group"
+             member that has them; restore a backup{or_salvage} as a new group"
         );
         Box::new(Self { awaits_repair: true, ..*Self::new(replica, reason) })
     }

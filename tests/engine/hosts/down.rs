@@ -1,6 +1,7 @@
 //! The errors of calls on a replica that is down, while its host runs.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use kontiki::membership::Change;
 use kontiki::{App, Context, GroupId, Host, Node, NotExecuted, StartError};
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::disasters::damage_log;
+use super::faults::damage_snapshot;
 use super::versions::{Release, start as start_release};
 use super::{Root, Texts, found, open, start, stop, until};
 use crate::kit::site::Site;
@@ -89,7 +91,7 @@ async fn a_replica_that_was_moved_or_shut_down_says_so() {
     stop([one, two]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_replica_without_other_members_does_not_blame_an_election() {
     let (site, [host]) = found(|it| it).await;
     host.create(GROUP, [1], "texts").await.expect("created");
@@ -102,6 +104,25 @@ async fn a_damaged_replica_without_other_members_does_not_blame_an_election() {
     let mut errors = errors(&site, &open(&host, 7).await, "a".into()).await;
     errors.push(text(host.remote::<Texts>(GROUP, []).execute("a".into()).await));
     assert_down(&errors, ["damage has shortened its log", "Host::salvage"]);
+    stop([host]).await;
+}
+
+#[tokio::test]
+async fn the_only_replica_with_a_damaged_snapshot_refers_to_a_backup() {
+    let (site, [host]) = found(|it| it.log_retention(Duration::ZERO)).await;
+    host.create(GROUP, [1], "texts").await.expect("created");
+    let node = open(&host, 7).await;
+    node.execute("x".repeat(10_000)).await.expect("executed");
+    node.snapshot().await.expect("taken");
+    stop([host]).await;
+    damage_snapshot(&site.path(1));
+
+    let host = start(site.founder(1)).await;
+    until(&host, "the replica has failed", |groups| groups[0].failure.is_some()).await;
+    let remote = text(host.remote::<Texts>(GROUP, []).execute("a".into()).await);
+    assert_down(&[remote], ["to 0 entries", "restore a backup as a new group"]);
+    let salvaged = text(host.salvage(GROUP, Texts::default(), site.path("backup")).await);
+    assert!(salvaged.contains("no state") && salvaged.ends_with("an earlier backup"), "{salvaged}");
     stop([host]).await;
 }
 

@@ -63,15 +63,20 @@ async fn a_replica_with_a_damaged_snapshot_gets_the_state_from_its_group() {
     node.execute("x".repeat(10_000)).await.expect("executed");
     node.snapshot().await.expect("taken");
     stop([three]).await;
-    let snapshots = snapshots_below(&site.path(3), 0);
-    let [snapshot] = &snapshots[..] else { panic!("{snapshots:?}") };
-    let mut bytes = std::fs::read(snapshot).expect("readable");
-    bytes[5_000] ^= 1;
-    std::fs::write(snapshot, bytes).expect("written");
+    damage_snapshot(&site.path(3));
 
     let three = start(tune(site.founder(3))).await;
     assert_eq!(texts(&three, 7).await, ["x".repeat(10_000)]);
     stop([one, two, three]).await;
+}
+
+/// Damages the snapshot of the only group in this directory of a host.
+pub(super) fn damage_snapshot(dir: &Path) {
+    let snapshots = snapshots_below(dir, 0);
+    let [snapshot] = &snapshots[..] else { panic!("{snapshots:?}") };
+    let mut bytes = std::fs::read(snapshot).expect("readable");
+    bytes[5_000] ^= 1;
+    std::fs::write(snapshot, bytes).expect("written");
 }
 
 /// Returns the snapshot files in the subdirectories of `dir`.
