@@ -121,8 +121,18 @@ fn the_check_for_readers_wakes_those_that_it_has_turned_away() {
 async fn more_callers_than_places_are_each_executed_once() {
     let nodes = Nodes::start(3, Counter::<true>::default);
     let call = |node: Node<_>| async move { node.execute("x".into()).await.expect("executed") };
-    let calls: JoinSet<u64> = (0..4500).map(|at| call(nodes[1 + at % 3].clone())).collect();
-    let mut counts = calls.join_all().await;
+    let mut counts = Vec::new();
+    for node in nodes.iter() {
+        counts.push(call(node.clone()).await); // The node serves, and its session is open.
+    }
+    // All calls begin before an engine runs, so that those without a place must wait for one.
+    let mut calls: Vec<_> = (3..4500).map(|at| Box::pin(call(nodes[1 + at % 3].clone()))).collect();
+    let mut context = std::task::Context::from_waker(Waker::noop());
+    tokio::task::unconstrained(async {
+        assert!(calls.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
+    })
+    .await;
+    counts.extend(JoinSet::from_iter(calls).join_all().await);
     counts.sort_unstable();
     assert_eq!(counts, (1..=4500).collect::<Vec<_>>());
 }

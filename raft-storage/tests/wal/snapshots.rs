@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kontiki_core::{Index, LogPosition, Snapshot, SnapshotOffer, SnapshotSource, SnapshotStore};
-use kontiki_storage::{SnapshotError, SnapshotFile, Snapshots, Wal};
+use kontiki_storage::{SnapshotError, SnapshotFile, Snapshots, Verdict, Wal, verify_on};
 use kontiki_testkit::disk::{Fault, Operation, SimDisk};
 use rand::RngExt;
 
@@ -313,4 +313,20 @@ fn building_a_snapshot_uses_little_memory() {
         let file = disk.files().into_iter().find(|(name, _)| *name == path).expect("the file");
         assert!(file.1.len() + (64 << 10) >= count * piece.len());
     }
+}
+
+#[test]
+fn the_verification_of_a_log_without_groups_names_its_damaged_snapshot() {
+    let disk = SimDisk::new();
+    let wal = create(&disk);
+    build(&wal.snapshots(), at(5, 1), &bytes(30_000));
+    wal.close().expect("closed");
+    let verdict = || verify_on(&disk, dir()).expect("a log").verdict;
+    assert_eq!(verdict(), Verdict::Clean);
+
+    let mut paths = disk.files().into_iter().map(|(path, _)| path);
+    let path = paths.find(|it| it.extension().is_some_and(|it| it == "snap")).expect("published");
+    disk.corrupt(&path, 20_000, |byte| byte ^ 1);
+    let Verdict::Corrupt { file, .. } = verdict() else { panic!("{:?}", verdict()) };
+    assert_eq!(dir().join(file), path);
 }

@@ -5,10 +5,11 @@ mod backups;
 mod group;
 mod members;
 
+use kontiki::membership::Change;
 use kontiki::{GroupId, StartError, StopReason};
 
 use self::group::{Group, Sum, kontiki};
-use crate::kit::with_deadline;
+use crate::kit::{Ran, until, with_deadline};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_shows_every_node_and_fails_if_one_is_down() {
@@ -95,6 +96,39 @@ async fn status_reports_a_group_that_lacks_a_member_and_verify_a_damaged_catalog
     std::fs::write(dir.join("catalog.1"), "damaged").expect("written");
     let ran = kontiki(&verify).await;
     assert!(ran.code == Some(2) && ran.stdout.starts_with("corrupt: catalog.1"), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_reports_a_group_without_any_replica_until_it_is_removed() {
+    let mut group = Group::planned(3);
+    let start = |number| {
+        group.founder(number).start_host(Sum::default(), |group| group.start(Sum::default()))
+    };
+    let (one, two, three) = tokio::try_join!(start(1), start(2), start(3)).expect("start");
+    for (id, host) in [(6, 1), (7, 3), (8, 2), (9, 3)] {
+        until("created", async || one.create(GroupId(id), [host], "sum").await.ok()).await;
+    }
+    until("moved", async || three.move_replica(GroupId(9), 3, 2).await.ok()).await;
+    three.shutdown().await;
+    let removal = || Change::Remove(three.id()).into();
+    let is_gone = || one.root().status().members.membership.was_removed(three.id());
+    until("host 3 has left", async || {
+        drop(one.root().change_membership(removal()).await);
+        is_gone().then_some(())
+    })
+    .await;
+    group.addresses.pop();
+
+    let status = async |is_expected: fn(&Ran) -> bool| {
+        let run = async || Some(group.run(&["status", "--groups"]).await).filter(is_expected);
+        until("the expected status", run).await
+    };
+    let ran = status(|ran| ran.stdout.contains("| lost ")).await;
+    let rows = ran.stdout.replace(' ', "");
+    assert!(rows.lines().filter(|it| it.contains("|lost|")).all(|it| it.starts_with("|7|sum|")));
+    ran.failed(1, "group 7: no host has a replica");
+    until("removed", async || two.remove(GroupId(7)).await.ok()).await;
+    status(|ran| ran.code == Some(0)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -30,6 +30,33 @@ fn a_sleeping_voter_that_alone_can_win_is_elected() {
 }
 
 #[test]
+fn at_most_256_elections_are_open_at_once_and_the_others_follow() {
+    let groups = led_by_1(THREE, 300);
+    let mut hosts = asleep(simulation(), THREE, &groups);
+    let begun = |hosts: &Hosts<Counter>| {
+        groups.iter().filter(|group| hosts.leader_seen_by(**group, 2) != Some(1)).count()
+    };
+    hosts.run_for(TWO_TIMEOUTS); // The queue is more patient while new replicas may not vote.
+    // No election can end, because no vote becomes durable.
+    hosts.stall_disk(2);
+    hosts.stall_disk(3);
+    hosts.crash(1);
+    while begun(&hosts) == 0 {
+        assert!(hosts.now() < secs(60), "the crash is noticed");
+        hosts.run_for(millis(10));
+    }
+    hosts.run_for(millis(150));
+    assert_eq!(begun(&hosts), 256);
+    hosts.run_for(millis(100));
+    assert_eq!(begun(&hosts), 300, "the queue waits for two heartbeat intervals");
+
+    hosts.repair_disk(2);
+    hosts.repair_disk(3);
+    hosts.wait_for_sleep();
+    assert!(groups.iter().all(|group| matches!(hosts.current_leader(*group), Some(2 | 3))));
+}
+
+#[test]
 fn all_groups_leave_a_host_whose_disk_hangs() {
     let groups = led_by_1(THREE, 10);
     let mut hosts = asleep(simulation(), THREE, &groups);
