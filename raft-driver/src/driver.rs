@@ -496,7 +496,7 @@ impl<W> Driver<W> {
                 if change.leader.is_some() {
                     self.pending.resume();
                 }
-                self.begin_exchanges(now);
+                self.exchange_after(now, &change);
                 work.role_changes.push(change);
             }
         }

@@ -88,8 +88,8 @@ impl Raft {
         })
     }
 
-    /// Returns this node's report. Send it to every other member after a start and after each
-    /// change of the role, until the member has answered.
+    /// Returns this node's report. Send it to every other member until the member has answered:
+    /// after a start, after the loss of a leader, before a campaign, and on becoming leader.
     pub fn report(&mut self) -> PeerReport {
         let leads = self.role() == RoleKind::Leader;
         let node = &mut self.node;

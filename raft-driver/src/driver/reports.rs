@@ -2,9 +2,12 @@
 //! rules that use them are in `raft-core/src/raft/reports.rs`.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::time::Duration;
 
-use kontiki_core::{Effect, Event, Index, Instant, Knowledge, NodeId, PeerReport, Raft};
+use kontiki_core::{
+    Effect, Event, Index, Instant, Knowledge, NodeId, PeerReport, Raft, RoleChange, RoleKind,
+};
 
 use super::{Driver, Work};
 
@@ -21,12 +24,13 @@ pub struct Questions {
     pub round: u64,
 }
 
-/// The state of the exchanges. A new round begins with each change of the role or the members.
+/// The state of the exchanges. A round lasts until every peer has answered.
 #[derive(Debug)]
 pub(super) struct Exchanges {
     interval: Duration,
     round: u64,
-    answered: BTreeSet<NodeId>,
+    answered: Vec<NodeId>,
+    has_leader: bool,
     /// The last node that sent a message to this restored node, whose own members may be outdated.
     last_sender: Option<NodeId>,
     ask_at: Option<Instant>,
@@ -63,7 +67,8 @@ impl<W> Driver<W> {
         self.exchanges = Some(Exchanges {
             interval,
             round: 0,
-            answered: BTreeSet::new(),
+            answered: Vec::new(),
+            has_leader: false,
             last_sender: None,
             ask_at: Some(Instant(0)),
             questions: None,
@@ -93,8 +98,10 @@ impl<W> Driver<W> {
 
     /// Handles the answer to [`Questions`] of this driver.
     pub fn on_answer(&mut self, now: Instant, round: u64, report: &PeerReport, work: &mut Work<W>) {
-        if let Some(exchanges) = self.exchanges.as_mut().filter(|it| it.round == round) {
-            exchanges.answered.insert(report.from());
+        if let Some(exchanges) = self.exchanges.as_mut().filter(|it| it.round == round)
+            && !exchanges.answered.contains(&report.from())
+        {
+            exchanges.answered.push(report.from());
         }
         self.change_core(now, work, |raft, effects| {
             raft.handle_answer(now, report, effects);
@@ -116,6 +123,17 @@ impl<W> Driver<W> {
     ) {
         self.observed.on_event(now, &self.raft, &Event::Timer);
         self.run_core(now, work, call);
+    }
+
+    /// Begins a round where a report can decide something: before this node votes or campaigns, and
+    /// when it leads. A follower that finds a leader gets that leader's report anyway.
+    pub(super) fn exchange_after(&mut self, now: Instant, change: &RoleChange) {
+        let Some(exchanges) = &mut self.exchanges else { return };
+        let had_leader = mem::replace(&mut exchanges.has_leader, change.leader.is_some());
+        let has_lost_leader = had_leader && change.leader.is_none();
+        if has_lost_leader || matches!(change.role, RoleKind::PreCandidate | RoleKind::Leader) {
+            self.begin_exchanges(now);
+        }
     }
 
     pub(super) fn begin_exchanges(&mut self, now: Instant) {

@@ -515,3 +515,25 @@ fn the_log_is_truncated_although_no_snapshot_can_be_built_for_a_peer() {
     let raft = scene.driver.raft();
     assert!(raft.base().index > Index(5), "the log begins after {:?}", raft.base());
 }
+
+#[test]
+fn reports_are_sent_when_a_leader_is_lost_before_a_campaign_and_by_a_new_leader() {
+    let mut scene = Scene::new();
+    // No question is repeated within this test.
+    scene.driver = scene.driver.with_reports(Duration::from_secs(60));
+    let asks = |scene: &mut Scene| scene.driver.take_questions().map(|it| it.to);
+    let all = Some(vec![id(2), id(3)]);
+    let heartbeat = Message::Heartbeat { commit: Index(1), round: Round(0), sent_at: Instant(0) };
+    scene.wait(Duration::ZERO);
+    assert_eq!(asks(&mut scene), all, "after the start");
+    scene.hear(3, 2, heartbeat);
+    assert_eq!(asks(&mut scene), None, "the new leader sends its own");
+    scene.driver.handle(scene.now, Input::PeerGone(id(3)), &mut scene.work);
+    assert_eq!(asks(&mut scene), all, "before it votes");
+    scene.wait(Duration::from_millis(100));
+    assert_eq!(asks(&mut scene), all, "with the pre-vote");
+    scene.hear(2, 2, Message::PreVoteReply { asked: Term(2), granted: true });
+    assert_eq!((scene.driver.raft().role(), asks(&mut scene)), (RoleKind::Candidate, None));
+    scene.hear(2, 3, Message::VoteReply { granted: true });
+    assert_eq!((scene.driver.raft().role(), asks(&mut scene)), (RoleKind::Leader, all));
+}
