@@ -59,7 +59,7 @@ pub(super) async fn run<A: App>(service: Arc<Service<A>>, old_entries: OldEntrie
         loop {
             tokio::select! {
                 () = service.until(|facts| service.has_duties(facts, old_entries).then_some(())) => {}
-                () = service.wait_as_leader(|it| it.phase == Phase::New) => {}
+                () = service.must_found() => {}
             }
             Box::pin(async {
                 tokio::select! {
@@ -121,6 +121,18 @@ impl<A: App> Service<A> {
             );
         };
         tokio::join!(self.digest_copies(), duties);
+    }
+
+    /// Waits until this node leads a group without a state.
+    async fn must_found(&self) {
+        let is_new = |it: &Overview| it.phase == Phase::New;
+        self.wait_as_leader(is_new).await;
+        // An old group looks like a new one until its log is replayed.
+        let at_least = self.link.current_status().committed;
+        // Ignore the error: the replica has stopped.
+        let _ = Box::pin(self.link.read(Consistency::Stale { at_least })).await;
+        Box::pin(self.publish()).await;
+        self.wait_as_leader(is_new).await;
     }
 
     /// Returns whether any duty has work, or a memory that it needs later.

@@ -1,6 +1,7 @@
 //! A restarted replica proposes nothing until it is needed, and still keeps the rules of its `App`.
 
 use std::cell::Cell;
+use std::sync::RwLock;
 use std::time::Duration;
 
 use kontiki::{ActivateError, App, Builder, Context, ExecuteError, GroupId, Host, NotExecuted};
@@ -58,6 +59,44 @@ async fn a_restart_adds_only_the_entries_of_elections_until_a_call_comes() {
     assert!(after.last.0 - before.last.0 <= elections, "{before:?} {after:?}");
     assert_eq!(node.read(|texts| texts.0.len()).await, Ok(1));
     assert!(node.status().last.0 >= after.last.0 + 2, "a check and a report came first");
+    stop(hosts).await;
+}
+
+/// Holds up every command of [`Gated`] while it is locked for writing.
+static GATE: RwLock<()> = RwLock::new(());
+
+#[derive(Default, Serialize, Deserialize)]
+struct Gated;
+
+impl App for Gated {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (): ()) {
+        drop(GATE.read());
+    }
+}
+
+#[tokio::test]
+#[expect(clippy::await_holding_lock, reason = "only the state machine's thread waits for it")]
+async fn a_replica_that_leads_before_it_has_replayed_its_log_proposes_nothing() {
+    let site = Site::new(1);
+    let hosts = [start_as::<Gated>(site.founder(1)).await];
+    hosts[0].create(GROUP, [1], "").await.expect("created");
+    let node = hosts[0].open::<Gated>(GROUP).await.expect("opens");
+    node.execute(()).await.expect("executed");
+    rest(&hosts).await;
+    let before = node.status();
+    stop(hosts).await;
+
+    let gate = GATE.write();
+    let hosts = [start_as::<Gated>(site.founder(1)).await];
+    let node = hosts[0].open::<Gated>(GROUP).await.expect("opens");
+    node.leadership().wait_for(|now| now.is_leader()).await.expect("runs");
+    tokio::task::yield_now().await; // The keeper sees that too.
+    drop(gate);
+    rest(&hosts).await;
+    assert_eq!(node.status().last, before.last.next(), "only the entry of the election");
     stop(hosts).await;
 }
 
