@@ -15,7 +15,7 @@
 //! A later agreement does not end a divergence: after the same mistake in all nodes, they would
 //! agree with each other, but not with the state that was acknowledged.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 
 use kontiki_core::Index;
@@ -100,7 +100,9 @@ struct Check {
     roster: Roster,
     responses: Survey,
     state: Own,
-    reports: BTreeMap<u64, Digests>,
+    /// The first report of each node. A map would take several times the memory, in every replica
+    /// of a host.
+    reports: Vec<(u64, Digests)>,
 }
 
 /// The digest of this replica's state at a check.
@@ -132,7 +134,8 @@ impl Comparison {
         {
             self.earlier = oldest.judge(self.node, self.earlier.clone());
         }
-        let reports = BTreeMap::new();
+        let reports = Vec::with_capacity(roster.members().count());
+        self.checks.reserve_exact(1);
         self.checks.push_back(Check { index, base: self.base, roster, responses, state, reports });
         self.update();
     }
@@ -147,23 +150,25 @@ impl Comparison {
     pub(super) fn on_report(&mut self, index: Index, node: u64, digests: Digests) {
         let check = self.checks.iter_mut().find(|check| check.index == index);
         if let Some(check) = check.filter(|check| check.roster.members().any(|id| id == node)) {
-            check.reports.entry(node).or_insert(digests);
+            if !check.has_report(node) {
+                check.reports.push((node, digests));
+            }
             self.forget_complete();
             self.update();
         }
     }
 
-    /// Keeps only the result of the old checks on which all members have reported.
+    /// Keeps only the result of the old checks for which no report is missing. A member reports on
+    /// its newest check, so it never returns to one that it has passed over.
     fn forget_complete(&mut self) {
-        let is_complete = |check: &mut Check| {
-            let has_reported = |id| check.reports.contains_key(&id);
-            !matches!(check.state, Own::Pending) && check.roster.members().all(has_reported)
-        };
-        while self.node.is_some()
-            && self.checks.len() > 1
-            && let Some(oldest) = self.checks.pop_front_if(is_complete)
-        {
+        while self.node.is_some() && self.checks.len() > 1 {
+            let oldest = &self.checks[0];
+            let has_reported = |id| self.checks.iter().any(|check| check.has_report(id));
+            if matches!(oldest.state, Own::Pending) || !oldest.roster.members().all(has_reported) {
+                return;
+            }
             self.earlier = oldest.judge(self.node, self.earlier.clone());
+            self.checks.pop_front();
             self.checks.shrink_to_fit();
         }
     }
@@ -227,8 +232,7 @@ impl Comparison {
             Own::Taken(state) => Some((check, state)),
             Own::Skipped | Own::Pending => None,
         })?;
-        let is_due =
-            check.roster.members().any(|id| id == node) && !check.reports.contains_key(&node);
+        let is_due = check.roster.members().any(|id| id == node) && !check.has_report(node);
         let (responses, state) = (&check.responses.digest, &state.digest);
         is_due
             .then(|| (check.index, Digests { responses: responses.clone(), state: state.clone() }))
@@ -236,11 +240,20 @@ impl Comparison {
 
     /// Returns the nodes that have reported on the newest check.
     pub(super) fn reporters(&self) -> Vec<u64> {
-        self.checks.back().map(|check| check.reports.keys().copied().collect()).unwrap_or_default()
+        let Some(check) = self.checks.back() else { return Vec::new() };
+        check.roster.members().filter(|id| check.has_report(*id)).collect()
     }
 }
 
 impl Check {
+    fn report(&self, node: u64) -> Option<&Digests> {
+        self.reports.iter().find(|(id, _)| *id == node).map(|(_, digests)| digests)
+    }
+
+    fn has_report(&self, node: u64) -> bool {
+        self.report(node).is_some()
+    }
+
     /// Returns the standing and the last confirmed check after this check.
     fn judge(&self, node: Option<u64>, before: Outcome) -> Outcome {
         let (standing, confirmed) = before;
@@ -249,12 +262,11 @@ impl Check {
         }
         let voters = &self.roster.voters;
         let majority = voters.len() / 2 + 1;
-        let difference = |id: u64| self.reports.get(&id).and_then(|it| self.difference(it));
-        let reporters = voters.iter().copied().filter(|id| self.reports.contains_key(id));
+        let difference = |id: u64| self.report(id).and_then(|it| self.difference(it));
+        let reporters = voters.iter().copied().filter(|id| self.has_report(*id));
         let (agreeing, differing): (Vec<u64>, Vec<u64>) =
             reporters.partition(|id| difference(*id).is_none());
-        let own_vote =
-            node.is_some_and(|id| voters.contains(&id) && !self.reports.contains_key(&id));
+        let own_vote = node.is_some_and(|id| voters.contains(&id) && !self.has_report(id));
         if agreeing.len() + usize::from(own_vote) >= majority {
             return match self.state {
                 Own::Taken(_) => (Standing::Sound, confirmed.max(self.index)),

@@ -140,6 +140,10 @@ impl Commands {
         self.0.push_back(Batch { requests, open: requests.count, entries });
     }
 
+    pub(super) fn shrink(&mut self) {
+        self.0.shrink_to_fit();
+    }
+
     /// Adds the entries of the newest requests, unless they have ended.
     pub(super) fn fill(&mut self, requests: Requests, entries: Entries) {
         if let Some(newest) = self.0.back_mut().filter(|it| it.requests == requests && it.open > 0)

@@ -32,6 +32,7 @@ impl<W> Driver<W> {
         self.raft.free_memory();
         self.effects = Vec::new();
         self.waiters.shrink();
+        self.commands.shrink();
         self.committed.shrink_to_fit();
         self.confirmed.shrink_to_fit();
     }

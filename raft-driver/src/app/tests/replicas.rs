@@ -82,6 +82,20 @@ fn a_replica_that_differs_from_the_majority_has_diverged() {
 }
 
 #[test]
+fn a_check_is_kept_until_each_member_has_reported_on_it_or_a_later_one() {
+    let (mut log, mut nodes) = group([Code::WrongResponse, Code::Usual, Code::Usual]);
+    log.command::<Sum>(Op::Add(5));
+    log.check();
+    log.report(&mut nodes[1]);
+    nodes[2].follow(&log);
+    let late = nodes[2].0.view().look(|replica| replica.report(usize::MAX)).expect("is due");
+    log.compare(&mut nodes[..2]);
+    log.control(&late);
+    nodes[0].follow(&log);
+    assert_says(&nodes[0].standing(), &["diverged", "its responses", "node 2 and node 3"]);
+}
+
+#[test]
 fn two_replicas_that_differ_wait_for_the_third() {
     let (mut log, mut nodes) = group([Code::Adds(1), Code::Usual, Code::Usual]);
     log.command::<Sum>(Op::Add(5));
