@@ -6,6 +6,7 @@
 
 mod complete;
 mod dispatch;
+mod forwarded;
 mod gather;
 mod requests;
 mod snapshots;
@@ -31,6 +32,7 @@ use crate::runtime::Config;
 use crate::status::{Leadership, Members, Status};
 use crate::transfers::Transfers;
 use crate::transport::Peers;
+use forwarded::Forwarded;
 use gather::Gathering;
 pub(crate) use start::{Facilities, Seed};
 use tasks::Worker;
@@ -52,7 +54,8 @@ pub(crate) struct Replica<S: StateMachine, L, T> {
     /// The number of tasks in the pool.
     queued: usize,
     proposals: Gathering<(Bytes, CallerOf<S>)>,
-    /// The size of the commands in `proposals`.
+    forwarded: Forwarded,
+    /// The size of the commands in `proposals` and `forwarded`.
     proposed_bytes: usize,
     reads: Gathering<CallerOf<S>>,
     snapshots: Arc<dyn SnapshotStore>,
@@ -119,13 +122,14 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     /// Passes completions, requests and the timer to the driver. Returns the reason if the replica
     /// must stop.
     pub(crate) fn take_mail(&mut self, now: Instant) -> Option<StopReason> {
-        self.proposals.begin_turn();
-        self.reads.begin_turn();
+        self.proposals.begin_turn(now);
+        self.reads.begin_turn(now);
         let mut reason = None;
         for completion in self.worker.completions.take() {
             self.queued -= usize::from(matches!(completion, Completion::Task(Ok(_))));
             reason = self.complete(now, completion).or(reason);
         }
+        self.count_committed();
         let requests = self.requests.take();
         self.facilities.room.add_permits(requests.len());
         self.request(now, requests);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kontiki_core::{Instant, LogReader};
-use kontiki_driver::{Input, Questions, StateMachine};
+use kontiki_driver::{Questions, StateMachine};
 use tokio::time::timeout;
 
 use super::{Drained, Engine};
@@ -21,7 +21,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
             if !root.driver.raft().accepts_term(term) {
                 tracing::error!(%from, %term, "ignored a message whose term is too far ahead");
             }
-            root.driver.handle(now, Input::Receive(envelope), &mut root.work);
+            root.receive(now, envelope);
         }
         let mut reason = None;
         drained.gone.clear();

@@ -33,10 +33,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                     self.reject(request, RequestResult::Refused(Refusal::Overloaded));
                 }
                 Request::Propose(command, proposer) => {
-                    if self.proposed_bytes + command.len() > PROPOSAL_BYTES_MAX {
-                        self.propose_gathered(now);
-                    }
-                    self.proposed_bytes += command.len();
+                    self.make_room(now, command.len());
                     self.proposals.push((command, Caller::Propose(proposer)));
                 }
                 Request::Read(ReadKind::Confirmed, it) => self.reads.push(Caller::Read(it)),
@@ -69,9 +66,18 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         self.driver.read(now, ReadKind::Leased, &mut leased, &mut self.work);
     }
 
+    /// Counts commands that join the next batch. Sends that batch first if it would be too large.
+    pub(super) fn make_room(&mut self, now: Instant, bytes: usize) {
+        if self.proposed_bytes + bytes > PROPOSAL_BYTES_MAX {
+            self.propose_gathered(now);
+        }
+        self.proposed_bytes += bytes;
+    }
+
     pub(super) fn propose_gathered(&mut self, now: Instant) {
         self.proposed_bytes = 0;
         self.driver.propose(now, &mut self.proposals.take(now), &mut self.work);
+        self.propose_forwarded(now);
     }
 
     pub(super) fn read_gathered(&mut self, now: Instant) {

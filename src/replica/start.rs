@@ -167,6 +167,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             has_room: true,
             queued: 0,
             proposals: Gathering::new(),
+            forwarded: Default::default(),
             proposed_bytes: 0,
             reads: Gathering::new(),
             snapshots,

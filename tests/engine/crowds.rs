@@ -174,6 +174,39 @@ async fn a_proposal_waits_behind_a_crowd_but_only_briefly() {
     assert_eq!(leader.status().last.0, last + 9);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_forwarded_proposal_waits_for_the_callers_of_another_member() {
+    let group = Group::new(3);
+    let leader = group.leader().await.clone();
+    let followers = group.followers().await;
+    let (first, second) = (&group[followers[0]], &group[followers[1]]);
+    let timed = async || {
+        let began = tokio::time::Instant::now();
+        second.propose(command("x")).await.expect("committed");
+        began.elapsed()
+    };
+    let crowd = async || {
+        let propose = |node: machine::Handle<_>| async move { node.propose(command("x")).await };
+        let calls: JoinSet<_> = (0..20).map(|_| propose(first.clone())).collect();
+        assert!(calls.join_all().await.iter().all(Result::is_ok));
+    };
+    timed().await;
+    let alone = timed().await;
+    crowd().await;
+    let wait = timed().await - alone;
+    assert!((2..=3).contains(&wait.as_millis()), "{wait:?}");
+    assert_eq!(timed().await, alone);
+
+    // A later request of the same member does not overtake the proposal.
+    crowd().await;
+    let transfer = async {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        second.transfer_leadership(Some(leader.status().id)).await
+    };
+    let (took, _) = tokio::join!(timed(), transfer);
+    assert!(took <= alone + wait, "{took:?}");
+}
+
 /// A log that keeps nothing, and notes how it is used.
 #[derive(Clone, Default)]
 struct QuickLog {
