@@ -18,6 +18,10 @@ const CLIENTS: usize = 64;
 /// election.
 const ATTEMPTS: usize = 50;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// The limits of a transaction. Each gigabyte still needs many entries: etcd keeps the last 5,000 in
+/// memory, and sends a snapshot only to a member that needs older ones.
+const TRANSACTION_BYTES_MAX: usize = 64_000;
+const TRANSACTION_KEYS_MAX: usize = 128;
 
 /// Writes each of the keys once, with random values.
 pub(super) async fn fill(
@@ -25,15 +29,38 @@ pub(super) async fn fill(
     keys: impl Iterator<Item = u64> + Send + 'static,
     value_bytes: usize,
 ) -> Result<(), Failure> {
+    write_all(connections, keys, value_bytes, 1).await
+}
+
+/// Does the same faster, with several keys in each revision.
+pub(super) async fn fill_in_transactions(
+    connections: &[Connection],
+    keys: impl Iterator<Item = u64> + Send + 'static,
+    value_bytes: usize,
+) -> Result<(), Failure> {
+    let keys_per_request = (TRANSACTION_BYTES_MAX / value_bytes).clamp(1, TRANSACTION_KEYS_MAX);
+    write_all(connections, keys, value_bytes, keys_per_request).await
+}
+
+async fn write_all(
+    connections: &[Connection],
+    keys: impl Iterator<Item = u64> + Send + 'static,
+    value_bytes: usize,
+    keys_per_request: usize,
+) -> Result<(), Failure> {
     let keys = Arc::new(Mutex::new(keys));
     let mut clients = JoinSet::new();
     for (at, connection) in connections.iter().cycle().take(CLIENTS).enumerate() {
         let (mut connection, keys) = (connection.clone(), Arc::clone(&keys));
         let mut requests = Requests::new(u64::MAX - at as u64, Mix::puts(), 1, value_bytes);
         clients.spawn(async move {
-            let next = || keys.lock().unwrap_or_else(PoisonError::into_inner).next();
-            while let Some(key) = next() {
-                put(&mut connection, requests.put(key)).await?;
+            let next = || {
+                let mut keys = keys.lock().unwrap_or_else(PoisonError::into_inner);
+                let taken: Vec<u64> = keys.by_ref().take(keys_per_request).collect();
+                (!taken.is_empty()).then_some(taken)
+            };
+            while let Some(keys) = next() {
+                write(&mut connection, requests.write(&keys)).await?;
             }
             Ok(())
         });
@@ -47,13 +74,13 @@ pub(super) async fn fill(
     Ok(())
 }
 
-/// Writes a key. A repeated write has the same result, so every refusal is retried.
-async fn put(connection: &mut Connection, request: Bytes) -> Result<(), CallError> {
+/// Sends a write. A repeated write has the same result, so every refusal is retried.
+async fn write(connection: &mut Connection, (rpc, request): (Rpc, Bytes)) -> Result<(), CallError> {
     for _ in 1..ATTEMPTS {
-        match connection.call(Rpc::Put, request.clone()).await {
+        match connection.call(rpc, request.clone()).await {
             Err(CallError::Status { .. }) => sleep(RETRY_AFTER).await,
             outcome => return outcome.map(drop),
         }
     }
-    connection.call(Rpc::Put, request).await.map(drop)
+    connection.call(rpc, request).await.map(drop)
 }

@@ -62,6 +62,8 @@ enum Command {
     /// Measure how a cluster with many gigabytes is compacted, defragmented, backed up, restarted
     /// and extended while clients write, on Kontiki and on etcd
     Scale(scale::ScaleArgs),
+    /// Measure only how a new member receives many gigabytes, on Kontiki and on etcd
+    CatchUp(scale::catch_up::CatchUpArgs),
     /// Measure etcd, Kontiki and the null server, and print one table
     Compare(compare::CompareArgs),
 }
@@ -159,6 +161,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Watch(args) => watch::run(&args),
         Command::Security(args) => security::run(&args),
         Command::Scale(args) => scale::run(&args),
+        Command::CatchUp(args) => scale::catch_up::run(&args),
         Command::Compare(args) => compare::run(args),
     }
 }

@@ -1,7 +1,7 @@
 //! The requests of one client: random keys, and values that do not compress.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kontiki_client::proto::etcdserverpb::{PutRequest, RangeRequest};
+use kontiki_client::proto::etcdserverpb::{PutRequest, RangeRequest, TxnRequest};
 use prost::Message;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -35,15 +35,28 @@ impl Requests {
 
     /// Returns a request that writes key number `key`.
     pub(super) fn put(&mut self, key: u64) -> Bytes {
-        let mut value = vec![0; self.value_bytes];
-        self.random.fill_bytes(&mut value);
-        frame(&PutRequest::new(name(key), value))
+        frame(&self.new_value(key))
+    }
+
+    /// Returns a request that writes these keys: a put of one, or a transaction.
+    pub(super) fn write(&mut self, keys: &[u64]) -> (Rpc, Bytes) {
+        if let [key] = keys {
+            return (Rpc::Put, self.put(*key));
+        }
+        let puts = keys.iter().map(|key| self.new_value(*key));
+        (Rpc::Txn, frame(&puts.fold(TxnRequest::default(), TxnRequest::then)))
     }
 
     /// Returns a request that reads key number `key`.
     pub(super) fn range(&self, key: u64) -> Bytes {
         let serializable = self.mix.serializable;
         frame(&RangeRequest { serializable, ..RangeRequest::key(name(key)) })
+    }
+
+    fn new_value(&mut self, key: u64) -> PutRequest {
+        let mut value = vec![0; self.value_bytes];
+        self.random.fill_bytes(&mut value);
+        PutRequest::new(name(key), value)
     }
 }
 
@@ -85,10 +98,20 @@ mod tests {
                     assert_eq!(put.value.len(), 16);
                     put.key
                 }
+                Rpc::Txn => panic!("the mix has no transactions"),
             };
             let names = ["bench/00000000", "bench/00000001", "bench/00000002"];
             assert!(names.iter().any(|name| key == name.as_bytes()));
         }
         assert!((900..1100).contains(&reads), "{reads}");
+    }
+
+    #[test]
+    fn several_keys_are_written_by_one_transaction() {
+        let writer = || Requests::new(1, Mix::puts(), 1, 16);
+        assert_eq!(writer().write(&[7]), (Rpc::Put, writer().put(7)));
+        let mut same = writer();
+        let both = TxnRequest::default().then(same.new_value(7)).then(same.new_value(9));
+        assert_eq!(writer().write(&[7, 9]), (Rpc::Txn, frame(&both)));
     }
 }

@@ -7,6 +7,7 @@
 //! A fifth of the data are old versions, which the compaction deletes. The backup is received, but
 //! not stored. The replaced node starts with an empty directory, as a new member.
 
+pub(super) mod catch_up;
 mod steady;
 
 use std::iter::once;
@@ -31,6 +32,8 @@ use steady::{Phase, SteadyLoad, until_idle};
 
 /// One of this many keys is written twice.
 const OVERWRITTEN: usize = 4;
+/// The disk space for the logs of all nodes.
+const LOGS_BYTES: u64 = 3 << 30;
 /// Time limit for each operation.
 const OPERATION_MAX: Duration = Duration::from_secs(3600);
 /// Pause between attempts to read from a node that starts.
@@ -76,19 +79,21 @@ struct Measured {
 
 pub(super) fn run(args: &ScaleArgs) -> Result<ExitCode, Failure> {
     args.comparison.require_space(space_bytes(args))?;
-    // Data in pages and in merges can need more space than its values.
-    let quota = format!("--quota-backend-bytes={}", args.bytes.saturating_mul(4) + (1 << 30));
     let nodes = if args.single_node { 1 } else { NODES };
-    let setup = Setup { nodes, flags: vec![quota], ..args.comparison.setup() };
+    let setup = Setup { nodes, flags: vec![quota(args.bytes)], ..args.comparison.setup() };
     comparison::run_with(&args.comparison, &[setup], async |running: &mut Running| {
         measure(running, args).await
     })
 }
 
+/// Returns the flag with a quota for these values. They need more space in pages and in merges.
+fn quota(bytes: u64) -> String {
+    format!("--quota-backend-bytes={}", bytes.saturating_mul(4) + (1 << 30))
+}
+
 /// Returns the disk space that is needed. A defragmentation needs a second copy of the values. Three
 /// nodes need the most while a new member receives a snapshot.
 fn space_bytes(args: &ScaleArgs) -> u64 {
-    const LOGS_BYTES: u64 = 3 << 30;
     let copies = if args.single_node { 2 } else { 6 };
     args.bytes.saturating_mul(copies).saturating_add(LOGS_BYTES)
 }
@@ -129,16 +134,17 @@ async fn measure(running: &mut Running, args: &ScaleArgs) -> Result<Measured, Fa
     system.fail(&last, Outage::Terminated).await?;
     system.recover(&last)?;
     let started = Instant::now();
-    until_read(&last, true).await?;
+    until_read(&last, 0, true).await?;
     let restart_local_s = started.elapsed().as_secs_f64();
-    until_read(&last, false).await?;
+    until_read(&last, 0, false).await?;
     let restart_s = started.elapsed().as_secs_f64();
     eprintln!("{kind:?}: restarted in {restart_s:.2} s");
 
     if !args.single_node {
         system.replace(&last).await?;
-        phases
-            .push(load.during("catch-up of a new member", system, until_read(&last, false)).await?);
+        phases.push(
+            load.during("catch-up of a new member", system, until_read(&last, 0, false)).await?,
+        );
     }
     Ok(Measured {
         version: system.version(),
@@ -179,8 +185,8 @@ async fn back_up(client: &Client) -> Result<(), Failure> {
 
 /// Reads a key that exists until the node returns it. A linearizable read succeeds once the node has
 /// applied everything.
-async fn until_read(endpoint: &ClientUrl, serializable: bool) -> Result<(), Failure> {
-    let read = Requests::new(0, Mix { read_percent: 100, serializable }, 1, 0).range(0);
+async fn until_read(endpoint: &ClientUrl, key: u64, serializable: bool) -> Result<(), Failure> {
+    let read = Requests::new(0, Mix { read_percent: 100, serializable }, 1, 0).range(key);
     let found = async || {
         let mut connection = Connection::open(endpoint, &Access::default()).await?;
         Ok::<_, CallError>(connection.call(Rpc::Range, read.clone()).await?.has_keys)

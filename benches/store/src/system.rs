@@ -17,6 +17,7 @@ use kontiki_server::cluster::process::{Process, Program, last_lines};
 use kontiki_server::cluster::{NodePlan, PassThrough, Plan};
 
 pub(super) const NODES: usize = 3;
+const JOIN: &str = "--initial-cluster-state=existing";
 const READY_MAX: Duration = Duration::from_secs(60);
 const STOP_MAX: Duration = Duration::from_secs(10);
 const PERIOD: Duration = Duration::from_millis(100);
@@ -106,6 +107,7 @@ pub(super) fn or_temporary(base: Option<&Path>) -> PathBuf {
 /// A running system. Dropping it kills its processes.
 pub(super) struct System {
     kind: Kind,
+    dir: PathBuf,
     version: String,
     nodes: Vec<Node>,
     /// The settings of a client.
@@ -120,19 +122,24 @@ struct Node {
     process: Process,
 }
 
+impl Node {
+    fn spawn(mut program: Program, plan: &Plan, at: usize, setup: &Setup) -> Result<Self, Failure> {
+        program.args.extend(setup.flags.iter().cloned());
+        let process = program.spawn().map_err(Failure::new)?;
+        let node = &plan.nodes[at];
+        let endpoint = ClientUrl::from(plan.client_url(node));
+        let (peer_url, data_dir) = (plan.peer_url(node).to_string(), node.data_dir.clone());
+        Ok(Self { endpoint, peer_url, data_dir, program, process })
+    }
+}
+
 impl System {
     pub(super) async fn start(kind: Kind, setup: &Setup, dir: &Path) -> Result<Self, Failure> {
         let dir = dir.join(format!("{kind:?}").to_lowercase());
         std::fs::create_dir_all(&dir)
             .map_err(|error| Failure::new(format!("cannot create {}: {error}", dir.display())))?;
         let ours = format!("kontiki {}", env!("CARGO_PKG_VERSION"));
-        let pass = PassThrough {
-            heartbeat_interval: Some(100),
-            election_timeout: Some(1000),
-            tls: setup.transport == Transport::Tls,
-            ..PassThrough::default()
-        };
-        let plan = Plan::open(&dir, Some(setup.nodes), Some(setup.base_port), &pass)?;
+        let plan = plan(setup, &dir)?;
         plan.check_ports()?;
         plan.save()?;
         let (version, programs) = match kind {
@@ -142,14 +149,10 @@ impl System {
         };
         let mut nodes = Vec::with_capacity(programs.len());
         // The null server has the port of the first node.
-        for (mut program, node) in programs.into_iter().zip(&plan.nodes) {
-            program.args.extend(setup.flags.iter().cloned());
-            let process = program.spawn().map_err(Failure::new)?;
-            let endpoint = ClientUrl::from(plan.client_url(node));
-            let (peer_url, data_dir) = (plan.peer_url(node).to_string(), node.data_dir.clone());
-            nodes.push(Node { endpoint, peer_url, data_dir, program, process });
+        for (at, program) in programs.into_iter().enumerate() {
+            nodes.push(Node::spawn(program, &plan, at, setup)?);
         }
-        Ok(Self { kind, version, nodes, options: plan.client_options(TIMEOUTS)? })
+        Ok(Self { kind, dir, version, nodes, options: plan.client_options(TIMEOUTS)? })
     }
 
     /// Waits until all nodes serve clients. Returns their endpoints, starting with the leader's.
@@ -290,9 +293,28 @@ impl System {
         rustix::fs::sync();
         let peer_ur_ls = vec![node.peer_url.clone()];
         cluster.add_member(MemberAddRequest { peer_ur_ls, is_learner: false }).await?;
-        node.program.args.push("--initial-cluster-state=existing".to_owned());
+        node.program.args.push(JOIN.to_owned());
         node.process = node.program.spawn().map_err(Failure::new)?;
         Ok(())
+    }
+
+    /// Adds a learner to a cluster without TLS. Returns its endpoint when its process has started.
+    pub(super) async fn add_learner(&mut self, mut setup: Setup) -> Result<ClientUrl, Failure> {
+        let at = self.nodes.len();
+        setup.nodes = at + 1;
+        setup.flags.push(JOIN.to_owned());
+        // The directory of a plan fixes its number of nodes.
+        let plan = plan(&setup, &self.dir.join("grown"))?;
+        plan.save()?;
+        let mut programs = match self.kind {
+            Kind::Etcd => etcd(&plan, &setup.etcd)?,
+            Kind::Kontiki | Kind::Null => kontiki(&plan)?,
+        };
+        let cluster = Client::new(vec![self.nodes[0].endpoint.clone()], self.options.clone());
+        let peer_ur_ls = vec![plan.peer_url(&plan.nodes[at]).to_string()];
+        cluster.add_member(MemberAddRequest { peer_ur_ls, is_learner: true }).await?;
+        self.nodes.push(Node::spawn(programs.remove(at), &plan, at, &setup)?);
+        Ok(self.nodes[at].endpoint.clone())
     }
 
     fn node(&mut self, endpoint: &ClientUrl) -> Result<&mut Node, Failure> {
@@ -321,6 +343,16 @@ impl Drop for System {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
+}
+
+fn plan(setup: &Setup, dir: &Path) -> Result<Plan, Failure> {
+    let pass = PassThrough {
+        heartbeat_interval: Some(100),
+        election_timeout: Some(1000),
+        tls: setup.transport == Transport::Tls,
+        ..PassThrough::default()
+    };
+    Plan::open(dir, Some(setup.nodes), Some(setup.base_port), &pass)
 }
 
 async fn etcd_version(etcd: &Path) -> Result<String, Failure> {

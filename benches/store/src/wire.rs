@@ -65,6 +65,7 @@ pub(super) struct Answer {
 pub(super) enum Rpc {
     Put,
     Range,
+    Txn,
 }
 
 /// The way to connect: TLS settings, and the token of the user.
@@ -80,6 +81,7 @@ pub(super) struct Connection {
     sender: SendRequest<Bytes>,
     put: Request<()>,
     range: Request<()>,
+    txn: Request<()>,
 }
 
 impl Connection {
@@ -99,6 +101,7 @@ impl Connection {
             sender,
             put: request(access, "/etcdserverpb.KV/Put")?,
             range: request(access, "/etcdserverpb.KV/Range")?,
+            txn: request(access, "/etcdserverpb.KV/Txn")?,
         })
     }
 
@@ -107,6 +110,7 @@ impl Connection {
         let request = match rpc {
             Rpc::Put => self.put.clone(),
             Rpc::Range => self.range.clone(),
+            Rpc::Txn => self.txn.clone(),
         };
         poll_fn(|context| self.sender.poll_ready(context)).await?;
         let (response, mut body) = self.sender.send_request(request, false)?;

@@ -47,6 +47,14 @@ fn a_single_node_is_measured_without_a_new_member() {
     check_maintenance(&["scale", "--rate=20", "--single-node"], 4);
 }
 
+#[test]
+fn a_learner_catches_up_while_clients_write() {
+    let result = measure(&["catch-up"], &["--gigabytes=0.001"]);
+    assert_eq!(result["keys"], 250, "{result:#}");
+    assert_eq!(result["catch_up"]["puts"]["failed"], 0, "{result:#}");
+    assert!(result["catch_up"]["puts"]["count"].as_u64() >= Some(20), "{result:#}");
+}
+
 fn check_maintenance(command: &[&str], expected_phases: usize) {
     let result = measure(command, &["--gigabytes=0.02", "--duration=1"]);
     assert_eq!(result["keys"], 4000, "{result:#}");
@@ -84,6 +92,7 @@ fn rejects_invalid_arguments_with_a_reason() {
         (&["watch", "--systems=null"], "the null server has no sessions"),
         (&["scale", "--gigabytes=0"], "expected a positive number of gigabytes"),
         (&["scale", "--gigabytes=900000"], "this needs 5400003.2 GB of disk space"),
+        (&["catch-up", "--gigabytes=900000"], "this needs 2250003.2 GB of disk space"),
         (&["get", "--endpoints=nowhere"], "the port is missing"),
     ] {
         bench(args).failed(2, expected);
