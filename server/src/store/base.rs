@@ -16,6 +16,7 @@ use super::format::{
     key_row,
 };
 use super::lease::{Lease, Leases};
+use super::runs::Row;
 use super::scan::Scan;
 use super::span::Span;
 use super::table::View;
@@ -212,10 +213,15 @@ impl Base {
     ) -> impl Iterator<Item = Result<Change, StoreError>> + Send + use<> {
         let end = Revision { main: self.mark.revision, sub: u32::MAX };
         let rows = self.revisions.range(from.row().to_vec()..=end.row().to_vec());
-        rows.map(|row| {
-            let (key, row) = row?;
-            Change::decode(Revision::from_row(&key)?, row)
-        })
+        rows.map(decode_change)
+    }
+
+    /// Returns all changes that were not swept. This is faster than [`changes`](Self::changes) if most
+    /// of them are used.
+    pub fn all_changes(&self) -> impl Iterator<Item = Result<Change, StoreError>> + Send + use<> {
+        let newest = self.mark.revision;
+        let changes = self.revisions.scan().map(decode_change);
+        changes.take_while(move |change| !matches!(change, Ok(change) if change.at.main > newest))
     }
 
     /// Returns the version that a row of `index` refers to, or `None` for a deletion.
@@ -226,6 +232,11 @@ impl Base {
         let missing = StoreError::Corrupt("the index refers to a missing version");
         Ok(self.change(indexed.at)?.ok_or(missing)?.version())
     }
+}
+
+fn decode_change(row: Row) -> Result<Change, StoreError> {
+    let (key, row) = row?;
+    Change::decode(Revision::from_row(&key)?, row)
 }
 
 /// Copies a small key or value, so that it does not keep its whole block in memory.

@@ -151,21 +151,26 @@ impl Change {
     pub fn encode(&self) -> Vec<u8> {
         let value_len = self.put.as_ref().map_or(0, |put| put.value.len());
         let mut row = Vec::with_capacity(48 + self.key.len() + value_len);
+        self.append_to(&mut row);
+        row
+    }
+
+    /// Appends the row of `revisions` to other bytes.
+    pub fn append_to(&self, row: &mut Vec<u8>) {
         row.push(if self.put.is_some() { PUT } else { DELETION });
-        encode_varint(self.previous.main.cast_unsigned(), &mut row);
-        encode_varint(self.previous.sub.into(), &mut row);
-        encode_varint(self.previous_bytes, &mut row);
+        encode_varint(self.previous.main.cast_unsigned(), row);
+        encode_varint(self.previous.sub.into(), row);
+        encode_varint(self.previous_bytes, row);
         if let Some(put) = &self.put {
             for number in [put.create, put.version, put.lease] {
-                encode_varint(number.cast_unsigned(), &mut row);
+                encode_varint(number.cast_unsigned(), row);
             }
         }
-        encode_varint(self.key.len() as u64, &mut row);
+        encode_varint(self.key.len() as u64, row);
         row.put_slice(&self.key);
         if let Some(put) = &self.put {
             row.put_slice(&put.value);
         }
-        row
     }
 
     /// Decodes a row of `revisions`.

@@ -17,7 +17,7 @@ pub(super) struct History {
 
 impl History {
     pub fn new(view: State) -> Self {
-        let tables = Box::new(view.base.changes(Revision::NONE));
+        let tables = Box::new(view.base.all_changes().fuse());
         let unflushed = Revision { main: view.base.mark.revision + 1, sub: 0 };
         Self { view, tables, unflushed }
     }

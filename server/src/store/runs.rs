@@ -3,7 +3,8 @@
 //! That crate locks a table against readers while it syncs a new list of files and deletes old ones.
 //! Puts and gets read rows on the threads that also send heartbeats, so they must not wait for that.
 
-use std::ops::{Bound, RangeBounds};
+use std::ops::Bound::{self, Unbounded};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,6 +17,8 @@ use super::fault::{self, At};
 
 /// The key and the value of a row.
 pub(super) type Row = Result<(Bytes, Bytes), StoreError>;
+
+type RunRow = lsm_tree::Result<InternalValue>;
 
 type Bounds = (Bound<UserKey>, Bound<UserKey>);
 
@@ -47,37 +50,70 @@ impl Runs {
         let owned = |bound: Bound<&Vec<u8>>| bound.map(|key| UserKey::from(&key[..]));
         let bounds = (owned(range.start_bound()), owned(range.end_bound()));
         let runs = (0..self.0.len()).map(|run| Arc::clone(self).rows_of(run, bounds.clone()));
-        let mut last = None;
-        Box::new(Merger::new(runs.collect()).filter_map(move |row| {
-            let row = match row.at("".as_ref()) {
-                Ok(row) => row,
-                Err(named) => return Some(Err(named)),
-            };
-            // The newest row of each key comes first.
-            if last.as_ref() == Some(&row.key.user_key) {
-                return None;
-            }
-            last = Some(row.key.user_key.clone());
-            (!row.is_tombstone()).then(|| Ok((row.key.user_key.into(), row.value.into())))
-        }))
+        merge(runs.collect())
     }
 
-    /// Returns the rows of one run. Errors name their file.
-    fn rows_of(
-        self: Arc<Self>,
-        run: usize,
-        bounds: Bounds,
-    ) -> impl Iterator<Item = lsm_tree::Result<InternalValue>> + Send {
+    /// Returns all rows like [`range`](Self::range), but faster. The largest run is read in large
+    /// pieces, and past the cache. The others are not, because each would take a file descriptor.
+    pub fn scan(self: &Arc<Self>) -> Box<dyn Iterator<Item = Row> + Send> {
+        let bytes = |run: &usize| self.0[*run].iter().map(|it| it.metadata.file_size).sum::<u64>();
+        let largest = (0..self.0.len()).max_by_key(bytes);
+        let rows = |run| -> Box<dyn Iterator<Item = RunRow> + Send> {
+            match Some(run) == largest {
+                true => Box::new(Arc::clone(self).scan_of(run)),
+                false => Box::new(Arc::clone(self).rows_of(run, (Unbounded, Unbounded))),
+            }
+        };
+        merge((0..self.0.len()).map(rows).collect())
+    }
+
+    /// Returns the rows of one run.
+    fn rows_of(self: Arc<Self>, run: usize, bounds: Bounds) -> impl Iterator<Item = RunRow> + Send {
         let files = &self.0[run];
-        let from: Bounds = (bounds.0.clone(), Bound::Unbounded);
-        let until: Bounds = (Bound::Unbounded, bounds.1.clone());
+        let from: Bounds = (bounds.0.clone(), Unbounded);
+        let until: Bounds = (Unbounded, bounds.1.clone());
         let first = files.partition_point(|file| !from.contains(file.metadata.key_range.max()));
         let end = files.partition_point(|file| until.contains(file.metadata.key_range.min()));
         (first..end).flat_map(move |at| {
             let file = &self.0[run][at];
-            let path = Arc::clone(&file.path);
-            let name = move |error: lsm_tree::Error| fault::name(&path, error.into()).into();
-            file.range(bounds.clone()).map(move |row| row.map_err(&name))
+            named(file, file.range(bounds.clone()))
         })
     }
+
+    fn scan_of(self: Arc<Self>, run: usize) -> impl Iterator<Item = RunRow> + Send {
+        (0..self.0[run].len()).flat_map(move |at| {
+            let file = &self.0[run][at];
+            let (rows, error) =
+                file.scan().map_or_else(|it| (None, Some(it)), |it| (Some(it), None));
+            named(file, rows.into_iter().flatten().chain(error.map(Err)))
+        })
+    }
+}
+
+/// Makes errors name their file.
+fn named<R: Iterator<Item = RunRow>>(
+    file: &File,
+    rows: R,
+) -> impl Iterator<Item = RunRow> + use<R> {
+    let path = Arc::clone(&file.path);
+    rows.map(move |row| row.map_err(|error| fault::name(&path, error.into()).into()))
+}
+
+/// Merges runs, and keeps the newest row of each key unless it was removed.
+fn merge(
+    runs: Vec<impl Iterator<Item = RunRow> + Send + 'static>,
+) -> Box<dyn Iterator<Item = Row> + Send> {
+    let mut last = None;
+    Box::new(Merger::new(runs).filter_map(move |row| {
+        let row = match row.at("".as_ref()) {
+            Ok(row) => row,
+            Err(named) => return Some(Err(named)),
+        };
+        // The newest row of each key comes first.
+        if last.as_ref() == Some(&row.key.user_key) {
+            return None;
+        }
+        last = Some(row.key.user_key.clone());
+        (!row.is_tombstone()).then(|| Ok((row.key.user_key.into(), row.value.into())))
+    }))
 }

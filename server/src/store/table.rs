@@ -260,6 +260,11 @@ impl View {
         Rows { rows: self.runs.range(range), view: self.clone() }
     }
 
+    /// Returns all rows, ordered by key; see [`Runs::scan`].
+    pub fn scan(&self) -> Rows {
+        Rows { rows: self.runs.scan(), view: self.clone() }
+    }
+
     fn on_error(&self, error: &StoreError) {
         self.table.pace.directory.fail(error);
     }

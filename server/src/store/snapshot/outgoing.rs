@@ -39,7 +39,7 @@ impl<C: Iterator<Item = Result<Change, StoreError>>> Outgoing<C> {
         let header = encode_mark(mark, &LocalMark::default());
         let (mut writer, mut bytes, mut ready) = (BlockWriter::default(), Vec::new(), Vec::new());
         writer.start(&mut ready);
-        append(&header, &mut bytes);
+        append(&mut bytes, |bytes| bytes.extend_from_slice(&header));
         Self {
             compacted: mark.compacted,
             changes,
@@ -73,10 +73,9 @@ impl<C: Iterator<Item = Result<Change, StoreError>>> Outgoing<C> {
                 return Ok(());
             };
             let change = change?;
-            let row = change.encode();
-            self.totals.add(&change, &row, self.compacted);
             self.bytes.extend_from_slice(&change.at.row());
-            append(&row, &mut self.bytes);
+            let row = append(&mut self.bytes, |bytes| change.append_to(bytes));
+            self.totals.add(&change, row, self.compacted);
         }
         self.write_blocks();
         // After an error, no end marker is written, so the reader detects a truncated stream.
@@ -103,8 +102,13 @@ impl<C: Iterator<Item = Result<Change, StoreError>>> Read for Outgoing<C> {
     }
 }
 
-fn append(part: &[u8], bytes: &mut Vec<u8>) {
-    let length = u32::try_from(part.len()).expect("requests are far shorter");
-    bytes.extend_from_slice(&length.to_be_bytes());
-    bytes.extend_from_slice(part);
+/// Appends the length of a part, and the part that `write` appends. Returns the part.
+fn append(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) -> &[u8] {
+    let start = bytes.len();
+    bytes.extend_from_slice(&[0; 4]);
+    write(bytes);
+    let (length, part) = bytes[start..].split_at_mut(4);
+    let part_len = u32::try_from(part.len()).expect("requests are far shorter");
+    length.copy_from_slice(&part_len.to_be_bytes());
+    part
 }

@@ -152,9 +152,10 @@ fn a_flush_interrupted_between_tables_has_no_visible_effect() {
                     assert_eq!(shown(found), shown(expected), "{key:?} at {at}");
                 }
             }
-            let changes = after.base.changes(Revision::NONE);
-            let changes = changes.map(|change| change.expect("the read succeeds").at.main);
-            assert!(changes.max().unwrap_or(0) <= after.mark.revision);
+            let expect = |change: Result<_, _>| change.expect("the read succeeds");
+            let changes: Vec<_> = after.base.changes(Revision::NONE).map(expect).collect();
+            assert!(changes.iter().all(|change| change.at.main <= after.mark.revision));
+            assert_eq!(after.base.all_changes().map(expect).collect::<Vec<_>>(), changes);
             drop(after);
             recording.check_recovery(directory.path());
         }

@@ -97,6 +97,27 @@ fn an_entry_that_meets_damage_is_neither_read_nor_flushed() {
 }
 
 #[test]
+fn a_snapshot_names_the_damaged_file_of_its_versions() {
+    // The first block is read when the file is opened, and the others later.
+    for at in [100, 20_000] {
+        let mut fixture = Fixture::new(lazy());
+        for key in 0..10 {
+            fixture.put(&key.to_string(), &"x".repeat(4000));
+        }
+        fixture.store().flush().expect("the store works");
+        let file = files_below(&fixture.directory.path().join("keyspaces/2/tables")).remove(0);
+        let mut bytes = fs::read(&file).expect("read");
+        bytes[at] ^= 1;
+        fs::write(&file, bytes).expect("written");
+        let mut snapshot = fixture.store().snapshot().expect("nothing is read yet");
+        std::io::copy(&mut snapshot, &mut std::io::sink()).expect_err("the file is damaged");
+        let error = fixture.store().flush().expect_err("the store has stopped");
+        let is_named = error.to_string().contains(&file.display().to_string());
+        assert!(error.is_damage() && is_named, "byte {at}: {error}");
+    }
+}
+
+#[test]
 fn older_releases_open_a_restored_store() {
     let (source, snapshot) = sample();
     let mut fixture = closed();
