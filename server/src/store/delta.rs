@@ -42,15 +42,17 @@ pub(super) struct Delta {
 }
 
 impl Delta {
-    /// Returns an empty delta with room for as many changes and keys as this one has.
-    pub fn successor(&self) -> Self {
-        Self {
-            changes: Vec::with_capacity(self.changes.len()),
-            older: Vec::with_capacity(self.older.len()),
-            newest: Vec::with_capacity(self.newest.len()),
-            numbers: HashMap::with_capacity(self.numbers.len()),
-            ..Self::default()
-        }
+    /// Returns an empty delta that reuses the memory of this one. Memory that is freed and allocated
+    /// again with each flush costs page faults, and leaves gaps in the heap.
+    pub fn recycle(mut self) -> Self {
+        self.changes.clear();
+        self.older.clear();
+        self.newest.clear();
+        self.numbers.clear();
+        self.ordered.clear();
+        self.key_blocks.recycle();
+        self.value_blocks.recycle();
+        Self { bytes: 0, keys: 0, ..self }
     }
 
     /// Appends a change, with a copy of its key, and of its value if that is small. Its revision must
@@ -137,20 +139,42 @@ impl Delta {
     }
 }
 
-/// Allocates small keys or values together. Holds the unused rest of the newest block.
+/// Allocates small keys or values together. Holds the unused rest of each block.
 #[derive(Clone, Debug, Default)]
-struct Blocks(BytesMut);
+struct Blocks {
+    current: BytesMut,
+    full: Vec<BytesMut>,
+    /// The blocks of an earlier delta. Readers may still use them.
+    spare: Vec<BytesMut>,
+}
 
 impl Blocks {
     fn copy(&mut self, bytes: &[u8]) -> Bytes {
         if !is_small(bytes) {
             return Bytes::copy_from_slice(bytes);
         }
-        if self.0.capacity() < bytes.len() {
-            self.0 = BytesMut::with_capacity(BLOCK_BYTES);
+        if self.current.capacity() < bytes.len() {
+            let next = self.next_block();
+            self.full.push(std::mem::replace(&mut self.current, next));
         }
-        self.0.extend_from_slice(bytes);
-        self.0.split().freeze()
+        self.current.extend_from_slice(bytes);
+        self.current.split().freeze()
+    }
+
+    fn next_block(&mut self) -> BytesMut {
+        while let Some(mut block) = self.spare.pop() {
+            // This fails while any part of the block is in use.
+            if block.try_reclaim(BLOCK_BYTES) {
+                return block;
+            }
+        }
+        BytesMut::with_capacity(BLOCK_BYTES)
+    }
+
+    /// Keeps the used blocks as spare ones, and frees the others.
+    fn recycle(&mut self) {
+        self.spare = std::mem::take(&mut self.full);
+        self.spare.push(std::mem::take(&mut self.current));
     }
 }
 
@@ -164,5 +188,36 @@ pub(super) struct Unflushed {
 impl From<&Change> for Unflushed {
     fn from(change: &Change) -> Self {
         Self { key: change.key.clone(), version: change.version() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::format::Put;
+    use super::*;
+
+    /// Puts a value, and returns the copy in the delta.
+    fn put(delta: &mut Delta, key: &'static str, value: &'static str) -> Bytes {
+        let put = Some(Put { create: 2, version: 1, lease: 0, value: value.into() });
+        let (at, previous) = (Revision { main: 2, sub: 0 }, Revision::NONE);
+        delta.push(Change { key: key.into(), at, previous, previous_bytes: 0, put });
+        let change = delta.find(key.as_bytes(), at.main).cloned();
+        change.and_then(|change| change.put).expect("it was put").value
+    }
+
+    #[test]
+    fn a_recycled_delta_is_empty_and_reuses_only_the_blocks_without_readers() {
+        let mut delta = Delta::default();
+        let held = put(&mut delta, "a", "first");
+        let mut delta = delta.recycle();
+        assert_eq!((delta.bytes(), delta.keys(), delta.histories().count()), (0, 0, 0));
+        assert_eq!(delta.find(b"a", i64::MAX), None);
+        let released = put(&mut delta, "b", "other").as_ptr();
+        assert_eq!(held, "first");
+
+        let mut delta = delta.recycle();
+        // These would get the blocks from the allocator, if they had been freed.
+        let _others = std::hint::black_box([(); 4].map(|()| BytesMut::with_capacity(BLOCK_BYTES)));
+        assert_eq!(put(&mut delta, "c", "third").as_ptr(), released);
     }
 }

@@ -21,7 +21,8 @@
 //! store: every later call returns that error.
 //!
 //! Memory holds at most two sets of changes of [`Options::flush_bytes`] each, plus the changes of
-//! one call of [`Store::apply`]. The older set stays after its flush, as a cache.
+//! one call of [`Store::apply`]. The older set stays after its flush, as a cache, and the next set
+//! reuses its memory.
 
 mod alarm;
 mod apply;
@@ -106,8 +107,8 @@ use state::State;
 use tables::Tables;
 
 /// Limits of a batch that is quick to apply; see [`Store::is_quick`].
-const QUICK_ENTRIES_MAX: usize = 32;
-const QUICK_BYTES_MAX: usize = 16 << 10;
+const QUICK_ENTRIES_MAX: usize = 128;
+const QUICK_BYTES_MAX: usize = 64 << 10;
 
 /// Memory and disk settings of the store. They do not affect the replicated state.
 #[derive(Clone, Debug)]
@@ -122,7 +123,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { flush_bytes: 8 << 20, flush_interval: Duration::from_secs(10), cache_bytes: 8 << 20 }
+        Self { flush_bytes: 8 << 20, flush_interval: Duration::from_secs(10), cache_bytes: 4 << 20 }
     }
 }
 
@@ -179,7 +180,7 @@ impl Store {
         self.shared.read().base.mark.applied
     }
 
-    /// Returns true if the entries are a few small puts that can be applied without waiting: no
+    /// Returns true if the entries are a batch of small puts that can be applied without waiting: no
     /// reader holds the lock, and memory has room.
     pub fn is_quick(&self, entries: &[Entry]) -> bool {
         let bytes: usize = entries.iter().map(Entry::size_bytes).sum();

@@ -109,11 +109,12 @@ impl State {
     /// Panics if the previous flush is not complete.
     pub fn freeze(&mut self) {
         assert!(self.frozen.is_none(), "one flush at a time");
-        let is_usual = self.active.bytes() <= CACHED_BYTES_MAX;
-        let next = if is_usual { self.active.successor() } else { Delta::default() };
+        // After a pause of the writers, the memory is freed instead.
+        let is_needed = |older: &Frozen| older.delta.bytes() <= 2 * self.active.bytes();
+        let older = self.flushed.take().and_then(Arc::into_inner).filter(is_needed);
+        let next = older.map_or_else(Delta::default, |older| older.delta.recycle());
         let delta = std::mem::replace(&mut self.active, next);
         self.frozen = Some(Arc::new(Frozen { delta, mark: self.mark.clone() }));
-        self.flushed = None;
     }
 
     /// Replaces the view of the tables by a newer one, after a flush or a step of the sweep.

@@ -10,7 +10,7 @@ use crate::config::{ServeConfig, ServerUrl, bound_address};
 /// The size of a log segment. Smaller segments are deleted sooner after a snapshot.
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// The maximum size of recent entries kept in memory for followers. Older ones are read from the log.
-const RECENT_BYTES_MAX: usize = 2 << 20;
+const RECENT_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn builder(config: &ServeConfig, origin: &Origin) -> Builder {
     let mut builder = origin

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{ANYONE, Fixture, delete, event_limit, lazy, lease_keys, put, range};
+use kontiki::machine::Entry;
+use kontiki::{Index, Term};
+
+use super::{ANYONE, Fixture, command, delete, event_limit, lazy, lease_keys, put, range};
 use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use crate::proto::kontiki::command::Action;
 use crate::store::format::{INLINE_BYTES_MAX, Value};
@@ -82,4 +85,17 @@ fn keys_and_values_that_leave_the_store_do_not_share_its_blocks() {
     let deleted = fixture.apply(vec![Action::DeleteRange(delete("a", "z"))]).remove(0);
     let Ok(Answer::DeleteRange(deleted)) = deleted else { panic!("{deleted:?}") };
     assert_ne!(deleted.prev_kvs[0].key.as_ptr(), key.as_ptr());
+}
+
+#[test]
+fn only_a_limited_batch_of_puts_is_quick() {
+    let mut fixture = Fixture::new(lazy());
+    let mut is_quick = |count, action| {
+        let entry = Entry { index: Index(1), term: Term(1), payload: command(action) };
+        fixture.store().is_quick(&vec![entry; count])
+    };
+    let of = |bytes| Action::Put(put("a", &"a".repeat(bytes)));
+    assert!(is_quick(128, of(256)) && !is_quick(129, of(256)));
+    assert!(is_quick(1, of(63 << 10)) && !is_quick(1, of(64 << 10)));
+    assert!(!is_quick(1, Action::DeleteRange(delete("a", "z"))));
 }
