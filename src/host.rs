@@ -115,15 +115,21 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// [`HostError::NoReplica`], [`HostError::OtherApp`], or [`HostError::Failed`] if the replica
-    /// could not start. If it has stopped since, the calls of the node fail with
+    /// could not start, or has failed with another `App`. If it has stopped since, the calls of the node fail with
     /// [`ReplicaDown`](crate::ReplicaDown).
     pub async fn open<A: App>(&self, group: GroupId) -> Result<Node<A>, HostError> {
         let replica = self.in_time(group, self.shared.started(group)).await?;
-        replica.service.node().downcast_ref().cloned().ok_or_else(|| HostError::OtherApp {
-            group,
-            kind: replica.founding.kind().to_owned(),
-            requested: type_name::<A>(),
-        })
+        match replica.service.node().downcast_ref::<Node<A>>() {
+            Some(node) => Ok(node.clone()),
+            // The caller may have the right type, and the replica may have failed for the wrong one.
+            None if matches!(*replica.link.stopped.borrow(), Some(StopReason::StateMachine(_))) => {
+                Err(HostError::of_stopped(&replica.link).await)
+            }
+            None => {
+                let kind = replica.founding.kind().to_owned();
+                Err(HostError::OtherApp { group, kind, requested: type_name::<A>() })
+            }
+        }
     }
 
     /// Returns a caller for a group whose replicas may be on other hosts. It tries `hosts` first,

@@ -9,7 +9,7 @@ use super::{
 
 /// The advice for a replica that has failed.
 pub(crate) const RESTART: &str =
-    "use a replica on another host, or correct the cause and restart its host";
+    "use a replica on another host if there is one, or correct the cause and restart its host";
 
 /// The replica of one group has stopped, could not start, or is damaged beyond repair. Its host
 /// and the other groups are not affected. A retry on this replica fails too.
@@ -37,7 +37,7 @@ impl ReplicaDown {
     pub(crate) fn stopped(replica: ReplicaId, reason: &StopReason) -> Box<Self> {
         let reason = match reason {
             StopReason::Shutdown => {
-                "it was shut down; use a replica on another host, or restart its host".to_owned()
+                "it was shut down; use a replica on another host if there is one, or restart its host".to_owned()
             }
             StopReason::Removed => "it was moved or removed; open the group on a host that has a \
                                     replica, or use Host::remote"
@@ -48,10 +48,18 @@ impl ReplicaDown {
     }
 
     pub(crate) fn damaged(replica: ReplicaId, had: Index, has: Index) -> Box<Self> {
-        let or_salvage = if has == Index::ZERO { "" } else { ", or what Host::salvage saves," };
+        let (loss, or_salvage) = match has {
+            Index::ZERO => {
+                (format!("damage to its snapshot or log has left none of its {had}"), "")
+            }
+            _ => (
+                format!("damage has shortened its log from {had} to {has}"),
+                ", or what Host::salvage saves,",
+            ),
+        };
         let reason = format!(
-            "damage has shortened its log from {had} to {has} entries, and it knows no other \
-             member that has them; restore a backup{or_salvage} as a new group"
+            "{loss} entries, and it knows no other member that has them; restore a \
+             backup{or_salvage} as a new group"
         );
         Box::new(Self { awaits_repair: true, ..*Self::new(replica, reason) })
     }

@@ -79,14 +79,19 @@ impl<R: App> Host<R> {
         }
         // A leader confirms a read only after it has committed an entry behind the snapshot.
         let replica = self.in_time(group, shared.started(group)).await?;
-        match replica.link.read(Consistency::Linearizable).await {
-            Ok(_) => Ok(()),
-            Err(ReadError::Stopped) => Err(HostError::Stopped),
-            Err(ReadError::ReplicaDown(down)) if !down.awaits_repair => {
-                Err(HostError::of_stopped(&replica.link).await)
+        let confirmed = async {
+            loop {
+                match replica.link.read(Consistency::Linearizable).await {
+                    Ok(_) => return Ok(()),
+                    Err(ReadError::Stopped) => return Err(HostError::Stopped),
+                    Err(ReadError::ReplicaDown(down)) if !down.awaits_repair => {
+                        return Err(HostError::of_stopped(&replica.link).await);
+                    }
+                    Err(_) => shared.pause().await,
+                }
             }
-            Err(_) => Err(HostError::TimedOut(group)),
-        }
+        };
+        self.in_time(group, confirmed).await
     }
 
     /// Fails unless the `App` that the application chooses for this group reads the backup.

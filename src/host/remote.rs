@@ -23,8 +23,9 @@ use super::HostError;
 use super::identity::AppId;
 use super::question::{Question, Reply};
 use super::shared::Shared;
+use super::status::could_not_start;
 use crate::app::conclude;
-use crate::error::{ExecuteError, NotExecuted, RESTART, ReplicaDown};
+use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
 use crate::mailbox::lock;
 use crate::sessions::{Calls, Route};
 
@@ -286,7 +287,7 @@ impl Shared {
         let replica = match self.started(group).await {
             Ok(replica) => replica,
             Err(HostError::Failed { reason, .. }) => {
-                return down(format!("it could not start: {reason}; {RESTART}"));
+                return down(could_not_start(&reason));
             }
             Err(error) => return Err(error.to_string()),
         };

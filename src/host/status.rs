@@ -5,7 +5,7 @@ use kontiki_driver::host::ReplicaState;
 
 use super::HostError;
 use super::shared::{Running, Shared};
-use crate::error::ReplicaDown;
+use crate::error::{RESTART, ReplicaDown};
 use crate::mailbox::lock;
 use crate::status::Status;
 
@@ -71,7 +71,7 @@ impl Shared {
                     let failure = failure(&replica, &status);
                     (Some(status), failure)
                 }
-                Some(Err(failure)) => (None, Some(failure)),
+                Some(Err(reason)) => (None, Some(could_not_start(&reason))),
                 None => (None, None),
             };
             let sound = status.iter().filter(|_| failure.is_none());
@@ -87,6 +87,10 @@ fn missing_hosts(status: &Status, is_asleep: bool, live: &[NodeId]) -> impl Iter
         move |id| !is_asleep && status.peers.iter().any(|it| it.id == id && !it.is_live);
     let members = status.members.membership.members().iter().map(|member| member.id);
     members.filter(move |id| !live.contains(&id.host()) || is_silent(*id)).map(|id| id.host().get())
+}
+
+pub(super) fn could_not_start(reason: &str) -> String {
+    format!("it could not start: {reason}; {RESTART}")
 }
 
 fn failure(replica: &Running, status: &Status) -> Option<String> {

@@ -1,8 +1,9 @@
 //! The errors of calls on a replica that is down, while its host runs.
 
 use std::fmt::Display;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use kontiki::host::HostError;
 use kontiki::membership::Change;
 use kontiki::{App, Context, GroupId, Host, Node, NotExecuted, StartError};
 use kontiki_testkit::nodes::Nodes;
@@ -12,7 +13,7 @@ use tokio::time::timeout;
 use super::disasters::damage_log;
 use super::faults::damage_snapshot;
 use super::versions::{Release, start as start_release};
-use super::{Root, Texts, found, open, start, stop, until};
+use super::{Root, Texts, Watch, found, open, start, stop, until};
 use crate::kit::site::Site;
 use crate::kit::{ELECTION, LIMIT, id};
 
@@ -120,9 +121,28 @@ async fn the_only_replica_with_a_damaged_snapshot_refers_to_a_backup() {
     let host = start(site.founder(1)).await;
     until(&host, "the replica has failed", |groups| groups[0].failure.is_some()).await;
     let remote = text(host.remote::<Texts>(GROUP, []).execute("a".into()).await);
-    assert_down(&[remote], ["to 0 entries", "restore a backup as a new group"]);
+    assert_down(
+        &[remote],
+        ["its snapshot or log has left none", "restore a backup as a new group"],
+    );
     let salvaged = text(host.salvage(GROUP, Texts::default(), site.path("backup")).await);
     assert!(salvaged.contains("no state") && salvaged.ends_with("an earlier backup"), "{salvaged}");
+    stop([host]).await;
+}
+
+#[tokio::test]
+async fn a_replica_that_has_failed_with_the_wrong_app_does_not_blame_the_caller() {
+    let (site, [host]) = found(|it| it).await;
+    host.create(GROUP, [1], "texts").await.expect("created");
+    let node = open(&host, 7).await;
+    node.execute("a".into()).await.expect("executed");
+    node.snapshot().await.expect("taken");
+    stop([host]).await;
+
+    let host = site.founder(1).start_host(Root, |it| it.start(Watch)).await.expect("starts");
+    until(&host, "the replica has failed", |groups| groups[0].failure.is_some()).await;
+    let error = host.open::<Texts>(GROUP).await.map(drop);
+    assert!(matches!(error, Err(HostError::Failed { group: GROUP, .. })), "{error:?}");
     stop([host]).await;
 }
 
@@ -139,12 +159,30 @@ async fn a_remote_call_names_a_replica_that_cannot_start_unless_another_one_serv
     two.create(GROUP, [1], "texts").await.expect("created");
     let remote = text(two.remote::<Texts>(GROUP, []).execute("a".into()).await);
     assert_down(&[remote], ["could not start: the kind is unknown", "restart its host"]);
+    let failure = one.groups().await.expect("runs")[0].failure.clone().expect("it has failed");
+    assert!(failure.ends_with("restart its host"), "{failure}");
     let salvaged = text(one.salvage(GROUP, Texts::default(), site.path("backup")).await);
     assert!(salvaged.contains("the kind is unknown; use a replica on another host"), "{salvaged}");
 
     two.create(GroupId(8), [1, 2, 3], "texts").await.expect("created");
     assert_eq!(one.remote::<Texts>(GroupId(8), [1]).execute("a".into()).await, Ok(1));
     stop([one, two, three]).await;
+}
+
+#[tokio::test]
+async fn a_restore_waits_for_its_group_until_the_call_times_out() {
+    let (site, call_timeout) = (Site::new(2), 4 * ELECTION);
+    let one = start_without_groups(&site).await;
+    let two = start(site.founder(2).call_timeout(call_timeout)).await;
+    let file = site.path("backup");
+    one.create(GROUP, [2], "").await.expect("created");
+    while open(&two, 7).await.backup(&file).await.is_err() {}
+
+    let began = Instant::now();
+    let restored = two.restore(GroupId(8), [1, 2], "", &file).await;
+    assert_eq!(restored, Err(HostError::TimedOut(GroupId(8))));
+    assert!(began.elapsed() >= call_timeout, "{:?}", began.elapsed());
+    stop([one, two]).await;
 }
 
 /// Has a command of a version that is never active.

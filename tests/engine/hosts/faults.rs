@@ -116,7 +116,8 @@ async fn a_replica_that_cannot_start_affects_no_other_and_keeps_its_data() {
     let reason = "it panicked: what is forgotten?".to_owned();
     let failed = HostError::Failed { group: GroupId(2), reason: reason.clone() };
     assert_eq!(host.open::<Texts>(GroupId(2)).await.err(), Some(failed));
-    assert_eq!(host.groups().await.expect("runs")[1].failure, Some(reason));
+    let failure = host.groups().await.expect("runs")[1].failure.clone().expect("it has failed");
+    assert!(failure.starts_with(&format!("it could not start: {reason}; ")), "{failure}");
     assert_eq!(texts(&host, 1).await, ["known"]);
     stop([host]).await;
 

@@ -68,7 +68,7 @@ pub(super) fn problems(host: &HostState) -> impl Iterator<Item = String> {
         (
             "that lack a member",
             host.incomplete,
-            "; start the missing hosts, or move their replicas",
+            "; start the missing hosts, move their replicas, or salvage a group without a majority",
         ),
     ];
     let counts = counts.into_iter().filter(|(_, count, _)| *count > 0);
