@@ -182,6 +182,10 @@ impl Raft {
         if report.committed > node.log.last().max(node.knowledge.committed) {
             node.knowledge.committed = report.committed;
             node.is_knowledge_new = true;
+            // The only voter cannot merely be behind, and no election will follow. Show the loss.
+            if node.other_voters().is_empty() && node.membership.is_voter(node.id()) {
+                node.require_repair(report.committed);
+            }
             if !matches!(self.role, Role::Follower(_)) {
                 self.become_follower(None);
             }
