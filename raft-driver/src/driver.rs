@@ -110,7 +110,10 @@ enum Kind {
 #[derive(Debug)]
 struct Confirmed<W> {
     index: Index,
+    /// The end of the lease under which it was confirmed.
     until: Option<Instant>,
+    /// The end of its retries.
+    retry_until: Instant,
     reader: W,
 }
 
@@ -493,8 +496,9 @@ impl<W> Driver<W> {
                 work.regressions.push(Regression { peer, acknowledged, holds });
             }
             Effect::RoleChanged(change) => {
-                if change.leader.is_some() {
-                    self.pending.resume();
+                match change.leader {
+                    Some(_) => self.pending.resume(),
+                    None => self.keep_unreached_reads(),
                 }
                 self.exchange_after(now, &change);
                 work.role_changes.push(change);
@@ -532,12 +536,12 @@ impl<W> Driver<W> {
     ) {
         let applied = self.raft.applied_index();
         let confirmed = &mut self.confirmed;
-        self.waiters.take(requests, |_, Call { waiter: reader, .. }| {
+        self.waiters.take(requests, |_, Call { waiter: reader, until: retry_until, .. }| {
             if index <= applied {
                 work.ended.push((reader, RequestResult::Readable { index: applied, until }));
             } else {
                 let at = confirmed.partition_point(|other| other.index <= index);
-                confirmed.insert(at, Confirmed { index, until, reader });
+                confirmed.insert(at, Confirmed { index, until, retry_until, reader });
             }
         });
     }

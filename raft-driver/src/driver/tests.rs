@@ -537,3 +537,20 @@ fn reports_are_sent_when_a_leader_is_lost_before_a_campaign_and_by_a_new_leader(
     scene.hear(2, 3, Message::VoteReply { granted: true });
     assert_eq!((scene.driver.raft().role(), asks(&mut scene)), (RoleKind::Leader, all));
 }
+
+#[test]
+fn a_confirmed_read_ends_if_the_leader_is_lost_before_its_entries_arrive() {
+    let mut scene = Scene::new();
+    scene.driver.read(scene.now, ReadKind::Confirmed, &mut vec!["read"], &mut scene.work);
+    let asked = scene.work.sends.iter().find_map(|envelope| match envelope.message {
+        Message::Read { read_id } => Some(read_id),
+        _ => None,
+    });
+    scene.hear(2, 1, Message::ReadReply { read_id: asked.expect("sent"), index: Index(5) });
+    scene.driver.handle(scene.now, Input::PeerGone(id(2)), &mut scene.work);
+    assert_eq!(scene.ended(), [], "another leader may confirm it");
+    scene.wait(Duration::from_secs(2));
+    let no_leader = RequestResult::Refused(Refusal::NotLeader { leader: None });
+    assert_eq!(scene.ended(), [("read", no_leader)]);
+    assert!(scene.driver.is_idle());
+}
