@@ -65,7 +65,7 @@ async fn status_shows_the_groups_of_a_host_and_those_that_have_failed() {
         (&json[0]["host"]["failed"], &json[0]["host"]["listed"][0]["id"]),
         (&1.into(), &8.into())
     );
-    ran.failed(1, "group 8: unknown kind product");
+    ran.failed(1, "group 8: it could not start: unknown kind product");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
