@@ -45,8 +45,12 @@ const CORE: Crates = &["raft-core/"];
 const STORAGE: Crates = &["raft-storage/"];
 /// The simulator also runs state machines of the kit, which use the session table.
 const ALL: Crates = &["raft-core/", "raft-storage/", "raft-driver/", "testkit/"];
-const HOSTS: Crates =
-    &["raft-driver/src/host", "raft-core/src/raft/sleep.rs", "raft-core/src/leader/quiet.rs"];
+const HOSTS: Crates = &[
+    "raft-driver/src/host",
+    "raft-core/src/raft/sleep.rs",
+    "raft-core/src/leader/quiet.rs",
+    "raft-storage/src/shared",
+];
 
 /// The quick ones first.
 const SEARCHERS: &[Searcher] = &[
