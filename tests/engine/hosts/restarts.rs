@@ -78,7 +78,6 @@ impl App for Gated {
 }
 
 #[tokio::test]
-#[expect(clippy::await_holding_lock, reason = "only the state machine's thread waits for it")]
 async fn a_replica_that_leads_before_it_has_replayed_its_log_proposes_nothing() {
     let site = Site::new(1);
     let hosts = [start_as::<Gated>(site.founder(1)).await];
