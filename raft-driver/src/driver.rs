@@ -12,6 +12,7 @@
 
 mod observer;
 mod pending;
+mod reads;
 mod reports;
 mod retry;
 mod sleep;
@@ -34,6 +35,7 @@ use observer::Observed;
 pub use observer::Observer;
 pub use pending::ReadKind;
 use pending::{AllowedLeader, Commands, PendingRequest, PendingRequests, Request};
+use reads::Confirmed;
 use reports::Exchanges;
 pub use reports::Questions;
 use snapshot_calls::SnapshotCalls;
@@ -105,16 +107,6 @@ enum Kind {
     Proposal,
     Read(ReadKind),
     Admin(Box<AdminRequest>, AllowedLeader),
-}
-
-#[derive(Debug)]
-struct Confirmed<W> {
-    index: Index,
-    /// The end of the lease under which it was confirmed.
-    until: Option<Instant>,
-    /// The end of its retries.
-    retry_until: Instant,
-    reader: W,
 }
 
 /// The settings of a driver.
@@ -228,39 +220,6 @@ impl<W> Driver<W> {
             self.commands.fill(requests, appended);
         }
         self.follow_up(now, work);
-    }
-
-    /// Requests linearizable reads. Leaves `readers` empty.
-    pub fn read(&mut self, now: Instant, kind: ReadKind, readers: &mut Vec<W>, work: &mut Work<W>) {
-        if readers.is_empty() {
-            return;
-        }
-        let until = now + self.retry_timeout;
-        if self.is_full() {
-            return refuse_all(readers.drain(..), Refusal::Overloaded, work);
-        }
-        if let Some(reason) = self.read_obstacle() {
-            for waiter in readers.drain(..) {
-                let request = Request::Read(kind);
-                self.pending.add(PendingRequest { request, reason, until, waiter });
-            }
-            return;
-        }
-        let call = |waiter| Call { kind: Kind::Read(kind), until, waiter };
-        self.submit_reads(now, kind, readers.drain(..).map(call), work);
-    }
-
-    fn submit_reads(
-        &mut self,
-        now: Instant,
-        kind: ReadKind,
-        calls: impl IntoIterator<Item = Call<W>>,
-        work: &mut Work<W>,
-    ) {
-        let requests = self.waiters.add(calls);
-        if requests.count > 0 {
-            self.step(now, Event::Read { requests, lease: kind == ReadKind::Leased }, work);
-        }
     }
 
     /// Changes the members or transfers leadership. Any node accepts the request.
@@ -517,33 +476,6 @@ impl<W> Driver<W> {
         self.installs += 1;
         self.first_install = None;
         work.tasks.push(Task::Install(last));
-    }
-
-    fn on_applied(&mut self, index: Index, work: &mut Work<W>) -> Event {
-        while let Some(ready) = self.confirmed.pop_front_if(|it| it.index <= index) {
-            let result = RequestResult::Readable { index, until: ready.until };
-            work.ended.push((ready.reader, result));
-        }
-        Event::Applied(index)
-    }
-
-    fn on_ready(
-        &mut self,
-        requests: Requests,
-        index: Index,
-        until: Option<Instant>,
-        work: &mut Work<W>,
-    ) {
-        let applied = self.raft.applied_index();
-        let confirmed = &mut self.confirmed;
-        self.waiters.take(requests, |_, Call { waiter: reader, until: retry_until, .. }| {
-            if index <= applied {
-                work.ended.push((reader, RequestResult::Readable { index: applied, until }));
-            } else {
-                let at = confirmed.partition_point(|other| other.index <= index);
-                confirmed.insert(at, Confirmed { index, until, retry_until, reader });
-            }
-        });
     }
 
     fn resolve(&mut self, now: Instant, requests: Requests, outcome: Outcome, work: &mut Work<W>) {

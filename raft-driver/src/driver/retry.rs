@@ -5,7 +5,7 @@ use kontiki_core::{
 };
 
 use super::pending::{PendingRequest, Request};
-use super::{Call, Confirmed, Driver, Kind, ReadKind, RequestResult, Work};
+use super::{Call, Driver, Kind, ReadKind, RequestResult, Work};
 
 /// The most bytes of commands that are proposed together. A larger command is proposed alone.
 const PROPOSAL_BYTES_MAX: usize = 256 << 10;
@@ -60,18 +60,6 @@ impl<W> Driver<W> {
         let reason = Refusal::NotLeader { leader: None };
         let is_proposal = |kind: &Kind| matches!(kind, Kind::Proposal);
         self.keep_pending(now, requests, reason, RequestResult::Superseded, work, is_proposal);
-    }
-
-    /// Keeps the confirmed reads whose index has not reached this node, after the loss of its leader.
-    /// They would otherwise never end on a node that is removed or cut off.
-    pub(super) fn keep_unreached_reads(&mut self) {
-        let reached = self.confirmed.partition_point(|it| it.index <= self.raft.commit_index());
-        for Confirmed { retry_until: until, reader: waiter, .. } in self.confirmed.drain(reached..)
-        {
-            let request = Request::Read(ReadKind::Confirmed);
-            let reason = Refusal::NotLeader { leader: None };
-            self.pending.add(PendingRequest { request, reason, until, waiter });
-        }
     }
 
     /// Keeps the requests that `can_wait` and have time left. Ends the others with `result`.
