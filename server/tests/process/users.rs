@@ -186,16 +186,14 @@ async fn users_and_their_rights_are_the_same_on_all_nodes() {
     };
     root.auth().user_change_password(root.request(change)).await.expect("changed");
     let mut alice = alice.at(&cluster, others[1]);
-    // This node may still be applying the change; a linearizable read is up to date.
-    let stale = code(alice.get("a1").await);
-    assert!(matches!(stale, Code::Unauthenticated | Code::InvalidArgument), "{stale:?}");
+    // The answer is the same if this node is still applying the change.
+    assert_eq!(code(alice.get("a1").await), Code::Unauthenticated);
     alice.log_in("alice", "alice's password").await.expect_err("the old password");
     alice.log_in("alice", "new").await.expect("the new password");
     assert_eq!(code(alice.get("a1").await), Code::PermissionDenied);
     let delete = AuthUserDeleteRequest { name: "alice".into() };
     root.auth().user_delete(root.request(delete)).await.expect("deleted");
-    let gone = code(alice.get("a1").await);
-    assert!(matches!(gone, Code::Unauthenticated | Code::PermissionDenied), "{gone:?}");
+    assert_eq!(code(alice.get("a1").await), Code::Unauthenticated);
 
     // Users survive a restart of all nodes, and `root` keeps the token.
     cluster.kill_all();

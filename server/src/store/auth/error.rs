@@ -11,7 +11,8 @@ pub enum AuthError {
     NoUserName,
     /// The user may not do this.
     PermissionDenied,
-    /// The credentials have been replaced.
+    /// The token has ended since it was verified. Clients see this as an invalid token, so that the
+    /// answer is the same from a node that lags and from one that does not.
     OldRevision,
     /// The token is malformed, expired or revoked.
     InvalidToken,
@@ -60,8 +61,9 @@ impl AuthError {
         match self {
             Self::NoUserName => (InvalidArgument, "etcdserver: user name is empty"),
             Self::PermissionDenied => (PermissionDenied, "etcdserver: permission denied"),
-            Self::OldRevision => (InvalidArgument, "etcdserver: revision of auth store is old"),
-            Self::InvalidToken => (Unauthenticated, "etcdserver: invalid auth token"),
+            Self::OldRevision | Self::InvalidToken => {
+                (Unauthenticated, "etcdserver: invalid auth token")
+            }
             Self::WrongPassword => {
                 (InvalidArgument, "etcdserver: authentication failed, invalid user ID or password")
             }

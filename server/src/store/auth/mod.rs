@@ -165,10 +165,12 @@ impl Auth {
             Caller::Anonymous => return Err(AuthError::NoUserName),
             Caller::User(id) => id,
         };
-        let user = self.users.get(&*id.name).ok_or(AuthError::PermissionDenied)?;
-        if id.verified_at.is_some_and(|at| at < user.credentials_at.max(self.enabled_at)) {
+        let user = self.users.get(&*id.name);
+        let valid_from = user.map(|user| user.credentials_at.max(self.enabled_at));
+        if id.verified_at.is_some_and(|at| valid_from.is_none_or(|from| at < from)) {
             return Err(AuthError::OldRevision);
         }
+        let user = user.ok_or(AuthError::PermissionDenied)?;
         Ok(if user.roles.contains(ROOT) { Access::All } else { Access::Keys(self, user) })
     }
 }

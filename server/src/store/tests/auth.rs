@@ -216,19 +216,22 @@ fn credentials_end_with_the_password_the_user_and_the_use_of_users() {
     for (actions, expected) in [
         (vec![add_role("other")], None),
         (vec![change_password("user")], Some(AuthError::OldRevision)),
-        (vec![delete_user("user")], Some(AuthError::PermissionDenied)),
+        (vec![delete_user("user")], Some(AuthError::OldRevision)),
         (vec![add_user("user"), grant_role("user", "role")], Some(AuthError::OldRevision)),
         (vec![disable(), enable()], Some(AuthError::OldRevision)),
     ] {
         let [before, root] = ["user", "root"].map(|name| log_in(&fixture, name));
-        let is_deletion = expected == Some(AuthError::PermissionDenied);
+        let is_deletion = actions == [delete_user("user")];
         for (number, action) in actions.into_iter().enumerate() {
             let caller = if number == 0 { &root } else { &Caller::Node };
             fixture.apply_as(caller, vec![action]).remove(0).expect("a valid change");
         }
         assert_eq!(read(&fixture, &before), expected.map_or(Ok(()), |error| Err(error.into())));
-        assert_eq!(read(&fixture, &certificate).is_err(), is_deletion);
+        let denied = is_deletion.then_some(AuthError::PermissionDenied.into());
+        assert_eq!(read(&fixture, &certificate).err(), denied);
     }
+    // A node that lags verifies the token first, and learns of its end when it reads or applies.
+    assert_eq!(AuthError::OldRevision.parts(), AuthError::InvalidToken.parts());
 }
 
 #[test]
