@@ -45,7 +45,10 @@ async fn the_groups_that_were_only_on_a_replaced_host_are_reported_as_lost() {
     eventually("the old host has left", has_left).await;
 
     for (group, founder) in groups {
-        assert_eq!(one.create(group, [founder], "texts").await, Err(HostError::Lost(group)));
+        // The removal on host 2 needs an answer of every host, but only a creation waits for them.
+        for host in [&one, &two] {
+            assert_eq!(host.create(group, [founder], "texts").await, Err(HostError::Lost(group)));
+        }
         let called = one.remote::<Texts>(group, []).execute("a".into()).await;
         assert_eq!(called, Err(NotExecuted::Lost(group).into()));
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Root, found, is_at_rest, open, start, stop, until};
 use crate::kit::site::Site;
-use crate::kit::{eventually, id};
+use crate::kit::{LIMIT, eventually, id};
 
 const GROUP: GroupId = GroupId(1);
 
@@ -32,11 +32,24 @@ async fn start_as<A: App + Default>(builder: Builder) -> Host<Root> {
     builder.start_host(Root, |group| group.start(A::default())).await.expect("starts")
 }
 
-/// Waits until the checks have ended, and the groups sleep.
+/// Waits until the checks have ended, and the groups sleep. A group may also sleep between a check
+/// and a late report, so the logs must stay the same for a while.
 async fn rest(hosts: &[Host<Root>]) {
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    for host in hosts {
-        until(host, "all sleep", |all| !all.is_empty() && is_at_rest(all)).await;
+    let deadline = tokio::time::Instant::now() + LIMIT;
+    let mut before = Vec::new();
+    loop {
+        let mut lasts = Vec::new();
+        for host in hosts {
+            until(host, "all sleep", |all| !all.is_empty() && is_at_rest(all)).await;
+            let groups = host.groups().await.expect("runs");
+            lasts.extend(groups.iter().filter_map(|it| Some(it.status.as_ref()?.last)));
+        }
+        if lasts == before {
+            return;
+        }
+        assert!(tokio::time::Instant::now() < deadline, "the logs keep growing: {lasts:?}");
+        before = lasts;
+        tokio::time::sleep(Duration::from_millis(400)).await;
     }
 }
 
@@ -126,7 +139,11 @@ async fn a_replica_that_was_rolled_back_says_so_without_a_call() {
     let new = async |number| start_as::<Sum<2, 1>>(site.founder(number)).await;
     let old = async |number| start_as::<Sum<1, 1>>(site.founder(number)).await;
     let hosts = [new(1).await, new(2).await, old(3).await];
-    hosts[0].create(GROUP, [1, 2, 3], "").await.expect("created");
+    // The first group fixes the version of the kind. Otherwise the next one would start with
+    // version 2 if host 3 answered late.
+    hosts[2].create(GroupId(2), [3], "").await.expect("created");
+    assert_eq!(hosts[2].remote::<Sum<1, 1>>(GroupId(2), []).execute(()).await, Ok(1));
+    hosts[2].create(GROUP, [1, 2, 3], "").await.expect("created");
     rest(&hosts).await;
     let [one, two, mut three] = hosts;
     let node = one.open::<Sum<2, 1>>(GROUP).await.expect("opens");

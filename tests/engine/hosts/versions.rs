@@ -35,6 +35,10 @@ async fn the_first_group_of_a_kind_starts_with_the_lowest_version_of_its_members
     let site = Site::new(3);
     let (one, two) = (start::<3>(site.founder(1)).await, start::<3>(site.founder(2)).await);
     let three = start::<2>(site.founder(3)).await;
+    // A leader asks only the members that it reaches. A creation waits until its founder is live.
+    for (host, group) in [(&one, 101), (&two, 102)] {
+        host.create(GroupId(group), [3], "on host 3").await.expect("host 3 is live");
+    }
     for group in 1..=6 {
         assert_eq!(first_version(&one, group, &[1, 2, 3], &format!("kind {group}")).await, 2);
     }
