@@ -200,6 +200,8 @@ async fn a_leader_with_a_stalled_disk_steps_down_and_recovers() {
     new.propose(command("c")).await.expect("committed by the other nodes");
     drop(stall);
     timeout(LIMIT, waiting).await.expect("ends").expect("no panic").ok();
+    // The old leader may have retried its command, and applied it before the new one has.
+    new.read(Consistency::Linearizable).await.expect("a leader");
     let length = group.list(new.status().id).contents().len();
     group.all_apply(length).await;
     eventually("the disk has recovered", || !old.status().is_storage_stalled).await;
