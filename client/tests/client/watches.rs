@@ -109,12 +109,15 @@ async fn a_dropped_watcher_ends_its_watch() {
 
 #[tokio::test]
 async fn a_rejected_or_cancelled_watch_ends_with_the_reason() {
-    let (fake, port) = Fake::start(Answer::Good).await;
-    let client = client(&[port], Duration::from_millis(300));
+    let (_leaderless, port) = Fake::start(Answer::Good).await;
+    let brief = client(&[port], Duration::from_millis(300));
     // Members without a leader reject watches.
-    let error = client.watch(WatchCreateRequest::key("k")).await.expect_err("no leader");
+    let error = brief.watch(WatchCreateRequest::key("k")).await.expect_err("no leader");
     assert!(matches!(error, ClientError::Unreachable(_)), "{error}");
 
+    // Use another server, because a late attempt of the first watch would take the script.
+    let (fake, port) = Fake::start(Answer::Good).await;
+    let client = client(&[port], PATIENCE);
     let script = fake.expect_watch();
     let cancelled = WatchResponse {
         canceled: true,

@@ -137,7 +137,8 @@ async fn a_cancelled_leader_releases_the_record(store: &Store) {
     assert_eq!(taken.holder_identity, "b");
     assert_eq!(taken.lease_transitions, held.lease_transitions + 1);
     b.end().await;
-    assert_eq!(record(store).await.holder_identity, "", "released");
+    // It waits for its release only for a retry period, which a slow disk can outlast.
+    eventually("it is released", async || record(store).await.holder_identity.is_empty()).await;
 }
 
 async fn a_disconnected_leader_stops_before_another_starts(store: &Store) {

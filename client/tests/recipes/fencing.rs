@@ -20,7 +20,7 @@ async fn stale_writes_are_rejected(store: &Store) {
     let own = client(&[proxy.port()]);
     let one = session_of(&own, 6).await;
     let first = Election::new(&one, "e").campaign("first").await.expect("leads");
-    first.fence().write(&own, balance("1")).await.expect("written");
+    first.fence().write(&store.client(), balance("1")).await.expect("written");
     let mut database = Protected::open(&path).expect("a database");
     assert_eq!(database.append(first.token(), "first", "1").expect("written"), Appended::Now(1));
 
