@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kontiki::host::Remote;
+use kontiki::host::{HostError, Remote};
 use kontiki::membership::{Change, NewMember};
 use kontiki::{App, Builder, Context, GroupId, Host, Node, NodeId};
 use serde::{Deserialize, Serialize};
@@ -198,8 +198,7 @@ async fn demonstrate() -> Result<(), Error> {
     processes.push(spawn(4, data.path())?);
     let mut moves = JoinSet::new();
     for group in (1..=u64::from(SHARDS)).filter(|group| group % 4 != 0) {
-        let host = host.clone();
-        moves.spawn(async move { host.move_replica(GroupId(group), group % 4, 4).await });
+        moves.spawn(move_to_four(host.clone(), GroupId(group), group % 4));
     }
     moves.join_all().await.into_iter().collect::<Result<(), _>>()?;
     println!("host 4 has joined; host 1 has {} replicas left", host.groups().await?.len());
@@ -219,6 +218,19 @@ async fn demonstrate() -> Result<(), Error> {
     host.shutdown().await;
     processes.iter_mut().try_for_each(|process| process.wait().map(drop))?;
     Ok(())
+}
+
+/// Moves a replica to host 4. An election can interrupt the move, so it is retried a few times.
+async fn move_to_four(host: Host<Routes>, group: GroupId, from: u64) -> Result<(), HostError> {
+    let mut retries = 3;
+    loop {
+        match host.move_replica(group, from, 4).await {
+            Err(HostError::Members(error)) if retries > 0 => eprintln!("retrying a move: {error}"),
+            moved => return moved,
+        }
+        retries -= 1;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 /// Increments every fourth key again and again, and returns the acknowledged counts.
