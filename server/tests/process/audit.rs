@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio_stream::{StreamExt, once, pending};
 use tonic::Code;
 
-use crate::kit::{Cluster, run_to_end, until, web};
+use crate::kit::{Cluster, eventually, run_to_end, until, web};
 use crate::users::{Session, code, enable, next};
 
 /// Waits until a log has `count` lines, and returns them without their varying fields.
@@ -49,8 +49,7 @@ async fn logs_changes_and_refusals_and_reads_on_request() {
             vec![format!("--audit-log={}", path.display()), format!("--trace={}", trace.display())];
     }
     cluster.nodes[2].serve.extra_args.push("--audit-log-reads".to_owned());
-    cluster.start_all();
-    cluster.leader().await;
+    cluster.launch_steady().await;
     let root = enable(&cluster).await;
     let expected = [
         r#"{"code":"OK","method":"Auth/UserAdd","request":{"name":"root"}}"#,
@@ -121,13 +120,16 @@ async fn logs_changes_and_refusals_and_reads_on_request() {
     root.get("a1").await.expect("permitted");
     let _watch = root.watch("a1").await;
     assert_eq!(root.keep_alive(7).await.expect("renewed"), 60);
-    let log = lines(&paths[2], 3).await;
+    // The log also has the reads that waited for the cluster, so the number of lines is unknown.
     for expected in [
         r#"{"code":"OK","method":"KV/Range","request":{"key":"a1"},"user":"root"}"#,
         r#"{"code":"OK","method":"Watch/Watch","request":{"key":"a1"},"user":"root"}"#,
         r#"{"code":"OK","method":"Lease/LeaseKeepAlive","request":{"ID":"7"},"user":"root"}"#,
     ] {
-        assert!(log.iter().any(|line| line == expected), "no {expected} in {log:#?}");
+        eventually(expected, async || {
+            lines(&paths[2], 3).await.iter().any(|line| line == expected)
+        })
+        .await;
     }
 
     // Logs, stores and traces have the hashes of passwords, but no passwords.

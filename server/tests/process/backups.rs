@@ -138,7 +138,7 @@ async fn recovers_a_new_cluster_from_one_of_three_nodes() {
     );
     cluster.nodes[0].start();
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
-    assert_eq!(cluster.client(0).inspect().await.expect("a response").leader, 0, "{message}");
+    assert_eq!(cluster.inspect(0).await.leader, 0, "{message}");
     let forced = ["recover", "--force-new-cluster", &data_dir, "--accept-that-data-may-be-lost"];
     let message = run_with_code(&forced, 1);
     assert!(message.contains("in use by another process"), "{message}");

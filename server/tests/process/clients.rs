@@ -7,7 +7,7 @@ use kontiki_client::concurrency::{Mutex, Session, SessionOptions};
 use kontiki_client::{Client, ClientError, Timeouts};
 use kontiki_server::proto::etcdserverpb::{PutRequest, WatchCreateRequest};
 
-use crate::kit::{Cluster, DEADLINE, rounds, text, with_deadline};
+use crate::kit::{Cluster, DEADLINE, rounds, text, until, with_deadline};
 
 /// Pings notice a frozen node after nine seconds.
 const SOON: Duration = Duration::from_secs(6);
@@ -34,7 +34,7 @@ async fn a_client_leaves_a_frozen_leader() {
         let session = Session::open(&ours, options).await.expect("a session");
         let waiting = tokio::spawn(async move { Mutex::new(&session, "lock").lock().await });
         let mut watcher = ours.watch(WatchCreateRequest::key("key")).await.expect("a watch");
-        ours.put(PutRequest::new("before", "")).await.expect("written");
+        until("a write", async || ours.put(PutRequest::new("before", "")).await.ok()).await;
 
         cluster.nodes[leader].pause();
         let paused_at = Instant::now();

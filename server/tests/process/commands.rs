@@ -23,7 +23,7 @@ fn json(args: &[&str]) -> serde_json::Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn writes_reads_and_deletes_keys_through_any_node() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_steady().await;
     let endpoint = |port: &u16| format!("127.0.0.1:{port}");
     let ports = cluster.client_ports();
     let endpoints: Vec<_> =
@@ -47,6 +47,7 @@ async fn writes_reads_and_deletes_keys_through_any_node() {
     // With one node down, the commands use the next endpoint of the list.
     let dead = cluster.leader().await;
     cluster.nodes[dead].kill();
+    cluster.leader_among(&[(dead + 1) % 3, (dead + 2) % 3]).await;
     let mut ports = cluster.client_ports();
     ports.rotate_left(dead);
     let list = ports.iter().map(endpoint).collect::<Vec<_>>().join(",");

@@ -29,8 +29,11 @@ fn compared(cluster: &Cluster) -> usize {
     logs.map(|log| log.lines().filter(is_equal).count()).sum()
 }
 
-async fn alarms(client: &Client) -> Option<Vec<AlarmMember>> {
-    Some(client.0.alarm(AlarmRequest::default()).await.ok()?.alarms)
+/// Returns the alarms. The request goes through the log, so an election can make it fail.
+async fn alarms(client: &Client) -> Vec<AlarmMember> {
+    until("a list of alarms", async || client.0.alarm(AlarmRequest::default()).await.ok())
+        .await
+        .alarms
 }
 
 /// ```text
@@ -49,7 +52,7 @@ async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
     until("the members are compared under load", async || (compared(&cluster) >= 3).then_some(()))
         .await;
     load.stop().await;
-    assert_eq!(alarms(&client).await, Some(vec![]));
+    assert_eq!(alarms(&client).await, []);
 
     let ids = cluster.ids().await;
     // Defragmenting writes everything to the tables. Otherwise, the log would restore the value.
@@ -62,11 +65,19 @@ async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
     drop(cluster.client(0).transfer(Some(ids[0])).await);
     let alarm = AlarmMember { member_id: ids[0], alarm: AlarmType::Corrupt.into() };
     until("the alarm is raised", async || {
-        let raised = alarms(&client).await.filter(|raised| !raised.is_empty())?;
+        let raised = Some(alarms(&client).await).filter(|raised| !raised.is_empty())?;
         assert_eq!(raised, [alarm], "only the corrupt member is named");
         Some(())
     })
     .await;
+    // The pages and the status below show the local state of each node.
+    for at in 0..3 {
+        cluster
+            .until(at, "the node knows of the alarm", |it| {
+                it.members.iter().any(|member| !member.alarms.is_empty())
+            })
+            .await;
+    }
     until("the corrupt member does not lead", async || (cluster.leader().await != 0).then_some(()))
         .await;
     assert_eq!(cluster.client(0).get_local("a").await.expect("a response").as_deref(), Some("0"));
@@ -96,6 +107,6 @@ async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
     let before = compared(&cluster);
     until("the new member is compared", async || (compared(&cluster) > before + 1).then_some(()))
         .await;
-    assert_eq!(alarms(&client).await, Some(vec![]));
+    assert_eq!(alarms(&client).await, []);
     cluster.same_hash().await;
 }

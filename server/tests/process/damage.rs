@@ -95,7 +95,11 @@ async fn a_damaged_node_does_not_elect_a_leader_without_acknowledged_entries() {
     let stored = cluster.client(damaged).get_with_retry("late/9").await;
     assert_eq!(stored.as_deref(), Some("value"));
     cluster.converged().await;
-    let status = cluster.client(damaged).status().await.expect("a response");
+    // During an election, the status reports that there is no leader.
+    let status = until("the node has a leader", async || {
+        cluster.client(damaged).status().await.ok().filter(|status| status.leader != 0)
+    })
+    .await;
     assert_eq!(status.errors, Vec::<String>::new());
 }
 

@@ -89,7 +89,7 @@ async fn a_node_has_every_metric_and_label_of_the_rules_and_the_dashboard() {
     let leader = cluster.leader().await;
     let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
     let raise = AlarmRequest { action, alarm, member_id: cluster.id(leader).await };
-    cluster.client(leader).0.alarm(raise).await.expect("raised");
+    until("the alarm is raised", async || cluster.client(leader).0.alarm(raise).await.ok()).await;
     let (_, page) = web::get(cluster.client_ports()[leader], "/metrics").expect("the metrics");
     let samples = page.lines().filter(|line| !line.starts_with('#'));
     let existing: BTreeSet<&str> = samples.flat_map(names).collect();

@@ -97,7 +97,7 @@ fn a_defragmentation_without_space_deletes_its_copy() {
             assert!(error.contains("No space left on device (os error 28); free some"), "{error}");
             assert_eq!(bytes_below(&mount.join("store")) >> 20, before >> 20, "MiB");
         }
-        client.put("small", "write").await.expect("the node continues");
+        client.put_with_retry("small", "write").await;
         ballast.set_len(0).expect("truncated");
         client.0.defragment().await.expect("there is space again");
         assert_eq!(cluster.converged().await.len(), 9);

@@ -126,7 +126,7 @@ fn parse(page: &str) -> BTreeMap<String, f64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn serves_the_metrics_that_etcd_dashboards_use() {
     const PUTS: u32 = 7;
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_steady().await;
     page(cluster.client_ports()[0], "/health", 200).await;
     let lease = r#"{"TTL":100}"#;
     let (status, _) =
@@ -139,6 +139,27 @@ async fn serves_the_metrics_that_etcd_dashboards_use() {
         cluster.client(0).put_with_retry(&format!("key{number}"), "value").await;
     }
     for at in 0..3 {
+        // Wait first: a follower may lag, or may not be connected to the other one yet.
+        until("both peers are active", async || {
+            let values = metrics(at).await;
+            let active =
+                values.iter().filter(|(it, _)| it.starts_with("etcd_network_active_peers{"));
+            (active.map(|(_, value)| *value).collect::<Vec<_>>() == [1.0, 1.0]).then_some(())
+        })
+        .await;
+        until("the round trips to both peers are measured", async || {
+            let name = "etcd_network_peer_round_trip_time_seconds_count";
+            let values = metrics(at).await;
+            let counts = values.iter().filter(|(found, _)| found.starts_with(name));
+            (counts.filter(|(_, count)| **count > 0.0).count() == 2).then_some(())
+        })
+        .await;
+        // Every node applies and counts all puts eventually.
+        until("the puts are counted", async || {
+            let counted = metrics(at).await["etcd_mvcc_put_total"];
+            (counted == f64::from(PUTS)).then_some(())
+        })
+        .await;
         let values = metrics(at).await;
         for name in DASHBOARD_METRICS {
             let is_there = values.keys().any(|found| found.starts_with(name));
@@ -156,25 +177,11 @@ async fn serves_the_metrics_that_etcd_dashboards_use() {
             let sums = values.iter().filter(|(found, _)| found.starts_with(name));
             sums.map(|(_, value)| *value).collect::<Vec<_>>()
         };
-        assert_eq!(peers("etcd_network_active_peers{"), [1.0, 1.0]);
         for name in ["etcd_network_peer_sent_bytes_total", "etcd_network_peer_received_bytes_total"]
         {
             let bytes = peers(name);
             assert!(bytes.len() == 2 && bytes.iter().sum::<f64>() > 0.0, "{name}: {bytes:?}");
         }
-        until("the round trips to both peers are measured", async || {
-            let name = "etcd_network_peer_round_trip_time_seconds_count";
-            let values = metrics(at).await;
-            let counts = values.iter().filter(|(found, _)| found.starts_with(name));
-            (counts.filter(|(_, count)| **count > 0.0).count() == 2).then_some(())
-        })
-        .await;
-        // Every node applies and counts all puts eventually.
-        until("the puts are counted", async || {
-            let counted = metrics(at).await["etcd_mvcc_put_total"];
-            (counted == f64::from(PUTS)).then_some(())
-        })
-        .await;
     }
     let after = metrics(0).await;
     let put = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"}";

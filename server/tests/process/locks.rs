@@ -148,7 +148,7 @@ async fn a_lock_has_one_holder_if_members_cannot_reach_each_others_client_urls()
         () = renewing => {}
         () = outlived => {}
     }
-    unlock(channel(&cluster.endpoint(follower)), key).await.expect("unlocked");
+    with_retry(&[cluster.endpoint(follower)], 0, |channel| unlock(channel, key.clone())).await;
     assert_eq!(with_deadline("the second client enters", second).await.expect("locked"), "lock/2");
 }
 
@@ -185,10 +185,11 @@ async fn a_disconnected_candidate_leaves_the_queue() {
     .await;
     assert!(!third.is_finished(), "the first candidate has not resigned");
     let resign = ResignRequest { leader: Some(first) };
-    ElectionClient::new(channel(&endpoints[2]))
-        .resign(resign)
-        .await
-        .expect("the client was the leader");
+    with_retry(&endpoints[2..], 0, |channel| {
+        let resign = resign.clone();
+        async move { ElectionClient::new(channel).resign(resign).await }
+    })
+    .await;
     let third = with_deadline("the third candidate wins", third)
         .await
         .expect("no panic")
@@ -281,7 +282,7 @@ async fn rejects_a_waiter_whose_key_lost_its_lease() {
     until("the key is in the queue", async || client.get("lock/2").await.ok()?.map(drop)).await;
 
     client.put_with_retry("lock/2", "").await;
-    LockClient::new(channel(&endpoints[0])).unlock(UnlockRequest { key }).await.expect("unlocked");
+    with_retry(&endpoints[..1], 0, |channel| unlock(channel, key.clone())).await;
     let refused = with_deadline("an answer", second).await.expect("no panic").expect_err("no lock");
     assert_eq!(refused.message(), "mutex: session is expired");
 }

@@ -146,7 +146,7 @@ async fn membership_changes_survive_kills() {
 /// The node reports that it was removed. Its id cannot be added again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_node_removed_while_down_exits_at_startup() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_steady().await;
     let ids = cluster.ids().await;
     let leader = cluster.leader().await;
     let (gone, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -155,6 +155,8 @@ async fn a_node_removed_while_down_exits_at_startup() {
     cluster.voters(leader, &[ids[leader], ids[other]]).await;
     let term = cluster.client(leader).inspect().await.expect("a response").term;
 
+    // With the short election timeout, the removed node is the only one that may campaign.
+    cluster.nodes[gone].serve.extra_args.clear();
     for _ in 0..2 {
         cluster.nodes[gone].start();
         assert_eq!(cluster.nodes[gone].wait_for_exit(), Some(3));
@@ -212,7 +214,7 @@ async fn rejects_joins_with_wrong_settings() {
     let mut added = Serve { peer_port: ports(1)[0], ..joiner.clone() };
     added.members = format!("{},{}", cluster.nodes[0].serve.members, added.as_member());
     let new = add_voter(FOURTH, url);
-    cluster.client(leader).change(&[new]).await.expect("added");
+    cluster.client(leader).change_with_retry(&[new]).await;
     assert_refused(&added, 1, &[&added.peer_url(), "member add"]);
 
     let nobody = Serve { peer_port: ports(1)[0], ..joiner.clone() };
@@ -240,7 +242,7 @@ async fn rejects_joins_with_wrong_settings() {
 /// A rejected request changes nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn rejects_invalid_membership_changes() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_steady().await;
     let [a, b, c] = cluster.ids().await;
     let urls: Vec<_> = cluster.nodes.iter().map(|node| node.serve.peer_url()).collect();
     let mut client = cluster.client(0);

@@ -155,6 +155,7 @@ async fn nodes_of_different_clusters_reject_each_other() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_member_that_lost_its_data_must_be_replaced() {
     let mut cluster = Cluster::start().await;
+    cluster.settled().await;
     let leader = cluster.leader().await;
     let wiped = (leader + 1) % 3;
     let mut client = cluster.client(leader);
@@ -178,6 +179,8 @@ async fn a_member_that_lost_its_data_must_be_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_wiped_node_does_not_count_towards_a_majority() {
     let mut cluster = Cluster::start().await;
+    // The lagging node can recognise the loss only if it knows the old data directory.
+    cluster.settled().await;
     let leader = cluster.leader().await;
     let (wiped, behind) = ((leader + 1) % 3, (leader + 2) % 3);
     let mut client = cluster.client(leader);
@@ -212,8 +215,12 @@ async fn two_wiped_nodes_do_not_roll_back_the_third() {
     let mut client = cluster.client(0);
     client.put_with_retry("kept", "value").await;
     cluster.converged().await;
-    let last = client.inspect().await.expect("a response").last;
-    cluster.kill_all();
+    cluster.settled().await;
+    // Read the end of the log when no other node can extend it.
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    let last = cluster.until(0, "the log is durable", |it| it.durable == it.last).await.last;
+    cluster.nodes[0].kill();
     wipe(&cluster.nodes[1]);
     wipe(&cluster.nodes[2]);
     // Start the wiped nodes first, with enough time for an election.
@@ -222,7 +229,7 @@ async fn two_wiped_nodes_do_not_roll_back_the_third() {
     tokio::time::sleep(Duration::from_millis(4 * ELECTION_MS)).await;
     cluster.nodes[0].start();
     tokio::time::sleep(Duration::from_millis(4 * ELECTION_MS)).await;
-    let left = cluster.client(0).inspect().await.expect("a local response");
+    let left = cluster.inspect(0).await;
     assert_eq!(left.last, last, "the third node was rolled back: {left:?}");
     for at in [1, 2] {
         assert_eq!(

@@ -9,7 +9,7 @@ use crate::kit::{ClientError, Cluster, Swap};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn every_node_reads_the_writes_of_every_node() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_steady().await;
     let mut clients = [0, 1, 2].map(|at| cluster.client(at));
     for (writer, key) in (0..3).flat_map(|at| ["a", "b"].map(|key| (at, key))) {
         for round in 0..10 {

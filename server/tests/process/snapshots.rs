@@ -11,14 +11,19 @@ const VALUE_BYTES: usize = 64 << 10;
 /// Flags for frequent snapshots and a short log.
 const FREQUENT: [&str; 2] = ["--snapshot-count=100", "--log-retention-bytes=5000"];
 
-/// Writes until the log of this node starts after `index`.
-async fn compact(cluster: &Cluster, load: &Load, at: usize, index: u64) {
-    loop {
-        load.wait_for_writes(50).await;
-        if cluster.inspect(at).await.base > index {
-            return;
+/// Kills the node `away`, and writes until it needs a snapshot from either of the others. Returns
+/// an index that its log does not exceed.
+async fn leave_behind(cluster: &mut Cluster, load: &Load, away: usize) -> u64 {
+    cluster.nodes[away].kill();
+    // The node receives entries until it is killed, so only the others know how far it got.
+    let others = [(away + 1) % 3, (away + 2) % 3];
+    let left_at = cluster.inspect(others[0]).await.last.max(cluster.inspect(others[1]).await.last);
+    for at in others {
+        while cluster.inspect(at).await.base <= left_at {
+            load.wait_for_writes(50).await;
         }
     }
+    left_at
 }
 
 /// ```text
@@ -34,9 +39,7 @@ async fn sends_snapshots_to_new_and_lagging_members() {
     load.wait_for_writes(20).await;
     let leader = cluster.leader().await;
     let away = (leader + 1) % 3;
-    let left_at = cluster.inspect(away).await.last;
-    cluster.nodes[away].kill();
-    compact(&cluster, &load, leader, left_at).await;
+    let left_at = leave_behind(&mut cluster, &load, away).await;
 
     let began = Instant::now();
     cluster.nodes[away].start();
@@ -76,14 +79,14 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() {
     let mut cluster = Cluster::start_with(&[&FREQUENT[..], &slow].concat()).await;
     let load = Load::of_size("load", &cluster.endpoints(), WRITERS, VALUE_BYTES);
     load.wait_for_writes(20).await;
-    let leader = cluster.leader().await;
-    let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (left_at, id) = (cluster.inspect(away).await.last, cluster.id(away).await);
-    cluster.nodes[away].kill();
-    for sender in [leader, other] {
-        compact(&cluster, &load, sender, left_at).await;
-    }
+    let away = (cluster.leader().await + 1) % 3;
+    let id = cluster.id(away).await;
+    let left_at = leave_behind(&mut cluster, &load, away).await;
     let acknowledged = load.stop().await;
+    // Only the leader reports the transfer, and the load may have caused an election.
+    let others = [(away + 1) % 3, (away + 2) % 3];
+    let leader = cluster.leader_among(&others).await;
+    let other = if leader == others[0] { others[1] } else { others[0] };
 
     cluster.nodes[away].start();
     let sent = sent(&cluster, leader, id, 1, 4).await;

@@ -150,6 +150,15 @@ async fn nodes_do_not_outlive_their_supervisor() {
     Client::new(base).put_with_retry("key", "1").await;
     supervisor.end(Signal::KILL);
     wait_until_stopped(base).await;
+    // A node closes its ports before it releases its files.
+    for node in 1..=3 {
+        for part in ["raft/LOCK", "store/lock"] {
+            let lock = File::open(dir.path().join(format!("data/node{node}/{part}")));
+            let lock = lock.expect("a lock file");
+            eventually("the node releases its files", async || lock.try_lock().is_ok()).await;
+            lock.unlock().expect("unlocked");
+        }
+    }
 
     let _again = Supervisor::ready(dir.path(), "data", &[]).await;
     assert_eq!(Client::new(base).get_with_retry("key").await.as_deref(), Some("1"));
@@ -164,7 +173,9 @@ async fn a_secured_cluster_accepts_only_its_certificates() {
     let run = |args: &[&str], flags: &str| {
         run_to_end(command().args(args).args(flags.split(' ')).current_dir(dir.path()))
     };
-    run(&["put", "greeting", "hello"], &printed).succeeded();
+    // An election can leave the outcome of a write unknown.
+    let is_written = async || run(&["put", "greeting", "hello"], &printed).code == Some(0);
+    eventually("the cluster accepts its certificates", is_written).await;
     let anonymous = printed.split(" --cert=").next().expect("the flags before it");
     let error = run(&["get", "greeting"], anonymous).stderr;
     assert!(error.contains("CertificateRequired"), "{error}");

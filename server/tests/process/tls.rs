@@ -23,7 +23,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_stream::{StreamExt, once, pending};
 
 use crate::kit::certificates::Issuer;
-use crate::kit::{Cluster, DEADLINE, Node, command, run_to_end, until, web, with_deadline};
+use crate::kit::{
+    Cluster, DEADLINE, Node, command, eventually, run_to_end, until, web, with_deadline,
+};
 use crate::refusals::single_node;
 
 /// The interval at which nodes check their certificate files.
@@ -219,13 +221,16 @@ async fn certificates_are_replaced_without_a_failed_request() {
     tokio::time::sleep(UNTIL_RELOADED).await;
     // Both sides trust the new authority before a certificate of it is in use.
     certificates.issuer = Issuer::new("new authority");
-    certificates.issuer.write_own(&dir, "ca");
-    let new = std::fs::read_to_string(dir.join("ca.crt")).expect("written");
-    std::fs::write(dir.join("ca.crt"), old + &new).expect("written");
+    certificates.issuer.write_own(&dir, "new");
+    let new = std::fs::read_to_string(dir.join("new.crt")).expect("written");
+    // Rename the files, because a reload in between must not find only one authority.
+    let install = |name: &str| std::fs::rename(dir.join(name), dir.join("ca.crt")).expect("moved");
+    std::fs::write(dir.join("both.crt"), old + &new).expect("written");
+    install("both.crt");
     tokio::time::sleep(UNTIL_RELOADED).await;
     reissue(&certificates.issuer);
     tokio::time::sleep(UNTIL_RELOADED).await;
-    std::fs::write(dir.join("ca.crt"), new).expect("written");
+    install("new.crt");
     tokio::time::sleep(UNTIL_RELOADED).await;
     let before = count.load(Ordering::Relaxed);
     until("requests with the new authority", async || {
@@ -279,7 +284,12 @@ async fn followers_renew_leases_through_a_secured_leader() {
     }
     cluster.start_all();
     let grant = kontiki_client::proto::etcdserverpb::LeaseGrantRequest { ttl: 60, id: 7 };
-    until("a lease is granted", async || clients[0].lease_grant(grant).await.ok()).await;
+    eventually("a lease is granted", async || match clients[0].lease_grant(grant).await {
+        Ok(_) => true,
+        // An attempt without a response may have granted it.
+        Err(error) => error.to_string().contains("lease already exists"),
+    })
+    .await;
     for client in &clients {
         let renewal = with_deadline("a renewal", client.keep_alive_once(7)).await;
         assert_eq!(renewal.expect("renewed").ttl_s, 60);
@@ -356,7 +366,11 @@ async fn a_certificate_names_the_user_until_it_is_revoked() {
         client.get("a1").await.expect_err("no access");
     }
     root.get("a1").await.expect("permitted");
-    let log = std::fs::read_to_string(audit).expect("an audit log");
+    // The node writes the audit log in the background.
+    let log = until("the revocation is logged", async || {
+        std::fs::read_to_string(&audit).ok().filter(|log| log.contains("has been revoked"))
+    })
+    .await;
     let by_alice = r#""certificate":"alice","user":"alice","method":"etcdserverpb.KV/Put""#;
-    assert!(log.contains(by_alice) && log.contains("has been revoked"), "{log}");
+    assert!(log.contains(by_alice), "{log}");
 }

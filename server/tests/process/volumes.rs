@@ -128,21 +128,14 @@ async fn a_recovery_ends_only_the_alarms_of_the_lost_members() {
     let mut cluster = Cluster::start().await;
     let [survivor, lost, _] = cluster.ids().await;
     let client = cluster.client(0).0;
-    until("all members are published", async || {
-        let members = client.members().await.ok()?.members;
-        members.iter().all(|member| !member.name.is_empty()).then_some(())
-    })
-    .await;
-    let raise = |member_id, alarm: AlarmType| {
-        client.alarm(AlarmRequest {
-            action: AlarmAction::Activate.into(),
-            member_id,
-            alarm: alarm.into(),
-        })
-    };
-    raise(lost, AlarmType::Nospace).await.expect("raised");
-    raise(survivor, AlarmType::Nospace).await.expect("raised");
-    raise(lost, AlarmType::Corrupt).await.expect("raised");
+    cluster.settled().await;
+    for (member_id, alarm) in
+        [(lost, AlarmType::Nospace), (survivor, AlarmType::Nospace), (lost, AlarmType::Corrupt)]
+    {
+        let action = AlarmAction::Activate.into();
+        let raise = AlarmRequest { action, member_id, alarm: alarm.into() };
+        until("the alarm is raised", async || client.alarm(raise).await.ok()).await;
+    }
     cluster.kill_all();
 
     let data_dir = format!("--data-dir={}", cluster.nodes[0].serve.data_dir.display());

@@ -166,11 +166,13 @@ async fn watches_resume_on_another_node_without_gaps_or_duplicates() {
             .expect("the node is running")
             .header
             .expect("a header");
-        for (at, reading) in reading.into_iter().enumerate() {
+        for reading in reading {
             let read = with_deadline("the watchers read", reading).await;
             let (mut watcher, expected) = read.expect("no watcher panics");
             expect_all(&mut watcher, expected, last.revision).await;
-            assert!(watcher.resumed > 0 || at != victim, "the stream of the dead node has ended");
+            // During an election, a watcher may have started at another node than its first.
+            let has_left = watcher.resumed > 0 || watcher.at % 3 != victim;
+            assert!(has_left, "the stream of the dead node has ended");
         }
         first = last.revision + 1;
     }

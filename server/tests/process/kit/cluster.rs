@@ -12,6 +12,10 @@ use super::{
     Acknowledged, Client, Node, Serve, eventually, lost_or_duplicated, ports, program, until,
 };
 
+/// Followers give up a silent leader after half of this time, which is longer than the stalls of a
+/// busy machine.
+const STEADY: &str = "--election-timeout=3000";
+
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     /// Declared after the nodes, so that it is removed after they are killed.
@@ -38,6 +42,47 @@ impl Cluster {
         }
         self.start_all();
         self.leader().await;
+    }
+
+    /// Starts a new cluster that keeps its leader; see [`launch_steady`](Self::launch_steady).
+    pub(crate) async fn start_steady() -> Self {
+        let mut cluster = Self::plan("trio");
+        cluster.launch_steady().await;
+        cluster
+    }
+
+    /// Starts the nodes of a planned cluster with a long election timeout, and waits until the
+    /// cluster has [settled](Self::settled).
+    ///
+    /// An election leaves the outcome of pending writes unknown. Use this method if a test cannot
+    /// repeat its writes, or compares terms.
+    pub(crate) async fn launch_steady(&mut self) {
+        // The first node starts with the short timeout, so that the first election is early. The
+        // others notice its end at once.
+        for node in &mut self.nodes[1..] {
+            node.serve.extra_args.push(STEADY.to_owned());
+        }
+        self.start_all();
+        self.settled().await;
+        self.nodes[0].kill();
+        self.nodes[0].serve.extra_args.push(STEADY.to_owned());
+        self.leader_among(&[1, 2]).await;
+        self.nodes[0].start();
+        self.leader().await;
+        self.settled().await;
+    }
+
+    /// Waits until the first three nodes know the names and the data directories of all members.
+    /// A new cluster appends these entries by itself, after its first election.
+    pub(crate) async fn settled(&self) {
+        for at in 0..3 {
+            self.until(at, "the node knows all members", |it| {
+                let mut members = it.members.iter();
+                it.applied >= it.membership_index
+                    && members.all(|member| !member.name.is_empty() && member.incarnation != 0)
+            })
+            .await;
+        }
     }
 
     /// Creates a new cluster without starting it.
@@ -215,17 +260,29 @@ impl Cluster {
             }
             let mut hashes = Vec::new();
             for at in running() {
-                hashes.push(self.client(at).hash(revision).await.ok()?);
+                hashes.push(self.client(at).0.hash_kv(revision).await.ok()?);
             }
-            let first = *hashes.first()?;
-            assert!(hashes.iter().all(|hash| *hash == first), "they have diverged: {hashes:?}");
-            Some(first)
+            let first = hashes.first()?;
+            // A compaction changes the hash, but not the revision.
+            if hashes.iter().any(|it| it.compact_revision != first.compact_revision) {
+                return None;
+            }
+            assert!(
+                hashes.iter().all(|it| it.hash == first.hash),
+                "they have diverged: {hashes:?}"
+            );
+            Some(first.hash)
         })
         .await
     }
 
-    /// Waits until all running nodes have the same data, and returns it.
+    /// Waits until all running nodes have the same data, and returns it. The data contains all
+    /// writes that were acknowledged before the call.
     pub(crate) async fn converged(&self) -> Vec<KeyValue> {
+        // Restarted nodes can agree on old data until they have applied their logs. After a
+        // linearizable read, one of them is up to date.
+        let at = self.nodes.iter().position(Node::is_running).expect("a node is running");
+        until("a node is up to date", async || self.client(at).get("any").await.ok()).await;
         until("all nodes have the same data", async || {
             let mut dumps = Vec::new();
             let running = self.nodes.iter().enumerate().filter(|(_, node)| node.is_running());

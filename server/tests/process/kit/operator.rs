@@ -6,7 +6,7 @@ use kontiki_server::proto::kontiki::{
     ChangeMembersRequest, InspectResponse, MemberChange, NewAddress, NewMember,
 };
 
-use super::{Client, ClientError, until};
+use super::{Client, ClientError, eventually};
 
 /// Returns a change that adds a voter with this peer URL.
 pub(crate) fn add_voter(id: u64, url: String) -> Change {
@@ -32,13 +32,16 @@ impl Client {
         Ok(self.0.change_members(request).await?.index)
     }
 
-    /// Changes the membership, and retries until the request succeeds.
+    /// Changes the membership, and retries until the change is made.
     pub(crate) async fn change_with_retry(&mut self, changes: &[Change]) {
-        until("a change of the members", async || {
-            self.change(changes)
-                .await
-                .inspect_err(|fault| println!("not changed yet: {fault}"))
-                .ok()
+        let mut may_be_made = false;
+        eventually("a change of the members", async || {
+            let Err(fault) = self.change(changes).await else { return true };
+            println!("not changed yet: {fault}");
+            // If an attempt without a response has made the change, all later ones are refused.
+            may_be_made |= matches!(fault, ClientError::Unknown { .. });
+            // The changes are atomic, so the first one stands for all.
+            may_be_made && self.has_made(&changes[0]).await
         })
         .await;
     }
@@ -48,8 +51,14 @@ impl Client {
         Ok(self.0.transfer_leadership(to.unwrap_or(0)).await?.leader)
     }
 
-    /// Returns the node's hash of all data up to this revision.
-    pub(crate) async fn hash(&mut self, revision: i64) -> Result<u32, ClientError> {
-        Ok(self.0.hash_kv(revision).await?.hash)
+    /// Returns true if the members show this addition or removal. Other changes can be repeated.
+    async fn has_made(&self, change: &Change) -> bool {
+        let Ok(list) = self.0.members().await else { return false };
+        let has = |id: u64| list.members.iter().any(|member| member.id == id);
+        match change {
+            Change::AddVoter(new) | Change::AddLearner(new) => has(new.id),
+            Change::Remove(id) => !has(*id),
+            _ => false,
+        }
     }
 }

@@ -127,8 +127,7 @@ async fn pages_need_an_allowed_origin_and_a_token() {
     let mut cluster = Cluster::plan("pages");
     cluster.nodes[0].serve.extra_args.push("--cors=https://ui.example".to_owned());
     cluster.nodes[1].serve.extra_args.push("--cors=*".to_owned());
-    cluster.start_all();
-    cluster.leader().await;
+    cluster.launch_steady().await;
     let root = enable_root(&cluster).await;
     root.at(&cluster, 1).get("key").await.expect("the node knows the users");
     let protocol = &format!("sec-websocket-protocol: Bearer, {}", root.token)[..];
