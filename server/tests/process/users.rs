@@ -139,7 +139,7 @@ pub(crate) async fn enable_root(cluster: &Cluster) -> Session {
 
 #[tokio::test]
 async fn users_and_their_rights_are_the_same_on_all_nodes() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_steady().await;
     let root = enable(&cluster).await;
     let mut alice = Session::to(&cluster, 1);
     for (name, password) in [("alice", "wrong"), ("nobody", "alice's password"), ("alice", "")] {
@@ -201,6 +201,33 @@ async fn users_and_their_rights_are_the_same_on_all_nodes() {
     let root = root.at(&cluster, leader);
     until("the cluster serves", async || root.get("b").await.ok()).await;
     assert_eq!(code(alice.get("a1").await), Code::Unauthenticated);
+}
+
+#[tokio::test]
+async fn a_member_that_lags_answers_tokens_like_the_others() {
+    let cluster = Cluster::start_steady().await;
+    cluster.make_leader(0).await;
+    // The request waits in the socket, beside the entries that the member has missed.
+    let read_late = async |user: &Session| {
+        let resume = async {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            cluster.nodes[2].resume();
+        };
+        code(tokio::join!(user.get("a1"), resume).0)
+    };
+    let mut alice = Session::to(&cluster, 2);
+    alice.get("a1").await.expect("users are disabled");
+    cluster.nodes[2].pause();
+    let root = enable(&cluster).await;
+    let mut login = Session::to(&cluster, 0);
+    login.log_in("alice", "alice's password").await.expect("the right password");
+    alice.token = login.token;
+    assert_eq!(read_late(&alice).await, Code::Ok);
+
+    cluster.nodes[2].pause();
+    let delete = AuthUserDeleteRequest { name: "alice".into() };
+    root.auth().user_delete(root.request(delete)).await.expect("deleted");
+    assert_eq!(read_late(&alice).await, Code::Unauthenticated);
 }
 
 /// Returns the index of the leader. The status of a node requires a user.
@@ -285,7 +312,7 @@ async fn tokens_expire_unless_they_are_used() {
 /// Sets limits with the command line, as an operator does.
 #[tokio::test]
 async fn a_user_with_limits_does_not_get_more_on_a_node() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_steady().await;
     let root = enable(&cluster).await;
     let kontiki = |args: &[&str]| {
         let endpoint = format!("--endpoints={}", cluster.endpoint(0));
@@ -335,7 +362,7 @@ async fn a_user_with_limits_does_not_get_more_on_a_node() {
 /// As with etcdctl, passwords can come from a pipe, or follow the name of a new user.
 #[tokio::test]
 async fn the_command_line_takes_passwords_like_etcdctl() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_steady().await;
     let kontiki = |args: &[&str], input: &str| {
         let mut stdin = tempfile::tempfile().expect("a file");
         stdin.write_all(input.as_bytes()).and_then(|()| stdin.rewind()).expect("written");

@@ -156,8 +156,12 @@ impl Api {
     async fn verify_credentials(&self, credentials: &Credentials) -> Result<Caller, Status> {
         match credentials {
             Credentials::Known(caller) => Ok(caller.clone()),
+            Credentials::Token(token) => {
+                // The token comes first, because it may show that users have just been enabled.
+                let user = self.user_of(token).await;
+                if self.reader.auth().is_enabled() { user } else { Ok(Caller::Anonymous) }
+            }
             _ if !self.reader.auth().is_enabled() => Ok(Caller::Anonymous),
-            Credentials::Token(token) => self.user_of(token).await,
             Credentials::Certificate(name) => {
                 Ok(Caller::User(UserId { name: Arc::clone(name), verified_at: None }))
             }

@@ -106,6 +106,12 @@ impl Auth {
         self.revision
     }
 
+    /// Returns true if a login at this auth revision belongs to a later state. Users must be enabled
+    /// for a login, and enabling them takes no revision.
+    pub(crate) fn is_behind(&self, verified_at: u64) -> bool {
+        verified_at > self.revision || verified_at == self.revision && !self.is_enabled
+    }
+
     /// Returns the secret that signs tokens, if there is one.
     pub fn token_secret(&self) -> Option<&[u8]> {
         Some(&self.token_secret.0[..]).filter(|secret| !secret.is_empty())

@@ -87,10 +87,12 @@ fn decode(
     let kind = fields.try_get_u8().map_err(invalid)?;
     let issued_at = fields.try_get_u64().map_err(invalid)?;
     let verified_at = fields.try_get_u64().map_err(invalid)?;
-    // Another node may have created the secret just now.
-    let Some(secret) = auth.token_secret().filter(|_| verified_at <= auth.revision()) else {
+    if auth.is_behind(verified_at) {
         return Err(Rejected::FromTheFuture);
-    };
+    }
+    // Another node may have created the secret just now.
+    let missing = if auth.is_enabled() { Rejected::FromTheFuture } else { Rejected::Invalid };
+    let secret = auth.token_secret().ok_or(missing)?;
     hmac::verify(&key(secret, cluster_id), signed, signature).map_err(|_| Rejected::Invalid)?;
     let name = std::str::from_utf8(fields).map_err(|_| Rejected::Invalid)?;
     if kind != holder as u8 {
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
     use crate::proto::authpb::UserAddOptions;
     use crate::proto::etcdserverpb::{
-        AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
+        AuthDisableRequest, AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
     };
     use crate::proto::kontiki::auth_change::Change;
 
@@ -173,5 +175,15 @@ mod tests {
         let token = issue(&user, SECRET, 7, 1000);
         assert_eq!(verify(&token, &auth(), 7), Err(Rejected::FromTheFuture));
         assert_eq!(verify(&token, &Auth::default(), 7), Err(Rejected::FromTheFuture));
+    }
+
+    #[test]
+    fn only_a_token_from_after_the_end_of_users_announces_their_return() {
+        let disabled = auth().changed(Change::Disable(AuthDisableRequest {})).expect("disabled");
+        for (auth, expected) in [(&auth(), Rejected::Invalid), (&disabled, Rejected::FromTheFuture)]
+        {
+            let user = UserId { name: "root".into(), verified_at: Some(auth.revision()) };
+            assert_eq!(verify(&issue(&user, SECRET, 7, 1000), &disabled, 7), Err(expected));
+        }
     }
 }

@@ -107,7 +107,7 @@ impl Tokens {
                 user
             }
         };
-        if user.verified_at > Some(auth.revision()) {
+        if user.verified_at.is_some_and(|at| auth.is_behind(at)) {
             return Err(Rejected::FromTheFuture);
         }
         // The user may have been deleted, or got another password.
