@@ -175,7 +175,8 @@ impl<R: App> Host<R> {
     /// host suffices.
     ///
     /// # Errors
-    /// The host has stopped, its disk is stalled, or the root has no majority. Repeat the call.
+    /// The host has stopped, its disk is stalled, the root has no majority, or only hosts that do not
+    /// answer may have a replica. Repeat the call.
     pub async fn remove(&self, group: GroupId) -> Result<(), HostError> {
         if group == GroupId::ROOT {
             return Err(HostError::Root);

@@ -115,10 +115,14 @@ impl Shared {
         // because it converts the directory, which an earlier release may still need.
         if let Presence::Replica(_) = self.find(group).await? {
             remove().await?;
-        } else if let Some(Registered::Created(founding)) = self.newest_record(group).await?
-            && !self.is_lost(group, &founding).await
-        {
-            return remove().await;
+        } else {
+            while let Some(Registered::Created(founding)) = self.newest_record(group).await? {
+                match self.is_lost(group, &founding).await {
+                    Some(true) => break,
+                    Some(false) => return remove().await,
+                    None => self.pause().await,
+                }
+            }
         }
         self.register(group, Registered::Removed(self.id.get())).await?;
         remove().await

@@ -39,7 +39,7 @@ impl Shared {
                 // The group may be new, or have moved between two answers.
                 let record = self.registry().look(|it| it.get(self.cluster, group.0)).await;
                 if let Some(Registered::Created(founding)) = record
-                    && self.is_lost(group, &founding).await
+                    && self.is_lost(group, &founding).await?
                 {
                     lost.push((group, Founding::decode(&founding)?.kind().to_owned()));
                 }

@@ -153,16 +153,19 @@ impl RemoteCaller {
     /// Returns the reason why no host has a replica, if waiting does not help.
     async fn absence(&self) -> Option<NotExecuted> {
         let Self { shared, group, .. } = self;
-        let known = match shared.registry().look(|it| it.get(shared.cluster, group.0)).await {
-            None => shared.newest_record(*group).await.ok()?,
-            known => known,
-        };
-        match known {
-            None | Some(Registered::Removed(_)) => Some(NotExecuted::NoGroup(*group)),
-            Some(Registered::Created(founding)) => {
-                shared.is_lost(*group, &founding).await.then_some(NotExecuted::Lost(*group))
-            }
+        let record = || shared.registry().look(|it| it.get(shared.cluster, group.0));
+        let mut known = record().await;
+        if known.is_none() {
+            known = shared.newest_record(*group).await.ok()?;
         }
+        if let Some(Registered::Created(founding)) = &known {
+            shared.is_lost(*group, founding).await.filter(|is_lost| *is_lost)?;
+            known = record().await; // The search has caught up with the root, and with a removal.
+        }
+        Some(match known {
+            None | Some(Registered::Removed(_)) => NotExecuted::NoGroup(*group),
+            Some(Registered::Created(_)) => NotExecuted::Lost(*group),
+        })
     }
 
     /// Proposes an entry through one host. `None` if it has no replica.

@@ -64,10 +64,16 @@ impl Shared {
         answers.iter().any(has_given_away) || is_majority(founding, self.departed(founding))
     }
 
-    /// Returns whether no host has a replica of a registered group, and none will get one.
-    pub(super) async fn is_lost(self: &Arc<Self>, group: GroupId, founding: &[u8]) -> bool {
-        let Search::Nowhere(answers) = self.search(group).await else { return false };
-        Founding::decode(founding).is_some_and(|it| self.is_past_founding(&it, &answers))
+    /// Returns whether no host has a replica of a registered group, and none will get one. `None` if
+    /// that depends on a host that has not answered.
+    pub(super) async fn is_lost(self: &Arc<Self>, group: GroupId, founding: &[u8]) -> Option<bool> {
+        match self.search(group).await {
+            Search::Found(_) => Some(false),
+            Search::Nowhere(answers) => Some(
+                Founding::decode(founding).is_some_and(|it| self.is_past_founding(&it, &answers)),
+            ),
+            Search::Undecided => None,
+        }
     }
 
     /// Returns the number of this host's replicas, and the first of their groups.

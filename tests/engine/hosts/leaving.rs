@@ -1,8 +1,11 @@
 //! Hosts that leave the root, and the groups that they had.
 
+use std::time::Duration;
+
 use kontiki::host::HostError;
 use kontiki::membership::{Change, ChangeMembershipError};
 use kontiki::{GroupId, NotExecuted, StopReason};
+use tokio::time::timeout;
 
 use super::{Texts, found, open, start, stop};
 use crate::kit::{eventually, id};
@@ -37,6 +40,8 @@ async fn the_groups_that_were_only_on_a_replaced_host_are_reported_as_lost() {
     }
     one.move_replica(GroupId(8), 1, 3).await.expect("moved");
     stop([three]).await;
+    let removal = timeout(Duration::from_millis(500), two.remove(GroupId(7))).await;
+    assert!(removal.is_err(), "the silent host may have the group: {removal:?}");
     site.lose_disk(3);
     let new = one.root().replace_member(id(3)).await.expect("replaced");
     let three =
@@ -45,14 +50,13 @@ async fn the_groups_that_were_only_on_a_replaced_host_are_reported_as_lost() {
     eventually("the old host has left", has_left).await;
 
     for (group, founder) in groups {
-        // The removal on host 2 needs an answer of every host, but only a creation waits for them.
-        for host in [&one, &two] {
-            assert_eq!(host.create(group, [founder], "texts").await, Err(HostError::Lost(group)));
-        }
+        assert_eq!(one.create(group, [founder], "texts").await, Err(HostError::Lost(group)));
         let called = one.remote::<Texts>(group, []).execute("a".into()).await;
         assert_eq!(called, Err(NotExecuted::Lost(group).into()));
 
         two.remove(group).await.expect("removed");
+        let called = three.remote::<Texts>(group, []).execute("a".into()).await;
+        assert_eq!(called, Err(NotExecuted::NoGroup(group).into()));
         assert_eq!(
             one.create(group, [founder], "texts").await,
             Err(HostError::Removed { group, host: 2 })
