@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 18_000;
+/// The first base port, and the number of them. Each has two ports.
+const FIRST_BASE: u16 = 1_100;
+const BASES: u16 = 500;
 
 /// Returns `count` ports that are free now.
 pub fn free(count: usize) -> Vec<u16> {
@@ -18,7 +21,8 @@ pub fn free(count: usize) -> Vec<u16> {
     let candidates = std::iter::repeat_with(|| {
         FIRST + (start + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT) % COUNT
     });
-    candidates.filter(|port| is_free(*port)).take(count).collect()
+    let of_clusters = FIRST_BASE + 20_000..FIRST_BASE + 20_000 + 2 * BASES;
+    candidates.filter(|port| !of_clusters.contains(port) && is_free(*port)).take(count).collect()
 }
 
 /// Returns a free `--base-port` for `kontiki cluster` with up to three nodes: its ports and those
@@ -27,18 +31,16 @@ pub fn free(count: usize) -> Vec<u16> {
 /// # Panics
 /// Panics if no such port is left.
 pub fn free_base() -> u16 {
-    const FIRST: u16 = 1_100;
-    const COUNT: u16 = 500;
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Concurrent programs have similar process ids: spread their first ports.
-    let start = (std::process::id().wrapping_mul(97) % u32::from(COUNT)) as u16;
+    let start = (std::process::id().wrapping_mul(97) % u32::from(BASES)) as u16;
     let mut candidates = std::iter::repeat_with(|| {
-        FIRST + 2 * ((start + NEXT.fetch_add(1, Ordering::Relaxed)) % COUNT)
+        FIRST_BASE + 2 * ((start + NEXT.fetch_add(1, Ordering::Relaxed)) % BASES)
     });
     let all_free = |base: &u16| {
         [0, 1, 20_000, 20_001, 30_000, 30_001].iter().all(|offset| is_free(base + offset))
     };
-    candidates.by_ref().take(usize::from(COUNT)).find(all_free).expect("a free base port")
+    candidates.by_ref().take(usize::from(BASES)).find(all_free).expect("a free base port")
 }
 
 /// Returns whether `port` of the loopback address can be bound.

@@ -232,9 +232,9 @@ impl Node {
         status.unwrap_or_else(|| panic!("{name} does not exit:\n{}", self.last_lines(25))).code()
     }
 
-    /// Pauses the process with SIGSTOP.
+    /// Pauses the process with SIGSTOP, and waits until all of its threads have stopped.
     pub fn pause(&self) {
-        self.process().signal(Signal::STOP);
+        self.process().pause();
     }
 
     /// Resumes the process with SIGCONT.

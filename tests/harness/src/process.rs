@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::poll;
 
@@ -100,6 +100,14 @@ impl Process {
         if self.status.is_none() {
             kill_process(Pid::from_child(&self.child), signal).expect("a child can be signalled");
         }
+    }
+
+    /// Stops the process, and waits until it has stopped or ended.
+    pub(crate) fn pause(&self) {
+        self.signal(Signal::STOP);
+        let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        // Ignore the error: the process has ended, and was waited for.
+        let _ = waitid(WaitId::Pid(Pid::from_child(&self.child)), until);
     }
 
     /// Returns the exit status if the process has ended.
