@@ -149,6 +149,7 @@ mod mailbox;
 mod meters;
 #[doc(hidden)]
 pub mod metrics;
+mod pacer;
 mod persist;
 mod pool;
 mod reads;

@@ -21,6 +21,7 @@ use crate::error::{
 };
 use crate::mailbox::{Mailbox, lock};
 use crate::metrics::Sources;
+use crate::pacer::Pacer;
 use crate::pool::Blocking;
 use crate::reads::{Consistency, ReadPermit};
 use crate::sessions::Session;
@@ -35,6 +36,8 @@ pub(crate) struct Shared<R> {
     /// A permit for each request that may still wait for the engine, which returns it.
     pub(crate) room: Arc<Semaphore>,
     pub(crate) blocking: Blocking,
+    /// The times at which the replica may call for a check.
+    pub(crate) checks: Pacer,
     /// A permit for each byte of commands that may still become pending.
     pub(crate) budget: Arc<Semaphore>,
     pub(crate) entry_bytes_max: usize,

@@ -15,7 +15,7 @@ use kontiki_driver::App;
 use kontiki_driver::protocol::{Control, Overview, Phase, Response, Standing};
 use kontiki_driver::sessions::Outcome;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::probe::{self, PROBE};
 use super::service::{Facts, Service};
@@ -287,11 +287,17 @@ impl<A: App> Service<A> {
 
     /// Proposes a check now and then, while commands are executed and this node leads.
     async fn call_for_checks(&self) {
+        let mut earliest = Instant::now();
         loop {
             self.wait_as_leader(|it| it.needs_check).await;
+            let due = self.link.checks.reserve().max(earliest);
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
             // Ignore the error: the check is still needed then.
             let _ = self.check(false).await;
-            sleep(check_interval(self.digest_time())).await;
+            self.publish().await;
+            earliest = Instant::now() + check_interval(self.digest_time());
         }
     }
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use kontiki_core::{Knowledge, LogReader, Raft, ReplicaId, Saved, SnapshotStore};
 use kontiki_driver::{Applier, Driver, DurableState, Settings, SnapshotPolicy, StateMachine};
@@ -16,6 +17,7 @@ use crate::error::{StartError, StopReason};
 use crate::link::{Link, Shared};
 use crate::mailbox::{Bell, Mailbox};
 use crate::metrics::{CommitTimer, Sources};
+use crate::pacer::Pacer;
 use crate::pool::{Blocking, Pool};
 use crate::runtime::Config;
 use crate::sessions::Session;
@@ -29,6 +31,10 @@ const REQUESTS_MAX: usize = 4096;
 const BLOCKING_MAX: usize = 8;
 /// The maximum number of snapshots that are written at once.
 const BUILDING_MAX: usize = 2;
+/// The time between the checks of different groups, and the longest delay of one. A check costs as
+/// much as dozens of commands, however small its group is.
+const CHECK_SPACING: Duration = Duration::from_millis(10);
+const CHECK_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// The threads and budgets of replicas. The root has its own, and all other groups share one set.
 pub(crate) struct Facilities {
@@ -45,6 +51,7 @@ pub(crate) struct Facilities {
     pub(super) transfers: Arc<Semaphore>,
     pub(super) room: Arc<Semaphore>,
     budget: Arc<Semaphore>,
+    checks: Pacer,
 }
 
 /// The durable state of a replica, and its connections.
@@ -84,6 +91,7 @@ impl Facilities {
             transfers: permits(transfers),
             room: permits(REQUESTS_MAX),
             budget: permits(config.proposing_bytes_max),
+            checks: Pacer::new(CHECK_SPACING, CHECK_DELAY_MAX),
             config,
         };
         Ok((Arc::new(facilities), handles))
@@ -126,6 +134,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             room: Arc::clone(&facilities.room),
             budget: Arc::clone(&facilities.budget),
             blocking: facilities.blocking.clone(),
+            checks: facilities.checks.clone(),
             entry_bytes_max: config.raft.entry_bytes_max,
             call_timeout: config.call_timeout,
             leadership: leadership_seen,
