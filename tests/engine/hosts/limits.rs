@@ -4,7 +4,7 @@ use std::sync::RwLock;
 use std::time::Duration;
 
 use kontiki::host::{GroupStatus, HostError, HostLimits};
-use kontiki::{App, Builder, Context, GroupId, Host};
+use kontiki::{App, Builder, Context, GroupId, Host, Node};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -36,6 +36,35 @@ async fn a_move_to_a_full_host_names_it_and_leaves_the_members_as_they_were() {
     assert_eq!(members.current(), before);
     assert_eq!(texts(&one, stays).await, ["a"]);
     stop([one, two]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_groups_share_a_hundred_checks_per_second() {
+    const GROUPS: u64 = 40;
+    const ROUNDS: u64 = 20;
+    let (_site, [host]) = found(|it| it).await;
+    let mut nodes = Vec::new();
+    for group in 1..=GROUPS {
+        host.create(GroupId(group), [1], "texts").await.expect("created");
+        nodes.push(open(&host, group).await);
+        nodes[nodes.len() - 1].execute("opens the session".into()).await.expect("executed");
+    }
+    sleep(Duration::from_secs(5)).await; // The last check ends.
+    let before: Vec<_> = nodes.iter().map(|node| node.status().last.0).collect();
+    let start = tokio::time::Instant::now();
+    for _ in 0..ROUNDS {
+        for node in &nodes {
+            node.execute("a".into()).await.expect("executed");
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    // Each check is followed by one report.
+    let checks = |(node, before): (&Node<_>, u64)| (node.status().last.0 - before - ROUNDS) / 2;
+    let checks: Vec<_> = nodes.iter().zip(before).map(checks).collect();
+    let allowed = start.elapsed().as_millis() as u64 / 10 + 1;
+    assert!(checks.iter().sum::<u64>() <= allowed, "{checks:?} exceed {allowed}");
+    assert!(checks.iter().all(|count| *count >= 3), "a group was left out: {checks:?}");
+    stop([host]).await;
 }
 
 /// Commands of [`Gated`] wait while this is locked.
