@@ -438,7 +438,8 @@ mod tests {
 
     #[tokio::test]
     async fn closes_an_idle_http_2_connection_gracefully() {
-        let connections = connections(1, Duration::from_millis(50));
+        // The request must arrive within this time, also on a busy machine.
+        let connections = connections(1, Duration::from_secs(1));
         let client = connect(&connections, "").await;
         let (mut requests, connection) = h2::client::handshake(client).await.expect("HTTP/2");
         let ended = tokio::spawn(connection);
