@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_driver::protocol::{Control, Prepared, Response};
-use kontiki_driver::sessions::Answer;
+use kontiki_driver::sessions::client::Call;
+use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Rejected, Runner};
 use tokio::time::timeout;
 use tracing::Instrument;
@@ -109,13 +110,16 @@ impl<A: App> Node<A> {
         }
         let prepared = Prepared::new::<A>(&command, group.phase).map_err(NotExecuted::Encode)?;
         drop(command); // Do not keep both while the call waits.
-        let prepared = prepared.map_err(|error| {
+        let mut prepared = prepared.map_err(|error| {
             tracing::warn!(%error, "rejected a command that cannot be decoded");
             NotExecuted::Rejected(Rejected::Undecodable)
         })?;
         service.probe(&prepared, group.starts).await?;
-        let response =
-            service.session.execute_labelled(prepared.label(), &prepared.command, deadline).await?;
+        let command = prepared.take_command();
+        let call = Call::of_command(prepared.label(), command);
+        let Outcome::Executed(response) = service.session.run(call, deadline).await? else {
+            return Err(ExecuteError::Unknown);
+        };
         if service.has_diverged() {
             return Err(ExecuteError::Unknown); // The group may have responded differently.
         }

@@ -127,17 +127,7 @@ impl Session {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
-        self.execute_labelled(&[], &command.into(), self.0.link.deadline()).await
-    }
-
-    /// Executes a command in an entry that begins with `label`.
-    pub(crate) async fn execute_labelled(
-        &self,
-        label: &[u8],
-        command: &Bytes,
-        deadline: Instant,
-    ) -> Result<Bytes, ExecuteError> {
-        match self.run(Call::of_command(label, command.clone()), deadline).await? {
+        match self.run(Call::of_command(&[], command.into()), self.0.link.deadline()).await? {
             Outcome::Executed(response) => Ok(response),
             _ => Err(ExecuteError::Unknown),
         }
@@ -153,7 +143,7 @@ impl Session {
         Box::pin(self.run(Call::of_entry(entry), deadline)).await
     }
 
-    async fn run(&self, call: Call, deadline: Instant) -> Result<Outcome, ExecuteError> {
+    pub(crate) async fn run(&self, call: Call, deadline: Instant) -> Result<Outcome, ExecuteError> {
         let Shared { link, calls } = &*self.0;
         calls.run(link, call, deadline).await.map_err(|error| link.explain(error))
     }

@@ -107,8 +107,9 @@ impl<A: App> Remote<A> {
         let caller = &self.caller;
         let deadline = caller.shared.root().link().deadline();
         let prepared = Prepared::new::<A>(&command, Phase::Founded).map_err(NotExecuted::Encode)?;
-        let prepared = prepared.map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))?;
-        let call = Call::of_command(prepared.label(), prepared.command.clone());
+        let mut prepared = prepared.map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))?;
+        let command = prepared.take_command();
+        let call = Call::of_command(prepared.label(), command);
         let Outcome::Executed(response) = caller.run(call, deadline).await? else {
             return Err(ExecuteError::Unknown);
         };

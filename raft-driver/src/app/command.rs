@@ -71,6 +71,12 @@ impl Prepared {
         self.digest.used()
     }
 
+    /// Returns the bytes of the command, and keeps only what its [response](Self::response) needs.
+    pub fn take_command(&mut self) -> Bytes {
+        self.digest = Digest::default();
+        std::mem::take(&mut self.command)
+    }
+
     /// Decodes the response to this command.
     ///
     /// # Errors

@@ -135,14 +135,15 @@ impl Survey {
             Err(FIELDS_MAX) => return None,
             Err(at) => at,
         };
-        fields.reserve_exact(1); // Every replica of a host keeps several surveys.
-        fields.insert(at, (id, 0));
-        fields.truncate(FIELDS_MAX);
         if let Some(paths) = &mut self.paths {
+            // Every replica of a host keeps several surveys with paths.
+            fields.reserve_exact(1);
             paths.reserve_exact(1);
             paths.insert(at, place.path());
             paths.truncate(FIELDS_MAX);
         }
+        fields.insert(at, (id, 0));
+        fields.truncate(FIELDS_MAX);
         Some(at)
     }
 }

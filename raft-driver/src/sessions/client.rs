@@ -12,6 +12,7 @@
 //! A retry repeats the entry with the same session and number, so the table executes it once.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -218,16 +219,21 @@ impl Call {
     ///
     /// # Panics
     /// The attempt was not [prepared](Client::prepare).
-    pub fn entry(&self) -> Bytes {
+    pub fn entry(&mut self) -> Bytes {
         match self.stage {
             Stage::New => panic!("the attempt is not prepared"),
             Stage::Opening { clock_ms, lifetime_ms } => {
                 Frame { clock_ms, request: Request::Open { lifetime_ms } }.encode()
             }
             Stage::Numbered { clock_ms, session, number, answered } => {
-                let command = self.bytes.clone();
+                let command = mem::take(&mut self.bytes);
+                let command_len = command.len();
                 let request = Request::Execute { session, number, answered, command };
-                Frame { clock_ms, request }.encode_after(self.label.as_ref().map_or(&[], |it| it))
+                let label = self.label.as_ref().map_or(&[][..], |it| it);
+                let entry = Frame { clock_ms, request }.encode_after(label);
+                // Keep the command only once while the call waits.
+                self.bytes = entry.slice(entry.len() - command_len..);
+                entry
             }
             Stage::Entry => self.bytes.clone(),
         }

@@ -25,7 +25,7 @@ fn in_flight() -> (Client, Call) {
 }
 
 /// Returns the session, the number and `answered`.
-fn numbers(call: &Call) -> [u64; 3] {
+fn numbers(call: &mut Call) -> [u64; 3] {
     match Frame::decode(&call.entry()).expect("a frame").request {
         Request::Execute { session, number, answered, .. } => [session, number, answered],
         other => panic!("{other:?} is not a command"),
@@ -66,7 +66,7 @@ fn only_a_first_attempt_continues_in_a_new_session() {
     let (mut client, mut call) = in_flight();
     assert_eq!(client.on_answer(&mut call, NOW, answer(Outcome::Expired)), None);
     open(&mut client, &mut call, 9);
-    assert_eq!(numbers(&call), [9, 2, 2]);
+    assert_eq!(numbers(&mut call), [9, 2, 2]);
     assert!(call.on_failure(NoAnswer::Unknown, LONG).is_ok());
     let end = client.on_answer(&mut call, NOW, answer(Outcome::Expired));
     assert_eq!(end, Some(Err(NoAnswer::Unknown)));
@@ -78,14 +78,14 @@ fn the_oldest_call_limits_the_numbers_in_flight() {
     for number in 2..=RESPONSES_MAX {
         let mut call = command();
         assert!(client.prepare(&mut call, NOW));
-        assert_eq!(numbers(&call), [7, number, 1]);
+        assert_eq!(numbers(&mut call), [7, number, 1]);
         client.end(&call);
     }
     let mut call = command();
     assert!(!client.prepare(&mut call, NOW));
     client.end(&oldest);
     assert!(client.prepare(&mut call, NOW));
-    assert_eq!(numbers(&call), [7, RESPONSES_MAX + 1, RESPONSES_MAX + 1]);
+    assert_eq!(numbers(&mut call), [7, RESPONSES_MAX + 1, RESPONSES_MAX + 1]);
 }
 
 #[test]
