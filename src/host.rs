@@ -174,6 +174,8 @@ impl<R: App> Host<R> {
     /// [`create`](Self::create) refuses the id. For a [lost](HostError::Lost) group, one call on any
     /// host suffices.
     ///
+    /// A host without a replica refuses one from then on, even if the group was never created.
+    ///
     /// # Errors
     /// The host has stopped, its disk is stalled, the root has no majority, or only hosts that do not
     /// answer may have a replica. Repeat the call.
@@ -245,8 +247,9 @@ fn founding(
     if group == GroupId::ROOT {
         return Err(HostError::Root);
     }
-    let hosts: Option<Vec<_>> = hosts.into_iter().map(NodeId::new).collect();
-    hosts.and_then(|hosts| Founding::new(kind, hosts)).ok_or(HostError::InvalidGroup(group))
+    let hosts = hosts.into_iter().map(|id| NodeId::new(id).ok_or(HostError::UnknownHost(id)));
+    let hosts: Vec<_> = hosts.collect::<Result<_, _>>()?;
+    Founding::new(kind, hosts).ok_or(HostError::InvalidGroup(group))
 }
 
 impl<R> Clone for Host<R> {

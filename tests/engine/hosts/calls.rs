@@ -50,7 +50,8 @@ async fn wrong_calls_say_what_is_wrong_and_create_nothing() {
     let (_site, [one, two, three]) = found(|it| it.host_limits(limits)).await;
     let group = GroupId(7);
     assert_eq!(one.create(GroupId::ROOT, [1], "").await, Err(HostError::Root));
-    for hosts in [vec![], vec![0], vec![1, 1]] {
+    assert_eq!(one.create(group, [0], "").await, Err(HostError::UnknownHost(0)));
+    for hosts in [vec![], vec![1, 1]] {
         assert_eq!(one.create(group, hosts, "").await, Err(HostError::InvalidGroup(group)));
     }
     assert_eq!(one.create(group, [1, 9], "").await, Err(HostError::UnknownHost(9)));
