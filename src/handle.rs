@@ -287,7 +287,7 @@ impl<R: Send + 'static> Handle<R> {
         self.stopped().await
     }
 
-    /// Waits until the node has stopped, its log is closed and its addresses are free. Returns the
+    /// Waits until the node has stopped, and has closed its log and its listeners. Returns the
     /// reason. The future does not keep the node running.
     pub fn stopped(&self) -> impl Future<Output = StopReason> + Send + use<R> {
         self.link.stopped()

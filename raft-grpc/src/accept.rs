@@ -9,20 +9,38 @@ use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 use tokio_stream::Stream;
 
 /// The pause after a failed accept.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The longest wait for an address that is in use, and the pause between the attempts.
+const IN_USE_MAX: Duration = Duration::from_secs(1);
+const IN_USE_PAUSE: Duration = Duration::from_millis(10);
 /// The length of the queue of connections that are not accepted yet.
 const BACKLOG: u32 = 1024;
 
 /// Listens on `host:port`. The host `[::]` covers IPv4 and IPv6, whatever the default of the system
 /// is, and only IPv4 on a system without IPv6.
 ///
+/// Waits up to a second for an address that is in use: a closed listener keeps its address while a
+/// child process that is starting has a copy of it.
+///
 /// # Errors
 /// Fails if the address cannot be resolved or bound.
 pub async fn listen(address: &str) -> io::Result<TcpListener> {
+    let deadline = Instant::now() + IN_USE_MAX;
+    loop {
+        match bind(address).await {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
+                sleep(IN_USE_PAUSE).await;
+            }
+            bound => return bound,
+        }
+    }
+}
+
+async fn bind(address: &str) -> io::Result<TcpListener> {
     match address.parse() {
         Ok(SocketAddr::V6(address)) if address.ip().is_unspecified() => {
             listen_everywhere(address.port()).await

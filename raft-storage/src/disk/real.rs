@@ -84,7 +84,7 @@ impl Disk for RealDisk {
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         let file = os::create(path, OpenOptions::new().read(true).write(true))?;
         match file.try_lock() {
-            Ok(()) => Ok(Some(Box::new(RealLock { _file: file }))),
+            Ok(()) => Ok(Some(Box::new(RealLock(file)))),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }
@@ -116,13 +116,17 @@ impl DiskFile for RealFile {
     }
 }
 
-/// The kernel releases the lock when the file is closed.
 #[derive(Debug)]
-struct RealLock {
-    _file: File,
-}
+struct RealLock(File);
 
 impl DiskLock for RealLock {}
+
+impl Drop for RealLock {
+    fn drop(&mut self) {
+        // Closing the file is not enough while a child process that is starting has a copy of it.
+        drop(self.0.unlock());
+    }
+}
 
 #[cfg(test)]
 mod tests {
