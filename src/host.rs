@@ -28,6 +28,7 @@ mod factory;
 mod groups;
 mod identity;
 mod lost;
+mod moving;
 mod peers;
 mod placement;
 mod question;
@@ -149,9 +150,11 @@ impl<R: App> Host<R> {
         )
     }
 
-    /// Replaces the replica on the host `from` by one on the host `to`. The old one leaves, and is
-    /// deleted, once the new one has caught up. Call this on a host that has a replica. A finished
-    /// move can be repeated there, and on `from`.
+    /// Replaces the replica on the host `from` by one on the host `to`. An old voter leaves, and is
+    /// deleted, once the new one has caught up; a learner leaves at once. Call this on a host that has
+    /// a replica. A finished move can be repeated there, and on `from`.
+    ///
+    /// A group moves one voter at a time. To cancel a pending move, swap `from` and `to`.
     ///
     /// # Errors
     /// [`HostError::TooManyGroups`] if `to` has no room; the members are then as before. After

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use kontiki::host::{GroupStatus, HostError, HostLimits};
 use kontiki::membership::{Change, ChangeError, ChangeMembershipError, NewMember};
-use kontiki::{GroupId, Index, StopReason};
+use kontiki::{GroupId, Host, Index, Node, StopReason};
 use tokio::task::JoinSet;
 
-use super::{Root, found, is_at_rest, leader, open, start, start_group, stop, texts, until};
+use super::{Root, Texts, found, is_at_rest, leader, open, start, start_group, stop, texts, until};
 use crate::kit::site::Site;
-use crate::kit::{ELECTION, id};
+use crate::kit::{ELECTION, eventually, id};
 
 #[tokio::test]
 async fn a_replica_moves_to_another_host_and_back_with_its_data() {
@@ -41,6 +41,77 @@ async fn a_replica_moves_to_another_host_and_back_with_its_data() {
     assert_eq!(texts(three, 7).await, [large.as_str(), "second"]);
     until(four, "the replica is deleted", <[GroupStatus]>::is_empty).await;
     stop(hosts).await;
+}
+
+/// Returns the host of each member, and whether it votes.
+fn members(node: &Node<Texts>) -> Vec<(u64, bool)> {
+    let group = node.status().members.membership;
+    group.members().iter().map(|it| (it.id.host().get(), !group.is_learner(it.id))).collect()
+}
+
+/// Checks that a move of group 7 waits for the host `to`, which is down.
+async fn move_to_silent(host: &Host<Root>, from: u64, to: u64) {
+    let node = open(host, 7).await;
+    let waited = async {
+        eventually("the move has begun", || members(&node).contains(&(to, false))).await;
+        tokio::time::sleep(ELECTION).await;
+    };
+    tokio::select! {
+        moved = host.move_replica(GroupId(7), from, to) => panic!("host {to} is down: {moved:?}"),
+        () = waited => {}
+    }
+}
+
+#[tokio::test]
+async fn a_move_to_a_silent_host_is_cancelled_or_sent_elsewhere() {
+    let (site, [one, two, three, four, five]) = found(|it| it).await;
+    let group = GroupId(7);
+    one.create(group, [1, 2], "texts").await.expect("created");
+    let node = open(&one, 7).await;
+    node.execute("a".into()).await.expect("executed");
+    stop([four, five]).await;
+
+    move_to_silent(&one, 2, 4).await;
+    assert_eq!(one.move_replica(group, 2, 1).await, Err(HostError::HasReplica { group, host: 1 }));
+    one.move_replica(group, 4, 2).await.expect("cancelled");
+    assert_eq!(members(&node), [(1, true), (2, true)]);
+
+    move_to_silent(&one, 2, 4).await;
+    move_to_silent(&one, 4, 5).await;
+    assert_eq!(members(&node), [(1, true), (2, true), (5, false)]);
+    let five = start(site.founder(5)).await;
+    one.move_replica(group, 4, 5).await.expect("repeated");
+    assert_eq!(members(&node), [(1, true), (5, true)]);
+    assert_eq!(texts(&five, 7).await, ["a"]);
+    stop([one, two, three, five]).await;
+}
+
+#[tokio::test]
+async fn the_move_of_a_learner_ends_when_its_target_has_a_replica() {
+    let (site, [one, two, three]) = found(|it| it).await;
+    let group = GroupId(7);
+    one.create(group, [1], "texts").await.expect("created");
+    let learner = NewMember { id: id(2), address: String::new() };
+    open(&one, 7).await.change_membership(Change::AddLearner(learner).into()).await.expect("added");
+    stop([three]).await;
+    move_to_silent(&one, 2, 3).await;
+    let three = start(site.founder(3)).await;
+    one.move_replica(group, 2, 3).await.expect("repeated");
+    assert_eq!(three.groups().await.expect("runs").len(), 1);
+    stop([one, two, three]).await;
+}
+
+#[tokio::test]
+async fn a_source_that_has_missed_its_move_can_repeat_it() {
+    let (site, [one, two, three, four]) = found(|it| it).await;
+    let group = GroupId(7);
+    one.create(group, [1, 2, 3], "texts").await.expect("created");
+    open(&three, 7).await.execute("a".into()).await.expect("executed");
+    stop([three]).await;
+    one.move_replica(group, 3, 4).await.expect("moved");
+    let three = start(site.founder(3)).await;
+    assert_eq!(three.move_replica(group, 3, 4).await, Ok(()));
+    stop([one, two, three, four]).await;
 }
 
 #[tokio::test]
