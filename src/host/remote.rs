@@ -22,6 +22,7 @@ use tokio::time::{self, timeout_at};
 use super::HostError;
 use super::identity::AppId;
 use super::question::{Question, Reply};
+use super::search::Search;
 use super::shared::Shared;
 use super::status::could_not_start;
 use crate::app::conclude;
@@ -159,11 +160,16 @@ impl RemoteCaller {
         if known.is_none() {
             known = shared.newest_record(*group).await.ok()?;
         }
-        if let Some(Registered::Created(founding)) = &known {
-            shared.is_lost(*group, founding).await.filter(|is_lost| *is_lost)?;
-            known = record().await; // The search has caught up with the root, and with a removal.
-        }
-        Some(match known {
+        let is_nowhere = match &known {
+            None => return Some(NotExecuted::NoGroup(*group)),
+            Some(Registered::Created(founding)) => shared.is_lost(*group, founding).await?,
+            // The first removal of a replica is registered, so silent hosts may have others.
+            Some(Registered::Removed(_)) => {
+                matches!(shared.search(*group).await, Search::Nowhere(_))
+            }
+        };
+        // The search has caught up with the root, and with a removal.
+        is_nowhere.then_some(match record().await {
             None | Some(Registered::Removed(_)) => NotExecuted::NoGroup(*group),
             Some(Registered::Created(_)) => NotExecuted::Lost(*group),
         })

@@ -1,5 +1,6 @@
 //! Hosts that leave the root, and the groups that they had.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use kontiki::host::HostError;
@@ -7,8 +8,8 @@ use kontiki::membership::{Change, ChangeMembershipError};
 use kontiki::{GroupId, NotExecuted, StopReason};
 use tokio::time::timeout;
 
-use super::{Texts, found, open, start, stop};
-use crate::kit::{eventually, id};
+use super::{Texts, found, open, start, stop, texts};
+use crate::kit::{ELECTION, eventually, id};
 
 #[tokio::test]
 async fn a_running_host_leaves_the_root_only_without_replicas() {
@@ -63,4 +64,45 @@ async fn the_groups_that_were_only_on_a_replaced_host_are_reported_as_lost() {
         );
     }
     stop([one, two, three]).await;
+}
+
+#[tokio::test]
+async fn a_group_is_not_reported_as_removed_while_a_silent_host_may_have_it() {
+    let (site, [one, two, three, four, five]) = found(|it| it).await;
+    let group = GroupId(7);
+    one.create(group, [1, 4, 5], "texts").await.expect("created");
+    for host in [&one, &four, &five] {
+        open(host, 7).await.execute("a".into()).await.expect("executed");
+    }
+    one.remove(group).await.expect("removed");
+    stop([four, five]).await;
+    let remote = one.remote::<Texts>(group, []);
+    let mut call = pin!(remote.execute("b".into()));
+    let early = timeout(3 * ELECTION, &mut call).await;
+    assert!(early.is_err(), "{early:?}");
+    let (four, five) = (start(site.founder(4)).await, start(site.founder(5)).await);
+    assert_eq!(call.await, Ok(4));
+    stop([one, two, three, four, five]).await;
+}
+
+#[tokio::test]
+async fn a_removed_host_that_reaches_no_other_can_be_salvaged() {
+    let (site, [one, two, three]) = found(|it| it).await;
+    one.create(GroupId(7), [3], "texts").await.expect("created");
+    open(&three, 7).await.execute("a".into()).await.expect("executed");
+    stop([three]).await;
+    let has_left = || one.root().status().members.membership.was_removed(id(3));
+    one.root().read(|_| ()).await.expect("the root has a leader");
+    one.root().change_membership(Change::Remove(id(3)).into()).await.expect("removed");
+    eventually("the host has left", has_left).await;
+    assert_eq!(start(site.founder(3)).await.root().stopped().await, StopReason::Removed);
+    stop([one, two]).await;
+
+    let (three, file) = (start(site.founder(3)).await, site.path("salvaged"));
+    three.salvage(GroupId(7), Texts::default(), &file).await.expect("salvaged");
+    stop([three]).await;
+    let (one, two) = (start(site.founder(1)).await, start(site.founder(2)).await);
+    one.restore(GroupId(8), [1], "texts", &file).await.expect("restored");
+    assert_eq!(texts(&one, 8).await, ["a"]);
+    stop([one, two]).await;
 }
