@@ -61,8 +61,8 @@ pub(crate) enum HandshakeError {
     )]
     Sender { found: NodeId, expected: NodeId, node: NodeId },
     #[error(
-        "node {from} was removed from the cluster, says node {node}; stop it, and add it again \
-         with a new id and an empty data directory"
+        "node {from} was removed from the cluster, says node {node}; stop it; to add it again, \
+         give it a new id and a new data directory"
     )]
     Removed { from: NodeId, node: NodeId },
     #[error(

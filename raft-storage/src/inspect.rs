@@ -70,6 +70,13 @@ pub struct Report {
     pub verdict: Verdict,
 }
 
+impl Report {
+    /// Returns whether the log belongs to a host [with groups](crate::Wal::has_groups).
+    pub fn has_groups(&self) -> bool {
+        self.format == FORMAT_SHARED
+    }
+}
+
 /// A copy of the meta file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

@@ -136,7 +136,7 @@ impl Survivor {
         // Each group would need a recovery of its own, from the host with its longest log.
         if Copies::read(&*options.disk, dir)?.newest().is_some_and(|meta| meta.has_groups) {
             let reason = "the directory belongs to a host with several groups, which cannot be \
-                          made a new cluster; restore each group from a backup instead";
+                          made a new cluster; salvage and restore each group instead";
             let error = io::Error::new(io::ErrorKind::Unsupported, reason);
             return Err(DiskError::new("recover", dir, 0, error).into());
         }

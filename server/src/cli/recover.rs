@@ -34,6 +34,13 @@ pub(super) struct RecoverArgs {
 pub(super) fn run(args: RecoverArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.data_dir);
     let report = inspect(&dir).map_err(Failure::new)?;
+    if report.has_groups() {
+        return Err(Failure::new(format!(
+            "{} belongs to a host with several groups, which cannot be recovered; start it, save \
+             each group with Host::salvage, and restore those files",
+            dir.display()
+        )));
+    }
     let is_alone = others(&report).is_some_and(|others| others.is_empty());
     if is_alone && report.verdict == Verdict::Clean && report.repair_target.is_none() {
         return Err(Failure::new(RecoverError::Alone { dir }));

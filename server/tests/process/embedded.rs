@@ -93,6 +93,9 @@ async fn status_reports_a_group_that_lacks_a_member_and_verify_a_damaged_catalog
     let dir = group.data_dir(2);
     let verify = ["wal", "verify", dir.to_str().expect("UTF-8")];
     kontiki(&verify).await.succeeded();
+    let preview = kontiki(&["recover", "--force-new-cluster", "--data-dir", verify[2]]).await;
+    assert_eq!(preview.stdout, "", "the preview promises no recovery of a host");
+    preview.failed(1, "save each group with Host::salvage");
     std::fs::write(dir.join("catalog.1"), "damaged").expect("written");
     let ran = kontiki(&verify).await;
     assert!(ran.code == Some(2) && ran.stdout.starts_with("corrupt: catalog.1"), "{ran:?}");
