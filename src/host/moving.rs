@@ -72,7 +72,7 @@ impl Shared {
         };
         tokio::select! {
             biased;
-            moved = self.wait_for_move(group, &link, from, new) => moved,
+            moved = self.wait_for_move(group, &link, &membership, from, new) => moved,
             refusal = refused => cancel_move(&link, to).await.and(Err(refusal)),
         }
     }
@@ -82,14 +82,19 @@ impl Shared {
         &self,
         group: GroupId,
         link: &Link<Answer>,
+        before: &Membership,
         from: u64,
         new: NodeId,
     ) -> Result<(), HostError> {
         let host = self.id.get();
+        // A move that is sent elsewhere still replaces the voter with which it began.
+        let is_leaving = from == host
+            || on_host(before, host)
+                .is_some_and(|it| matches!(it.state, MemberState::Voter { retiring: Some(_) }));
         // A replica that leads stays until it has handed over.
         if from == host || !is_replaced(link, from, new).await {
             match link.stopped().await {
-                StopReason::Removed if from == host => {}
+                StopReason::Removed if is_leaving => {}
                 StopReason::Removed => return Err(HostError::NoReplica { group, host }),
                 _ => return Err(HostError::of_stopped(link).await),
             }

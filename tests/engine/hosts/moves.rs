@@ -83,6 +83,10 @@ async fn a_move_to_a_silent_host_is_cancelled_or_sent_elsewhere() {
     one.move_replica(group, 4, 5).await.expect("repeated");
     assert_eq!(members(&node), [(1, true), (5, true)]);
     assert_eq!(texts(&five, 7).await, ["a"]);
+
+    move_to_silent(&five, 5, 4).await;
+    five.move_replica(group, 4, 3).await.expect("the source sends it elsewhere");
+    assert_eq!(texts(&three, 7).await, ["a"]);
     stop([one, two, three, five]).await;
 }
 
