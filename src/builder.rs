@@ -163,7 +163,8 @@ impl Builder {
     ///
     /// The node neither votes nor acknowledges entries until all other voters have reported their
     /// state, also if it restarts meanwhile. [`Status::awaited_voters`](crate::status::Status) names
-    /// them. Remove a voter that is gone for good.
+    /// them. Remove a voter that is gone for good. On a host, the only voter of a group waits for all
+    /// other hosts, because the group may have spread to them since the copy.
     #[must_use]
     pub fn restored(mut self) -> Self {
         self.is_restored = true;

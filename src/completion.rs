@@ -49,6 +49,9 @@ pub(crate) enum Completion<A> {
     /// The log of the host exceeds its budget, and this group is one of the largest.
     #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
     LogIsFull,
+    /// The group's members on other hosts, for which this restored sole voter has waited.
+    #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+    Witnesses(Vec<NodeId>),
 }
 
 /// The newest snapshot, or the reason why it cannot be sent.

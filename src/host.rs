@@ -37,6 +37,7 @@ mod search;
 mod shared;
 mod status;
 mod transfer;
+mod witnesses;
 
 use std::any::type_name;
 use std::collections::BTreeSet;

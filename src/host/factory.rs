@@ -16,6 +16,7 @@ use tokio::sync::{oneshot, watch};
 use super::peers::GroupPeers;
 use super::shared::{Running, Shared};
 use crate::app::{Node, OldEntries};
+use crate::completion::Completion;
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
 use crate::replica::{Facilities, Replica, Seed};
@@ -166,6 +167,16 @@ impl Launch {
         shared.registry().adopt(&node, founding.kind());
         let (replica, stopped) = created.expect("the node has started");
         let completions = Arc::clone(replica.completions());
+        if replica.driver.raft().needs_witnesses() {
+            let (completions, stopped) = (Arc::clone(&completions), node.stopped());
+            tokio::spawn(async move {
+                let members = tokio::select! {
+                    members = shared.witnesses(id.group) => members,
+                    _ = stopped => return,
+                };
+                completions.send(Completion::Witnesses(members));
+            });
+        }
         let running =
             Running { id, founding, link: node.link(), completions, service: Box::new(node) };
         Ok(Launched { hosted: Box::new(replica), running, stopped })

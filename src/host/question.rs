@@ -56,6 +56,8 @@ pub(super) enum Question {
     ReplicasOn(NodeId),
     /// Asks of which of these groups the host has no replica.
     Lacking(Vec<GroupId>),
+    /// Asks for the id of the host's member of a group.
+    Member(GroupId),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -73,6 +75,7 @@ pub(super) enum Reply {
     /// The number of a host's replicas and the first of their groups, if it has any.
     Replicas(Option<(u64, GroupId)>),
     Lacking(Vec<GroupId>),
+    Member(Option<NodeId>),
 }
 
 /// The two replicas between which a question travels.
@@ -168,6 +171,10 @@ impl Shared {
                 Question::ReplicasOn(host) if from == self.id => self.lasting_replicas(host).await,
                 Question::ReplicasOn(_) => return Err("ask that host itself".to_owned()),
                 Question::Lacking(groups) => self.lacking(groups).await?,
+                Question::Member(group) => {
+                    let member = self.call(move |it| Some(it.host.replica(group)?.0.member));
+                    Reply::Member(member.await.map_err(|it| it.to_string())?)
+                }
             })
         };
         reply.await.unwrap_or_else(Reply::Refused)
@@ -180,7 +187,7 @@ mod tests {
 
     #[test]
     fn no_byte_in_a_question_or_a_reply_makes_its_decoder_panic() {
-        let questions: [&[u8]; 8] = [
+        let questions: [&[u8]; 9] = [
             &[0, 7],
             &[1, 7, 1, 8],
             &[2, 7, 1, 2, 3, 1, 8],
@@ -189,8 +196,9 @@ mod tests {
             &[5, 3, 0, 1, 8],
             &[7, 4],
             &[8, 2, 7, 9],
+            &[9, 7],
         ];
-        let replies: [&[u8]; 8] = [
+        let replies: [&[u8]; 9] = [
             &[0, 1, b'x'],
             &[1, 1, 0, 1],
             &[2, 0, 5, 1, 1, 8, 1, 2],
@@ -199,6 +207,7 @@ mod tests {
             &[5, 6],
             &[6, 1, 2, 7],
             &[7, 1, 9],
+            &[8, 1, 2],
         ];
         for (question, reply) in questions.into_iter().zip(replies) {
             mutate::<Question>(question);

@@ -48,6 +48,8 @@ pub(crate) struct Shared {
     pub(super) receiving: Receiving,
     /// For each host, a permit for each remote call that may still be in flight.
     pub(super) calling: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+    /// Held during a search for witnesses, so that only one waits for silent hosts.
+    pub(super) searching: tokio::sync::Mutex<()>,
     /// True once all replicas are asked to stop.
     pub(super) is_shutting_down: AtomicBool,
 }
@@ -96,6 +98,7 @@ impl Shared {
             replicas: Mutex::default(),
             receiving: Receiving::default(),
             calling: Mutex::default(),
+            searching: tokio::sync::Mutex::default(),
             is_shutting_down: AtomicBool::new(false),
         };
         (Arc::new(shared), called)

@@ -52,6 +52,10 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 self.driver.shed_log(now, &mut self.work);
                 return None;
             }
+            Completion::Witnesses(members) => {
+                self.driver.name_witnesses(now, members, &mut self.work);
+                return None;
+            }
             Completion::SnapshotSent { transfer, peer, last } => {
                 if !self.transfers.end(peer, transfer) {
                     return None; // A newer transfer has replaced it.

@@ -113,7 +113,11 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let durable_state =
             durable_state.map_err(|reason| StartError::Snapshot { applied, base, reason })?;
         let raft = Raft::restore(raft, saved, rand::random(), clock.now())?;
-        let driver = driver(config, raft.with_knowledge(knowledge), durable_state)?;
+        let raft = match hosted {
+            Some(_) => raft.with_knowledge_on_host(knowledge),
+            None => raft.with_knowledge(knowledge),
+        };
+        let driver = driver(config, raft, durable_state)?;
         let raft = driver.raft();
         transport.on_membership_changed(raft.membership());
 

@@ -14,7 +14,8 @@
 //!    until they have reported. It then abstains in the newest of their terms, and takes the
 //!    longest of their logs as its repair target. Each of its lost promises was made to one of
 //!    them. A leader's report alone does not suffice: a silent voter may be a candidate of a later
-//!    term that holds this node's lost vote.
+//!    term that holds this node's lost vote. A sole voter has no one to ask, although its group may
+//!    have grown since the copy. On a host, it waits for *witnesses*: the members on other hosts.
 //! 4. **A node whose history contradicts a leader's stops**, permanently. This happens if a
 //!    restored node and a stale one formed a majority before either heard of the lost entries.
 //!
@@ -40,16 +41,21 @@ pub(crate) struct Inquiry {
     last: LogPosition,
     /// The configuration of that log. The node's own may be outdated.
     membership: Arc<Membership>,
+    /// The members that must report besides the voters. `None` until the host has named them.
+    witnesses: Option<Vec<NodeId>>,
 }
 
 impl Inquiry {
     fn awaited(&self) -> impl Iterator<Item = NodeId> {
         let members = self.membership.members().iter().map(|member| member.id);
-        members.filter(|id| self.membership.is_voter(*id) && !self.reported.contains(id))
+        let is_voter = |id: &NodeId| self.membership.is_voter(*id);
+        let witnesses = self.witnesses.iter().flatten().copied().filter(move |id| !is_voter(id));
+        members.filter(is_voter).chain(witnesses).filter(|id| !self.reported.contains(id))
     }
 
     fn is_complete(&self) -> bool {
-        self.membership.voters().len() > 0 && self.awaited().next().is_none()
+        let is_known = self.witnesses.is_some() && self.membership.voters().len() > 0;
+        is_known && self.awaited().next().is_none()
     }
 }
 
@@ -57,7 +63,19 @@ impl Inquiry {
 impl Raft {
     /// Gives a node that was just restored the knowledge that its earlier runs have stored.
     #[must_use]
-    pub fn with_knowledge(mut self, knowledge: Knowledge) -> Self {
+    pub fn with_knowledge(self, knowledge: Knowledge) -> Self {
+        let mut raft = self.with_knowledge_on_host(knowledge);
+        // Without a host, the only voter of a group has no one to wait for.
+        if raft.node.inquiry.take_if(|inquiry| inquiry.witnesses.is_none()).is_some() {
+            raft.node.is_knowledge_new = true;
+        }
+        raft
+    }
+
+    /// Works like [`with_knowledge`](Self::with_knowledge), but a sole voter whose disk was restored
+    /// waits for [`name_witnesses`](Self::name_witnesses).
+    #[must_use]
+    pub fn with_knowledge_on_host(mut self, knowledge: Knowledge) -> Self {
         let node = &mut self.node;
         if let Some(target) = knowledge.repair_target {
             node.require_repair(target.last);
@@ -66,15 +84,36 @@ impl Raft {
         node.inquiry = knowledge.is_restored.then(|| {
             let reported = BTreeSet::from([node.id()]);
             let membership = Arc::clone(&node.membership);
-            Box::new(Inquiry { reported, last: node.log.last(), membership })
+            let (last, witnesses) = (node.log.last(), Some(Vec::new()));
+            let mut inquiry = Box::new(Inquiry { reported, last, membership, witnesses });
+            if inquiry.is_complete() {
+                inquiry.witnesses = None; // This node is the only voter.
+            }
+            inquiry
         });
         node.is_knowledge_new = false;
         *node.knowledge = knowledge;
-        // The only voter of a group has no one to wait for.
-        if node.inquiry.take_if(|inquiry| inquiry.is_complete()).is_some() {
-            node.is_knowledge_new = true;
-        }
         self
+    }
+
+    /// Returns whether this node waits for [`name_witnesses`](Self::name_witnesses).
+    pub fn needs_witnesses(&self) -> bool {
+        self.node.inquiry.as_ref().is_some_and(|inquiry| inquiry.witnesses.is_none())
+    }
+
+    /// Names the group's members on all other hosts. This node then waits for their reports.
+    pub fn name_witnesses(
+        &mut self,
+        now: Instant,
+        members: Vec<NodeId>,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.step(now, effects, |raft| {
+            if let Some(inquiry) = &mut raft.node.inquiry {
+                inquiry.witnesses = Some(members);
+            }
+            raft.end_complete_inquiry();
+        });
     }
 
     /// Returns the knowledge if it has changed since the last call. Store it after all writes that
@@ -213,6 +252,10 @@ impl Raft {
         }
         inquiry.last = inquiry.last.max(report.last);
         self.abstain_in(report.term);
+        self.end_complete_inquiry();
+    }
+
+    fn end_complete_inquiry(&mut self) {
         if let Some(inquiry) = self.node.inquiry.take_if(|inquiry| inquiry.is_complete()) {
             self.node.require_repair(inquiry.last);
             self.node.is_knowledge_new = true;

@@ -109,6 +109,13 @@ impl<W> Driver<W> {
         self.follow_up(now, work);
     }
 
+    /// Passes on [`Raft::name_witnesses`], and asks those members for their reports.
+    pub fn name_witnesses(&mut self, now: Instant, members: Vec<NodeId>, work: &mut Work<W>) {
+        self.change_core(now, work, |raft, effects| raft.name_witnesses(now, members, effects));
+        self.begin_exchanges(now);
+        self.follow_up(now, work);
+    }
+
     /// Writes the commit index now. Call this before the node stops.
     pub fn write_commit(&mut self, now: Instant, work: &mut Work<W>) {
         self.change_core(now, work, |raft, effects| raft.write_commit(now, effects));

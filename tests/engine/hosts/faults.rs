@@ -3,11 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use kontiki::host::HostError;
+use kontiki::membership::{Change, NewMember};
 use kontiki::{GroupId, StopReason};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::{Root, Texts, found, is_at_rest, open, start, start_group, stop, texts, until};
-use crate::kit::eventually;
 use crate::kit::site::Site;
+use crate::kit::{ELECTION, eventually, id};
 
 #[tokio::test]
 async fn a_host_with_an_empty_disk_stops_and_accepts_no_invitation() {
@@ -51,6 +54,51 @@ async fn a_restored_host_and_a_stale_one_do_not_lose_a_write_of_any_group() {
     let one = start(site.founder(1)).await;
     assert_eq!(texts(&three, 7).await, ["old", "new"]);
     assert_eq!(texts(&two, 7).await, ["old", "new"]);
+    stop([one, two, three]).await;
+}
+
+#[tokio::test]
+async fn a_restored_sole_voter_waits_for_the_hosts_to_which_its_group_may_have_spread() {
+    let (site, [one, two, three]) = found(|it| it).await;
+    let [moved, grown, alone] = [7, 8, 9];
+    for group in [moved, grown, alone] {
+        one.create(GroupId(group), [2], "texts").await.expect("created");
+        open(&two, group).await.execute("old".into()).await.expect("executed");
+    }
+    stop([two]).await;
+    copy(&site.path(2), &site.path("image"));
+    let two = start(site.founder(2)).await;
+    two.move_replica(GroupId(moved), 2, 3).await.expect("moved");
+    let (node, voter) = (open(&two, grown).await, NewMember { id: id(3), address: String::new() });
+    node.read(|_| ()).await.expect("a leader");
+    node.change_membership(Change::AddVoter(voter).into()).await.expect("added");
+    eventually("host 3 votes", || node.status().members.membership.voters().len() == 2).await;
+    for group in [moved, grown] {
+        open(&three, group).await.execute("new".into()).await.expect("executed");
+    }
+    stop([two, three]).await;
+    site.lose_disk(2);
+    copy(&site.path("image"), &site.path(2));
+
+    let two = start(site.founder(2).restored()).await;
+    let mut reads = JoinSet::new();
+    for group in [moved, grown, alone] {
+        let node = open(&two, group).await;
+        reads.spawn(async move { node.read(|texts| texts.0.clone()).await });
+    }
+    let early = timeout(2 * ELECTION, reads.join_next()).await;
+    assert!(early.is_err(), "host 3 may have any of the groups: {early:?}");
+    drop(reads);
+    let file = site.path("salvaged");
+    two.salvage(GroupId(alone), Texts::default(), &file).await.expect("needs no other host");
+    stop([two]).await;
+
+    // The wait survives a restart without the setting.
+    let (two, three) = (start(site.founder(2)).await, start(site.founder(3)).await);
+    assert_eq!(texts(&two, grown).await, ["old", "new"]);
+    assert_eq!(texts(&two, alone).await, ["old"]);
+    until(&two, "the outdated replica is deleted", |groups| groups.len() == 2).await;
+    assert_eq!(texts(&three, moved).await, ["old", "new"]);
     stop([one, two, three]).await;
 }
 
