@@ -149,7 +149,8 @@ pub struct Status {
     /// log reaches it again; meanwhile the node does not campaign.
     pub repair_target: Option<RepairTarget>,
     /// The voters whose reports this [restored](crate::Builder::restored) node waits for. Meanwhile
-    /// it neither votes nor acknowledges entries. `None` if it does not wait.
+    /// it neither votes nor acknowledges entries. `None` if it does not wait. For the only voter of
+    /// a host's group, the list is empty until all hosts have answered, and may then name learners.
     pub awaited_voters: Option<Vec<NodeId>>,
     /// The member to which this leader is transferring its leadership.
     pub transferring_to: Option<NodeId>,
