@@ -1,4 +1,4 @@
-# A cluster of three members. Clients connect to kontiki:2379. See docs/how-to/deploy.md.
+# A cluster of three members. Clients connect to kontiki:2379. See docs/store/deploy.md.
 #
 # Pods found a cluster only while the ConfigMap kontiki-founding exists. It is not in this file, so
 # that pods which lose their volumes later can never found a second one.

@@ -481,13 +481,13 @@ mod tests {
         expected.retain(|path| *path != "ExecuteError::NotExecuted"); // Its reasons are listed.
         expected.sort_unstable();
 
-        let page = include_str!("../docs/reference/errors.md");
+        let page = include_str!("../docs/embed/errors.md");
         let section = page.split("\n## ").find(|it| it.starts_with("Calls of the Rust API"));
         let rows = section.expect("the section exists").lines().filter(|it| it.starts_with('|'));
         let first_cells = rows.filter_map(|row| row.split('|').nth(1));
         let mut listed: Vec<_> = first_cells.map(|cell| cell.trim_matches([' ', '`'])).collect();
         listed.retain(|cell| !["error", "---"].contains(cell));
         listed.sort_unstable();
-        assert_eq!(listed, expected, "correct docs/reference/errors.md");
+        assert_eq!(listed, expected, "correct docs/embed/errors.md");
     }
 }

@@ -248,7 +248,7 @@ fn serve_founds_no_empty_cluster_where_etcd_would_have_joined_one_or_had_data() 
 #[test]
 fn the_reference_of_the_settings_is_the_help() {
     const BEGIN: &str = "```text output\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/settings.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/store/settings.md");
     let page = std::fs::read_to_string(path).expect("the page");
     let (before, _) = page.split_once(BEGIN).expect("a block for the help");
     let help = succeed(directory().path(), &["serve", "--help"]);

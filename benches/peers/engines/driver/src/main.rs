@@ -25,8 +25,8 @@ use crate::results::{Results, number};
 type Error = Box<dyn std::error::Error>;
 
 /// The page and its picture, relative to the workspace.
-const PAGE: &str = "../../docs/reference/performance.md";
-const PICTURE: &str = "../../docs/reference/engines.svg";
+const PAGE: &str = "../../docs/internals/performance.md";
+const PICTURE: &str = "../../docs/internals/engines.svg";
 /// With more callers, a single call can take a second, so runs take twice as long.
 const SLOW_CALLERS: u64 = 50_000;
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
@@ -66,7 +66,7 @@ struct Options {
     /// The file for the picture [default: engines/engines.svg in the build directory]
     #[arg(long, value_name = "FILE")]
     picture: Option<PathBuf>,
-    /// Write the results into docs/reference/performance.md and engines.svg of this checkout. Runs
+    /// Write the results into docs/internals/performance.md and engines.svg of this checkout. Runs
     /// all default systems and workloads, and uploads nothing
     #[arg(long, conflicts_with_all = ["systems", "workloads", "picture", "perf"])]
     publish: bool,

@@ -1,4 +1,4 @@
-//! The results as Markdown tables, exactly as `docs/reference/performance.md` holds them.
+//! The results as Markdown tables, exactly as `docs/internals/performance.md` holds them.
 
 use std::fmt;
 
