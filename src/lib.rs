@@ -97,7 +97,6 @@
 //!   changes nothing on any node, and its caller gets [`NotExecuted::Rejected`].
 //! - **The next release** may add fields and variants. If it changes `apply`, it needs a new
 //!   [`VERSION`](App::VERSION), which the group [activates](Node::activate_version).
-//! - **Tests**: `apply` is a plain function. Call it with `&Context::default()`.
 //!
 //! # Run a group
 //!
@@ -117,6 +116,21 @@
 //! - **Stop**: [`shutdown`](Node::shutdown) hands leadership over first.
 //!
 //! Most of these methods are on [`machine::Handle`], to which a [`Node`] dereferences.
+//!
+//! # Run many groups
+//!
+//! One leader orders all commands of a group. To scale beyond it, give each shard a group of its
+//! own. A [`Host`] runs thousands of groups in one process, on one log and one set of connections,
+//! and its idle groups sleep. [`Builder::start_host`] starts one.
+//!
+//! # Test your service
+//!
+//! `apply` is a plain function: call it with `&Context::default()`. For failures, add the test kit,
+//! the crate `kontiki-testkit`, as a dev-dependency:
+//!
+//! - `kontiki_testkit::simulation` runs your `App` on a simulated group, in virtual time. Script
+//!   crashes and partitions, or let it search for a failure and shrink it to a short test.
+//! - `kontiki_testkit::nodes` starts real nodes in memory, to test the code that calls a [`Node`].
 //!
 //! # A state that does not fit
 //!
@@ -171,7 +185,6 @@ pub use error::{
     ActivateError, Error, ExecuteError, NotExecuted, ReadError, ReplicaDown, StartError,
     StartErrorKind, StopReason,
 };
-#[doc(hidden)]
 pub use former_names::*;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub use host::Host;
@@ -179,8 +192,8 @@ pub use kontiki_core::{GroupId, Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::{App, Rejected, TimerId, Timers, codec, trace};
 pub use reads::Consistency;
-// A former name too. `cargo semver-checks` takes a trait with a hidden path for a sealed one.
-#[doc(no_inline)]
+// A former name too. It stays here, because `tests/releases/check-api` does not follow globs.
+#[doc(hidden)]
 pub use transport::Peers;
 
 pub use kontiki_core;
