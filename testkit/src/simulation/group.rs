@@ -23,7 +23,8 @@ use crate::sim::Submission;
 /// A running group of simulated nodes, which are numbered from 1.
 ///
 /// Time passes only in methods that wait, and in [`run_for`](Self::run_for). The timeouts are the
-/// engine's defaults: an election takes one to two seconds, and a call ends within seven.
+/// engine's defaults: a silent leader is replaced after about half a second, and a call ends
+/// within seven seconds.
 ///
 /// # Panics
 /// Every method panics if a node does not exist, or if the [checks](super#what-is-checked) fail.
