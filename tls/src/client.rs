@@ -6,17 +6,17 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::pem::Accepts;
+use crate::own::Own;
 use crate::reload::Reloaded;
-use crate::revocation::{RevocationCheck, Revocations};
-use crate::verifier::ServerVerifier;
-use crate::{Authority, Identity, PeerCertificate, Protocol, TlsError};
+use crate::revocation::RevocationCheck;
+use crate::verifier::Verifier;
+use crate::{Authority, Expiry, Identity, PeerCertificate, Protocol, TlsError};
 
 /// The settings of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,40 +31,29 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    fn load(&self, accepts: &Accepts) -> Result<(Arc<ClientConfig>, Arc<Revocations>), TlsError> {
-        let provider = self.protocol.provider();
-        let (authority, revocations) = match &self.servers {
-            None => (None, Arc::default()),
-            Some(authority) => {
-                let (roots, trusted) = authority.roots()?;
-                let verifier =
-                    WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
-                        .build()
-                        .map_err(|error| authority.certificates.invalid(error))?;
-                (Some((verifier, trusted)), Arc::new(authority.revocations()?))
-            }
-        };
-        let verifier = ServerVerifier { authority, revocations: Arc::clone(&revocations) };
-        let builder = ClientConfig::builder_with_provider(provider)
+    fn load(&self, own: Option<Arc<Own>>) -> Result<(Arc<ClientConfig>, Arc<Verifier>), TlsError> {
+        let verifier = Verifier::load(self.servers.as_ref())?;
+        let builder = ClientConfig::builder_with_provider(self.protocol.provider())
             .with_protocol_versions(&self.protocol.versions())
             .map_err(TlsError::Protocol)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match &self.identity {
+            .with_custom_certificate_verifier(verifier.clone());
+        let mut config = match own {
             None => builder.with_no_client_auth(),
-            Some(identity) => builder.with_client_cert_resolver(identity.load(accepts)?),
+            Some(own) => builder.with_client_cert_resolver(own),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
         // A resumed session does not verify the certificate again, which may have been revoked.
         config.resumption = Resumption::disabled();
-        Ok((Arc::new(config), revocations))
+        Ok((Arc::new(config), verifier))
     }
 }
 
 /// Opens TLS connections. Clones share the loaded certificates.
 #[derive(Clone)]
 pub struct Connector {
-    loaded: Arc<Reloaded<(Arc<ClientConfig>, Arc<Revocations>)>>,
+    own: Option<Arc<Own>>,
+    loaded: Arc<Reloaded<(Arc<ClientConfig>, Arc<Verifier>)>>,
     /// Whether the certificates of servers are verified.
     is_authenticated: bool,
 }
@@ -87,12 +76,19 @@ impl Connector {
         settings: ClientTls,
         accepts: impl Fn(&PeerCertificate) -> Result<(), String> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
-        let identity = settings.identity.iter().flat_map(Identity::sources);
-        let servers = settings.servers.iter().flat_map(Authority::sources);
-        let sources: Vec<_> = servers.chain(identity).cloned().collect();
+        let own = settings.identity.clone().map(|it| Own::load(it, accepts)).transpose()?;
+        let sources: Vec<_> =
+            settings.servers.iter().flat_map(Authority::sources).cloned().collect();
         let is_authenticated = settings.servers.is_some();
-        let loaded = Reloaded::new(&sources, move || settings.load(&accepts))?;
-        Ok(Self { loaded: Arc::new(loaded), is_authenticated })
+        let resolver = own.clone();
+        let loaded = Reloaded::new(&sources, move || settings.load(resolver.clone()))?;
+        Ok(Self { own, loaded: Arc::new(loaded), is_authenticated })
+    }
+
+    /// Returns the validity of the certificates and revocation lists that are in use.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        let own = self.own.iter().flat_map(|own| own.expiries());
+        own.chain(self.loaded.current().1.expiries()).collect()
     }
 
     /// Returns a check that notices when the certificate of a server is revoked.

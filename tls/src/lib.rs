@@ -3,7 +3,10 @@
 //! [`ServerTls`] and [`ClientTls`] are plain settings. [`Acceptor`] and [`Connector`] load the files
 //! and check them, so that a wrong path or a key that does not fit its certificate is reported at
 //! startup. Each handshake uses the current files. If new files are invalid, the last valid ones
-//! stay in use and a warning is logged.
+//! stay in use, a warning is logged, and loading is retried each second.
+//!
+//! Chains are verified by the rules of Go's `crypto/x509`, as in etcd. So the dates, purposes and
+//! constraints of a trusted certificate count too, and only an authority can vouch for others.
 //!
 //! Keys may be RSA, Ed25519, or ECDSA with P-256 or P-384. The feature `all-curves` adds P-521, and
 //! ECDSA with SHA-512. One self-signed certificate may serve as authority, server and client.
@@ -27,18 +30,23 @@ mod certificate;
 mod client;
 #[cfg(feature = "all-curves")]
 mod curves;
-mod direct;
 mod error;
+mod expiry;
+mod form;
+mod own;
 mod pem;
 mod protocol;
 mod reload;
 mod revocation;
+mod rules;
 mod server;
+mod trusted;
 mod verifier;
 
 pub use certificate::PeerCertificate;
 pub use client::{ClientTls, Connector};
 pub use error::TlsError;
+pub use expiry::{Expiry, ExpiryKind, warn_before_expiry};
 pub use pem::{Authority, Identity, Pem};
 pub use protocol::{Protocol, ProtocolError, Suite, Version};
 pub use revocation::RevocationCheck;

@@ -4,15 +4,14 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::CertifiedKey;
 
 use crate::algorithms::{check_extensions, check_key, check_own_key, check_signature, provider};
 use crate::certificate::parse;
-use crate::direct::Trusted;
 use crate::revocation::Revocations;
+use crate::trusted::Trusted;
 use crate::{PeerCertificate, TlsError};
 
 /// The first byte of a sequence in DER format.
@@ -82,7 +81,7 @@ impl fmt::Debug for Pem {
 }
 
 /// A check of this side's own certificate. The error is the reason why it cannot be used.
-pub(crate) type Accepts = dyn Fn(&PeerCertificate) -> Result<(), String> + Send + Sync;
+type Accepts = dyn Fn(&PeerCertificate) -> Result<(), String> + Send + Sync;
 
 /// A certificate with its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,12 +93,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn sources(&self) -> [&Pem; 2] {
-        [&self.certificate, &self.key]
-    }
-
     /// Returns the certificates and the key, if `accepts` accepts the certificate.
-    pub(crate) fn load(&self, accepts: &Accepts) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    pub(crate) fn load(&self, accepts: &Accepts) -> Result<CertifiedKey, TlsError> {
         let chain = self.certificate.items("certificate")?;
         let invalid = |reason| self.certificate.invalid(reason);
         accepts(&PeerCertificate::new(chain.clone())).map_err(invalid)?;
@@ -113,7 +108,7 @@ impl Identity {
             let key = self.key.name();
             return Err(invalid(format!("it does not belong to the private key in {key}")));
         }
-        Ok(Arc::new(CertifiedKey::new(chain, key).into()))
+        Ok(CertifiedKey::new(chain, key))
     }
 }
 
@@ -169,29 +164,12 @@ impl Authority {
         Ok(())
     }
 
-    /// Returns the authorities for `webpki`, and for the certificates that it refuses.
-    pub(crate) fn roots(&self) -> Result<(Arc<RootCertStore>, Trusted), TlsError> {
-        let trusted = Trusted(self.certificates.items("certificate")?);
-        let unusable: Vec<String> = trusted.unusable().collect();
-        if unusable.len() == trusted.0.len() {
-            return Err(self.certificates.invalid(&unusable[0]));
-        }
-        let mut roots = RootCertStore::empty();
-        // The file of a system may contain some certificates of unusual formats.
-        match roots.add_parsable_certificates(trusted.0.iter().cloned()) {
-            (0, _) => {
-                return Err(self.certificates.invalid("none of its certificates can be used"));
-            }
-            (_, 0) => {}
-            (_, ignored) => {
-                let file = self.certificates.name();
-                tracing::debug!(file, ignored, "ignored certificates of unknown formats");
-            }
-        }
-        Ok((Arc::new(roots), trusted))
+    pub(crate) fn trusted(&self) -> Result<Trusted, TlsError> {
+        let trusted = Trusted::new(&self.certificates.items("certificate")?);
+        trusted.map_err(|reason| self.certificates.invalid(reason))
     }
 
-    pub(crate) fn revocations(&self) -> Result<Revocations, TlsError> {
+    pub(crate) fn revocations(&self, trusted: &Trusted) -> Result<Revocations, TlsError> {
         let Some(file) = &self.revocations else { return Ok(Revocations::default()) };
         let text = file.read()?;
         // etcd reads lists in binary form (DER), which begin with the tag of a sequence.
@@ -199,7 +177,7 @@ impl Authority {
             Some(&SEQUENCE) => vec![text.to_vec().into()],
             Some(_) | None => file.items("revocation list")?,
         };
-        let revocations = Revocations::new(self.certificates.items("certificate")?, lists);
+        let revocations = Revocations::new(trusted.certificates().to_vec(), lists);
         revocations.map_err(|error| file.invalid(error))
     }
 }

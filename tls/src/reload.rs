@@ -1,5 +1,7 @@
 //! A value that is built from files, and built again when they change.
 
+#[cfg(unix)]
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -8,9 +10,11 @@ use crate::{Pem, TlsError};
 
 /// The minimum interval between checks for changed files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a failure is logged again.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The modification time and size of each file. `None`: the file cannot be read.
-type Stamps = Vec<Option<(SystemTime, u64)>>;
+/// The version of each file. `None`: the file cannot be read.
+type Stamps = Vec<Option<Stamp>>;
 
 type Build<T> = dyn Fn() -> Result<T, TlsError> + Send + Sync;
 
@@ -22,8 +26,20 @@ pub(crate) struct Reloaded<T> {
 
 struct State<T> {
     value: Arc<T>,
+    /// The files from which `value` was built.
     stamps: Stamps,
     checked_at: Instant,
+    /// The last logged failure, and its time.
+    warned: Option<(String, Instant)>,
+}
+
+#[derive(PartialEq)]
+struct Stamp {
+    modified: SystemTime,
+    len: u64,
+    /// The inode, and the time of its last change. Tools such as `cp -p` preserve `modified`.
+    #[cfg(unix)]
+    inode: (u64, i64, i64),
 }
 
 impl<T> Reloaded<T> {
@@ -39,37 +55,53 @@ impl<T> Reloaded<T> {
         let files: Vec<PathBuf> = files.collect();
         // Read the stamps first, so that a change in the meantime is noticed.
         let stamps = stamps(&files);
-        let state = State { value: Arc::new(build()?), stamps, checked_at: Instant::now() };
+        let value = Arc::new(build()?);
+        let state = State { value, stamps, checked_at: Instant::now(), warned: None };
         Ok(Self { files, build: Box::new(build), state: Mutex::new(state) })
     }
 
-    /// Returns the value for the current files. Changes are noticed within [`CHECK_INTERVAL`].
+    /// Returns the value for the current files, or else for the last valid ones. Changes are noticed
+    /// within [`CHECK_INTERVAL`], and a failed build is retried at that interval.
     pub(crate) fn current(&self) -> Arc<T> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.checked_at.elapsed() >= CHECK_INTERVAL {
-            state.checked_at = Instant::now();
             let stamps = stamps(&self.files);
             if stamps != state.stamps {
-                state.stamps = stamps;
                 match (self.build)() {
                     Ok(value) => {
                         state.value = Arc::new(value);
+                        state.stamps = stamps;
+                        state.warned = None;
                         tracing::info!(files = ?self.files, "certificates reloaded");
                     }
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot reload certificates, keeping the last ones");
-                    }
+                    Err(error) => state.warn(error.to_string()),
                 }
             }
+            state.checked_at = Instant::now();
         }
         Arc::clone(&state.value)
+    }
+}
+
+impl<T> State<T> {
+    fn warn(&mut self, error: String) {
+        let warned = self.warned.as_ref();
+        if warned.is_none_or(|(last, at)| *last != error || at.elapsed() >= WARNING_INTERVAL) {
+            tracing::warn!(%error, "cannot reload certificates, keeping the last ones");
+            self.warned = Some((error, Instant::now()));
+        }
     }
 }
 
 fn stamps(files: &[PathBuf]) -> Stamps {
     let stamp = |path: &PathBuf| {
         let metadata = path.metadata().ok()?;
-        Some((metadata.modified().ok()?, metadata.len()))
+        Some(Stamp {
+            modified: metadata.modified().ok()?,
+            len: metadata.len(),
+            #[cfg(unix)]
+            inode: (metadata.ino(), metadata.ctime(), metadata.ctime_nsec()),
+        })
     };
     files.iter().map(stamp).collect()
 }

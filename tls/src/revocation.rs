@@ -13,7 +13,9 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate, 
 use crate::PeerCertificate;
 use crate::algorithms::Signed;
 use crate::certificate::parse;
+use crate::expiry::Expiry;
 use crate::reload::Reloaded;
+use crate::verifier::Verifier;
 
 /// The interval between two checks of a connection.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -33,6 +35,7 @@ struct List {
     der: CertificateRevocationListDer<'static>,
     /// The revoked serial numbers. Without one of them, a handshake does not parse the list.
     serials: HashSet<Vec<u8>>,
+    expiry: Option<Expiry>,
 }
 
 impl Revocations {
@@ -55,10 +58,15 @@ impl Revocations {
             }
             let revoked = list.iter_revoked_certificates();
             let serials = revoked.map(|it| it.raw_serial().to_vec()).collect();
-            Ok(List { der, serials })
+            let expiry = Expiry::of_list(&list);
+            Ok(List { der, serials, expiry })
         };
         let lists = lists.into_iter().map(index).collect::<Result<_, X509Error>>()?;
         Ok(Self { authorities, lists })
+    }
+
+    pub(crate) fn expiries(&self) -> impl Iterator<Item = Expiry> {
+        self.lists.iter().filter_map(|list| list.expiry.clone())
     }
 
     /// Fails if a certificate of the chain has been revoked.
@@ -108,7 +116,7 @@ pub struct RevocationCheck {
 
 impl RevocationCheck {
     pub(crate) fn new<C: Send + Sync + 'static>(
-        loaded: Arc<Reloaded<(C, Arc<Revocations>)>>,
+        loaded: Arc<Reloaded<(C, Arc<Verifier>)>>,
         certificate: PeerCertificate,
     ) -> Self {
         let mut checked = None;
@@ -118,7 +126,7 @@ impl RevocationCheck {
             if is_unchanged.is_some_and(|before| Arc::ptr_eq(&before, &current)) {
                 return false;
             }
-            current.1.check(certificate.chain()).is_err()
+            current.1.revocations.check(certificate.chain()).is_err()
         };
         Self { is_revoked: Box::new(is_revoked), next: Instant::now() + INTERVAL }
     }

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::pem::Accepts;
+use crate::own::Own;
 use crate::reload::Reloaded;
-use crate::revocation::{RevocationCheck, Revocations};
-use crate::verifier::ClientVerifier;
-use crate::{Authority, Identity, PeerCertificate, Protocol, TlsError};
+use crate::revocation::RevocationCheck;
+use crate::trusted::Trusted;
+use crate::verifier::Verifier;
+use crate::{Authority, Expiry, Identity, PeerCertificate, Protocol, TlsError};
 
 /// The time for a client to receive the reason for a failed handshake.
 const ALERT_TIME: Duration = Duration::from_millis(500);
@@ -34,42 +35,32 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    fn load(&self, accepts: &Accepts) -> Result<(Arc<ServerConfig>, Arc<Revocations>), TlsError> {
-        let provider = self.protocol.provider();
-        let invalid = |error| self.identity.certificate.invalid(error);
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+    fn load(&self, own: Arc<Own>) -> Result<(Arc<ServerConfig>, Arc<Verifier>), TlsError> {
+        let verifier = Verifier::load(self.clients.as_ref())?;
+        for reason in verifier.trusted.iter().flat_map(Trusted::unusable) {
+            tracing::warn!(reason, "the clients of an authority will be refused");
+        }
+        let mut config = ServerConfig::builder_with_provider(self.protocol.provider())
             .with_protocol_versions(&self.protocol.versions())
-            .map_err(invalid)?;
-        let (builder, revocations) = match &self.clients {
-            None => (builder.with_no_client_auth(), Arc::default()),
-            Some(clients) => {
-                let (roots, trusted) = clients.roots()?;
-                for reason in trusted.unusable() {
-                    tracing::warn!(reason, "the clients of an authority will be refused");
-                }
-                let authority = WebPkiClientVerifier::builder_with_provider(roots, provider)
-                    .build()
-                    .map_err(|error| clients.certificates.invalid(error))?;
-                let revocations = Arc::new(clients.revocations()?);
-                let verifier =
-                    ClientVerifier { authority, trusted, revocations: Arc::clone(&revocations) };
-                (builder.with_client_cert_verifier(Arc::new(verifier)), revocations)
-            }
-        };
-        let mut config = builder.with_cert_resolver(self.identity.load(accepts)?);
+            .map_err(|error| self.identity.certificate.invalid(error))?
+            .with_client_cert_verifier(verifier.clone())
+            .with_cert_resolver(own);
         if self.clients.is_some() {
             // A resumed session does not verify the certificate again, which may have been revoked.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
         }
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok((Arc::new(config), revocations))
+        Ok((Arc::new(config), verifier))
     }
 }
 
 /// Accepts TLS connections. Clones share the loaded certificates.
 #[derive(Clone)]
-pub struct Acceptor(Arc<Reloaded<(Arc<ServerConfig>, Arc<Revocations>)>>);
+pub struct Acceptor {
+    own: Arc<Own>,
+    loaded: Arc<Reloaded<(Arc<ServerConfig>, Arc<Verifier>)>>,
+}
 
 impl Acceptor {
     /// Loads the certificates.
@@ -89,15 +80,22 @@ impl Acceptor {
         settings: ServerTls,
         accepts: impl Fn(&PeerCertificate) -> Result<(), String> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
-        let authorities = settings.clients.iter().flat_map(Authority::sources);
+        let own = Own::load(settings.identity.clone(), accepts)?;
         let sources: Vec<_> =
-            settings.identity.sources().into_iter().chain(authorities).cloned().collect();
-        Ok(Self(Arc::new(Reloaded::new(&sources, move || settings.load(&accepts))?)))
+            settings.clients.iter().flat_map(Authority::sources).cloned().collect();
+        let resolver = Arc::clone(&own);
+        let loaded = Reloaded::new(&sources, move || settings.load(Arc::clone(&resolver)))?;
+        Ok(Self { own, loaded: Arc::new(loaded) })
+    }
+
+    /// Returns the validity of the certificates and revocation lists that are in use.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.own.expiries().into_iter().chain(self.loaded.current().1.expiries()).collect()
     }
 
     /// Returns a check that notices when the certificate of a client is revoked.
     pub fn revocation_check(&self, certificate: PeerCertificate) -> RevocationCheck {
-        RevocationCheck::new(Arc::clone(&self.0), certificate)
+        RevocationCheck::new(Arc::clone(&self.loaded), certificate)
     }
 
     /// Performs the server's side of the handshake. The caller limits its duration.
@@ -109,7 +107,7 @@ impl Acceptor {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.0.current().0));
+        let acceptor = TlsAcceptor::from(Arc::clone(&self.loaded.current().0));
         match acceptor.accept(stream).into_fallible().await {
             Ok(stream) => Ok(stream),
             Err((error, mut stream)) => {

@@ -1,8 +1,11 @@
 //! Handshakes with certificates that are valid, replaced, revoked or missing.
 
+mod chains;
+
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
 
 use kontiki_harness::certificates::rcgen::date_time_ymd;
 use kontiki_harness::certificates::{Issuer, set_names};
@@ -130,6 +133,64 @@ async fn changed_files_are_used_and_invalid_ones_are_not() {
     fs::write(dir.path().join("node.crt"), "half a cert").expect("written");
     tokio::time::sleep(UNTIL_RELOADED).await;
     connect(&acceptor, &trusts_new).await.expect("the last valid certificate");
+}
+
+/// The cause may lie outside of the files, as when the process has no descriptor left.
+#[tokio::test]
+async fn a_failed_reload_is_retried() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (old, new) = (Issuer::new("old"), Issuer::new("new"));
+    let identity = write(dir.path(), &old, "node", 1);
+    let loads = AtomicUsize::new(0);
+    let fails_once = move |_: &PeerCertificate| match loads.fetch_add(1, Ordering::Relaxed) {
+        1 => Err("too many open files".to_owned()),
+        _ => Ok(()),
+    };
+    let settings = ServerTls { identity, clients: None, protocol: Protocol::default() };
+    let acceptor = Acceptor::new_if(settings, fails_once).expect("valid certificates");
+
+    write(dir.path(), &new, "node", 2);
+    tokio::time::sleep(UNTIL_RELOADED).await;
+    connect(&acceptor, &connector(&new, None)).await.expect_err("the reload has failed");
+    tokio::time::sleep(UNTIL_RELOADED).await;
+    connect(&acceptor, &connector(&new, None)).await.expect("the second attempt");
+}
+
+#[tokio::test]
+async fn an_unfinished_renewal_does_not_hold_up_a_revocation() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let issuer = Issuer::new("ours");
+    let file = dir.path().join("crl.pem");
+    fs::write(&file, issuer.revoke(&[])).expect("written");
+    let clients = Authority { revocations: Some(Pem::file(&file)), ..authority(&issuer) };
+    let acceptor = acceptor(write(dir.path(), &issuer, "node", 1), Some(clients));
+    let connector = connector(&issuer, Some(write(dir.path(), &issuer, "user", 2)));
+
+    fs::remove_file(dir.path().join("node.key")).expect("removed");
+    fs::write(&file, issuer.revoke(&[2])).expect("written");
+    tokio::time::sleep(UNTIL_RELOADED).await;
+    let error = connect(&acceptor, &connector).await.expect_err("revoked");
+    assert!(error.contains("Revoked"), "{error}");
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_file_with_the_same_size_and_time_is_reloaded() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (old, new) = (Issuer::new("old"), Issuer::new("new"));
+    let (path, next) = (dir.path().join("ca.crt"), dir.path().join("next"));
+    let install = |issuer: &Issuer| {
+        fs::write(&next, format!("{:\n<2000}", issuer.pem())).expect("written");
+        fs::File::open(&next).and_then(|file| file.set_modified(UNIX_EPOCH)).expect("changed");
+        fs::rename(&next, &path).expect("renamed");
+    };
+    install(&old);
+    let clients = Authority { certificates: Pem::file(&path), revocations: None };
+    let acceptor = acceptor(write(dir.path(), &new, "node", 1), Some(clients));
+    let connector = connector(&new, Some(write(dir.path(), &new, "user", 2)));
+    install(&new);
+    tokio::time::sleep(UNTIL_RELOADED).await;
+    connect(&acceptor, &connector).await.expect("the new authority");
 }
 
 #[tokio::test]
