@@ -20,6 +20,7 @@ use std::time::Duration;
 use kontiki_core::{Lane, NodeId};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep, timeout};
+use tonic::codegen::http::uri::Scheme;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status, Streaming};
 
@@ -148,7 +149,13 @@ pub(crate) async fn connect(
     node: Option<NodeId>,
     address: &Uri,
 ) -> Result<Channel, Failure> {
-    let endpoint = Endpoint::from(address.clone())
+    // Our connector adds TLS. If any crate of the program enables TLS in tonic, tonic refuses an
+    // https address for which it has no settings of its own.
+    let mut unencrypted = address.clone().into_parts();
+    unencrypted.scheme = Some(Scheme::HTTP);
+    let unencrypted = Uri::from_parts(unencrypted).map_err(|error| error.to_string())?;
+    let endpoint = Endpoint::from(unencrypted)
+        .origin(address.clone())
         .connect_timeout(config.connect_timeout)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(config.keepalive_interval)
