@@ -4,6 +4,8 @@
 //! in between. The store publishes the same values under etcd's names. This module is public only
 //! for that purpose, and is not part of the stable API.
 
+#[cfg(feature = "grpc")]
+pub mod certificates;
 mod commits;
 pub mod family;
 #[cfg(all(feature = "wal", feature = "grpc"))]

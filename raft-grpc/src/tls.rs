@@ -20,8 +20,8 @@ use kontiki_core::NodeId;
 use kontiki_tls::rustls::{Error, InvalidMessage};
 use kontiki_tls::tokio_rustls::server::TlsStream;
 use kontiki_tls::{
-    Acceptor, Authority, ClientTls, Connector, Identity, PeerCertificate, Pem, Protocol, ServerTls,
-    TlsError,
+    Acceptor, Authority, ClientTls, Connector, Expiry, Identity, PeerCertificate, Pem, Protocol,
+    ServerTls, TlsError,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -139,6 +139,14 @@ impl Tls {
             allowed: Arc::new(settings.allowed.clone()),
             check_caller_host: settings.check_caller_host,
         })
+    }
+
+    /// Returns the validity of the certificates and revocation lists of both directions.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        let mut expiries = [self.acceptor.expiries(), self.connector.expiries()].concat();
+        expiries.sort();
+        expiries.dedup();
+        expiries
     }
 
     /// Performs the server's side of the TLS handshake. Returns the certificate of the caller,

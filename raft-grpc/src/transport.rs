@@ -8,7 +8,9 @@ use kontiki_core::{
     Envelope, Incarnation, Index, Membership, Message, NodeId, Refusal, Requests, SnapshotSource,
     Term, Transport,
 };
+use kontiki_tls::{Expiry, warn_before_expiry};
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 
@@ -49,6 +51,8 @@ const DISCOVERY_REQUEST_BYTES_MAX: usize = 1 << 10;
 pub struct GrpcTransport {
     pub(crate) shared: Arc<Shared>,
     inbound: Inbound,
+    /// The task that warns before certificates expire. Dropping the set ends it.
+    _warnings: JoinSet<()>,
 }
 
 /// Peers and membership.
@@ -82,7 +86,11 @@ impl GrpcTransport {
     ) -> Result<Self, ConfigError> {
         config.validate()?;
         let shared = Arc::new(Shared::new(identity, config, inbound.events.clone(), groups)?);
-        let transport = Self { shared, inbound };
+        let mut warnings = JoinSet::new();
+        if let Some(tls) = shared.tls.clone() {
+            warnings.spawn(warn_before_expiry("peer", move || tls.expiries()));
+        }
+        let transport = Self { shared, inbound, _warnings: warnings };
         for (&node, address) in peers {
             transport.set_peer(node, address)?;
         }
@@ -275,6 +283,11 @@ impl GrpcTransport {
     pub fn stats(&self) -> BTreeMap<NodeId, PeerStats> {
         let peers = self.shared.peers().by_id.clone();
         peers.into_iter().map(|(id, peer)| (id, peer.stats())).collect()
+    }
+
+    /// Returns the validity of the certificates and revocation lists that are in use.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.shared.tls.as_ref().map(Tls::expiries).unwrap_or_default()
     }
 
     /// Returns the number of messages dropped because the receiver is not a peer or the sender is

@@ -121,7 +121,11 @@ async fn run_once(
     let started = manager.busy("opening the log and the store", started).await?;
     let Some(replica) = started else { return Ok(Ended::Requested) };
     let upkeep = replica.spawn_upkeep();
-    let (api, api_tasks) = Api::start(replica, logins, access);
+    let (api, mut api_tasks) = Api::start(replica, logins, access);
+    if let Some(security) = security {
+        api.metrics.security.get_or_init(|| security.clone());
+        api_tasks.spawn(kontiki_tls::warn_before_expiry("client", move || security.expiries()));
+    }
 
     let (stop_clients, clients_stopped) = channel::channel(());
     let connections_max = limits::connections_max(limits::open_files_max());

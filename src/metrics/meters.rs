@@ -5,11 +5,13 @@ use kontiki_storage::WriteCounts;
 use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 
 use super::family::{counted, counter, distribution, family, gauged, pair};
-use super::flag;
+use super::{certificates, flag};
 use crate::meters::Meters;
 
 pub(super) fn families(meters: &Meters) -> impl Iterator<Item = MetricFamily> {
-    log(&meters.log()).into_iter().chain(peers(meters))
+    let expiries = meters.transport.upgrade().map(|it| it.expiries()).unwrap_or_default();
+    let certificates = certificates::families("peer", expiries);
+    log(&meters.log()).into_iter().chain(peers(meters)).chain(certificates)
 }
 
 fn log(counts: &WriteCounts) -> [MetricFamily; 2] {

@@ -172,6 +172,12 @@ async fn nodes_with_certificates_encrypt_their_connections() {
         nodes.push(node);
     }
     nodes[0].propose(Bytes::from_static(b"x")).await.expect("committed");
+    let page = nodes[0].metrics();
+    for kind in ["own", "trusted"] {
+        let series =
+            format!("\nkontiki_certificate_expiry_seconds{{kind=\"{kind}\",port=\"peer\",");
+        assert_eq!(page.matches(&series).count(), 1, "{page}");
+    }
 
     let mut stranger = tokio::net::TcpStream::connect(&addresses[0]).await.expect("connected");
     stranger.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("written");

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use kontiki_client::proto::authpb::{Permission, UserAddOptions};
 use kontiki_client::proto::etcdserverpb::watch_client::WatchClient;
@@ -22,7 +22,8 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_stream::{StreamExt, once, pending};
 
-use crate::kit::certificates::Issuer;
+use crate::kit::certificates::rcgen::date_time_ymd;
+use crate::kit::certificates::{Issuer, set_names};
 use crate::kit::{
     Cluster, DEADLINE, Node, command, eventually, run_to_end, until, web, with_deadline,
 };
@@ -94,6 +95,54 @@ async fn start(dir: &TempDir, urls: &str, flags: Vec<String>, client: &Client) -
     let node = serve.start();
     until("the node answers", async || client.get("key").await.ok()).await;
     node
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shows_when_certificates_expire_and_warns_before() {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+    let (certificates, dir) = (Certificates::new(), tempfile::tempdir().expect("a directory"));
+    let now = date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().expect("after 1970");
+    let write = |name: &str, text: &str| std::fs::write(certificates.path(name), text).expect(name);
+    let [certificate, key] = certificates.issuer.issue(|params| {
+        set_names(params, "node", &["127.0.0.1"]);
+        params.serial_number = Some(0xab.into());
+        params.not_before = now - DAY * 97;
+        params.not_after = now + DAY * 3;
+    });
+    write("node.crt", &certificate);
+    write("node.key", &key);
+    write("ca.crl", &certificates.issuer.revoke(&[]));
+    let mut flags = certificates.flags();
+    flags.extend(flags.clone().iter().map(|flag| flag.replacen("--", "--peer-", 1)));
+    flags.push(format!("--client-crl-file={}", certificates.path("ca.crl")));
+    let ports = crate::kit::ports(2);
+    flags.push(format!("--listen-metrics-urls=http://127.0.0.1:{}", ports[1]));
+    let https = format!("https://127.0.0.1:{}", ports[0]);
+    let node = start(&dir, &https, flags, &client(&https, certificates.client(Some("user")))).await;
+
+    let days = |name: &str, labels: &str| {
+        let (_, page) = web::get(ports[1], "/metrics").expect("the metrics");
+        let name = format!("kontiki_certificate_{name}_seconds");
+        assert_eq!(page.matches(&format!("# TYPE {name} ")).count(), 1, "{page}");
+        let line = page.lines().find(|line| line.starts_with(&format!("{name}{{{labels}")))?;
+        let seconds: f64 = line.rsplit(' ').next()?.parse().ok()?;
+        Some((seconds / DAY.as_secs_f64()).round())
+    };
+    for port in ["client", "peer"] {
+        let own = format!(r#"kind="own",port="{port}",serial="ab",subject="CN=node"}}"#);
+        assert_eq!((days("expiry", &own), days("lifetime", &own)), (Some(3.0), Some(100.0)));
+        assert!(days("expiry", &format!(r#"kind="trusted",port="{port}""#)) > Some(100.0));
+        let is_warning = |line: &str| line.contains("expires soon") && line.contains(port);
+        eventually("a warning", async || node.log().lines().any(is_warning)).await;
+    }
+    assert_eq!(days("lifetime", r#"kind="crl",port="client""#), Some(36_524.0));
+    assert_eq!(node.log().matches("expires soon").count(), 2, "{}", node.log());
+
+    certificates.issuer.write(certificates.dir.path(), "node", &["127.0.0.1"]);
+    for port in ["client", "peer"] {
+        let own = format!(r#"kind="own",port="{port}""#);
+        eventually("the renewal shows", async || days("expiry", &own) > Some(100.0)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

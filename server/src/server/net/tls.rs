@@ -9,8 +9,8 @@ use http::Extensions;
 use kontiki_client::{Options, Timeouts};
 use kontiki_tls::tokio_rustls::server::TlsStream;
 use kontiki_tls::{
-    Acceptor, Authority, ClientTls, Connector, Identity, PeerCertificate, Pem, RevocationCheck,
-    ServerTls, TlsError,
+    Acceptor, Authority, ClientTls, Connector, Expiry, Identity, PeerCertificate, Pem,
+    RevocationCheck, ServerTls, TlsError,
 };
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -49,6 +49,11 @@ impl Security {
 
     pub(crate) fn new(settings: ServerTls, config: config::ClientTls) -> Result<Self, TlsError> {
         Ok(Self { acceptor: Acceptor::new(settings)?, config: Arc::new(config) })
+    }
+
+    /// Returns the validity of the certificates and revocation lists that are in use.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        self.acceptor.expiries()
     }
 
     /// Performs the handshake, and adds what it tells about the client to `extensions`. Also returns

@@ -15,11 +15,12 @@ mod latencies;
 #[cfg(target_os = "linux")]
 mod process;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use kontiki::NodeId;
 use kontiki::machine::Handle;
+use kontiki::metrics::certificates;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntGauge, Registry};
@@ -29,6 +30,7 @@ pub(crate) use calls::{Call, Calls, Frames, code_name};
 pub(crate) use latencies::Latencies;
 
 use crate::config::MetricsDetail;
+use crate::server::net::tls::Security;
 use crate::store::{Response, StoreReader};
 
 /// The minimum duration of a slow linearizable read. etcd counts retried reads instead.
@@ -38,6 +40,8 @@ const SLOW_READ_MIN: Duration = Duration::from_millis(500);
 pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) calls: Arc<Calls>,
+    /// Set if clients connect with TLS.
+    pub(crate) security: OnceLock<Security>,
     proposals_pending: IntGauge,
     proposals_failed: IntCounter,
     reads_failed: IntCounter,
@@ -80,6 +84,7 @@ impl Metrics {
                 "The total number of failed health checks.",
             ),
             calls: Arc::clone(&calls),
+            security: OnceLock::new(),
         };
         metrics.register(metrics.proposals_pending.clone());
         metrics.register(metrics.proposals_failed.clone());
@@ -130,6 +135,14 @@ impl Metrics {
     pub(crate) fn families(&self, id: NodeId, node: &Handle<Response>) -> Vec<MetricFamily> {
         let mut families = self.registry.gather();
         families.extend(engine::families(id, node));
+        let of_clients = self.security.get().map(Security::expiries);
+        for mut family in of_clients.into_iter().flat_map(|it| certificates::families("client", it))
+        {
+            match families.iter_mut().find(|of_peers| of_peers.name() == family.name()) {
+                Some(of_peers) => of_peers.mut_metric().extend(family.take_metric()),
+                None => families.push(family),
+            }
+        }
         #[cfg(target_os = "linux")]
         families.extend(process::families());
         families

@@ -27,7 +27,7 @@ const OF_PEERS: [(&str, &str, &str); 4] = [
     ("kontiki_peer_dropped_messages_total", "etcd_network_peer_sent_failures_total", "To"),
 ];
 
-/// Returns the metrics of the engine that etcd has too.
+/// Returns the metrics of the engine that etcd has too, and those of its certificates.
 pub(super) fn families(id: NodeId, node: &Handle<Response>) -> Vec<MetricFamily> {
     let own = id.to_string();
     let families = kontiki::metrics::families(node).into_iter();
@@ -42,6 +42,8 @@ fn translated(family: MetricFamily, own: &str) -> Vec<MetricFamily> {
         return vec![relabelled(renamed(family, name), |peer| vec![pair(label, peer)])];
     }
     match family.name() {
+        // etcd has nothing like these.
+        name if name.starts_with("kontiki_certificate_") => vec![family],
         // A gauge in etcd, despite its name.
         "kontiki_log_written_bytes_total" => {
             let bytes = family.get_metric().iter().map(|it| it.get_counter().get_value()).sum();
