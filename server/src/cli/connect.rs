@@ -10,6 +10,7 @@ use kontiki_client::{Client, ClientUrl, Options, Timeouts, User};
 
 use super::embedded::Group;
 use super::{Failure, seconds};
+use crate::cluster::process::quote;
 
 /// The endpoints and the time limits of a command, and how it proves who it is.
 #[derive(Args, Clone, Debug)]
@@ -74,6 +75,23 @@ impl Connect {
     pub(super) fn group(&self) -> Result<Group, Failure> {
         let access = Access { user: None, ..self.access.clone() };
         Self { access, ..self.clone() }.client().map(Group)
+    }
+
+    /// Returns the flags with which another command in a shell reaches `endpoints` with the same
+    /// credentials. The password is left out, so that command asks for it.
+    pub(super) fn flags_for(&self, endpoints: &[String]) -> String {
+        let Access { cacert, cert, key_file, insecure_skip_tls_verify, user, password } =
+            &self.access;
+        let mut flags = vec![format!("--endpoints={}", endpoints.join(","))];
+        for (flag, file) in [("cacert", cacert), ("cert", cert), ("key", key_file)] {
+            flags.extend(file.as_ref().map(|file| format!("--{flag}={}", file.display())));
+        }
+        flags.extend(insecure_skip_tls_verify.then(|| "--insecure-skip-tls-verify".to_owned()));
+        flags.extend(user.as_deref().map(|user| match (password, user.split_once(':')) {
+            (None, Some((name, _))) => format!("--user={name}"),
+            _ => format!("--user={user}"),
+        }));
+        flags.iter().map(|flag| quote(flag)).collect::<Vec<_>>().join(" ")
     }
 }
 

@@ -1,6 +1,7 @@
 //! The command `kontiki status`: prints the status of each endpoint, and of the members as the
 //! leader sees them.
 
+mod corruption;
 mod embedded;
 mod groups;
 
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use crate::admin::Admin;
-use crate::proto::etcdserverpb::{AlarmType, StatusResponse};
+use crate::proto::etcdserverpb::StatusResponse;
 use crate::proto::kontiki::{InspectResponse, InspectedMember, Progress};
 use clap::Args;
 use kontiki::kontiki_grpc::operator::NodeState;
@@ -65,7 +66,7 @@ pub(super) fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
         }
     })?;
     problems.extend(problems_of(&answers));
-    problems.extend(best_informed(&answers).into_iter().flat_map(corrupt_members));
+    problems.extend(corruption::problems(&answers, &args.connect));
     if args.json {
         let statuses: Vec<_> = answers.iter().map(answer_json).collect();
         show(format!("{:#}\n", json!(statuses)).as_bytes())?;
@@ -140,16 +141,6 @@ fn problems_of(answers: &[Answer]) -> Vec<String> {
         ));
     }
     problems
-}
-
-/// Returns a problem for each member whose data is corrupt.
-fn corrupt_members(inspected: &InspectResponse) -> impl Iterator<Item = String> {
-    let corrupt = |member: &&InspectedMember| {
-        member.alarms.iter().any(|alarm| alarm == AlarmType::Corrupt.as_str_name())
-    };
-    inspected.members.iter().filter(corrupt).map(|InspectedMember { id, name, .. }| {
-        format!("the data of member {name} ({id:x}) is corrupt; run kontiki member replace {id:x}")
-    })
 }
 
 /// Returns the response of the leader with the highest term, which knows the replication progress.

@@ -220,7 +220,7 @@ fn open_log(path: &Path) -> io::Result<(File, File)> {
 }
 
 /// Quotes a word for the shell.
-fn quote(word: &str) -> String {
+pub(crate) fn quote(word: &str) -> String {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:=,".contains(letter);
     if !word.is_empty() && word.chars().all(plain) {
         word.to_owned()

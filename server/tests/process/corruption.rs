@@ -2,12 +2,10 @@
 
 use fjall::{Database, KeyspaceCreateOptions};
 use kontiki_server::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
-use kontiki_server::proto::kontiki::member_change::Change;
 
-use crate::kit::{Client, Cluster, Load, Node, Ran, kontiki, until, web};
+use crate::kit::{Client, Cluster, Load, Node, Ran, advised_commands, kontiki, until, web};
 
 const WRITERS: usize = 3;
-const REPLACEMENT: u64 = 77;
 
 /// Changes the value of a key in the store of a stopped node. The checksums stay valid, as if a
 /// defect of the node had written the value.
@@ -40,7 +38,7 @@ async fn alarms(client: &Client) -> Vec<AlarmMember> {
 /// n1 n2 n3   equal under load, with compactions and a restart: no alarm
 /// n1         a value changes on its disk, and it leads: alarm for n1, which resigns
 /// n1         refuses to start with the initial check
-/// n4         replaces n1: the alarm ends
+/// n1         is replaced with the commands that kontiki status advises: the alarm ends
 /// ```
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
@@ -90,7 +88,8 @@ async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
     let metric = format!("alarms{{alarm_type=\"CORRUPT\",server_id=\"{:x}\"}} 1", ids[0]);
     assert!(page.contains(&metric), "{page}");
     let endpoints = format!("--endpoints={}", cluster.endpoints().join(","));
-    kontiki(&["status", &endpoints]).failed(1, &format!("member n1 ({:x}) is corrupt", ids[0]));
+    let status = kontiki(&["status", &endpoints]);
+    status.failed(1, &format!("member n1 ({:x}) is corrupt", ids[0]));
 
     cluster.nodes[0].stop();
     let mut checked = cluster.nodes[0].serve.clone();
@@ -99,9 +98,20 @@ async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
     assert_eq!(code, Some(4), "{message}");
     assert!(message.contains("the data of this node is corrupt"), "{message}");
 
-    let serve = cluster.plan_joiner("n4");
-    cluster.join(1, serve, REPLACEMENT, &[Change::Remove(ids[0])]).await;
-    cluster.voters(1, &[ids[1], ids[2], REPLACEMENT]).await;
+    let mut printed = String::new();
+    for command in advised_commands(&status.stderr) {
+        printed = kontiki(&command).succeeded();
+    }
+    let serve = &mut cluster.nodes[0].serve;
+    std::fs::remove_dir_all(&serve.data_dir).expect("removed");
+    for (name, value) in
+        printed.lines().filter_map(|it| it.strip_prefix("KONTIKI_")?.split_once('='))
+    {
+        let flag = name.to_lowercase().replace('_', "-");
+        serve.extra_args.push(format!("--{flag}={}", value.trim_matches('"')));
+    }
+    cluster.nodes[0].start();
+    cluster.voters(1, &[cluster.id(0).await, ids[1], ids[2]]).await;
     client.put_with_retry("a", "2").await;
     // The new member has its data from a snapshot.
     let before = compared(&cluster);

@@ -112,8 +112,16 @@ async fn a_member_that_starts_as_restored_waits_for_all_voters_and_says_so() {
         )
     };
     until("one voter is awaited", async || (awaited(&scene).await? == 1).then_some(())).await;
+    let endpoint = format!("--endpoints={}", scene.cluster.endpoint(restored));
+    let advice = crate::kit::kontiki(&["status", &endpoint]).stderr;
     scene.assert_nothing_is_lost().await;
     assert_eq!(awaited(&scene).await, Some(0));
+
+    let node = &mut scene.cluster.nodes[restored];
+    node.stop();
+    let advice = advice.replace("=DIR", &format!("={}", node.serve.data_dir.display()));
+    let preview = crate::kit::kontiki(&crate::kit::advised_commands(&advice)[0]);
+    assert!(preview.stdout.contains("only member"), "{preview:?}");
 }
 
 /// The restored and the stale member form a majority before either meets the third.

@@ -196,8 +196,8 @@ fn errors(status: &kontiki::status::Status) -> Vec<String> {
         let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         errors.push(format!(
             "this member was restored from a copy and waits for the voters {voters}; start them with \
-             this release or a later one; remove those that are gone, or without a majority run \
-             kontiki recover"
+             this release or a later one; remove those that are gone, or without a majority stop \
+             this member and run kontiki recover --force-new-cluster --data-dir=DIR"
         ));
     }
     errors

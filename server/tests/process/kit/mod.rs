@@ -40,6 +40,14 @@ pub(crate) fn kontiki(args: &[&str]) -> Ran {
     run_to_end(command().args(args))
 }
 
+/// Returns the arguments of the commands with which the lines of a message end.
+pub(crate) fn advised_commands(message: &str) -> Vec<Vec<&str>> {
+    let commands = message.lines().filter_map(|line| line.rsplit_once(" kontiki "));
+    let commands: Vec<_> = commands.map(|(_, args)| args.split(' ').collect()).collect();
+    assert!(!commands.is_empty(), "no command in {message}");
+    commands
+}
+
 /// Returns the number of rounds of a loop: `KONTIKI_TEST_ROUNDS`, or `usual` if it is not set.
 pub(crate) fn rounds(usual: usize) -> usize {
     let wanted = std::env::var("KONTIKI_TEST_ROUNDS").ok();
