@@ -7,6 +7,7 @@ tests:
     input_series:
       - { series: 'up{job="kontiki",instance="bad"}', values: 0x30 }
       - { series: 'up{job="kontiki",instance="good"}', values: 1x28 0 0 }
+      - { series: 'up{job="kontiki",instance="third"}', values: 1x30 }
       - { series: 'up{job="other",instance="good"}', values: 0x30 }
       - { series: 'etcd_server_has_leader{job="kontiki",instance="bad"}', values: 0x30 }
       - { series: 'etcd_server_has_leader{job="kontiki",instance="good"}', values: 1x29 0 }
@@ -33,3 +34,41 @@ tests:
           - { labels: '{alertname="KontikiSlowSync",instance="bad"}', value: 1 }
           - { labels: '{alertname="KontikiQuotaNearlyFull",instance="bad"}', value: 1 }
           - { labels: '{alertname="KontikiAlarm",server_id="1f"}', value: 1 }
+
+  # The members of "dead" do not answer, and those of "deleted" are no longer targets.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="kontiki",namespace="dead",instance="a"}', values: 1x9 0x20 }
+      - { series: 'up{job="kontiki",namespace="dead",instance="b"}', values: 1x9 0x20 }
+      - { series: 'up{job="kontiki",namespace="deleted",instance="a"}', values: 1x9 stale }
+      - { series: 'up{job="kontiki",namespace="good",instance="a"}', values: 0x30 }
+      - { series: 'up{job="kontiki",namespace="good",instance="b"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KontikiClusterDown",namespace="dead"}', value: 1 }
+          - { labels: '{alertname="KontikiClusterDown",namespace="deleted"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 3h
+        exp_samples:
+          - { labels: '{alertname="KontikiClusterDown"}', value: 1 }
+
+  # A year is 31536000 seconds. "brief" is valid for a day.
+  - interval: 1m
+    input_series:
+      - { series: 'kontiki_certificate_expiry_seconds{job="kontiki",instance="good",kind="own"}', values: 2700000x5 }
+      - { series: 'kontiki_certificate_lifetime_seconds{job="kontiki",instance="good",kind="own"}', values: 31536000x5 }
+      - { series: 'kontiki_certificate_expiry_seconds{job="kontiki",instance="brief",kind="own"}', values: 28800x5 }
+      - { series: 'kontiki_certificate_lifetime_seconds{job="kontiki",instance="brief",kind="own"}', values: 86400x5 }
+      - { series: 'kontiki_certificate_expiry_seconds{job="kontiki",instance="bad",kind="own"}', values: 80000x5 }
+      - { series: 'kontiki_certificate_lifetime_seconds{job="kontiki",instance="bad",kind="own"}', values: 31536000x5 }
+      - { series: 'kontiki_certificate_expiry_seconds{job="kontiki",instance="bad",kind="trusted"}', values: -5x5 }
+      - { series: 'kontiki_certificate_lifetime_seconds{job="kontiki",instance="bad",kind="trusted"}', values: 31536000x5 }
+    promql_expr_test:
+      - expr: count by (alertname, instance, kind) (ALERTS{alertstate="firing",alertname=~".*Certificate.*"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="KontikiCertificateExpiresSoon",instance="bad",kind="own"}', value: 1 }
+          - { labels: '{alertname="KontikiCertificateExpiresSoon",instance="bad",kind="trusted"}', value: 1 }
+          - { labels: '{alertname="KontikiCertificateExpiresNow",instance="bad",kind="own"}', value: 1 }

@@ -11,6 +11,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer. Start it, or replace the member."
 
+      # Dead members cannot report that they have no leader. Deleted pods are not even targets, so
+      # the rule remembers for an hour which clusters there were.
+      - alert: KontikiClusterDown
+        expr: |
+          group by (job, namespace) (last_over_time(up{job=~".*kontiki.*"}[1h]))
+            unless max by (job, namespace) (up{job=~".*kontiki.*"}) == 1
+          or absent_over_time(up{job=~".*kontiki.*"}[1h])
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No member of the cluster answers. Start the members, and read their logs."
+
       - alert: KontikiNoLeader
         expr: etcd_server_has_leader{job=~".*kontiki.*"} == 0
         for: 1m
@@ -46,3 +58,16 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Member {{ $labels.server_id }} raised {{ $labels.alarm_type }}, so writes are refused. Run kontiki status."
+
+      # Certificates that are renewed automatically may be valid for less than 30 days.
+      - alert: KontikiCertificateExpiresSoon
+        expr: kontiki_certificate_expiry_seconds{job=~".*kontiki.*"} < 30 * 86400 < kontiki_certificate_lifetime_seconds / 5
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.subject }} ({{ $labels.kind }}) on {{ $labels.instance }} has {{ $value | humanizeDuration }} left. Renew it."
+
+      - alert: KontikiCertificateExpiresNow
+        expr: kontiki_certificate_expiry_seconds{job=~".*kontiki.*",kind="own"} < 86400 < kontiki_certificate_lifetime_seconds / 20
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot make {{ $labels.port }} connections once {{ $labels.subject }} has expired. Renew it."

@@ -61,6 +61,8 @@ spec:
   replicas: 3
   # The first pod cannot become ready alone.
   podManagementPolicy: Parallel
+  # A rolling update would delete a pod while another one is down. Run kontiki-rollout instead.
+  updateStrategy: { type: OnDelete }
   selector:
     matchLabels:
       app.kubernetes.io/name: kontiki
@@ -87,6 +89,14 @@ spec:
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: kontiki
+      # One member in each zone. DoNotSchedule would enforce that, but needs machines with zones.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: kontiki
       initContainers:
         - name: rejoin
           image: &image kontiki

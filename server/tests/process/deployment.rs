@@ -1,6 +1,7 @@
 //! The files in `deploy/`, as far as they can be checked without containers.
 
 mod pods;
+mod rollout;
 
 use std::collections::BTreeSet;
 
@@ -85,7 +86,7 @@ async fn ready(pods: &Pods) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_node_has_every_metric_and_label_of_the_rules_and_the_dashboard() {
-    let cluster = Cluster::start_with(&["--metrics=extensive"]).await;
+    let cluster = Cluster::start_with(&["--metrics=extensive", "--peer-auto-tls"]).await;
     let leader = cluster.leader().await;
     let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
     let raise = AlarmRequest { action, alarm, member_id: cluster.id(leader).await };
@@ -96,7 +97,9 @@ async fn a_node_has_every_metric_and_label_of_the_rules_and_the_dashboard() {
 
     let queries = queries();
     // Only functions, and the names that Prometheus and Grafana add, are not the node's.
-    let is_ours = |name: &&str| !["histogram_quantile", "__rate_interval"].contains(name);
+    let is_ours = |name: &&str| {
+        !["histogram_quantile", "__rate_interval"].contains(name) && !name.ends_with("_over_time")
+    };
     let named: BTreeSet<&str> = queries.iter().flat_map(|it| names(it)).filter(is_ours).collect();
     assert!(named.len() > 20 && named.contains("etcd_server_has_leader"), "{named:?}");
     assert_eq!(named.difference(&existing).collect::<Vec<_>>(), [&""; 0]);

@@ -17,7 +17,7 @@ use super::DEPLOY;
 use crate::kit::namespace::{Network, run};
 use crate::kit::{Ran, eventually, program, run_to_end};
 
-const MANIFEST: &str = include_str!("../../../../deploy/kubernetes.yaml");
+pub(super) const MANIFEST: &str = include_str!("../../../../deploy/kubernetes.yaml");
 const NAMESPACE: &str = "trial";
 /// The time after which a probe counts as failed.
 const PROBE_MAX: Duration = Duration::from_secs(1);
