@@ -6,6 +6,7 @@
 //! | script your service, or search for a failure and shrink it | [`simulation`] |
 //! | do the same for many groups on shared hosts | [`simulation::hosts`] |
 //! | run the simulator on a plan of faults, with clients of your own | [`sim`] |
+//! | drive bare Raft cores, message by message | [`cores`] |
 //! | test code that uses a `Node`, on real nodes in memory | [`nodes`] |
 //! | check your own log, snapshot store or transport | [`conformance`] |
 //! | check that the calls of clients are linearizable | [`history`] |
@@ -14,6 +15,7 @@
 
 mod clock;
 pub mod conformance;
+pub mod cores;
 mod dice;
 pub mod disk;
 pub mod history;

@@ -4,7 +4,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | [`cluster`] | simulates bare protocol cores, without the driver and the log |
+//! | [`cluster`] | simulates bare protocol cores, without the driver and the log; [`Cores`](crate::cores::Cores) is its public face |
 //! | [`oracles`] | checks Raft's invariants after every step of a simulation |
 //! | [`model`] | explores every state of a small cluster |
 //! | [`cuts`], [`rot`] | cut the power of the log's disk, and flip its bits |

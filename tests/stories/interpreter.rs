@@ -1,4 +1,5 @@
-//! Runs the commands of a story on a simulated cluster.
+//! Runs the commands of a story on [`Cores`], whose documentation explains the patterns that select
+//! messages and links.
 //!
 //! Messages stay in flight until they are delivered or time passes. Disk writes complete
 //! immediately unless the disk is stalled.
@@ -96,18 +97,19 @@ use kontiki_core::{
     Config, Effect, Entry, HardState, Index, Lease, NodeId, Outcome, Payload, Refusal, RequestId,
     Requests, RoleKind, Term,
 };
-use kontiki_testkit::cluster::{Conditions, CoreCluster, DiskMode, Image, Options, Wake, node};
+use kontiki_testkit::cluster::{Conditions, CoreCluster, Image, Wake, node};
+use kontiki_testkit::cores::{Cores, describe};
 
+use self::envelope::envelope;
 use self::format::{duration, role, term_of, transfer_error};
-use self::network::envelope;
 
+mod envelope;
 mod format;
-mod network;
 mod operations;
 
 #[derive(Default)]
 pub struct Interpreter {
-    cluster: Option<CoreCluster>,
+    cores: Option<Cores>,
     /// The names of the pending requests, by node, run of the node, and request.
     names: BTreeMap<(NodeId, u64, RequestId), String>,
     roles: BTreeMap<NodeId, RoleKind>,
@@ -121,27 +123,30 @@ impl Interpreter {
         let verb = words.next().expect("a command has a verb");
         let words: Vec<&str> = words.collect();
         let mut output = self.command(verb, &words);
-        if let Some(cluster) = &mut self.cluster {
-            cluster.settle_disks();
-        }
+        self.cluster().settle_disks();
         let elected = (verb == "elect").then(|| id(words[0]));
         let mut lines = self.take_events(elected);
         lines.append(&mut output);
         lines
     }
 
+    fn cores(&mut self) -> &mut Cores {
+        self.cores.as_mut().expect("a story must begin with `nodes`")
+    }
+
     fn cluster(&mut self) -> &mut CoreCluster {
-        self.cluster.as_mut().expect("a story must begin with `nodes`")
+        self.cores().cluster()
     }
 
     fn command(&mut self, verb: &str, words: &[&str]) -> Vec<String> {
+        let pattern = if words.is_empty() { "*".into() } else { words.join(" ") };
         match verb {
             "nodes" => self.start_cluster(words),
             "restore" => self.restore(words),
             "config" => self.config(words),
             "propose" => self.propose(words),
             "read" => self.read(words),
-            "run" => self.cluster().run_for(duration(words[0])),
+            "run" => self.cores().run_for(duration(words[0])),
             "load-latency" | "snapshot-latency" | "transfer-latency" => {
                 self.set_latency(verb, words)
             }
@@ -181,19 +186,19 @@ impl Interpreter {
                     "{candidate:?} was not elected"
                 );
             }
-            "deliver" if words.is_empty() => self.cluster().settle(),
-            "deliver" | "drop" | "duplicate" => self.move_messages(verb, words),
-            "partition" if words.contains(&"|") => self.partition(words),
-            "partition" | "hold" | "heal" => self.change_links(verb, words),
-            "send" => {
-                let envelope = envelope(words);
-                self.cluster().deliver(envelope);
-            }
-            "status" => return self.nodes(words).map(|it| self.status(it)).collect(),
+            "deliver" if words.is_empty() => self.cores().settle(),
+            "deliver" => self.cores().deliver(&pattern),
+            "drop" => drop(self.cores().drop(&pattern)),
+            "duplicate" => self.cores().duplicate(&pattern),
+            "partition" => self.cores().cut(&pattern),
+            "hold" => self.cores().hold(&pattern),
+            "heal" => self.cores().heal(&pattern),
+            "send" => self.cores().receive(envelope(words)),
+            "status" => return self.nodes(words).map(|it| self.cores().status(it.get())).collect(),
             "log" => return self.nodes(words).map(|it| self.log(it)).collect(),
-            "messages" => return self.messages(words),
-            "crash" => {
-                let kept = words.get(1).map_or(0, |word| word.parse().expect("a number"));
+            "messages" => return self.cores().messages(&pattern).iter().map(describe).collect(),
+            "crash" if words.len() == 2 => {
+                let kept = words[1].parse().expect("a number of writes");
                 self.cluster().crash(id(words[0]), kept);
             }
             "gone" => {
@@ -208,28 +213,26 @@ impl Interpreter {
     /// Runs a command for each of the nodes.
     fn each(&mut self, verb: &str, words: &[&str]) {
         for id in self.nodes(words) {
-            let cluster = self.cluster();
+            let cores = self.cores();
             match verb {
-                "campaign" => cluster.campaign(id),
-                "restart" => cluster.restart(id),
-                "pause" => cluster.pause(id),
-                "resume" => cluster.resume(id, Wake::MessagesFirst),
-                "stall-disk" => cluster.set_disk(id, DiskMode::Stalled),
-                "resume-disk" => cluster.set_disk(id, DiskMode::Working),
-                "fail-disk" => cluster.fail_storage(id),
-                "sync-disk" => assert!(cluster.sync_one(id), "{id:?} has no pending write"),
+                "crash" => cores.crash(id.get()),
+                "restart" => cores.restart(id.get()),
+                "stall-disk" => cores.hold_writes(id.get()),
+                "resume-disk" => cores.release_writes(id.get()),
+                "sync-disk" => cores.sync(id.get()),
+                "campaign" => cores.cluster().campaign(id),
+                "pause" => cores.cluster().pause(id),
+                "resume" => cores.cluster().resume(id, Wake::MessagesFirst),
+                "fail-disk" => cores.cluster().fail_storage(id),
                 _ => panic!("unknown command `{verb}`"),
             }
         }
     }
 
     fn start_cluster(&mut self, words: &[&str]) {
-        let mut config = Config::new(node(1));
-        for setting in &words[1..] {
-            set(&mut config, setting);
-        }
         let nodes = words[0].parse().expect("a number of nodes");
-        self.cluster = Some(CoreCluster::new(Options { nodes, config, ..Options::default() }));
+        let configure = |config: &mut Config| words[1..].iter().for_each(|it| set(config, it));
+        self.cores = Some(Cores::with_config(nodes, configure));
     }
 
     fn config(&mut self, words: &[&str]) {
@@ -277,7 +280,7 @@ impl Interpreter {
     fn read(&mut self, words: &[&str]) {
         let id = id(words[0]);
         self.name_next(id, format!("read {}", words[1]));
-        self.cluster().read(id).expect("the node is up");
+        self.cores().read(id.get());
     }
 
     /// Names the next request of this node.
@@ -313,9 +316,8 @@ impl Interpreter {
 impl Interpreter {
     /// Describes the effects since the last command, except for the role changes of `elected`.
     fn take_events(&mut self, elected: Option<NodeId>) -> Vec<String> {
-        let Some(cluster) = &mut self.cluster else { return Vec::new() };
         let mut lines = Vec::new();
-        for (id, effect) in cluster.take_news() {
+        for (id, effect) in self.cluster().take_news() {
             let is_implied = elected == Some(id) && matches!(effect, Effect::RoleChanged(_));
             let description = self.describe(id, effect);
             if !is_implied {
@@ -384,29 +386,6 @@ impl Interpreter {
             format!("{id:?}: {} {}", name.expect("the request has a name"), outcome(at))
         };
         (0..requests.count).map(name).collect()
-    }
-
-    fn status(&mut self, id: NodeId) -> String {
-        let member = self.cluster().member(id);
-        let Some(raft) = member.raft() else { return format!("{id:?} down") };
-        let leader = match (raft.role(), raft.leader()) {
-            (RoleKind::Follower, Some(leader)) => format!(" of {leader:?}"),
-            _ => String::new(),
-        };
-        let (commit, last) = (raft.commit_index(), raft.last());
-        let paused = if member.is_up() { "" } else { ", paused" };
-        let (kind, term) = (format::role_name(raft.role()), raft.term());
-        let base = match raft.base().index {
-            Index::ZERO => String::new(),
-            _ => format!(", begins after {:?}", raft.base()),
-        };
-        let repair_target = raft
-            .repair_target()
-            .map(|repair_target| format!(", recovering up to {:?}", repair_target.last))
-            .unwrap_or_default();
-        format!(
-            "{id:?} {kind} {term:?}{leader}, commit {commit}, last {last:?}{base}{repair_target}{paused}"
-        )
     }
 
     fn log(&mut self, id: NodeId) -> String {

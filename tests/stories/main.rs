@@ -24,6 +24,7 @@ mod reads;
 mod removed;
 mod repair;
 mod requests;
+mod restored;
 mod snapshots;
 mod stall;
 mod startup;

@@ -28,6 +28,7 @@ mod network;
 pub mod partitions;
 mod perform;
 mod requests;
+mod restored;
 mod snapshots;
 mod store;
 mod time;
@@ -185,6 +186,8 @@ pub struct CoreCluster {
     last_number: u64,
     conditions: Conditions,
     oracles: Oracles,
+    /// Disks may go back in time; see [`Self::allow_restored_disks`].
+    has_restored_disks: bool,
     news: Vec<(NodeId, Effect)>,
     trace: bool,
     recording: Recording,
@@ -212,6 +215,7 @@ impl CoreCluster {
             last_number: 0,
             conditions: options.conditions,
             oracles: Oracles::new(founders.clone()),
+            has_restored_disks: false,
             founders: founders.clone(),
             news: Vec::new(),
             trace: options.trace,
@@ -265,6 +269,11 @@ impl CoreCluster {
     /// Returns the network, so that a test can cut and repair links.
     pub fn network(&mut self) -> &mut Network {
         &mut self.network
+    }
+
+    /// Returns the network for reading.
+    pub(crate) fn links(&self) -> &Network {
+        &self.network
     }
 
     /// Returns the oracles.
@@ -338,10 +347,12 @@ impl CoreCluster {
         let now = member.local(clock);
         let raft =
             Raft::restore(member.config.clone(), saved, seed, now).expect("the image is valid");
-        member.raft = Some(raft);
+        member.raft = Some(raft.with_knowledge(member.knowledge.clone()));
         let member = &self.members[&id];
         let raft = member.raft().expect("the node runs");
-        self.oracles.on_start(id, raft, member);
+        if !self.has_restored_disks {
+            self.oracles.on_start(id, raft, member);
+        }
         self.recording.on_launch(id, member.run, member.disks);
         self.recording.on_start(id, clock, raft);
         self.log(id, || "starts".into());
@@ -429,7 +440,7 @@ impl CoreCluster {
     pub fn campaign(&mut self, id: NodeId) {
         let state = |cluster: &Self| cluster.members[&id].raft().map(|it| (it.role(), it.term()));
         let before = state(self);
-        for _ in 0..8 {
+        for _ in 0..time::TIMERS_MAX {
             let Some(due) = self.members[&id].timer() else { return };
             let early = due.since(self.clock);
             self.skip_clock(id, early);

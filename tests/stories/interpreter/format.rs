@@ -1,13 +1,10 @@
-//! Formats roles, configurations and messages, and parses terms and times.
+//! Formats roles and configurations, and parses terms and times.
 
 use std::time::Duration;
 
-use kontiki_core::{
-    AppendReply, Envelope, Member, MemberState, Membership, Message, RoleChange, RoleKind, Term,
-    TransferError,
-};
+use kontiki_core::{Member, MemberState, Membership, RoleChange, RoleKind, Term, TransferError};
 
-pub fn role_name(role: RoleKind) -> &'static str {
+fn role_name(role: RoleKind) -> &'static str {
     match role {
         RoleKind::Follower => "follower",
         RoleKind::PreCandidate => "pre-candidate",
@@ -52,28 +49,6 @@ pub fn duration(word: &str) -> Duration {
     }
 }
 
-/// Returns the name of a message type.
-pub fn kind(message: &Message) -> &'static str {
-    match message {
-        Message::PreVote { .. } => "pre-vote",
-        Message::PreVoteReply { .. } => "pre-vote-reply",
-        Message::Vote { .. } => "vote",
-        Message::VoteReply { .. } => "vote-reply",
-        Message::Append(_) => "append",
-        Message::AppendReply(_) => "append-reply",
-        Message::Heartbeat { .. } => "heartbeat",
-        Message::HeartbeatReply { .. } => "heartbeat-reply",
-        Message::Commit { .. } => "commit",
-        Message::TimeoutNow => "timeout-now",
-        Message::Read { .. } => "read",
-        Message::ReadReply { .. } => "read-reply",
-        Message::Propose { .. } => "propose",
-        Message::ProposeReply { .. } => "propose-reply",
-        Message::Admin { .. } => "admin",
-        Message::AdminReply { .. } => "admin-reply",
-    }
-}
-
 /// Formats a configuration, such as `N1+N2+N3-learner`.
 pub fn members(membership: &Membership) -> String {
     let member = |member: &Member| match member.state {
@@ -85,43 +60,4 @@ pub fn members(membership: &Membership) -> String {
         MemberState::Leaving(_) => format!("{:?}-leaving", member.id),
     };
     membership.members().iter().map(member).collect::<Vec<_>>().join("+")
-}
-
-/// Formats a message in one line.
-pub fn message(envelope: &Envelope) -> String {
-    let Envelope { from, to, term, message } = envelope;
-    let vote = |granted: bool| if granted { "granted" } else { "rejected" };
-    let what = match message {
-        Message::PreVote { last } => format!("last {last:?}"),
-        Message::Vote { last, transfer: false } => format!("last {last:?}"),
-        Message::Vote { last, transfer: true } => format!("transfer, last {last:?}"),
-        Message::PreVoteReply { granted, .. } => vote(*granted).into(),
-        Message::VoteReply { granted } => vote(*granted).into(),
-        Message::Append(append) => format!(
-            "after {:?}, {} entries, commit {}",
-            append.previous,
-            append.entries.len(),
-            append.commit
-        ),
-        Message::AppendReply(AppendReply::Accept { matched }) => format!("match {matched}"),
-        Message::AppendReply(AppendReply::Reject { previous, hint, repairing }) => {
-            let repairing = if *repairing { ", repairing" } else { "" };
-            format!("reject {previous}, hint {hint:?}{repairing}")
-        }
-        Message::Heartbeat { commit, round, .. } => format!("commit {commit}, {round:?}"),
-        Message::HeartbeatReply { round, .. } => format!("{round:?}"),
-        Message::Commit { commit } => format!("{commit}"),
-        Message::TimeoutNow => String::new(),
-        Message::Read { .. } => String::new(), // The request number is random.
-        Message::ReadReply { index, .. } => format!("index {index}"),
-        Message::Propose { requests, .. } => format!("{} entries", requests.count),
-        Message::ProposeReply { outcome, .. } => match outcome {
-            Ok(first) => format!("index {first}"),
-            Err(reason) => format!("{reason:?}"),
-        },
-        Message::Admin { operation, .. } => format!("{operation:?}"),
-        Message::AdminReply { outcome, .. } => format!("{outcome:?}"),
-    };
-    let line = format!("{from:?}>{to:?} {term:?} {} {what}", kind(message));
-    line.trim_end().into()
 }

@@ -1,8 +1,6 @@
 //! Commands for membership changes, leadership transfers, snapshots and corrupt data.
 
-use kontiki_core::{
-    Change, ChangeSet, Entry, Incarnation, Index, NewMember, NodeId, Payload, PeerView,
-};
+use kontiki_core::{Change, ChangeSet, Incarnation, Index, NewMember, NodeId, PeerView};
 
 use super::{Interpreter, format, id};
 
@@ -87,13 +85,10 @@ impl Interpreter {
 
     /// Describes the entries that the state machine has applied.
     pub(super) fn applied(&mut self, id: NodeId) -> String {
-        let machine = self.cluster().member(id).machine();
-        let command = |entry: &Entry| match &entry.payload {
-            Payload::Command(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
-            Payload::Empty | Payload::Membership(_) => None,
-        };
-        let commands: Vec<_> = machine.iter().filter_map(command).collect();
-        format!("{id:?} has applied {}: {}", machine.len(), commands.join(" ")).trim_end().into()
+        let index = self.cluster().member(id).applied();
+        let commands = self.cores().applied(id.get());
+        let commands: Vec<_> = commands.iter().map(|it| String::from_utf8_lossy(it)).collect();
+        format!("{id:?} has applied {index}: {}", commands.join(" ")).trim_end().into()
     }
 }
 

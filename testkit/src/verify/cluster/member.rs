@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use kontiki_core::{Config, Entry, Event, Index, Instant, Raft, RequestId, Ticket};
+use kontiki_core::{Config, Entry, Event, Index, Instant, Knowledge, Raft, RequestId, Ticket};
 
 use super::store::Store;
 use crate::clock::Clock;
@@ -25,6 +25,8 @@ pub struct Member {
     pub(super) run: u64,
     pub(super) raft: Option<Raft>,
     pub(super) store: Store,
+    /// The stored knowledge. It stays empty unless disks may go back in time.
+    pub(super) knowledge: Knowledge,
     pub(super) disk: DiskMode,
     /// The number of replaced disks.
     pub(super) disks: u64,
@@ -47,6 +49,7 @@ impl Member {
             run: 0,
             raft: None,
             store,
+            knowledge: Knowledge::default(),
             disk: DiskMode::Working,
             disks: 0,
             clock: Clock::default(),
@@ -67,6 +70,11 @@ impl Member {
     /// Returns the disk.
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// Returns the stored knowledge.
+    pub fn knowledge(&self) -> &Knowledge {
+        &self.knowledge
     }
 
     /// Returns the configuration used at the next start.

@@ -34,11 +34,15 @@ impl Network {
             self.archive.pop_front();
         }
         self.archive.push_back(envelope.clone());
-        if self.is_cut((envelope.from, envelope.to)) {
-            return;
-        }
         self.last_number += 1;
-        self.waiting.insert((due, self.last_number), envelope);
+        if !self.is_cut((envelope.from, envelope.to)) {
+            self.waiting.insert((due, self.last_number), envelope);
+        }
+    }
+
+    /// Returns the number of messages that were sent, including lost ones.
+    pub(super) fn sent(&self) -> u64 {
+        self.last_number
     }
 
     /// Drops all current and future messages on the link.

@@ -32,21 +32,29 @@ impl CoreCluster {
         let mut effects = Vec::new();
         let applied = if let Event::Applied(index) = event { Some(index) } else { None };
         raft.handle(now, event, &mut effects);
-        self.recording.on_effects(id, self.clock, raft, &effects);
+        self.end_step(id, effects);
+        if let Some(applied) = applied {
+            self.after_apply(id, applied);
+        }
+    }
+
+    /// Checks the effects that a core has returned, and performs them.
+    pub(super) fn end_step(&mut self, id: NodeId, effects: Vec<Effect>) {
         let members = &self.members;
         let raft = members[&id].raft().expect("the node runs");
-        let step = Step { id, now: self.clock, raft, members, effects: &effects };
-        self.oracles.observe(&step);
+        self.recording.on_effects(id, self.clock, raft, &effects);
+        if !self.has_restored_disks {
+            self.oracles.observe(&Step { id, now: self.clock, raft, members, effects: &effects });
+        }
         for effect in effects {
             self.log(id, || format!("   -> {effect:?}"));
             self.perform(id, effect);
         }
         let member = &self.members[&id];
-        if let Some(raft) = member.raft() {
+        if self.has_restored_disks {
+            self.store_knowledge(id);
+        } else if let Some(raft) = member.raft() {
             self.oracles.after(raft, member);
-        }
-        if let Some(applied) = applied {
-            self.after_apply(id, applied);
         }
     }
 

@@ -37,6 +37,11 @@ impl CoreCluster {
         self.administer(id, AdminRequest::Transfer(to))
     }
 
+    /// Accepts that equal payloads are committed more than once.
+    pub(crate) fn allow_repetitions(&mut self) {
+        self.oracles.allow_repetitions();
+    }
+
     fn administer(&mut self, id: NodeId, operation: AdminRequest) -> Option<RequestId> {
         let event = |requests: Requests| Event::Admin { request: requests.first, operation };
         Some(self.request(id, 1, event)?.first)

@@ -7,6 +7,9 @@ use kontiki_core::{Event, Instant, NodeId};
 use super::{CoreCluster, Slot};
 use crate::oracles::NodeView;
 
+/// The number of timers after which a node that has not campaigned is not going to.
+pub(super) const TIMERS_MAX: usize = 8;
+
 /// Virtual time.
 impl CoreCluster {
     /// Handles the next event and moves the clock to its time. Returns `false` if no event is due
@@ -86,6 +89,24 @@ impl CoreCluster {
     pub fn deliver_slot(&mut self, slot: Slot) {
         if let Some(envelope) = self.network.take(slot) {
             self.deliver(envelope);
+        }
+    }
+
+    /// Moves the clock from one deadline of a node to the next, and fires only its timer, until it
+    /// sends a message or changes its role or term.
+    pub(crate) fn time_out(&mut self, id: NodeId) {
+        let state = |cluster: &Self| {
+            let raft = cluster.members[&id].raft();
+            (raft.map(|raft| (raft.role(), raft.term())), cluster.network.sent())
+        };
+        let before = state(self);
+        for _ in 0..TIMERS_MAX {
+            let Some(due) = self.members[&id].timer() else { return };
+            self.clock = self.clock.max(due);
+            self.fire_timer(id);
+            if state(self) != before {
+                return;
+            }
         }
     }
 
