@@ -46,6 +46,8 @@ struct Outcome {
     overlaps: Vec<(f64, f64)>,
     /// The columns of the table.
     figures: [(&'static str, String); 4],
+    /// The number of messages of each kind, in the order in which the kinds first occur.
+    kinds: String,
 }
 
 pub fn all() -> Result<Vec<Comparison>, String> {
@@ -63,13 +65,15 @@ pub fn all() -> Result<Vec<Comparison>, String> {
 
 pub fn table() -> Result<String, String> {
     let mut table = String::new();
-    let mut row = |name: &str, [leaders, after, messages, overlap]: [&str; 4]| {
-        let _ = writeln!(table, "{name:<37}{leaders:<10}{after:>18}{messages:>10}{overlap:>13}");
+    let mut row = |name: &str, [leaders, after, messages, overlap]: [&str; 4], kinds: &str| {
+        let figures = format!("{leaders:<10}{after:>18}{overlap:>13}{messages:>10}");
+        let _ = writeln!(table, "{name:<37}{figures}  {kinds}");
     };
     for Comparison { failure, results, .. } in all()? {
-        row(failure, results[0].figures.each_ref().map(|(name, _)| *name));
-        for Outcome { algorithm, figures, .. } in &results {
-            row(&format!("  {algorithm}"), figures.each_ref().map(|(_, value)| value.as_str()));
+        row(failure, results[0].figures.each_ref().map(|(name, _)| *name), "by kind");
+        for Outcome { algorithm, figures, kinds, .. } in &results {
+            let values = figures.each_ref().map(|(_, value)| value.as_str());
+            row(&format!("  {algorithm}"), values, kinds);
         }
     }
     Ok(table)
@@ -90,7 +94,7 @@ fn classic<E: Elector>(scene: &Scene) -> Film {
 impl Outcome {
     fn of(algorithm: &'static str, mut film: Film) -> Self {
         film.faults.retain(|faults| faults.at >= FAILS_AT);
-        film.flights.retain(|flight| flight.sent >= FAILS_AT && flight.label != "heartbeat");
+        film.flights.retain(|flight| flight.sent >= FAILS_AT && flight.kind != "heartbeat");
         let mut times: Vec<f64> = film.states.iter().flatten().map(|state| state.at).collect();
         times.push(film.end);
         times.sort_by(f64::total_cmp);
@@ -109,6 +113,17 @@ impl Outcome {
             ("messages", film.flights.len().to_string()),
             ("two leaders", overlap.map_or("never".into(), |ms| format!("{ms:.0} ms"))),
         ];
-        Self { algorithm, film, overlaps, figures }
+        Self { algorithm, kinds: count_kinds(&film), film, overlaps, figures }
     }
+}
+
+fn count_kinds(film: &Film) -> String {
+    let mut counts: Vec<(&str, usize)> = Vec::new();
+    for flight in &film.flights {
+        match counts.iter_mut().find(|(kind, _)| *kind == flight.kind) {
+            Some((_, count)) => *count += 1,
+            None => counts.push((flight.kind, 1)),
+        }
+    }
+    counts.iter().map(|(kind, count)| format!("{count} {kind}")).collect::<Vec<_>>().join(", ")
 }

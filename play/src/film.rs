@@ -2,6 +2,7 @@
 //! them, and a list of events. Times are in milliseconds, and nodes are counted from zero.
 
 mod editor;
+mod message;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,11 +34,19 @@ pub struct Film {
     #[serde(skip)]
     ids: Vec<u64>,
     #[serde(skip)]
-    sent: BTreeMap<(usize, usize), Unreceived>,
+    links: BTreeMap<(usize, usize), Link>,
+    /// The term and the last entry of the newest request that a voter has from a candidate.
+    #[serde(skip)]
+    requests: BTreeMap<(usize, usize), (u64, Position)>,
 }
 
-/// The number, the term and the content of each message on a link that has not arrived.
-type Unreceived = VecDeque<(usize, u64, MessageSummary)>;
+/// The messages from one node to another.
+#[derive(Default)]
+struct Link {
+    sent: u64,
+    /// The flight, the term and the content of each message that has not arrived, newest first.
+    unreceived: VecDeque<(usize, u64, MessageSummary)>,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct State {
@@ -65,14 +74,20 @@ pub struct State {
 }
 
 /// A message.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub struct Flight {
     pub from: usize,
     pub to: usize,
     pub sent: f64,
     /// `None` if the message is lost.
     pub received: Option<f64>,
-    pub label: String,
+    /// The number of the message on its link, from one.
+    pub number: u64,
+    pub label: &'static str,
+    pub content: String,
+    /// The kind under which the comparison counts the message.
+    #[serde(skip)]
+    pub kind: &'static str,
 }
 
 /// The faults that are in force from a time on.
@@ -171,6 +186,12 @@ impl Film {
             let term = state.terms.iter().rfind(|first| first.1 <= *index).map_or(0, |it| it.0);
             self.labels.get(&key(Position(term, *index))).is_some_and(|it| it == label)
         })
+    }
+}
+
+impl State {
+    pub fn last_entry(&self) -> Position {
+        Position(self.terms.last().map_or(0, |first| first.0), self.last)
     }
 }
 

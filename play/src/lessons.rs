@@ -22,7 +22,7 @@ const LESSONS: [(&str, &[Part]); 7] = [
     ("An election", &[election::first, election::comeback]),
     ("A split vote", &[split_vote::tie, split_vote::certainty]),
     ("A majority commits", &[majority::three_of_five, majority::two_of_five]),
-    ("Log safety", &[log_safety::winner, log_safety::lost_entry]),
+    ("Log safety", &[log_safety::winner, log_safety::lost_entry, log_safety::shorter_log]),
     ("Two leaders", &partition::PARTS),
     ("The window without a leader", &[window::length, window::calls]),
     ("A paused leader", &[fencing::without_token, fencing::with_token]),
@@ -74,7 +74,11 @@ fn missing(what: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use kontiki_testkit::trace::Role;
+
     use super::*;
+    use crate::film::Film;
+    use crate::run::run;
 
     fn right(question: &Question) -> Vec<usize> {
         (0..question.choices.len()).filter(|choice| question.choices[*choice].1).collect()
@@ -84,13 +88,43 @@ mod tests {
     #[test]
     fn the_engine_gives_the_explained_answers() {
         let answers: [&[usize]; 7] =
-            [&[1, 2], &[2, 2], &[0, 1], &[1, 2], &[1, 0, 1, 2], &[1, 2], &[1, 0]];
+            [&[1, 2], &[2, 2], &[0, 1], &[1, 2, 2], &[1, 0, 1, 2], &[1, 2], &[1, 0]];
         for (lesson, answers) in (1..).zip(answers) {
             assert_eq!(answers.len(), LESSONS[lesson - 1].1.len());
             for (part, answer) in (1..).zip(answers) {
                 let question = question(lesson, part, 1000).expect("a question");
                 assert_eq!(right(&question), [*answer], "{}", question.explanation);
             }
+        }
+    }
+
+    fn film(lesson: usize, part: usize) -> Film {
+        run(&question(lesson, part, 1000).expect("a question").scene).expect("a run").film
+    }
+
+    #[test]
+    fn the_first_timer_wins_each_election_of_lesson_1() {
+        let film = film(1, 2);
+        for after in [0.0, 1500.0] {
+            let first = film.first(after, |state| state.role == Some(Role::PreCandidate));
+            assert_eq!(film.elected(after).map(|it| it.0), first.map(|it| it.0), "after {after}");
+        }
+    }
+
+    #[test]
+    fn lesson_4_shows_why_the_votes_are_refused() {
+        for (part, text) in [
+            (
+                1,
+                "N2 refuses to vote for N3: entry 3 of term 1 is less up to date than its entry 4 of term 1",
+            ),
+            (
+                3,
+                "N3 refuses to vote for N1: entry 6 of term 2 is less up to date than its entry 5 of term 3",
+            ),
+        ] {
+            let events: Vec<_> = film(4, part).events.into_iter().map(|it| it.text).collect();
+            assert!(events.iter().any(|it| it == text), "{events:#?}");
         }
     }
 

@@ -2,15 +2,18 @@
 
 mod database;
 mod map;
+#[cfg(test)]
+mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use kontiki_core::AdminRequest::Transfer;
 use kontiki_core::TransferError::{Failed, InProgress, Lags};
 use kontiki_core::{
-    AdminRequest, Change, ChangeSet, Config, Entry, Index, Instant, NewMember, NodeId, Payload,
-    Refusal, RoleKind,
+    AdminRequest, Change, ChangeSet, Config, Entry, Envelope, Index, Instant, NewMember, NodeId,
+    Payload, Refusal, RoleKind,
 };
 use kontiki_driver::RequestResult;
 use kontiki_testkit::sim::{Action, Stepper};
@@ -73,7 +76,8 @@ impl Run {
         // Ignore the error: the records of a finished run are not needed.
         let sink = Sink::new(move |record| drop(sender.send(record)));
         let Scene { founders, nodes, seed, latency_ms, .. } = scene;
-        let cluster = Stepper::new(founders, seed, config, latency_ms, sink, Map::default);
+        let mut cluster = Stepper::new(founders, seed, config, latency_ms, sink, Map::default);
+        cluster.lose_if(is_dropped(&scene));
         let film = Film::new((1..=nodes).collect());
         Self { scene, cluster, records, film, calls: Vec::new(), unsent: Vec::new() }
     }
@@ -111,6 +115,10 @@ impl Run {
             }
             Step::Remove(id) => self.ask_leader("remove", id, change(Change::Remove(id))),
             Step::Transfer(id) => self.ask_leader("transfer to", id, Transfer(Some(id))),
+            Step::Drop(from, to, number) => {
+                let text = format!("message {number} on {from:?} → {to:?} is dropped");
+                self.film.tell(Tone::Step, text);
+            }
             Step::End => {}
         }
         Ok(())
@@ -213,6 +221,21 @@ impl Outcome {
             Self::NotExecuted(reason) => format!("not executed, {reason}"),
             Self::Unknown => "outcome unknown".into(),
         }
+    }
+}
+
+/// Returns a function that counts the messages of each link, and selects those that the scene drops.
+fn is_dropped(scene: &Scene) -> impl FnMut(&Envelope) -> bool + use<> {
+    let dropped = scene.steps.iter().filter_map(|(_, step)| match *step {
+        Step::Drop(from, to, number) => Some((from, to, number)),
+        _ => None,
+    });
+    let dropped: BTreeSet<_> = dropped.collect();
+    let mut sent = BTreeMap::new();
+    move |&Envelope { from, to, .. }| {
+        let number = sent.entry((from, to)).or_insert(0);
+        *number += 1;
+        dropped.contains(&(from, to, *number))
     }
 }
 

@@ -51,6 +51,8 @@ pub enum Step {
     Add(NodeId),
     Remove(NodeId),
     Transfer(NodeId),
+    /// Loses one message: the sender, the receiver, and its number on that link, from one.
+    Drop(NodeId, NodeId, u64),
     End,
 }
 
@@ -133,6 +135,12 @@ impl Step {
                 Self::Add(node(arguments, *nodes)?)
             }
             "add" => return Err(format!("the next node is N{}", *nodes + 1)),
+            "drop" => {
+                let (from, to) =
+                    first.split_once('>').ok_or("name a link and a message: N1>N2 7")?;
+                let number = number("the number of the message", rest, 1, u64::from(u32::MAX))?;
+                Self::Drop(node(from, *nodes)?, node(to, *nodes)?, number)
+            }
             "end" => Self::End,
             _ if FAULTS.split(", ").any(|fault| fault == verb) => {
                 let names = if verb == "slow" { first } else { arguments };
@@ -148,7 +156,7 @@ impl Step {
             }
             _ => {
                 return Err(format!(
-                    "use write, read, store, add, remove, transfer, end, {FAULTS}"
+                    "use write, read, store, add, remove, transfer, drop, end, {FAULTS}"
                 ));
             }
         })
@@ -185,6 +193,8 @@ mod tests {
             ("; 5 slow N1 5001ms", "from 1 to 5000"),
             ("; 5 write N1 x", "a key and a value"),
             ("; 5 read N1 ööööööööööööööööööööööööööööööööööööööööö", "1 to 40 characters"),
+            ("; 5 drop N1 3", "name a link and a message"),
+            ("; 5 drop N1>N2", "the number of the message must be"),
             ("; 5 add N5", "the next node is N4"),
             ("nodes=7; 1 add N8; 2 add N9; 3 add N10", "at most 9 nodes"),
             (&long, "longer than 8000 bytes"),

@@ -30,9 +30,9 @@ macro_rules! page {
     ($($name:literal)+) => { [$(($name, include_str!(concat!("page/", $name)))),+] };
 }
 
-const PAGE: [(&str, &str); 12] = page! {
+const PAGE: [(&str, &str); 13] = page! {
     "index.html" "icon.svg" "style.css" "main.js" "dom.js" "film.js" "player.js" "cluster.js"
-    "logs.js" "lessons.js" "sandbox.js" "compare.js"
+    "logs.js" "lessons.js" "sandbox.js" "messages.js" "compare.js"
 };
 /// Allows only these files, and makes the browser refuse to parse any text as markup.
 const PAGE_POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; \

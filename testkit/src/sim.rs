@@ -139,6 +139,8 @@ pub struct Cluster<S: StateMachine> {
     nodes: BTreeMap<NodeId, Node<S>>,
     network: Network,
     network_faults: NetworkFaults,
+    /// Sees each message that is sent, and returns whether it is lost.
+    loses: Box<dyn FnMut(&Envelope) -> bool>,
     /// The shortest delivery time of a message, if that is above a tenth of the longest.
     latency_min: Duration,
     /// The settings of all cores, in place of those of the plan.
@@ -294,6 +296,7 @@ impl<S: StateMachine> Cluster<S> {
             network: Network::default(),
             archive: VecDeque::new(),
             network_faults: NetworkFaults { lost: 0, repeated: 0, latency_ms },
+            loses: Box::new(|_| false),
             latency_min: Duration::ZERO,
             config: None,
             scheduled: BTreeMap::new(),

@@ -34,6 +34,15 @@ enum Role {
 impl Elector for Bully {
     type Message = Message;
 
+    fn kind(message: &Message) -> &'static str {
+        match message {
+            Message::Election => "election",
+            Message::Answer => "answer",
+            Message::Coordinator => "coordinator",
+            Message::Heartbeat => "heartbeat",
+        }
+    }
+
     fn new(id: Id, nodes: u64, leader: Option<Id>, now: u64) -> Self {
         match leader == Some(id) {
             true => Self { id, nodes, role: Role::Leader, deadline: now },

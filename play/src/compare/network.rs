@@ -1,7 +1,6 @@
 //! The contract of Bully and Ring, and a network that runs either in virtual milliseconds.
 
 use std::collections::VecDeque;
-use std::fmt::Debug;
 
 use kontiki_testkit::sim::Action;
 use kontiki_testkit::trace::Role;
@@ -23,9 +22,10 @@ pub type Sends<M> = Vec<(Id, M)>;
 
 /// An election algorithm on one node: events in, messages out.
 pub trait Elector {
-    /// A message. Its name in lower case is its label in the film.
-    type Message: Debug;
+    type Message;
 
+    /// Returns the kind under which a message is counted.
+    fn kind(message: &Self::Message) -> &'static str;
     /// Starts a node that knows this leader.
     fn new(id: Id, nodes: u64, leader: Option<Id>, now: u64) -> Self;
     fn on_timer(&mut self, now: u64, sends: &mut Sends<Self::Message>);
@@ -98,8 +98,14 @@ impl<E: Elector> Network<E> {
         handle(node, &mut sends);
         for (id, message) in sends {
             let to = id as usize - 1;
-            let label = format!("{message:?}").to_lowercase();
-            self.film.flights.push(Flight { from, to, sent: self.film.end, received: None, label });
+            let kind = E::kind(&message);
+            self.film.flights.push(Flight {
+                from,
+                to,
+                sent: self.film.end,
+                kind,
+                ..Flight::default()
+            });
             self.in_flight.push_back((self.now + LATENCY_MS, from, to, message));
         }
     }

@@ -33,6 +33,15 @@ pub struct Ring {
 impl Elector for Ring {
     type Message = Message;
 
+    fn kind(message: &Message) -> &'static str {
+        match message {
+            Message::Election(_) => "election",
+            Message::Elected(_) => "elected",
+            Message::Ack => "ack",
+            Message::Heartbeat => "heartbeat",
+        }
+    }
+
     fn new(id: Id, nodes: u64, leader: Option<Id>, now: u64) -> Self {
         let deadline = if leader == Some(id) { now } else { now + SILENCE_MS };
         let (successor, pending) = (id % nodes + 1, VecDeque::new());

@@ -16,8 +16,8 @@ fn leaders_after(network: &mut Network<impl Elector>, fault: &str) -> Vec<Id> {
     network.film.states.iter().filter_map(|it| Some(it.last()?.leader? as Id + 1)).collect()
 }
 
-fn count(network: &Network<impl Elector>, label: &str) -> u64 {
-    network.film.flights.iter().filter(|flight| flight.label.starts_with(label)).count() as u64
+fn count(network: &Network<impl Elector>, kind: &str) -> u64 {
+    network.film.flights.iter().filter(|flight| flight.kind == kind).count() as u64
 }
 
 #[test]

@@ -8,7 +8,7 @@ use kontiki_testkit::trace::{
     EntryMark, MembersMark, MessageSummary as Says, Persist, Position, Record, RecordKind, Role,
 };
 
-use super::{Event, Faults, Film, Flight, State, Tone, millis};
+use super::{Event, Faults, Film, Flight, State, Tone, message, millis};
 
 /// The number of terms that a state keeps of its log. The page shows fewer entries than that.
 const TERMS_MAX: usize = 16;
@@ -84,13 +84,26 @@ impl Film {
     fn on_message(&mut self, node: usize, what: &RecordKind) -> Option<()> {
         if let RecordKind::Send { to, term, says } = what {
             let to = self.node(*to)?;
-            let link = self.sent.entry((node, to)).or_default();
-            link.push_front((self.flights.len(), *term, says.clone()));
-            link.truncate(IN_FLIGHT_MAX);
-            let label = describe(says).into();
-            self.flights.push(Flight { from: node, to, sent: self.end, received: None, label });
+            let link = self.links.entry((node, to)).or_default();
+            link.sent += 1;
+            link.unreceived.push_front((self.flights.len(), *term, says.clone()));
+            link.unreceived.truncate(IN_FLIGHT_MAX);
+            self.flights.push(Flight {
+                from: node,
+                to,
+                sent: self.end,
+                received: None,
+                number: link.sent,
+                label: message::label(says),
+                content: message::content(*term, says),
+                kind: message::kind(says),
+            });
         } else if let RecordKind::Receive { from, term, says } = what {
-            let link = self.sent.get_mut(&(self.node(*from)?, node))?;
+            let from = self.node(*from)?;
+            if let Says::Vote { last, .. } = says {
+                self.requests.insert((from, node), (*term, *last));
+            }
+            let link = &mut self.links.get_mut(&(from, node))?.unreceived;
             let found = link.iter().position(|sent| (sent.1, &sent.2) == (*term, says))?;
             self.flights[link.remove(found)?.0].received = Some(self.end);
         }
@@ -142,6 +155,16 @@ impl Film {
             }
             RecordKind::Receive { from, term, says: Says::VoteReply { granted: true } } => {
                 state.granted.extend((*term == state.term).then_some(from));
+            }
+            RecordKind::Send { to, term, says: Says::VoteReply { granted: false } } => {
+                let candidate = self.node(*to)?;
+                let (asked, last) = *self.requests.get(&(candidate, self.node(id)?))?;
+                // The record of a new term may follow that of the reply.
+                let vote = state.vote.filter(|_| state.term == *term);
+                let reason =
+                    message::refusal(&State { term: *term, vote, ..state.clone() }, asked, last);
+                let text = format!("refuses to vote for {}: {reason}", self.names[candidate]);
+                return Some((Tone::Bad, text));
             }
             RecordKind::Persist(write) => {
                 if let Some(hard_state) = write.hard_state {
@@ -212,24 +235,5 @@ fn sentence(action: &Action) -> String {
         Action::Heal => "all links are healed".into(),
         Action::Calm => "all faults are repaired".into(),
         other => other.to_string(),
-    }
-}
-
-/// Returns the label of a message. `style.css` chooses its colour by that.
-fn describe(says: &Says) -> &'static str {
-    match says {
-        Says::Heartbeat { .. } | Says::HeartbeatReply { .. } => "heartbeat",
-        Says::PreVote { .. } => "pre-vote?",
-        Says::Vote { .. } => "vote?",
-        Says::PreVoteReply { granted: true, .. } | Says::VoteReply { granted: true } => "yes",
-        Says::PreVoteReply { .. } | Says::VoteReply { .. } => "no",
-        Says::TimeoutNow => "take over",
-        Says::Append { .. } => "append",
-        Says::Accept { .. } => "ok",
-        Says::Reject { .. } => "mismatch",
-        Says::Commit { .. } => "commit",
-        Says::Read { .. } => "read",
-        Says::Propose { .. } | Says::Admin { .. } => "forward",
-        Says::ReadReply { .. } | Says::ProposeReply { .. } | Says::AdminReply { .. } => "reply",
     }
 }

@@ -21,7 +21,8 @@ pub fn first(_: u64) -> Result<Question, String> {
         explanation: format!(
             "The timer of {} expired first, after {expired:.0} ms. It asked whether the others \
              would vote for it (PreVote), began term {}, and led {:.0} ms later, with votes from a \
-             majority. Ids play no part. From now on its heartbeats reset the other timers.",
+             majority. In Raft the timers decide, not the ids. From now on its heartbeats reset the \
+             other timers.",
             film.names[node],
             leader.term,
             leader.at - expired
@@ -31,14 +32,14 @@ pub fn first(_: u64) -> Result<Question, String> {
 }
 
 pub fn comeback(_: u64) -> Result<Question, String> {
-    let run = run(&format!("{START}; 1600 power N2; 2400 restart N2; 2700 end"))?;
+    let run = run(&format!("{START}; 1700 power N2; 2400 restart N2; 2700 end"))?;
     let film = &run.film;
-    let (successor, state) = film.elected(1600.0).ok_or_else(|| missing("second leader"))?;
+    let (successor, state) = film.elected(1700.0).ok_or_else(|| missing("second leader"))?;
     let returned = film.state(N2, film.end);
     Ok(Question {
-        setup: "The leader N2 loses power. Nodes that have had regular heartbeats give up sooner \
-                than at the start, after half a second of silence (lesson 6), and elect a successor. \
-                N2 is about to restart. Its disk still says term 1.",
+        setup: "The leader N2 loses power, and again the first timer to expire wins. Kontiki sets \
+                these timers to half a second, which is less than in the Raft paper (lesson 6). N2 \
+                is about to restart. Its disk still says term 1.",
         question: "What does N2 do?",
         choices: vec![
             ("It leads again", returned.role == Some(Role::Leader)),
@@ -51,6 +52,6 @@ pub fn comeback(_: u64) -> Result<Question, String> {
              abstains in this term, whose election is over.",
             film.names[successor], state.term
         ),
-        ..about(&run, 1500.0, 2390.0)
+        ..about(&run, 1600.0, 2390.0)
     })
 }

@@ -35,7 +35,7 @@ pub fn tie(_: u64) -> Result<Question, String> {
     Ok(Question {
         setup: "Five nodes are in term 3 when the leader N1 dies. N3 and N5 campaign at the same \
                 moment, and get two votes each. PreVote is off here, because it avoids most ties.",
-        question: "What happens next?",
+        question: "What happens next, by the rules of Raft?",
         choices: vec![
             ("N5 wins term 4, because its id is higher", leader.term == 4 && node == N5),
             ("A voter changes its vote, and N3 wins term 4", leader.term == 4 && node == N3),
@@ -44,8 +44,8 @@ pub fn tie(_: u64) -> Result<Question, String> {
         explanation: format!(
             "A leader needs three of five votes, also while N1 is dead, and each node votes once in \
              a term. So term 4 can never have a leader. Each candidate waited for a random time, \
-             and {} won term {} after {:.0} ms more. Its rival campaigned too, but a few \
-             milliseconds later, and each voter grants the first request that reaches it.",
+             and {} won term {}. That much is Raft. The speed is Kontiki's: it took {:.0} ms more, \
+             where the paper waits for one to two election timeouts, here 1 to 2 s.",
             film.names[node],
             leader.term,
             leader.at - TIED
@@ -69,8 +69,10 @@ pub fn certainty(_: u64) -> Result<Question, String> {
         Bar(label, 0.0..seeds.len() as f64, format!("{} of the runs", seeds.len()))
     };
     Ok(Question {
-        setup: "The engine has run this tie many times, each with other random timers.",
-        question: "When does a candidate win for certain?",
+        setup: "The engine has run this tie many times, each with other random timers. In the Raft \
+                paper, a candidate retries after one to two election timeouts, here 1 to 2 s. Kontiki \
+                retries 10 to 30 ms after a refusal, for the first few rounds.",
+        question: "With either timing, when does a candidate win for certain?",
         choices: vec![
             ("Never: the two keep tying", latest.is_none()),
             ("In term 5: the second round always decides", seeds.keys().eq([&Some(5)])),
@@ -78,7 +80,8 @@ pub fn certainty(_: u64) -> Result<Question, String> {
         ],
         explanation: "A candidate is sure to win only if its requests reach a majority before \
                       those of any rival. Random timers make such a head start likely in each \
-                      round, but never certain. The run that you saw tied again."
+                      round, but never certain. The run that you saw tied again. The counts are \
+                      Kontiki's; the paper's wider range of times ties less often, but is slower."
             .into(),
         bars: seeds.iter().map(bar).collect(),
         ..about(&run(&scene(longest[0]))?, 495.0, TIED)

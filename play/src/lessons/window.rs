@@ -45,12 +45,14 @@ pub fn length(timeout_ms: u64) -> Result<Question, String> {
     let [least, most] = bounds(timeout);
     Ok(Question {
         setup: "The leader sends ten heartbeats per election timeout, and a message takes 1 ms. \
-                Its machine loses power, so the others notice only silence.",
-        question: "How long is it until a new leader commits?",
+                Its machine loses power, so the others notice only silence. In the Raft paper, they \
+                wait for one to two election timeouts. Kontiki has a rule of its own: it watches \
+                how regular the heartbeats are.",
+        question: "How long is it in Kontiki until a new leader commits?",
         choices: vec![
             ("About one heartbeat interval", window < timeout * 0.25),
             ("About half an election timeout", (timeout * 0.25..timeout * 0.8).contains(&window)),
-            ("One to two election timeouts", window >= timeout * 0.8),
+            ("One to two timeouts, as in the paper", window >= timeout * 0.8),
         ],
         explanation: format!(
             "The Raft paper waits for one to two timeouts, here {timeout} to {} ms. Kontiki gives up \
@@ -86,8 +88,9 @@ pub fn calls(timeout_ms: u64) -> Result<Question, String> {
     let window = span(&format!("window, computed {least:.0} to {most:.0} ms"), window);
     Ok(Question {
         setup: "The leader is dead, and the followers do not know yet. Clients are about to read \
-                and to write on both of them.",
-        question: "What do the clients see?",
+                and to write on both of them. In the Raft paper a follower redirects its clients; in \
+                Kontiki it forwards their calls to the leader.",
+        question: "What do the clients see in Kontiki?",
         choices: vec![
             ("All calls wait, and then succeed", tried.iter().all(has_waited)),
             ("Reads return at once, and writes wait", reads.iter().any(|it| it.ended < closes)),

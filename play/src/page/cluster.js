@@ -10,7 +10,7 @@ const [WIDTH, HEIGHT] = [132, 78];
 const CENTRE_X = 280;
 const phone = matchMedia("(max-width: 800px)");
 
-/** The node on which the sandbox acts. */
+/** The node and the message on which the sandbox acts. @type {{node: number, flight?: Flight}} */
 export const chosen = { node: 0 };
 
 const layers = { links: svg("g", {}), nodes: svg("g", {}), timers: svg("g", {}), flights: svg("g", {}) };
@@ -35,7 +35,7 @@ export function drawCluster(film, time) {
   const flights = flightsAt(film, time).slice(-200);
   layers.flights.replaceChildren(...flights.map((flight, index) => {
     const ahead = flights.slice(0, index).filter(({ from, to }) => from === flight.from && to === flight.to);
-    return message(flight, progress(film, flight, time), ahead.length, places);
+    return set(message(flight, progress(film, flight, time), ahead.length, places), { "data-flight": film.flights.indexOf(flight) });
   }));
 }
 
@@ -116,7 +116,7 @@ function message(flight, done, ahead, places) {
   const [aside, label] = [7 * pixel, done < 1 && flight.label !== "heartbeat" ? flight.label : ""];
   const [width, height] = label ? [label.length * 7.5 + 16, 22] : [11, 11];
   return svg("g", {
-    class: "flight",
+    class: flight === chosen.flight ? "flight chosen" : "flight",
     "data-kind": flight.label,
     transform: `translate(${from.x + dx * along - dy * aside} ${from.y + dy * along + dx * aside})`,
     opacity: flight.received === null ? Math.min(1, (0.7 - done) * 3) : 1,

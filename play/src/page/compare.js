@@ -2,13 +2,13 @@
 
 import { $, html, link, request, set, svg } from "./dom.js";
 
-/** @typedef {{algorithm: string, film: import("./film.js").Film, overlaps: number[][], figures: string[][]}} Outcome */
+/** @typedef {{algorithm: string, film: import("./film.js").Film, overlaps: number[][], figures: string[][], kinds: string}} Outcome */
 
 /** @type {Record<string, string>} */
 const RULES = {
   Bully: "The highest node that replies leads. No majority is needed, and each leader believes that it may act.",
   Ring: "The highest id around the ring leads. Each hop is acknowledged, so that silent nodes are skipped. No majority is needed.",
-  Raft: "A majority elects the leader. A deposed leader may not know it yet, but it cannot commit. The count includes its first entry.",
+  Raft: "A majority elects the leader. A deposed leader may not know it yet, but it cannot commit. The count includes its first entry, and each kind includes its replies.",
 };
 const [LEFT, WIDTH, LANE] = [28, 340, 34];
 
@@ -31,6 +31,7 @@ export async function openComparison(place) {
     html("h2", {}, outcome.algorithm),
     chart(outcome),
     html("dl", {}, ...outcome.figures.map(([name, value]) => html("div", {}, html("dt", { class: "caption" }, name), html("dd", {}, value)))),
+    html("p", { class: "kinds" }, html("span", { class: "caption" }, "by kind "), outcome.kinds),
     html("p", { class: "caption" }, RULES[outcome.algorithm]))));
 }
 

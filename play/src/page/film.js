@@ -5,7 +5,8 @@
  *   last: number, terms: number[][], voters: number, is_voter: boolean, is_removed: boolean,
  *   leader: number | null, granted: number[]}} State
  * @typedef {{at: number, cut: number[][], paused: number[], slow: number[]}} Faults
- * @typedef {{from: number, to: number, sent: number, received: number | null, label: string}} Flight
+ * @typedef {{from: number, to: number, sent: number, received: number | null, number: number, label: string,
+ *   content: string}} Flight
  * @typedef {{title: string, failure: string | null, names: string[], end: number, states: State[][],
  *   timers: number[][][], labels: Record<string, string>, flights: Flight[], faults: Faults[],
  *   events: {at: number, tone: string, text: string}[], stored: {at: number, text: string, token: number | null}[],

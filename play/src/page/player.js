@@ -45,10 +45,10 @@ export function seek(time) {
   $("time").max = String(Math.ceil(player.film.end));
   $("time").value = String(player.time);
   $("clock").textContent = `${seconds(player.time)} s`;
+  player.onTime();
   drawCluster(player.film, player.time);
   drawLogs(player.film, player.time);
   drawEvents(player.film, player.time);
-  player.onTime();
 }
 
 /** @param {boolean} isPlaying */

@@ -3,25 +3,29 @@
 import { chosen } from "./cluster.js";
 import { $, enqueue, hasChanged, html, link, notify, timeIn } from "./dom.js";
 import { statesAt } from "./film.js";
+import { chosenMessage, drawMessages } from "./messages.js";
 import { load, play, player, seek } from "./player.js";
 
 const FIRST = "nodes=5 seed=1; 100 campaign N1";
 /** The time for which the future is computed, and the end of the longest scene. */
 const [AHEAD_MS, END_MS] = [5000, 60000];
-const USUAL = { nodes: "3", timeout: "1000", seed: "1", prevote: "on", checkquorum: "on" };
+const USUAL = { nodes: "3", timeout: "1000", seed: "1", latency: "5", prevote: "on", checkquorum: "on", fencing: "off" };
 
-/** The step of each button, for the chosen node and its peer. @type {Record<string, (node: string, peer: string) => string[]>} */
+/** The step of each button, for the chosen node and the chosen links. @type {Record<string, (node: string, links: string[]) => string[]>} */
 const STEPS = {
-  ...Object.fromEntries(["crash", "power", "restart", "pause", "resume", "transfer", "work", "remove"]
+  ...Object.fromEntries(["crash", "power", "restart", "pause", "resume", "campaign", "transfer", "work", "remove"]
     .map((verb) => [verb, (/** @type {string} */ node) => [`${verb} ${node}`]])),
   slow: (node) => [`slow ${node} 200ms`],
   isolate: (node) => [`cut ${node}`],
-  cut: (node, peer) => [`cut ${node}>${peer}`, `cut ${peer}>${node}`],
-  mend: (node, peer) => [`heal ${node}>${peer}`, `heal ${peer}>${node}`],
+  cut: (_, links) => links.map((it) => `cut ${it}`),
+  mend: (_, links) => links.map((it) => `heal ${it}`),
+  split: () => [`split ${sides()}`],
+  drop: () => [`drop ${chosenMessage()}`],
   heal: () => ["heal"],
   add: () => [`add N${present().length + 1}`],
   write: (node) => [`write ${node} ${command()}`],
   read: (node) => [`read ${node} ${command().split("=")[0]}`],
+  store: (node) => [`store ${node} ${command()}`],
 };
 
 const form = /** @type {HTMLFormElement} */ (document.getElementById("settings"));
@@ -54,6 +58,16 @@ function command() {
   return $("command").value.trim();
 }
 
+/** Returns the nodes that are marked for a partition, and the others. */
+function sides() {
+  const marked = [...$("side").querySelectorAll("input:checked")].map((box) => box.getAttribute("value") ?? "");
+  const others = present().filter((name) => !marked.includes(name));
+  if (marked.length === 0 || others.length === 0) {
+    throw new Error("mark the nodes of one side of the partition, and leave some for the other");
+  }
+  return `${marked.join(" ")} | ${others.join(" ")}`;
+}
+
 /** @param {string} settings @param {string[]} steps @param {number} time */
 const loadScene = (settings, steps, time) =>
   load([settings, ...steps, `${Math.min(Math.ceil(time) + AHEAD_MS, END_MS)} end`].join("; "));
@@ -63,7 +77,7 @@ async function act(id) {
   const [settings, steps] = parts();
   const at = Math.floor(player.time) + 1;
   const past = steps.filter((step) => parseInt(step, 10) < at);
-  const added = STEPS[id](player.film.names[chosen.node], $("peer").value).map((step) => `${at} ${step}`);
+  const added = STEPS[id](player.film.names[chosen.node], $("peer").value.split(" ")).map((step) => `${at} ${step}`);
   const before = player.link();
   notify("");
   await loadScene(settings, [...past, ...added], at).catch((error) => {
@@ -77,6 +91,7 @@ async function act(id) {
 function onTime() {
   const { film, time } = player;
   drawChoices();
+  drawMessages();
   if (time > film.end - AHEAD_MS / 4 && film.end < END_MS && !film.failure && $("diagram").hidden && hasChanged("extended", film)) {
     enqueue(async () => {
       if (player.film === film) {
@@ -97,11 +112,16 @@ function drawChoices() {
   }
   if ($("chosen").childElementCount !== names.length) {
     $("chosen").replaceChildren(...names.map((name, node) => html("button", { "data-node": node }, name)));
+    $("side").replaceChildren(...names.map((name) => html("label", {}, html("input", { type: "checkbox", value: name }), name)));
   }
   [...$("chosen").children].forEach((button, node) => button.setAttribute("aria-pressed", `${node === chosen.node}`));
-  const peer = $("peer").value;
-  $("peer").replaceChildren(...names.filter((_, node) => node !== chosen.node)
-    .map((name) => html("option", { value: name, ...(name === peer && { selected: "" }) }, `${names[chosen.node]} ↔ ${name}`)));
+  const [own, before] = [names[chosen.node], $("peer").value];
+  const peers = names.filter((name) => name !== own);
+  const links = [
+    ...peers.map((peer) => [`${own}>${peer} ${peer}>${own}`, `${own} ↔ ${peer}`]),
+    ...peers.map((peer) => [`${own}>${peer}`, `${own} → ${peer}`]),
+  ];
+  $("peer").replaceChildren(...links.map(([value, text]) => html("option", { value, ...(value === before && { selected: "" }) }, text)));
 }
 
 for (const id of Object.keys(STEPS)) {

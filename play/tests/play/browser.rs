@@ -30,6 +30,7 @@ fn the_page_works() {
     page.lessons();
     page.lesson_links();
     page.sandbox();
+    page.messages_and_partitions();
     page.time_and_links();
     page.comparison();
     assert_eq!(page.browser.errors(), [""; 0]);
@@ -64,7 +65,7 @@ impl Page {
         self.click("[data-to=lesson]");
         let layout = self.layout();
         let mut right = Vec::new();
-        for (lesson, parts) in (1..).zip([2, 2, 2, 2, 4, 2, 2]) {
+        for (lesson, parts) in (1..).zip([2, 2, 2, 3, 4, 2, 2]) {
             for part in 1..=parts {
                 self.expect("#progress", &format!("Lesson {lesson}, question {part} of {parts}"));
                 if (lesson, part) == (6, 1) {
@@ -132,7 +133,7 @@ impl Page {
         act("#pause", "N3 is paused");
         act("#resume", "N3 resumes");
         act("#resume", "resume N3: not executed, the node is not paused");
-        self.click("#peer [value=N4]");
+        self.click("#peer [value='N3>N4 N4>N3']");
         for (button, cut) in [("#cut", 1), ("#mend", 0), ("#isolate", 4), ("#heal", 0)] {
             self.click(button);
             assert_eq!(self.browser.texts(".link.cut").len(), cut, "{button}");
@@ -151,11 +152,16 @@ impl Page {
         self.browser.fill("[name=seed]", "9");
         self.click("[name=prevote]");
         self.click("[name=checkquorum]");
+        self.browser.fill("[name=latency]", "8");
+        self.click("[name=fencing]");
         // At this speed the scene outlasts the test, so it cannot stop by itself.
         self.click("#speed [value='0.005']");
         self.click("#reset");
         self.expect("#chosen", "N7");
-        assert!(self.hash().ends_with("300+seed%3D9+prevote%3Doff+checkquorum%3Doff"));
+        assert!(
+            self.hash()
+                .ends_with("300+seed%3D9+latency%3D8+prevote%3Doff+checkquorum%3Doff+fencing%3Don")
+        );
         self.click("#play");
         self.expect("#play", "Play");
         self.click("#speed [value='1']");
@@ -163,6 +169,43 @@ impl Page {
         self.expect("#events", "leads term");
         self.click("#next");
         self.picture("sandbox");
+    }
+
+    /// Rebuilds the split vote of lesson 2, and the partition of lesson 5.
+    fn messages_and_partitions(&self) {
+        self.open("#view=sandbox&scene=nodes=5 latency=20 prevote=off;10 power N1&at=100");
+        self.click("#chosen [data-node='2']");
+        self.click("#peer [value='N3>N4']");
+        self.click("#cut");
+        self.click("#campaign");
+        self.click("#chosen [data-node='4']");
+        self.click("#campaign");
+        self.wait_ms(8);
+        self.click(".flight:last-child");
+        self.expect("#flight :checked", "N5 → N4: vote?");
+        self.click("#flight :nth-child(6)");
+        self.expect("#flight :checked", "N5 → N2: vote?");
+        self.expect("#content", "Term 1: RequestVote, my log ends with no entry.");
+        self.picture("sandbox-message");
+        self.click("#drop");
+        self.wait_ms(40);
+        self.expect("#events", "message 1 on N5 → N2 is dropped");
+        let votes = ["no vote", "voted N3", "2 of 5 votes", "voted N5", "2 of 5 votes"];
+        self.browser.wait_for(".node .vote", &votes);
+        self.expect("#events", "N3 refuses to vote for N5: it has no vote left in term 1");
+        assert!(!self.browser.texts("#events")[0].contains("N2 refuses"), "N2 has one request");
+
+        self.open("#view=sandbox&scene=nodes=5;20 campaign N1&at=300");
+        self.click("#store");
+        self.click("#split");
+        self.expect("#message", "mark the nodes of one side");
+        self.click("#side [value=N1]");
+        self.click("#side [value=N2]");
+        self.click("#split");
+        self.expect("#events", "split N1 N2 | N3 N4 N5");
+        assert_eq!(self.browser.texts(".link.cut").len(), 6);
+        self.wait_ms(100);
+        self.expect(".database", "x=1");
     }
 
     fn time_and_links(&self) {
@@ -199,6 +242,7 @@ impl Page {
         self.click("[data-to=compare]");
         self.click("#failures :nth-child(3)");
         self.browser.wait_for("#results dl > :first-child dd", &["N2", "N2", "no leader"]);
+        self.expect("#results .kinds", "20 pre-vote");
         self.click("#failures :nth-child(5)");
         self.picture("compare");
         let colour = || self.browser.evaluate("getComputedStyle(document.body).backgroundColor");

@@ -64,7 +64,7 @@ fn saved_failure() -> PathBuf {
         group.execute(1, "anna".into());
     });
     let report = report.expect_err("a failure").downcast::<String>().expect("a text");
-    let (_, path) = report.split_once("cargo run -p kontiki-play -- open ").expect("a command");
+    let (_, path) = report.split_once("kontiki-play open ").expect("a command");
     path.trim_matches('"').into()
 }
 

@@ -124,13 +124,18 @@ impl<S: StateMachine> Cluster<S> {
             self.archive.pop_front();
         }
         self.archive.push_back((envelope.clone(), disk));
+        let is_chosen = (self.loses)(&envelope);
         if self.dice.network.chance(self.network_faults.lost) {
             return;
         }
         if self.dice.network.chance(self.network_faults.repeated) {
             self.transmit(envelope.to, NodeEvent::Message(envelope.clone(), disk));
         }
-        self.transmit(envelope.to, NodeEvent::Message(envelope, disk));
+        if is_chosen {
+            self.latency(); // The other messages keep their random times.
+        } else {
+            self.transmit(envelope.to, NodeEvent::Message(envelope, disk));
+        }
     }
 
     pub(super) fn send_packet(&mut self, id: NodeId, to: NodeId, body: PacketBody) {
@@ -147,10 +152,14 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Delivers an event to a node after a random network delay.
     pub(super) fn transmit(&mut self, to: NodeId, what: NodeEvent<S>) {
+        let after = self.latency();
+        self.schedule(after, Scheduled::Node(to, what), None);
+    }
+
+    fn latency(&mut self) -> Duration {
         let most = Duration::from_millis(self.network_faults.latency_ms);
         let least = (most / 10).max(self.latency_min);
-        let after = self.dice.network.within((least, most.max(least)));
-        self.schedule(after, Scheduled::Node(to, what), None);
+        self.dice.network.within((least, most.max(least)))
     }
 
     /// Handles an event at the end of its link: delivers it, delays it, or drops it.

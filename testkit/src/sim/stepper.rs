@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use bytes::Bytes;
-use kontiki_core::{AdminRequest, Config, Instant, NodeId, Raft};
+use kontiki_core::{AdminRequest, Config, Envelope, Instant, NodeId, Raft};
 use kontiki_driver::trace::Sink;
 use kontiki_driver::{RequestResult, StateMachine};
 
@@ -65,6 +65,12 @@ impl<S: StateMachine> Stepper<S> {
         if let Some(due) = self.deadline(id) {
             self.0.skip(id, due.since(self.0.now));
         }
+    }
+
+    /// Loses the future messages for which `loses` returns true. It sees all messages in the order
+    /// in which they are sent. Until a lost message would have arrived, the run is unchanged.
+    pub fn lose_if(&mut self, loses: impl FnMut(&Envelope) -> bool + 'static) {
+        self.0.loses = Box::new(loses);
     }
 
     /// Proposes a command once. `number` identifies the request in [`take_ended`](Self::take_ended).

@@ -67,7 +67,7 @@ impl Diagram {
 pub(super) fn describe(written: &io::Result<PathBuf>) -> String {
     match written {
         Ok(path) => format!(
-            "diagram: {}\nto watch it, in a clone of Kontiki: cargo run -p kontiki-play -- open {:?}",
+            "diagram: {}\nto watch it, after `cargo install kontiki-play`: kontiki-play open {:?}",
             path.display(),
             path.with_extension("json")
         ),
