@@ -65,7 +65,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki_core::{Config, Effect, Entry, NodeId, Payload, Raft, RequestId, RoleKind, Saved};
+use kontiki_core::{Config, Effect, Entry, NodeId, Payload, Raft, RequestId, Saved};
 
 pub use text::describe;
 
@@ -217,12 +217,9 @@ impl Cores {
         self.cluster.member(self.running(node)).raft().expect("the node runs")
     }
 
-    /// Returns the running node that leads the newest term of any running node, if there is one.
+    /// Returns the running node that believes that it leads. Of several, it returns the newest.
     pub fn leader(&self) -> Option<u64> {
-        let leads = |raft: &&Raft| raft.role() == RoleKind::Leader;
-        let leaders = self.cluster.members().filter_map(|(_, member)| member.raft().filter(leads));
-        let mut current = leaders.filter(|raft| raft.term() == self.cluster.term());
-        current.next().map(|raft| raft.id().get())
+        self.cluster.leader().map(NodeId::get)
     }
 
     /// Returns the log of a node, with its pending writes. Each leader begins with an empty entry.

@@ -181,10 +181,11 @@ impl Page {
         self.click("#chosen [data-node='4']");
         self.click("#campaign");
         self.wait_ms(8);
+        let chosen = || self.browser.evaluate("document.querySelector('#flight :checked').text");
         self.click(".flight:last-child");
-        self.expect("#flight :checked", "N5 → N4: vote?");
+        assert_eq!(chosen(), "N5 → N4: vote?");
         self.click("#flight :nth-child(6)");
-        self.expect("#flight :checked", "N5 → N2: vote?");
+        assert_eq!(chosen(), "N5 → N2: vote?");
         self.expect("#content", "Term 1: RequestVote, my log ends with no entry.");
         self.picture("sandbox-message");
         self.click("#drop");
