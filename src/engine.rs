@@ -89,7 +89,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
                 task::coop::consume_budget().await;
             }
         };
-        self.root.halt();
+        self.root.halt(&reason);
         self.route();
         let send_grace = self.root.config().raft.heartbeat_interval;
         let Self { root, groups, writes, inbox, .. } = self;

@@ -154,6 +154,9 @@ impl<R: Send + 'static> Handle<R> {
     /// for the end of another change. A new voter starts as a learner and is promoted once it has
     /// caught up, which may be after this method has returned.
     ///
+    /// A node may remove itself, and then stops. If it learns of its removal before it has received
+    /// the new configuration, the call returns the index of the newest one that it has.
+    ///
     /// # Errors
     /// See [`ChangeMembershipError`]; only [`Unknown`](ChangeMembershipError::Unknown) leaves
     /// open whether the members were changed.

@@ -167,6 +167,7 @@ mod pacer;
 mod persist;
 mod pool;
 mod reads;
+mod removal;
 mod replace;
 mod replica;
 mod runtime;

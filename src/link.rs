@@ -24,6 +24,7 @@ use crate::metrics::Sources;
 use crate::pacer::Pacer;
 use crate::pool::Blocking;
 use crate::reads::{Consistency, ReadPermit};
+use crate::removal;
 use crate::sessions::Session;
 use crate::status::{FencingToken, Leadership, LeadershipWatch, Members, Status};
 use crate::transport::Questions;
@@ -46,6 +47,8 @@ pub(crate) struct Shared<R> {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) members: watch::Receiver<Members>,
     pub(crate) applied: watch::Receiver<Index>,
+    /// Becomes true when the replica stops because its removal is committed.
+    pub(crate) is_removed: watch::Receiver<bool>,
     /// The clock of the times in read permits.
     pub(crate) clock: Clock,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
@@ -186,12 +189,18 @@ impl<R: Send + 'static> Link<R> {
     ) -> Result<Index, ChangeMembershipError> {
         #[cfg(all(feature = "wal", feature = "grpc"))]
         let set = crate::host::check_placement(self, set).await?;
-        let answer = self.ask(|answer| Request::Change(set, answer), self.deadline()).await;
+        let deadline = self.deadline();
+        let answer = self.ask(|answer| Request::Change(set.clone(), answer), deadline).await;
         let result = answer.unwrap_or_else(|reason| match reason {
             NoAnswer::NotSent => Err(ChangeMembershipError::Busy),
             NoAnswer::Stopped => Err(ChangeMembershipError::Stopped),
             NoAnswer::Dropped | NoAnswer::TimedOut => Err(ChangeMembershipError::Unknown),
         });
+        if result == Err(ChangeMembershipError::Unknown)
+            && let Some(index) = removal::confirm(self, &set, deadline).await
+        {
+            return Ok(index);
+        }
         result.map_err(|error| self.explain(error))
     }
 

@@ -77,6 +77,7 @@ struct Views {
     leadership: watch::Sender<Leadership>,
     members: watch::Sender<Members>,
     applied: watch::Sender<Index>,
+    is_removed: watch::Sender<bool>,
     status: Arc<Mutex<Status>>,
 }
 
@@ -141,7 +142,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     }
 
     /// Ends all requests. Take the last writes and messages afterwards, then call [`end`](Self::end).
-    pub(crate) fn halt(&mut self) {
+    pub(crate) fn halt(&mut self, reason: &StopReason) {
+        self.refresh_views();
+        self.views.is_removed.send_replace(*reason == StopReason::Removed);
         let requests = self.requests.close();
         self.facilities.room.add_permits(requests.len());
         requests.into_iter().for_each(|request| self.reject(request, RequestResult::Stopped));

@@ -76,6 +76,7 @@ pub(super) trait Hosted: Send {
     fn stop(
         self: Box<Self>,
         id: ReplicaId,
+        reason: &StopReason,
         host: &mut host::Host,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 }
@@ -211,9 +212,10 @@ impl<A: App> Hosted for Replica<Runner<A>, GroupReader, GroupPeers> {
     fn stop(
         mut self: Box<Self>,
         id: ReplicaId,
+        reason: &StopReason,
         host: &mut host::Host,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        self.halt();
+        self.halt(reason);
         host.end_turn(self.now(), id, &mut self.driver, &mut self.work);
         host.on_stopped(id);
         Box::pin(self.end())

@@ -265,7 +265,8 @@ impl HostGroups {
     fn stop_replica(&mut self, group: GroupId, reason: StopReason) {
         let Some(Running { id, hosted, stopped }) = self.running.remove(&group) else { return };
         self.changing.entry(group).or_default();
-        let (jobs_ended, events) = (hosted.stop(id, &mut self.host), Arc::clone(&self.events));
+        let jobs_ended = hosted.stop(id, &reason, &mut self.host);
+        let events = Arc::clone(&self.events);
         self.stopping.spawn(async move {
             jobs_ended.await;
             stopped.send_replace(Some(reason));

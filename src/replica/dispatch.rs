@@ -51,7 +51,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         }
     }
 
-    fn refresh_views(&mut self) {
+    pub(super) fn refresh_views(&mut self) {
         let views = &self.views;
         let mut status = lock(&views.status);
         status.refresh(self.driver.raft(), &self.transfers);

@@ -126,6 +126,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let (leadership, leadership_seen) = watch::channel(Leadership::of(raft));
         let (members, members_seen) = watch::channel(Members::of(raft));
         let (applied, applied_seen) = watch::channel(raft.applied_index());
+        let (is_removed, is_removed_seen) = watch::channel(false);
         let (stopped, stopped_seen) = watch::channel(None);
         let status = Arc::new(Mutex::new(Status::of(raft, &Transfers::default())));
         let queue = Arc::clone(&completions);
@@ -144,6 +145,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             leadership: leadership_seen,
             members: members_seen,
             applied: applied_seen,
+            is_removed: is_removed_seen,
             stopped: stopped_seen,
             clock: *clock,
             status: Arc::clone(&status),
@@ -186,7 +188,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             snapshots,
             transfers: Transfers::default(),
             shutting_down: None,
-            views: Views { leadership, members, applied, status },
+            views: Views { leadership, members, applied, is_removed, status },
             commits,
         };
         Ok((replica, link, stopped))

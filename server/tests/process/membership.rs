@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use kontiki_server::proto::etcdserverpb::MemberRemoveRequest;
+use kontiki_server::proto::etcdserverpb::cluster_client::ClusterClient;
 use kontiki_server::proto::kontiki::member_change::Change;
 
 use crate::kit::{Client, ClientError, Cluster, Load, Serve, add_voter, ports, set_address, until};
@@ -269,4 +271,25 @@ async fn rejects_invalid_membership_changes() {
     assert_eq!(after, before, "the membership has changed");
     until("the cluster accepts writes", async || cluster.client(1).put("key", "1").await.ok())
         .await;
+}
+
+/// The others close their connections to a member as soon as its removal is committed, so the
+/// answer of the leader does not reach it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_follower_that_removes_itself_reports_success() {
+    let mut cluster = Cluster::start_steady().await;
+    let leader = cluster.leader().await;
+    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+
+    let id = cluster.id(first).await;
+    let etcd = ClusterClient::connect(format!("http://{}", cluster.endpoint(first))).await;
+    let removed = etcd.expect("connected").member_remove(MemberRemoveRequest { id }).await;
+    let members = removed.expect("removed").into_inner().members;
+    assert!(members.len() == 2 && members.iter().all(|member| member.id != id), "{members:?}");
+    assert_eq!(cluster.nodes[first].wait_for_exit(), Some(3));
+
+    // The leader commits the removal of the last follower without it.
+    let id = cluster.id(second).await;
+    cluster.client(second).change(&[Change::Remove(id)]).await.expect("removed");
+    assert_eq!(cluster.nodes[second].wait_for_exit(), Some(3));
 }

@@ -85,8 +85,10 @@ impl Cluster for Api {
         self.admin(&request).await?;
         let id = member_id(request.into_inner().id)?;
         self.edit(|_| Ok((vec![Change::Remove(id)], ()))).await?;
-        let (header, members) = (self.header(0), self.members());
-        Ok(Response::new(MemberRemoveResponse { header, members }))
+        let mut members = self.members();
+        // A node that has removed itself may never receive the new configuration.
+        members.retain(|member| member.id != id.get());
+        Ok(Response::new(MemberRemoveResponse { header: self.header(0), members }))
     }
 
     async fn member_update(

@@ -13,7 +13,7 @@ use super::refusal;
 
 impl Backend {
     /// Decides on changes to the members, and applies them. Returns the result of `decide` once
-    /// this node has the new configuration.
+    /// this node has the new configuration, or is no longer a member.
     pub(crate) async fn edit<T>(
         &self,
         decide: impl Fn(&Membership) -> Result<(Vec<Change>, T), Status>,
@@ -23,9 +23,11 @@ impl Backend {
             self.linearizable().await?;
             let seen = self.node.membership().current();
             let (changes, decided) = decide(&seen.membership)?;
+            let is_leaving = changes.contains(&Change::Remove(self.id));
             let force = !self.config.strict_reconfig_check;
             let set = ChangeSet { changes, expected: Some(seen.index), force };
             match self.change_members(set).await {
+                Ok(_) if is_leaving => return Ok(decided),
                 Ok(index) => {
                     self.wait_for_members(index, deadline).await?;
                     return Ok(decided);

@@ -4,7 +4,7 @@ use kontiki::membership::{Member, MemberState};
 use kontiki::{Node, NodeId, StopReason};
 use kontiki_harness::free_address;
 
-use super::group::{Group, Sum};
+use super::group::{Group, Sum, kontiki};
 use crate::kit::{until, with_deadline};
 
 const VOTER: MemberState = MemberState::Voter { retiring: None };
@@ -64,6 +64,16 @@ async fn a_member_is_added_promoted_made_leader_demoted_and_removed() {
     becomes(&group, 31, Some(LEARNER)).await;
     run_until_accepted(&group, &["member", "remove", "1f"]).await;
     assert_eq!(with_deadline("it stops", node.stopped()).await, StopReason::Removed);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_removes_itself() {
+    let group = Group::start(3).await;
+    let at =
+        group.nodes.iter().position(|node| node.fencing_token().is_none()).expect("a follower");
+    let (id, address) = ((at + 1).to_string(), &group.addresses[at]);
+    kontiki(&["member", "remove", &id, "--endpoints", address]).await.succeeded();
+    assert_eq!(with_deadline("it stops", group.nodes[at].stopped()).await, StopReason::Removed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
