@@ -9,6 +9,7 @@ pub(super) mod auth;
 pub(super) mod cluster;
 pub(super) mod election;
 pub(super) mod kv;
+pub(super) mod large;
 pub(super) mod lease;
 pub(super) mod lock;
 pub(super) mod maintenance;

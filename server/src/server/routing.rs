@@ -6,12 +6,12 @@
 pub(super) mod call_layer;
 pub(super) mod cors;
 pub(super) mod front;
+pub(super) mod gate;
 pub(super) mod gateway;
 pub(super) mod gzip;
 pub(super) mod health;
 pub(super) mod metrics_page;
 pub(super) mod page;
-pub(super) mod rebuild_gate;
 pub(super) mod services;
 pub(super) mod stack;
 pub(super) mod ui;

@@ -76,14 +76,17 @@ pub fn encode(caller: &Caller, action: Action) -> Bytes {
     Command { action: Some(action), caller: caller.encode() }.encode_to_vec().into()
 }
 
-/// Returns true if the entry is a put or empty, judging by the first byte of the command (its
-/// protobuf tag).
-pub(super) fn is_put_or_empty(entry: &Entry) -> bool {
+/// Returns true if the entry is empty, or a put that reads no old value, which may be large.
+pub(super) fn is_plain_put_or_empty(entry: &Entry) -> bool {
+    /// The first byte of a put: its protobuf tag. Other commands are not worth decoding.
     const PUT: u8 = 1 << 3 | 2;
     match &entry.payload {
         Payload::Empty => true,
-        Payload::Command(bytes) => bytes.first() == Some(&PUT),
-        Payload::Membership(_) => false,
+        Payload::Command(bytes) if bytes.first() == Some(&PUT) => matches!(
+            Command::decode(bytes.clone()).map(|command| command.action),
+            Ok(Some(Action::Put(PutRequest { prev_kv: false, ignore_value: false, .. })))
+        ),
+        Payload::Command(_) | Payload::Membership(_) => false,
     }
 }
 

@@ -111,6 +111,21 @@ impl Delta {
         keys.into_iter().flatten().filter_map(move |(_, number)| self.back_to(*number, at))
     }
 
+    /// Returns a delta in which a [`scan`](Self::scan) of each span at its revision has the same
+    /// result. Makes a full copy if the spans overlap so much that this is cheaper.
+    pub fn excerpt(&self, selections: &[(Span, i64)]) -> Self {
+        let found = selections.iter().flat_map(|(span, at)| self.scan(span, *at));
+        let mut found: Vec<&Change> = found.take(self.changes.len() + 1).collect();
+        if found.len() > self.changes.len() {
+            return self.clone();
+        }
+        found.sort_unstable_by_key(|change| change.at);
+        found.dedup_by_key(|change| change.at);
+        let mut excerpt = Self::default();
+        found.into_iter().for_each(|change| excerpt.push(change.clone()));
+        excerpt
+    }
+
     /// Returns all changes from `from` on, ordered by revision.
     pub fn since(&self, from: Revision) -> &[Change] {
         &self.changes[self.changes.partition_point(|change| change.at < from)..]

@@ -4,8 +4,7 @@
 //! callers and exits.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
-use std::sync::{RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -19,6 +18,7 @@ use super::error::StoreError;
 use super::flush::flush;
 use super::meter::StoreMeter;
 use super::state::State;
+use super::summary::{Published, Summary, Writing};
 use super::sweep;
 
 /// Interval at which a waiter checks whether the store has failed. A failure is recorded without
@@ -43,6 +43,7 @@ impl From<&Base> for Progress {
 /// State shared by the flusher thread, the writer and the readers.
 pub(super) struct Shared {
     state: RwLock<State>,
+    published: Published,
     control: Mutex<Control>,
     changed: Condvar,
     pub progress: watch::Sender<Progress>,
@@ -76,13 +77,24 @@ impl Shared {
         let (control, changed) = (Mutex::default(), Condvar::new());
         let meter = StoreMeter::new();
         let directory = Arc::clone(&state.base.tables.directory);
+        let published = Published::of(&state);
         let state = RwLock::new(state);
-        Self { state, control, changed, progress, newest, auth, meter, directory }
+        Self { state, published, control, changed, progress, newest, auth, meter, directory }
     }
 
     pub fn read(&self) -> RwLockReadGuard<'_, State> {
         // A panic during a request leaves it half applied. Do not let readers see that state.
         self.state.read().expect("no request panicked")
+    }
+
+    /// Locks the state, unless that would block.
+    pub fn try_read(&self) -> Option<RwLockReadGuard<'_, State>> {
+        self.state.try_read().ok()
+    }
+
+    /// Returns the figures of the state, without waiting for its lock.
+    pub fn summary(&self) -> MutexGuard<'_, Summary> {
+        self.published.lock()
     }
 
     /// Locks the state for a request. Fails if the store failed, because an entry may be half applied.
@@ -91,8 +103,9 @@ impl Shared {
         self.check().map(|()| state)
     }
 
-    pub fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().expect("no request panicked")
+    pub fn write(&self) -> Writing<'_> {
+        let state = self.state.write().expect("no request panicked");
+        Writing { state, published: &self.published }
     }
 
     /// Replaces the whole state. The flusher discards the result of a write in progress.
@@ -134,8 +147,9 @@ impl Shared {
     pub fn advance(&self, old: &Arc<Base>, new: Base) -> bool {
         let mut state = self.write();
         if Arc::ptr_eq(&state.base, old) {
-            self.progress.send_replace(Progress::from(&new));
             state.advance(new);
+            state.publish();
+            self.progress.send_replace(Progress::from(&*state.base));
         }
         sweep::is_due(&state.base)
     }

@@ -5,6 +5,7 @@
 //! leader may have renewed the lease.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -83,6 +84,12 @@ impl Attached {
                 self.0.remove(&lease);
             }
         }
+    }
+
+    /// Returns the first key of a lease that is not before `from`.
+    pub fn first_from(&self, lease: i64, from: &[u8]) -> Option<&[u8]> {
+        let mut keys = self.0.get(&lease)?.range::<[u8], _>((Included(from), Unbounded));
+        keys.next().map(|key| &key[..])
     }
 
     /// Returns the keys attached to a lease, in order.

@@ -36,6 +36,7 @@ mod fault;
 mod flush;
 mod flusher;
 mod format;
+mod glance;
 mod hash;
 mod history;
 mod lease;
@@ -53,6 +54,7 @@ mod settings;
 mod snapshot;
 mod span;
 mod state;
+mod summary;
 mod sweep;
 mod table;
 mod tables;
@@ -96,6 +98,7 @@ pub use view::StateView;
 
 pub(crate) use directory::{is_missing_or_empty, list, remove, sync_parent};
 pub(crate) use fault::At;
+pub(crate) use glance::{Glance, Lookup};
 pub(crate) use tables::{is_open, verify};
 pub(crate) use transfers::Transfers;
 
@@ -171,13 +174,13 @@ impl Store {
 
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> Index {
-        self.shared.read().mark.applied
+        self.shared.summary().applied
     }
 
     /// Returns the index of the last entry whose effects are durable. The log can be truncated up
     /// to and including this entry.
     pub fn durable_applied(&self) -> Index {
-        self.shared.read().base.mark.applied
+        self.shared.summary().base.mark.applied
     }
 
     /// Returns true if the entries are a batch of small puts that can be applied without waiting: no
@@ -186,7 +189,7 @@ impl Store {
         let bytes: usize = entries.iter().map(Entry::size_bytes).sum();
         entries.len() <= QUICK_ENTRIES_MAX
             && bytes <= QUICK_BYTES_MAX
-            && entries.iter().all(apply::is_put_or_empty)
+            && entries.iter().all(apply::is_plain_put_or_empty)
             && self.shared.has_room(self.flush_bytes.saturating_sub(QUICK_BYTES_MAX))
     }
 

@@ -23,7 +23,6 @@ use super::meter::StoreMeter;
 use super::pace;
 use super::range::{self, RangeParts, key_value};
 use super::snapshot::Outgoing;
-use super::span::Span;
 use super::state::{Selection, State};
 use super::txn;
 use super::write::header;
@@ -39,7 +38,8 @@ pub use super::hash::StateHash;
 
 /// A read handle of the store. Clones are cheap.
 ///
-/// Methods may block on disk reads, so call them from a thread that may block.
+/// Methods that read keys, events or leases may block, on the disk or while entries are applied, so
+/// call them from a thread that may block. Those that return figures and metadata never do.
 #[derive(Clone)]
 pub struct StoreReader(pub(super) Arc<Shared>);
 
@@ -83,7 +83,10 @@ impl StoreReader {
     pub fn txn(&self, caller: &Caller, request: TxnRequest) -> Result<TxnResponse, Failure> {
         let state = self.0.checked()?;
         state.check_txn_access(state.mark.auth.access(caller)?, &request)?;
-        txn::read_only(&state, request)
+        // The transaction may scan all keys. Writes continue meanwhile.
+        let view = state.view_of(&txn::selections(&request));
+        drop(state);
+        txn::read_only(&view, request)
     }
 
     /// Checks that the caller may perform an action.
@@ -91,7 +94,7 @@ impl StoreReader {
     /// # Errors
     /// Fails if a permission is missing.
     pub fn authorize(&self, caller: &Caller, action: &Action) -> Result<(), KvError> {
-        Ok(self.0.read().authorize(caller, action)?)
+        self.glance().authorize(caller, action)
     }
 
     /// Returns the users and roles.
@@ -105,30 +108,27 @@ impl StoreReader {
     }
 
     fn select(&self, caller: &Caller, request: &RangeRequest) -> Result<Selection, Failure> {
-        let state = self.0.checked()?;
-        state.mark.auth.access(caller)?.check_read(&request.key, &request.range_end)?;
-        let at = state.readable(request.revision)?;
-        Ok(state.select(Span::new(&request.key, &request.range_end), at))
+        self.0.checked()?.select_for(caller, request)
     }
 
     /// Returns the newest revision. It is 1 in an empty store.
     pub fn revision(&self) -> i64 {
-        self.0.read().mark.revision
+        self.0.summary().revision
     }
 
     /// Returns the compacted revision, or −1 before the first compaction.
     pub fn compacted(&self) -> i64 {
-        self.0.read().mark.compacted
+        self.0.summary().compacted
     }
 
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> Index {
-        self.0.read().mark.applied
+        self.0.summary().applied
     }
 
     /// Returns the published attributes of the members, by id.
     pub fn members(&self) -> Arc<BTreeMap<u64, SetMember>> {
-        Arc::clone(&self.0.read().mark.members)
+        Arc::clone(&self.0.summary().members)
     }
 
     /// Returns the leases by id.
@@ -138,7 +138,7 @@ impl StoreReader {
 
     /// Returns a lease, or `None` if it does not exist.
     pub fn lease(&self, id: i64) -> Option<Lease> {
-        self.0.read().mark.leases.get(&id).copied()
+        self.glance().lease(id)
     }
 
     /// Returns the replicated state of a lease: `ttl` is the granted time to live, or −1 if the
@@ -185,8 +185,7 @@ impl StoreReader {
     /// # Errors
     /// Fails if the caller may not write the keys of the lease.
     pub fn check_renewal(&self, caller: &Caller, id: i64) -> Result<(), KvError> {
-        let state = self.0.read();
-        Ok(state.check_lease_write(state.mark.auth.access(caller)?, id)?)
+        self.glance().check_renewal(caller, id)
     }
 
     /// Returns the progress of flushes and of the deletion of compacted versions.
@@ -201,14 +200,14 @@ impl StoreReader {
 
     /// Returns the active alarms of all members, ordered by type and member.
     pub fn alarms(&self) -> Vec<AlarmMember> {
-        self.0.read().mark.alarms.all()
+        self.0.summary().alarms.all()
     }
 
     /// Returns true if the store stays below `bytes_max` after adding `more` bytes.
     pub fn has_room(&self, more: u64, bytes_max: u64) -> bool {
         let known = {
-            let state = self.0.read();
-            state.base.disk_bytes + unflushed_bytes(&state)
+            let summary = self.0.summary();
+            summary.base.disk_bytes + summary.unflushed_bytes
         };
         // The size at the last flush is an upper bound, so read the current size only if that is
         // too large.
@@ -255,8 +254,8 @@ impl StoreReader {
     /// Returns the size of the store.
     pub fn size(&self) -> Size {
         let (base, unflushed) = {
-            let state = self.0.read();
-            (Arc::clone(&state.base), unflushed_bytes(&state))
+            let summary = self.0.summary();
+            (Arc::clone(&summary.base), summary.unflushed_bytes)
         };
         Size {
             bytes: base.tables.disk_bytes() + unflushed,
@@ -266,9 +265,7 @@ impl StoreReader {
 
     /// Returns the number of keys.
     pub fn keys(&self) -> u64 {
-        let state = self.0.read();
-        let frozen = state.frozen.as_ref().map_or(0, |frozen| frozen.delta.keys());
-        state.base.local.keys.saturating_add_signed(state.active.keys() + frozen)
+        self.0.summary().keys
     }
 
     /// Returns a channel that holds the newest revision.
@@ -385,12 +382,12 @@ pub struct Events {
     pub until: i64,
 }
 
-fn first_of(revision: i64) -> Revision {
+pub(super) fn first_of(revision: i64) -> Revision {
     Revision { main: revision.max(0), sub: 0 }
 }
 
 /// Returns the history from `from` on, or `None` if it begins in the tables.
-fn unflushed_events(
+pub(super) fn unflushed_events(
     state: &State,
     from: i64,
     limits: HistoryLimits,
@@ -413,12 +410,6 @@ fn unflushed_events(
 struct CompleteRevisions {
     changes: Vec<Change>,
     until: Option<i64>,
-}
-
-/// Returns the estimated size of the changes that are only in memory.
-fn unflushed_bytes(state: &State) -> u64 {
-    let frozen = state.frozen.as_ref().map_or(0, |frozen| frozen.delta.bytes());
-    (state.active.bytes() + frozen) as u64
 }
 
 fn complete_revisions(

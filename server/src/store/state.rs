@@ -14,13 +14,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::auth::Caller;
 use super::base::{Base, Mark};
 use super::delta::{Delta, Unflushed};
-use super::error::{KvError, StoreError};
+use super::error::{Failure, KvError, StoreError};
 use super::format::{Change, Revision, Version};
 use super::lease::Attached;
 use super::scan::Scan;
 use super::span::Span;
+use crate::proto::etcdserverpb::RangeRequest;
 
 /// Reads at the newest revision.
 pub(super) const NEWEST: i64 = i64::MAX;
@@ -63,10 +65,20 @@ impl State {
     /// Returns an immutable view of the current state. It shares all data except the list of active
     /// changes, and has no information about attached keys.
     pub fn view(&self) -> Self {
+        self.view_with(self.active.clone(), None)
+    }
+
+    /// Like [`view`](Self::view), but valid only for these keys at these revisions. It copies no
+    /// other changes.
+    pub fn view_of(&self, selections: &[(Span, i64)]) -> Self {
+        self.view_with(self.active.excerpt(selections), self.flushed.clone())
+    }
+
+    fn view_with(&self, active: Delta, flushed: Option<Arc<Frozen>>) -> Self {
         Self {
-            active: self.active.clone(),
+            active,
             frozen: self.frozen.clone(),
-            flushed: None,
+            flushed,
             base: Arc::clone(&self.base),
             mark: self.mark.clone(),
             attached: Attached::default(),
@@ -100,6 +112,17 @@ impl State {
         };
         let revision = self.mark.revision;
         Selection { span, at, revision, unflushed, base: Arc::clone(&self.base) }
+    }
+
+    /// Selects the keys of a range request, if the caller may read them.
+    pub fn select_for(
+        &self,
+        caller: &Caller,
+        request: &RangeRequest,
+    ) -> Result<Selection, Failure> {
+        self.mark.auth.access(caller)?.check_read(&request.key, &request.range_end)?;
+        let at = self.readable(request.revision)?;
+        Ok(self.select(Span::new(&request.key, &request.range_end), at))
     }
 
     /// Moves the active changes to the frozen layer, to be flushed.

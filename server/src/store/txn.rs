@@ -122,6 +122,25 @@ fn all_ranges(request: &TxnRequest, holds: &impl Fn(&RangeRequest) -> bool) -> b
     })
 }
 
+/// Returns the keys that a read-only transaction may read, each with its revision.
+pub(super) fn selections(request: &TxnRequest) -> Vec<(Span, i64)> {
+    let compared = |compare: &Compare| (Span::new(&compare.key, &compare.range_end), NEWEST);
+    let mut all: Vec<_> = request.compare.iter().map(compared).collect();
+    for operation in request.success.iter().chain(&request.failure) {
+        match &operation.request {
+            Some(Request::RequestRange(range)) => all.push(selection(range)),
+            Some(Request::RequestTxn(nested)) => all.extend(selections(nested)),
+            Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) | None => {}
+        }
+    }
+    all
+}
+
+fn selection(request: &RangeRequest) -> (Span, i64) {
+    let at = if request.revision > 0 { request.revision } else { NEWEST };
+    (Span::new(&request.key, &request.range_end), at)
+}
+
 /// Answers a read-only transaction.
 pub(super) fn read_only(state: &State, request: TxnRequest) -> Result<TxnResponse, Failure> {
     let plan = Plan::new(state, request)?;
@@ -132,9 +151,8 @@ pub(super) fn read_only(state: &State, request: TxnRequest) -> Result<TxnRespons
 }
 
 fn read(state: &State, request: &RangeRequest) -> Result<Response, StoreError> {
-    let at = if request.revision > 0 { request.revision } else { NEWEST };
-    let selection = state.select(Span::new(&request.key, &request.range_end), at);
-    let response: RangeResponse = range::answer(selection, request)?;
+    let (span, at) = selection(request);
+    let response: RangeResponse = range::answer(state.select(span, at), request)?;
     Ok(Response::ResponseRange(response))
 }
 

@@ -141,8 +141,8 @@ async fn nodes_of_different_clusters_reject_each_other() {
     let advice = format!("delete {data_dir} and start with --initial-cluster-state=existing");
     foreign_node.wait_for_log(&advice).await;
     client.put_with_retry("cluster", "2").await;
-    let foreign_data = Client::new(foreign_node.serve.client_port).dump_local().await;
-    assert!(foreign_data.expect("a local response").1.is_empty(), "it received our data");
+    let foreign = Client::new(foreign_node.serve.client_port).status().await.expect("a status");
+    assert_eq!(foreign.header.expect("a header").revision, 1, "it received our data");
 
     drop(foreign_node);
     cluster.nodes[replaced].start();

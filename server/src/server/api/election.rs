@@ -103,7 +103,7 @@ async fn observe(api: &Api, queue: &WaitQueue, leaders: &Leaders) -> Result<(), 
     loop {
         let (leader, header) = queue.first(api).await?;
         let next = header.as_ref().map_or(0, |header| header.revision) + 1;
-        let mut follow = queue.follow(api, next);
+        let mut follow = queue.follow(api, next).await;
         let mut current = leader.as_ref().map(|kv| kv.key.clone());
         if let Some(leader) = leader
             && !send_leader(leaders, header, leader).await

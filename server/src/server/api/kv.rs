@@ -4,6 +4,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::Api;
+use super::large::respond;
 use crate::proto::etcdserverpb::kv_server::Kv;
 use crate::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
@@ -15,13 +16,9 @@ use crate::server::api::streams::range::OpenRange;
 use crate::server::net::limits::{READS_MAX, SCANS_MAX};
 use crate::server::node::backend::mismatch;
 use crate::store::{
-    Answer, Failure, is_serializable, only_reads, validate_delete_range, validate_put,
+    Answer, Failure, Lookup, is_serializable, only_reads, validate_delete_range, validate_put,
     validate_range, validate_range_parts, validate_txn,
 };
-
-/// The maximum number of keys for a range to be read on the current thread. Larger ranges are read
-/// on a thread that may block.
-const QUICK_KEYS_MAX: i64 = 64;
 
 impl Kv for Api {
     async fn range(
@@ -32,22 +29,22 @@ impl Kv for Api {
         validate_range(request.get_ref())?;
         let caller = self.caller(&request).await?;
         let request = request.into_inner();
-        let is_quick = request.range_end.is_empty()
-            || (1..=QUICK_KEYS_MAX).contains(&request.limit) && !request.count_only;
-        let is_serializable = request.serializable;
-        let read = || {
-            let (reader, caller, request) = (self.reader.clone(), caller.clone(), request.clone());
-            async move {
-                match is_quick {
-                    true => Ok(reader.range(&caller, &request)?),
-                    false => run_read(move || reader.range(&caller, &request)).await,
-                }
-            }
+        let read = || async {
+            let (term, caller) = (self.applied_term.get(), caller.clone());
+            let mut response = if let Some(lookup) = Lookup::of(&request) {
+                self.glance(move |state| state.lookup(&caller, &lookup)).await?
+            } else {
+                let (reader, request) = (self.reader.clone(), request.clone());
+                run_read(move || reader.range(&caller, &request)).await?
+            };
+            self.complete_in(term, &mut response.header);
+            Ok(response)
         };
-        let mut response =
-            if is_serializable { read().await? } else { self.read_store(read).await? };
-        self.complete(&mut response.header);
-        Ok(Response::new(response))
+        Ok(respond(if request.serializable {
+            read().await?
+        } else {
+            self.read_store(read).await?
+        }))
     }
 
     type RangeStreamStream = Messages<RangeStreamResponse>;
@@ -89,7 +86,7 @@ impl Kv for Api {
         match self.propose(&caller, Action::DeleteRange(request.into_inner())).await? {
             Answer::DeleteRange(mut response) => {
                 self.complete(&mut response.header);
-                Ok(Response::new(response))
+                Ok(respond(response))
             }
             other => Err(mismatch(&other)),
         }
@@ -100,21 +97,24 @@ impl Kv for Api {
         validate_txn(request.get_ref(), self.config.max_txn_ops)?;
         let caller = self.caller(&request).await?;
         let request = request.into_inner();
-        let mut response = if only_reads(&request) {
-            let read = || {
-                let (reader, caller) = (self.reader.clone(), caller.clone());
-                let request = request.clone();
-                run_read(move || reader.txn(&caller, request))
+        if !only_reads(&request) {
+            return match self.propose(&caller, Action::Txn(request)).await? {
+                Answer::Txn(mut response) => {
+                    self.complete(&mut response.header);
+                    Ok(respond(response))
+                }
+                other => Err(mismatch(&other)),
             };
-            if is_serializable(&request) { read().await? } else { self.read_store(read).await? }
-        } else {
-            match self.propose(&caller, Action::Txn(request)).await? {
-                Answer::Txn(response) => response,
-                other => return Err(mismatch(&other)),
-            }
+        }
+        let read = || async {
+            let term = self.applied_term.get();
+            let (reader, caller, request) = (self.reader.clone(), caller.clone(), request.clone());
+            let mut response = run_read(move || reader.txn(&caller, request)).await?;
+            self.complete_in(term, &mut response.header);
+            Ok(response)
         };
-        self.complete(&mut response.header);
-        Ok(Response::new(response))
+        let is_serializable = is_serializable(&request);
+        Ok(respond(if is_serializable { read().await? } else { self.read_store(read).await? }))
     }
 
     async fn compact(

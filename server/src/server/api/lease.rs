@@ -12,6 +12,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::Api;
 use super::auth::Client;
+use super::kv::run_read;
+use super::large::respond;
 use crate::proto::etcdserverpb::lease_server::Lease;
 use crate::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -122,7 +124,8 @@ impl Lease for Api {
         let caller = self.caller(&request).await?;
         let request = request.into_inner();
         let left = self.lease_time(request.id).await?;
-        let mut response = self.reader.lease_time_to_live(&caller, &request)?;
+        let reader = self.reader.clone();
+        let mut response = run_read(move || reader.lease_time_to_live(&caller, &request)).await?;
         match left {
             Some(left) => response.ttl = left.min(response.ttl),
             // The leader has revoked the lease, but this node may not have applied that yet.
@@ -132,7 +135,7 @@ impl Lease for Api {
             }
         }
         self.complete(&mut response.header);
-        Ok(Response::new(response))
+        Ok(respond(response))
     }
 
     async fn lease_leases(
@@ -142,9 +145,10 @@ impl Lease for Api {
         self.require_leader(request.metadata()).await?;
         let caller = self.caller(&request).await?;
         self.linearizable().await?;
-        let mut response = self.reader.lease_leases(&caller)?;
+        let reader = self.reader.clone();
+        let mut response = run_read(move || reader.lease_leases(&caller)).await?;
         self.complete(&mut response.header);
-        Ok(Response::new(response))
+        Ok(respond(response))
     }
 }
 
@@ -164,9 +168,11 @@ impl Api {
         request: LeaseKeepAliveRequest,
     ) -> Result<PendingQuery, Status> {
         let caller = self.caller_in_stream(client, &request).await?;
-        self.reader.check_renewal(&caller, request.id)?;
+        let id = request.id;
+        let lease = self.glance(move |it| it.check_renewal(&caller, id).map(|()| it.lease(id)));
+        let ttl = lease.await?.map(|lease| lease.ttl);
         client.end_request(&Status::ok(""));
-        self.renew(request.id).await
+        self.renew(id, ttl).await
     }
 
     async fn kept_alive(
@@ -175,7 +181,7 @@ impl Api {
         renewal: Result<PendingQuery, Status>,
     ) -> Result<LeaseKeepAliveResponse, Status> {
         let ttl = self.answered(renewal?).await?;
-        let header = self.header(self.reader.revision());
+        let header = self.newest_header();
         Ok(LeaseKeepAliveResponse { header, id, ttl })
     }
 }

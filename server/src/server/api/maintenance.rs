@@ -5,7 +5,7 @@ use kontiki::NodeId;
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use super::kv::run_scan;
+use super::kv::{run_read, run_scan};
 use super::streams::backup;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::downgrade_request::DowngradeAction;
@@ -19,9 +19,10 @@ use crate::proto::etcdserverpb::{
 use crate::proto::kontiki::command::Action;
 use crate::server::api::streams::disk::Messages;
 use crate::server::node::backend::mismatch;
+use crate::server::node::readiness::{NOT_CAUGHT_UP, Phase};
 use crate::server::node::rebuild::REBUILDING;
 use crate::server::node::refusal;
-use crate::store::Answer;
+use crate::store::{Answer, Failure};
 
 /// The version of etcd whose API this server has. Clients derive from it which features they can
 /// use.
@@ -35,13 +36,19 @@ impl Maintenance for Api {
         request: Request<StatusRequest>,
     ) -> Result<Response<StatusResponse>, Status> {
         self.require_user(&request).await?;
+        // The header comes first, so that its term is not newer than the status.
+        let header = self.newest_header();
         let (status, size) = (self.node.status(), self.reader.size());
         let leader = status.leadership.leader.map_or(0, |leader| leader.get());
         let mut errors = errors(&status);
-        errors.extend(self.checks.is_rebuilding().then(|| REBUILDING.to_owned()));
+        if self.checks.is_rebuilding() {
+            errors.push(REBUILDING.to_owned());
+        } else if leader != 0 && self.phase() != Phase::CaughtUp {
+            errors.push(NOT_CAUGHT_UP.to_owned());
+        }
         errors.extend(self.reader.alarms().into_iter().map(format_alarm));
         Ok(Response::new(StatusResponse {
-            header: self.header(self.reader.revision()),
+            header,
             version: API_VERSION.into(),
             db_size: signed(size.bytes),
             leader,
@@ -110,7 +117,7 @@ impl Maintenance for Api {
         let (reader, revision) = (self.reader.clone(), request.into_inner().revision);
         let hash = run_scan(move || reader.hash(Some(revision))).await?;
         Ok(Response::new(HashKvResponse {
-            header: self.header(self.reader.revision()),
+            header: self.newest_header(),
             hash: hash.hash,
             compact_revision: hash.compacted,
             hash_revision: hash.revision,
@@ -125,12 +132,15 @@ impl Maintenance for Api {
         &self,
         request: Request<SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        self.admin(&request).await?;
+        let caller = self.admin(&request).await?;
         let permit = backup::BackupPermit::acquire()?;
         self.catch_up().await?;
+        // A new member has just learned of the users.
+        self.reader.auth().access(&caller)?.check_admin()?;
         // Read the revision first, so that the snapshot contains it.
-        let header = self.header(self.reader.revision());
-        let snapshot = self.reader.backup().map_err(|error| Status::internal(error.to_string()))?;
+        let header = self.newest_header();
+        let reader = self.reader.clone();
+        let snapshot = run_read(move || reader.backup().map_err(Failure::Store)).await?;
         let expected = self.reader.size().bytes_in_use;
         Ok(Response::new(permit.send(snapshot, header, expected)))
     }
@@ -169,7 +179,7 @@ impl Maintenance for Api {
             }
             // As in etcd, this succeeds without a downgrade in progress.
             Ok(DowngradeAction::Cancel) => {
-                let header = self.header(self.reader.revision());
+                let header = self.newest_header();
                 let version = CLUSTER_VERSION.trim_end_matches(".0").to_owned();
                 Ok(Response::new(DowngradeResponse { header, version }))
             }

@@ -170,8 +170,9 @@ impl WaitQueue {
             }
             let Some(predecessor) = first_of(&seen) else { return Ok(seen.header) };
             let next = revision(seen.header.as_ref()) + 1;
-            let follow = InternalWatch::new(&api.hub, self.caller.clone());
-            let mut follow = follow.watch(&predecessor.key, &[], next).watch(&place.key, &[], next);
+            let follow = InternalWatch::new(&api.hub, self.caller.clone()).await;
+            let follow = follow.watch(&predecessor.key, &[], next).await;
+            let mut follow = follow.watch(&place.key, &[], next).await;
             until_deleted(&mut follow).await?;
         }
     }
@@ -193,9 +194,9 @@ impl WaitQueue {
     }
 
     /// Watches all keys of the queue.
-    pub fn follow(&self, api: &Api, start: i64) -> InternalWatch {
+    pub async fn follow(&self, api: &Api, start: i64) -> InternalWatch {
         let RangeRequest { key, range_end, .. } = self.all();
-        InternalWatch::new(&api.hub, self.caller.clone()).watch(&key, &range_end, start)
+        InternalWatch::new(&api.hub, self.caller.clone()).await.watch(&key, &range_end, start).await
     }
 
     fn all(&self) -> RangeRequest {

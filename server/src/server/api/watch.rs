@@ -41,6 +41,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::Api;
 use super::auth::Client;
 use super::kv::run_read;
+use super::large::{Large, Weigh};
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::watch_server::Watch;
@@ -68,7 +69,8 @@ impl Watch for Api {
         let wants_leader = self.wants_leader(request.metadata());
         let client = Client::of(&request);
         let queue = Arc::new(Queue::new(BOUNDS));
-        let stream = self.hub.open(Arc::clone(&queue));
+        let stream = self.hub.lock().await.open(Arc::clone(&queue));
+        let large = Large::default();
         let (alive, disconnected) = oneshot::channel();
         let replies = WatchReplies {
             api: self.clone(),
@@ -76,11 +78,15 @@ impl Watch for Api {
             stream,
             messages: None,
             reading: None,
+            announced: None,
+            large: large.clone(),
             _alive: alive,
         };
         let session = Session { api: self.clone(), queue, stream, client, wants_leader };
         tokio::spawn(session.run(request.into_inner(), disconnected));
-        Ok(Response::new(replies))
+        let mut response = Response::new(replies);
+        response.extensions_mut().insert(large);
+        Ok(response)
     }
 }
 
@@ -119,7 +125,7 @@ impl Session {
                 requests.message().await
             };
             tokio::select! {
-                _ = ticks.tick() => self.api.hub.notify_idle(self.stream),
+                _ = ticks.tick() => self.api.hub.lock().await.notify_idle(self.stream),
                 request = request => match request {
                     Ok(Some(request)) => {
                         if let Err(status) = self.on_request(request).await {
@@ -134,7 +140,7 @@ impl Session {
         }
         loop {
             ticks.tick().await;
-            self.api.hub.notify_idle(self.stream);
+            self.api.hub.lock().await.notify_idle(self.stream);
         }
     }
 
@@ -144,17 +150,21 @@ impl Session {
             Some(RequestUnion::CreateRequest(request)) => {
                 // Credentials can expire during the stream.
                 let created = match self.api.caller_in_stream(&self.client, &request).await {
-                    Ok(caller) => hub.create(self.stream, create(request, caller)),
+                    Ok(caller) => hub.lock().await.create(self.stream, create(request, caller)),
                     Err(status) if status.code() == Code::Unauthenticated => {
-                        hub.refuse(self.stream, AuthError::InvalidToken);
+                        hub.lock().await.refuse(self.stream, AuthError::InvalidToken);
                         status
                     }
                     Err(status) => return Err(status),
                 };
                 self.client.end_request(&created);
             }
-            Some(RequestUnion::CancelRequest(cancel)) => hub.cancel(self.stream, cancel.watch_id),
-            Some(RequestUnion::ProgressRequest(_)) => hub.request_progress(self.stream),
+            Some(RequestUnion::CancelRequest(cancel)) => {
+                hub.lock().await.cancel(self.stream, cancel.watch_id)
+            }
+            Some(RequestUnion::ProgressRequest(_)) => {
+                hub.lock().await.request_progress(self.stream)
+            }
             None => {}
         }
         Ok(())
@@ -185,8 +195,11 @@ pub(crate) struct WatchReplies {
     stream: StreamSlot,
     /// The rest of the current reply.
     messages: Option<Messages>,
-    /// The next message, while its previous values are read.
+    /// The next message, while it is built on a blocking thread.
     reading: Option<JoinHandle<Result<Built, Status>>>,
+    /// The next message, if it is large.
+    announced: Option<Built>,
+    large: Large,
     _alive: oneshot::Sender<()>,
 }
 
@@ -194,6 +207,10 @@ impl Stream for WatchReplies {
     type Item = Result<WatchResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if let Some(built) = self.announced.take() {
+            self.messages = built.rest;
+            return Poll::Ready(Some(Ok(built.message)));
+        }
         let built = loop {
             if let Some(reading) = &mut self.reading {
                 let built = ready!(Pin::new(reading).poll(context));
@@ -212,7 +229,7 @@ impl Stream for WatchReplies {
                     }
                 },
             };
-            if !messages.must_read() {
+            if !messages.may_block() {
                 break messages.next(&self.api.reader);
             }
             let reader = self.api.reader.clone();
@@ -221,10 +238,15 @@ impl Stream for WatchReplies {
             self.reading = Some(tokio::spawn(run_read(move || messages.next(&reader))));
         };
         // An error ends the response.
-        Poll::Ready(Some(built.map(|built| {
-            self.messages = built.rest;
-            built.message
-        })))
+        let built = built?;
+        if built.message.is_large() {
+            self.announced = Some(built);
+            self.large.announce();
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        self.messages = built.rest;
+        Poll::Ready(Some(Ok(built.message)))
     }
 }
 

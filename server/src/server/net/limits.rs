@@ -83,6 +83,8 @@ pub(crate) const BACKLOGS_BYTES_MAX: Scaled = Scaled(64 << 20);
 
 /// The maximum number of concurrent reads on blocking threads.
 pub(crate) const READS_MAX: usize = 64;
+/// The maximum number of threads on which small reads wait while entries are applied.
+pub(crate) const LOOKUPS_MAX: usize = 4;
 /// The maximum number of concurrent reads of the whole store, for hashes and defragmentation.
 pub(crate) const SCANS_MAX: usize = 2;
 /// The maximum number of concurrent JSON translations of large texts. Each can occupy a core for

@@ -5,18 +5,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki::machine::{Applied, Handle, ProposeError, ReadPermit, Refused};
-use kontiki::{Consistency, NodeId, ReadError};
+use kontiki::{Consistency, NodeId, ReadError, Term};
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
+use super::machine::AppliedTerm;
+use super::readiness::Phase;
 use super::refusal;
 use crate::config::ServeConfig;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, ResponseHeader};
 use crate::proto::kontiki::command::Action;
+use crate::server::net::limits::LOOKUPS_MAX;
 use crate::server::observe::metrics::Metrics;
-use crate::store::{Answer, Caller, KvError, Response, StoreReader, cost, encode};
+use crate::store::{Access, Answer, Caller, Glance, KvError, Response, StoreReader, cost, encode};
 
 /// The request timeout without the time for elections, as in etcd.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +40,8 @@ pub(crate) struct Backend {
     pub(crate) reader: StoreReader,
     pub(crate) config: Arc<ServeConfig>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) applied_term: AppliedTerm,
+    pub(super) phase: watch::Sender<Phase>,
 }
 
 impl Backend {
@@ -51,18 +57,49 @@ impl Backend {
 
     /// Returns the header of a response from the state at `revision`.
     pub(crate) fn header(&self, revision: i64) -> Option<ResponseHeader> {
-        Some(ResponseHeader {
-            cluster_id: self.cluster_id,
-            member_id: self.id.get(),
-            revision,
-            raft_term: self.node.leadership().current().term.0,
-        })
+        self.header_in(self.applied_term.get(), revision)
+    }
+
+    /// Returns the header of the newest state.
+    pub(crate) fn newest_header(&self) -> Option<ResponseHeader> {
+        self.header_in(self.applied_term.get(), self.reader.revision())
+    }
+
+    /// Returns the header of a read that may be stale. Take `term` before the read: clients such as
+    /// Patroni conclude from it that the response has all writes of earlier terms.
+    pub(crate) fn header_in(&self, term: Term, revision: i64) -> Option<ResponseHeader> {
+        let (cluster_id, member_id) = (self.cluster_id, self.id.get());
+        Some(ResponseHeader { cluster_id, member_id, revision, raft_term: term.0 })
     }
 
     /// Completes a header from the store, which contains only the revision.
     pub(crate) fn complete(&self, header: &mut Option<ResponseHeader>) {
+        self.complete_in(self.applied_term.get(), header);
+    }
+
+    /// Completes the header of a read that may be stale; see [`header_in`](Self::header_in).
+    pub(crate) fn complete_in(&self, term: Term, header: &mut Option<ResponseHeader>) {
         let revision = header.as_ref().map_or_else(|| self.reader.revision(), |h| h.revision);
-        *header = self.header(revision);
+        *header = self.header_in(term, revision);
+    }
+
+    /// Runs a small read on this thread, or on a blocking one if it has to wait for the store.
+    pub(crate) async fn glance<T: Send + 'static, E: Into<Status> + Send + 'static>(
+        &self,
+        read: impl FnOnce(Glance<'_>) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, Status> {
+        static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
+        if let Some(glance) = self.reader.try_glance() {
+            return read(glance).map_err(E::into);
+        }
+        let permit = LOOKUPS.acquire().await;
+        let reader = self.reader.clone();
+        let done = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            read(reader.glance())
+        });
+        let failed = |error| Status::internal(format!("a read failed: {error}"));
+        done.await.map_err(failed)?.map_err(E::into)
     }
 
     /// Waits for a leader if the client wants an error without one.
@@ -102,11 +139,18 @@ impl Backend {
     /// Rejects the request if the caller may not make it. The same check decides when the command
     /// is applied; this one keeps rejected commands out of the log.
     async fn require_permission(&self, caller: &Caller, action: &Action) -> Result<(), Status> {
-        if self.reader.authorize(caller, action).is_err() {
-            // Another node may have applied the permission already. Rare steps are boxed, because
-            // the future of every call is copied several times.
+        if matches!(self.reader.auth().access(caller), Ok(Access::All)) {
+            return Ok(());
+        }
+        let authorize = || {
+            let (caller, action) = (caller.clone(), action.clone());
+            // Rare steps are boxed, because the future of every call is copied several times.
+            Box::pin(self.glance(move |state| state.authorize(&caller, &action)))
+        };
+        if authorize().await.is_err() {
+            // Another node may have applied the permission already.
             Box::pin(self.linearizable()).await?;
-            self.reader.authorize(caller, action)?;
+            authorize().await?;
         }
         Ok(())
     }
@@ -243,7 +287,7 @@ impl Backend {
 
     /// Waits until there has been no leader for [`LEADERLESS_ELECTIONS_MAX`] election timeouts, or
     /// the node stops.
-    async fn leaderless(&self) -> Status {
+    pub(super) async fn leaderless(&self) -> Status {
         let time_max = LEADERLESS_ELECTIONS_MAX * self.config.election_timeout;
         let mut leadership = self.node.leadership();
         while leadership.wait_for(|now| now.leader.is_none()).await.is_some() {

@@ -41,6 +41,9 @@ struct Shared {
     reader: StoreReader,
     /// `None` unless this node is the leader and has applied all entries of earlier terms.
     timers: Mutex<Option<LeaseTimers>>,
+    /// Held while the timers are created or updated from the store, so that they miss no entry.
+    /// Unlike `timers`, it may be held for long.
+    reading: Mutex<()>,
     /// The next expiry or checkpoint may be earlier than before.
     changed: Notify,
     /// The interval between checkpoints of a lease.
@@ -60,6 +63,7 @@ impl Lessor {
         Self(Arc::new(Shared {
             reader,
             timers: Mutex::default(),
+            reading: Mutex::default(),
             changed: Notify::new(),
             interval,
         }))
@@ -67,12 +71,23 @@ impl Lessor {
 
     /// Updates the leases changed by applied entries. Must be called in log order.
     pub fn on_applied(&self, ids: &[i64]) {
+        let _reading = self.0.reading.lock();
+        let leases: Vec<_> = ids.iter().map(|id| (*id, self.0.reader.lease(*id))).collect();
         let mut timers = self.timers();
         let Some(timers) = &mut *timers else { return };
-        for id in ids {
-            timers.on_applied(*id, self.0.reader.lease(*id), Instant::now());
+        for (id, lease) in leases {
+            timers.on_applied(id, lease, Instant::now());
         }
         self.0.changed.notify_one();
+    }
+
+    /// Starts the timers of all leases. From then on, applied entries reach them through
+    /// [`on_applied`](Self::on_applied). Blocks, because there may be many.
+    fn begin(&self, term: Term, grace: Duration) {
+        let _reading = self.0.reading.lock();
+        let (leases, now) = (self.0.reader.leases(), Instant::now());
+        let timers = LeaseTimers::begin(term, &leases, now, grace, self.0.interval);
+        *self.timers() = Some(timers);
     }
 
     /// Returns the remaining seconds of leases, or `None` if this node is not the leader. The inner
@@ -146,11 +161,8 @@ impl Lessor {
             sleep(RETRY_PAUSE).await;
         }
         if leads() {
-            // From here on, applied entries reach the timers through `on_applied`.
-            let mut timers = self.timers();
-            let (leases, now) = (self.0.reader.leases(), Instant::now());
-            let grace = backend.config.election_timeout;
-            *timers = Some(LeaseTimers::begin(term, &leases, now, grace, self.0.interval));
+            let (lessor, grace) = (self.clone(), backend.config.election_timeout);
+            tokio::task::spawn_blocking(move || lessor.begin(term, grace)).await.ok()?;
         }
         let (mut writing, mut revoking, mut is_checkpointing) = (JoinSet::new(), 0, false);
         while leads() {

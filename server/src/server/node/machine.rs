@@ -3,9 +3,11 @@
 
 use std::io::Read;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use kontiki::Index;
+use kontiki::kontiki_core::SnapshotStore;
 use kontiki::machine::{Entry, StateMachine};
+use kontiki::{Index, Term};
 
 use super::corruption::Checks;
 use super::lessor::Lessor;
@@ -17,6 +19,25 @@ pub(crate) struct Machine {
     pub(crate) transfers: Transfers,
     pub(crate) lessor: Lessor,
     pub(crate) checks: Arc<Checks>,
+    pub(crate) applied_term: AppliedTerm,
+}
+
+/// The term of the last applied entry. It changes after the store does. Clones share it.
+#[derive(Clone)]
+pub(crate) struct AppliedTerm(Arc<AtomicU64>);
+
+impl AppliedTerm {
+    pub(crate) fn new(term: Term) -> Self {
+        Self(Arc::new(AtomicU64::new(term.0)))
+    }
+
+    pub(crate) fn get(&self) -> Term {
+        Term(self.0.load(Ordering::Acquire))
+    }
+
+    fn set(&self, term: Term) {
+        self.0.store(term.0, Ordering::Release);
+    }
 }
 
 impl StateMachine for Machine {
@@ -42,6 +63,9 @@ impl StateMachine for Machine {
     ) -> Result<(), StoreError> {
         let before = responses.len();
         self.store.apply(entries, responses)?;
+        if let Some(last) = entries.last() {
+            self.applied_term.set(last.term);
+        }
         self.checks.on_applied(&responses[before..]);
         let leases = responses[before..].iter().flatten().flat_map(|answer| answer.leases());
         let leases: Vec<i64> = leases.copied().collect();
@@ -56,6 +80,12 @@ impl StateMachine for Machine {
     }
 
     fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), StoreError> {
-        self.transfers.restore(&mut self.store, applied, state)
+        self.transfers.restore(&mut self.store, applied, state)?;
+        // If a newer snapshot has arrived meanwhile, the engine restores that one next.
+        let newest = self.transfers.newest().ok().flatten().map(|source| source.snapshot().last);
+        if let Some(last) = newest.filter(|last| last.index == applied) {
+            self.applied_term.set(last.term);
+        }
+        Ok(())
     }
 }

@@ -1,19 +1,85 @@
-//! Tells the service manager when the node is ready: as in etcd, once it has caught up with a leader.
+//! Decides when a node that has started is ready: as in etcd, once it has caught up with a leader.
 //!
-//! While it catches up, it asks for more time. While it has no leader it does not, so that the start
-//! of a member without a quorum fails after the manager's timeout, as that of etcd does.
+//! Until then its store may lack any number of writes, and the users that protect them. Calls of
+//! clients wait, and so does the service manager. A node that is ready stays so.
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout_at};
+use tonic::Status;
 
-use super::backend::Backend;
+use super::backend::{Backend, stopped};
 use super::corruption::Checks;
 use crate::server::observe::service_manager::ServiceManager;
 
+/// The message of refusals and of the status.
+pub(crate) const NOT_CAUGHT_UP: &str =
+    "this member has not caught up with a leader since its start; use another one";
+
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns when the manager knows that the node is ready, or when the node stops.
+/// The progress of a node since its start. Each phase admits more calls than the one before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    /// The node is looking for a leader, or catching up with it.
+    Starting,
+    /// The node has found no leader for some election timeouts, so there may be no quorum.
+    Leaderless,
+    /// The node has applied every write that was acknowledged before its start.
+    CaughtUp,
+}
+
+impl Backend {
+    pub(crate) fn phase(&self) -> Phase {
+        *self.phase.borrow()
+    }
+
+    /// Waits until the node has reached `phase`.
+    ///
+    /// # Errors
+    /// Fails after the request timeout, or when the node stops.
+    pub(crate) async fn require_phase(&self, phase: Phase) -> Result<(), Status> {
+        tokio::select! {
+            reached = timeout_at(self.deadline(), self.reach(phase)) => {
+                reached.map_err(|_| Status::unavailable(NOT_CAUGHT_UP))
+            }
+            _ = self.node.stopped() => Err(stopped()),
+        }
+    }
+
+    async fn reach(&self, phase: Phase) {
+        // This backend holds the sender, so the channel stays open.
+        drop(self.phase.subscribe().wait_for(|now| *now >= phase).await);
+    }
+}
+
+/// Updates the phase until the node has caught up, or stops.
+pub(crate) async fn follow(backend: Backend) {
+    let catch_up = async {
+        while backend.linearizable().await.is_err() {
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    let follow_leaders = async {
+        loop {
+            backend.leaderless().await;
+            backend.phase.send_replace(Phase::Leaderless);
+            if backend.node.leader().await.is_none() {
+                return;
+            }
+            backend.phase.send_replace(Phase::Starting);
+        }
+    };
+    tokio::select! {
+        () = catch_up => backend.phase.send_modify(|phase| *phase = Phase::CaughtUp),
+        () = follow_leaders => {}
+    }
+}
+
+/// Returns when the service manager knows that the node is ready, or when the node stops.
+///
+/// While the node catches up, it asks for more time. While it has no leader it does not, so that the
+/// start of a member without a quorum fails after the manager's timeout, as that of etcd does.
 pub(crate) async fn announce(manager: &ServiceManager, backend: &Backend, checks: &Checks) {
     if !manager.exists() {
         return;
@@ -25,7 +91,8 @@ pub(crate) async fn announce(manager: &ServiceManager, backend: &Backend, checks
             return;
         }
         let catch_up = async {
-            while checks.is_rebuilding() || backend.linearizable().await.is_err() {
+            backend.reach(Phase::CaughtUp).await;
+            while checks.is_rebuilding() {
                 sleep(RETRY_PAUSE).await;
             }
         };

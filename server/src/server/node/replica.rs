@@ -4,13 +4,15 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::backend::Backend;
 use super::bootstrap::{Origin, alone_warning};
 use super::corruption::{self, Checks};
 use super::lessor::Lessor;
-use super::machine::Machine;
+use super::machine::{AppliedTerm, Machine};
+use super::readiness::{self, Phase};
 use super::rebuild::{self, Storage};
 use super::{compactor, data_dir, engine, publish};
 use crate::config::ServeConfig;
@@ -70,14 +72,26 @@ impl Replica {
         let checks = Arc::new(Checks::new(is_rebuilding));
         let transfers = Transfers::new(&store, opened.snapshots());
         let snapshots = Arc::new(transfers.clone());
-        let machine = Machine { store, transfers, lessor: lessor.clone(), checks: checks.clone() };
+        let log = &opened.recovered().log;
+        // The store is ahead of a log that has lost its end, and behind one that is being repaired.
+        let term = log.term_at(store.applied().min(log.last_index()));
+        let applied_term = AppliedTerm::new(term.unwrap_or_default());
+        let machine = Machine {
+            store,
+            transfers,
+            lessor: lessor.clone(),
+            checks: checks.clone(),
+            applied_term: applied_term.clone(),
+        };
         // This starts no admin service on the peer port, which would bypass users and roles.
         let node = opened.start_with_snapshots(machine, snapshots)?;
         if let Some(warning) = alone_warning(&config, &node.membership().current().membership) {
             tracing::warn!("{warning}");
         }
         let metrics = Arc::new(Metrics::new(services, config.metrics, &reader));
-        let backend = Backend { id, cluster_id, node, reader, config, metrics };
+        let phase = watch::Sender::new(Phase::Starting);
+        let backend =
+            Backend { id, cluster_id, node, reader, config, metrics, applied_term, phase };
         Ok(Some(Self { backend, lessor, checks }))
     }
 
@@ -85,6 +99,7 @@ impl Replica {
     pub(crate) fn spawn_upkeep(&self) -> JoinSet<()> {
         let Self { backend, checks, .. } = self;
         let mut tasks = JoinSet::new();
+        tasks.spawn(readiness::follow(backend.clone()));
         tasks.spawn(publish::publish(backend.clone()));
         tasks.spawn(compactor::run(backend.clone()));
         tasks.spawn(corruption::run(backend.clone(), Arc::clone(checks)));

@@ -187,6 +187,12 @@ struct Messages {
 }
 
 impl Messages {
+    /// Returns true if `data` is exactly one message, which is large but within the limit.
+    fn is_one_large(&self, data: &[u8]) -> bool {
+        let len = data.get(1..HEAD).map_or(0, |mut length| length.get_u32() as usize);
+        (QUICK_BYTES_MAX..=self.bytes_max).contains(&len) && data.len() == HEAD + len
+    }
+
     async fn next(&mut self) -> Result<Option<Frame<Bytes>>, Status> {
         loop {
             if let Some(mut length) = self.buffer.get(1..HEAD) {
@@ -204,6 +210,10 @@ impl Messages {
                 }
             }
             match self.body.frame().await.transpose()?.map(Frame::into_data) {
+                // A large response arrives whole. Buffering would copy it.
+                Some(Ok(data)) if self.buffer.is_empty() && self.is_one_large(&data) => {
+                    return Ok(Some(Frame::data(data)));
+                }
                 Some(Ok(data)) if self.buffer.is_empty() => self.buffer = data.into(),
                 Some(Ok(data)) => self.buffer.extend_from_slice(&data),
                 _ if !self.buffer.is_empty() => return Err(Status::internal("unexpected EOF")),

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::future::{Future, ready};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use http::{HeaderMap, Request, Response, Uri};
 use tonic::body::Body;
@@ -16,6 +16,8 @@ use tonic::codegen::BoxFuture;
 use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower::Service;
+
+use crate::server::api::large::Large;
 
 /// The beginning of tonic's message for oversized messages.
 const TOO_LARGE: &str = "Error, decoded message length too large: found ";
@@ -122,12 +124,17 @@ impl Future for ResponseFuture {
     type Output = Result<Response<Body>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.answer.as_mut().poll(context).map_ok(|mut response| {
-            if let Some(status) = self.services.replace(response.headers(), self.uri.path()) {
-                // Ignore the error: a path contains only characters that are valid in headers.
-                drop(status.add_header(response.headers_mut()));
-            }
-            response
-        })
+        let Ok(mut response) = ready!(self.answer.as_mut().poll(context));
+        if let Some(large) = response.extensions_mut().remove::<Large>() {
+            let (head, body) = response.into_parts();
+            self.answer =
+                Box::pin(async { Ok(Response::from_parts(head, large.encode(body).await)) });
+            return self.poll(context);
+        }
+        if let Some(status) = self.services.replace(response.headers(), self.uri.path()) {
+            // Ignore the error: a path contains only characters that are valid in headers.
+            drop(status.add_header(response.headers_mut()));
+        }
+        Poll::Ready(Ok(response))
     }
 }

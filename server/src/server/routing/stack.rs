@@ -1,7 +1,7 @@
 //! Assembles the service of the client port.
 //!
 //! ```text
-//!   front ─▶ call layer (metrics, audit log) ─▶ rebuild gate ─▶ services, by name
+//!   front ─▶ call layer (metrics, audit log) ─▶ gate ─▶ services, by name
 //! ```
 
 use std::convert::Infallible;
@@ -14,8 +14,8 @@ use tower::{Layer, Service};
 
 use super::call_layer::{CallLayer, CountedBody};
 use super::front::Front;
+use super::gate::Gate;
 use super::gateway::is_client_streaming;
-use super::rebuild_gate::RebuildGate;
 use super::services::{Named, Services};
 use crate::proto::etcdserverpb::auth_server::{self, AuthServer};
 use crate::proto::etcdserverpb::cluster_server::{self, ClusterServer};
@@ -58,7 +58,6 @@ pub(crate) async fn for_clients(
     health.set_service_status("", tonic_health::ServingStatus::Serving).await;
     let message_bytes_max = api.message_bytes_max();
     let calls = CallLayer { metrics: Arc::clone(&api.metrics.calls), audit };
-    let checks = Arc::clone(&api.checks);
     let services = [
         Named::new(
             KvServer::new(api.clone())
@@ -76,11 +75,11 @@ pub(crate) async fn for_clients(
         Named::new(LockServer::new(api.clone())),
         Named::new(ElectionServer::new(api.clone())),
         Named::new(AuthServer::new(api.clone())),
-        Named::new(AdminServer::new(api)),
+        Named::new(AdminServer::new(api.clone())),
         Named::new(health_service),
     ];
     let inner = Services::new(services, message_bytes_max);
-    front.layer(calls.layer(RebuildGate { inner, checks }))
+    front.layer(calls.layer(Gate { inner, api: Arc::new(api) }))
 }
 
 /// Returns the hooks for the connections of clients.

@@ -63,18 +63,12 @@ impl State {
 
     /// Checks that the caller may write all keys of a lease, because its end deletes them.
     pub fn check_lease_write(&self, access: Access<'_>, lease: i64) -> Result<(), AuthError> {
-        match access {
-            Access::All => Ok(()),
-            _ => self.attached.keys(lease).try_for_each(|key| access.check_write(key, &[])),
-        }
+        access.check_all(|role| &role.writable, |from| self.attached.first_from(lease, from))
     }
 
     /// Checks that the caller may read all keys of a lease.
     pub fn check_lease_read(&self, access: Access<'_>, lease: i64) -> Result<(), AuthError> {
-        match access {
-            Access::All => Ok(()),
-            _ => self.attached.keys(lease).try_for_each(|key| access.check_read(key, &[])),
-        }
+        access.check_all(|role| &role.readable, |from| self.attached.first_from(lease, from))
     }
 
     fn check_put_access(&self, access: Access<'_>, put: &PutRequest) -> Result<(), AuthError> {

@@ -30,7 +30,7 @@ use crate::proto::kontiki::Limits;
 pub use caller::{Caller, UserId};
 pub use change::has_keys;
 pub use error::AuthError;
-use ranges::{KeyRange, KeySet, covers};
+use ranges::{KeyRange, KeySet, covers, covers_all};
 
 /// The name of the user and of the role that may do everything.
 pub const ROOT: &str = "root";
@@ -241,6 +241,18 @@ impl Access<'_> {
             Self::All => Ok(()),
             Self::Keys(..) => Err(AuthError::PermissionDenied),
         }
+    }
+
+    /// Checks the permission for all keys of a sorted collection; see [`covers_all`].
+    fn check_all<'k>(
+        &self,
+        keys: fn(&Role) -> &KeySet,
+        first_from: impl Fn(&[u8]) -> Option<&'k [u8]>,
+    ) -> Result<(), AuthError> {
+        let Self::Keys(auth, user) = self else { return Ok(()) };
+        let roles = user.roles.iter().filter_map(|name| auth.roles.get(name));
+        let is_covered = covers_all(roles.map(|role| keys(role)), first_from);
+        if is_covered { Ok(()) } else { Err(AuthError::PermissionDenied) }
     }
 
     fn check(

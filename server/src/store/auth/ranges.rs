@@ -88,6 +88,25 @@ pub(super) fn covers<'a>(
     }
 }
 
+/// Returns true if the union of `sets` contains all keys of a sorted collection. `first_from` returns
+/// its first key that is not before the given one.
+///
+/// Skips the keys within each range, so the work grows with the ranges and not with the keys.
+pub(super) fn covers_all<'a, 'k>(
+    sets: impl Iterator<Item = &'a KeySet> + Clone,
+    first_from: impl Fn(&[u8]) -> Option<&'k [u8]>,
+) -> bool {
+    let mut from: &[u8] = &[];
+    while let Some(key) = first_from(from) {
+        match sets.clone().filter_map(|set| set.end_of(key)).max() {
+            None => return false,
+            Some(End::Before(end)) => from = end,
+            Some(End::Unbounded) => break,
+        }
+    }
+    true
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::collection::vec;
@@ -100,6 +119,24 @@ mod tests {
             KeyRange::new(&Bytes::from_static(key.as_bytes()), &Bytes::from_static(end.as_bytes()))
         };
         ranges.iter().map(range).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn covers_a_collection_if_it_covers_each_key(
+            ranges in vec(vec(("[a-d]{1,2}", "[a-e]{0,2}|\\x00"), 0..4), 0..3),
+            keys in proptest::collection::btree_set("[a-d]{1,3}", 0..6),
+        ) {
+            let set = |ranges: &Vec<(String, String)>| -> KeySet {
+                let valid = ranges.iter().filter(|(key, end)| end.as_str() < "a" || key < end);
+                valid.map(|(key, end)| KeyRange::new(&key.clone().into(), &end.clone().into())).collect()
+            };
+            let sets: Vec<KeySet> = ranges.iter().map(set).collect();
+            let keys = || keys.iter().map(String::as_bytes);
+            let expected = keys().all(|key| covers(sets.iter(), key, &[]));
+            let found = covers_all(sets.iter(), |from| keys().find(|key| *key >= from));
+            prop_assert_eq!(found, expected);
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Users, roles and permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -17,7 +18,7 @@ use crate::proto::etcdserverpb::{
     AlarmRequest, AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest,
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
     AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGrantRoleRequest,
-    AuthUserRevokeRoleRequest, PutRequest, TxnRequest,
+    AuthUserRevokeRoleRequest, LeaseGrantRequest, PutRequest, TxnRequest,
 };
 use crate::proto::kontiki::auth_change::Change;
 use crate::proto::kontiki::command::Action;
@@ -113,6 +114,28 @@ fn denied<T>(result: Result<T, KvError>) -> AuthError {
         Err(other) => panic!("{other:?}"),
         Ok(_) => panic!("permitted"),
     }
+}
+
+#[test]
+fn the_cost_of_a_put_does_not_grow_with_the_keys_of_its_lease() {
+    use rustix::time::{ClockId, clock_gettime};
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("positive");
+    let grant_lease = |id| Action::LeaseGrant(LeaseGrantRequest { id, ttl: 60 });
+    let put = |key: &str, lease| Action::Put(PutRequest { lease, ..super::put(key, "") });
+    let (small, large) = (1, 2);
+    let mut setup = vec![grant("role", Type::Write, b"k", b"l")];
+    setup.extend([grant_lease(small), grant_lease(large)]);
+    setup.extend((0..5000).map(|number| put(&format!("k{number}"), large)));
+    let mut fixture = fixture(setup);
+    let user = log_in(&fixture, "user");
+    let mut cost = |lease| {
+        let before = cpu_time();
+        let responses = fixture.apply_as(&user, vec![put("k", lease); 100]);
+        assert!(responses.iter().all(Result::is_ok));
+        cpu_time() - before
+    };
+    let (few, many) = (cost(small), cost(large));
+    assert!(many < 10 * few, "{many:?} with many keys, {few:?} with one");
 }
 
 #[test]

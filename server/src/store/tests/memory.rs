@@ -98,4 +98,7 @@ fn only_a_limited_batch_of_puts_is_quick() {
     assert!(is_quick(128, of(256)) && !is_quick(129, of(256)));
     assert!(is_quick(1, of(63 << 10)) && !is_quick(1, of(64 << 10)));
     assert!(!is_quick(1, Action::DeleteRange(delete("a", "z"))));
+    // The old value may be large.
+    assert!(!is_quick(1, Action::Put(PutRequest { prev_kv: true, ..put("a", "a") })));
+    assert!(!is_quick(1, Action::Put(PutRequest { ignore_value: true, ..put("a", "") })));
 }

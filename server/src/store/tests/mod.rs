@@ -5,6 +5,7 @@ mod auth;
 mod crash;
 mod files;
 mod flush;
+mod glance;
 mod lease;
 mod memory;
 mod model;

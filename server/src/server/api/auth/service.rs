@@ -105,7 +105,7 @@ impl Auth for Api {
     ) -> Result<Response<AuthStatusResponse>, Status> {
         self.caller(&request).await?;
         self.linearizable().await?;
-        let (header, auth) = (self.header(self.reader.revision()), self.reader.auth());
+        let (header, auth) = (self.newest_header(), self.reader.auth());
         let (enabled, auth_revision) = (auth.is_enabled(), auth.revision());
         Ok(Response::new(AuthStatusResponse { header, enabled, auth_revision }))
     }
@@ -117,7 +117,7 @@ impl Auth for Api {
         Client::of(&request).audit(request.get_ref());
         let AuthenticateRequest { name, password } = request.into_inner();
         let token = self.log_in(&name, password).await?;
-        let header = self.header(self.reader.revision());
+        let header = self.newest_header();
         Ok(Response::new(AuthenticateResponse { header, token }))
     }
 
@@ -163,7 +163,7 @@ impl Auth for Api {
             access.check_admin()?;
         }
         let user = auth.user(&name).ok_or(AuthError::UserNotFound)?;
-        let (header, roles) = (self.header(self.reader.revision()), user.roles());
+        let (header, roles) = (self.newest_header(), user.roles());
         Ok(Response::new(AuthUserGetResponse { header, roles: roles.iter().cloned().collect() }))
     }
 
@@ -175,7 +175,7 @@ impl Auth for Api {
         self.linearizable().await?;
         let auth = self.reader.auth();
         auth.access(&caller)?.check_admin()?;
-        let (header, users) = (self.header(self.reader.revision()), auth.user_names());
+        let (header, users) = (self.newest_header(), auth.user_names());
         Ok(Response::new(AuthUserListResponse { header, users: users.cloned().collect() }))
     }
 
@@ -194,7 +194,7 @@ impl Auth for Api {
             access.check_admin()?;
         }
         let perm = auth.role(&name).ok_or(AuthError::RoleNotFound)?;
-        let header = self.header(self.reader.revision());
+        let header = self.newest_header();
         Ok(Response::new(AuthRoleGetResponse { header, perm }))
     }
 
@@ -206,7 +206,7 @@ impl Auth for Api {
         self.linearizable().await?;
         let auth = self.reader.auth();
         auth.access(&caller)?.check_admin()?;
-        let (header, roles) = (self.header(self.reader.revision()), auth.role_names());
+        let (header, roles) = (self.newest_header(), auth.role_names());
         Ok(Response::new(AuthRoleListResponse { header, roles: roles.cloned().collect() }))
     }
 }

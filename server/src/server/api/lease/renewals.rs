@@ -68,9 +68,9 @@ pub(crate) struct PendingQuery {
 }
 
 impl Api {
-    /// Starts to renew a lease. Waits only while the queue is full.
-    pub(crate) async fn renew(&self, id: i64) -> Result<PendingQuery, Status> {
-        let ttl = self.reader.lease(id).map(|lease| lease.ttl);
+    /// Starts to renew a lease that was granted for `ttl` seconds, if this node knows it. Waits only
+    /// while the queue is full.
+    pub(crate) async fn renew(&self, id: i64, ttl: Option<i64>) -> Result<PendingQuery, Status> {
         let config = &self.config;
         let time_max = renewal_time_max(ttl, config.election_timeout, request_timeout(config));
         self.begin_query(&self.lease_queries.renewals, id, Instant::now() + time_max).await

@@ -3,6 +3,7 @@
 
 use std::sync::LazyLock;
 
+use kontiki::Term;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -35,8 +36,9 @@ impl OpenRange {
     ) -> Result<Self, Status> {
         let backend = backend.clone();
         run_read(move || {
+            let term = backend.applied_term.get();
             let parts = backend.reader.range_parts(&caller, &request)?;
-            let mut rest = Listing { backend, parts: Some(parts) };
+            let mut rest = Listing { backend, term, parts: Some(parts) };
             let first = rest.read()?.unwrap_or_default();
             Ok::<_, Failure>(Self { first, rest })
         })
@@ -59,6 +61,8 @@ impl OpenRange {
 /// The messages of a range.
 struct Listing {
     backend: Backend,
+    /// The term of the state that is listed.
+    term: Term,
     /// `None` after the last message.
     parts: Option<RangeParts>,
 }
@@ -70,7 +74,7 @@ impl Listing {
         let kvs = parts.next(PART_BYTES)?;
         let mut response = RangeResponse { kvs, ..RangeResponse::default() };
         if parts.is_complete() {
-            response.header = self.backend.header(parts.revision());
+            response.header = self.backend.header_in(self.term, parts.revision());
             (response.count, response.more) = parts.finish()?;
         } else {
             self.parts = Some(parts);

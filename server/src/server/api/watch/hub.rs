@@ -8,10 +8,13 @@
 //!                                                                       ▲
 //!   queues ── have room ───▶ read_history: on blocking threads ─────────┘
 //! ```
+//! A step runs on a blocking thread if it has many events or matches. It then holds the registry for
+//! long, so tasks never block on that lock.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use tokio::sync::{Notify, watch};
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 use tonic::Status;
 
 use super::previous;
@@ -24,11 +27,15 @@ use crate::store::{AuthError, Events, Failure, HistoryLimits, KvError, StoreRead
 const HISTORY_LIMITS: HistoryLimits = HistoryLimits { events: 1000, bytes: 256 << 10 };
 /// The size of new events with their previous values after which the hub reads no more of these.
 const PREVIOUS_BYTES_MAX: usize = 1 << 20;
+/// The number of matches of events with watches up to which a task dispatches them.
+const QUICK_MATCHES_MAX: usize = 4096;
 
 /// Dispatches events to watches; see the [module documentation](self).
 pub(crate) struct Hub {
     reader: StoreReader,
     registry: Mutex<Registry>,
+    /// The numbers that were last reported.
+    counts: watch::Sender<WatchCounts>,
     /// Notified when the first watch is created.
     first_watch: Notify,
     /// Notified when history can be sent to an unsynced watch.
@@ -61,6 +68,7 @@ impl Hub {
         Arc::new(Self {
             reader,
             registry: Mutex::new(Registry::new()),
+            counts: watch::Sender::default(),
             first_watch: Notify::new(),
             history_needed: Notify::new(),
             stopping: watch::Sender::new(false),
@@ -82,14 +90,17 @@ impl Hub {
     }
 
     /// Ends all current and future streams, so that their clients reconnect to other members.
-    pub fn end(&self) {
+    pub fn end(self: &Arc<Self>) {
         self.stopping.send_replace(true);
-        self.registry().end(&stopped());
+        self.soon(|locked| locked.registry.end(&stopped()));
     }
 
-    /// Returns the numbers of streams and watches.
+    /// Returns the numbers of streams and watches, or the previous ones during a long step.
     pub fn counts(&self) -> WatchCounts {
-        self.registry().counts()
+        if let Ok(registry) = self.registry.try_lock() {
+            self.counts.send_replace(registry.counts());
+        }
+        *self.counts.borrow()
     }
 
     /// Returns a channel that becomes true when [`end`](Self::end) is called.
@@ -97,56 +108,35 @@ impl Hub {
         self.stopping.subscribe()
     }
 
-    pub(super) fn open(&self, queue: Arc<Queue>) -> StreamSlot {
-        self.registry().open(queue)
+    /// Waits for the registry.
+    pub(super) async fn lock(&self) -> Locked<'_> {
+        Locked { hub: self, registry: self.registry.lock().await }
     }
 
-    pub(super) fn close(&self, stream: StreamSlot) {
-        self.registry().close(stream);
+    #[cfg(test)]
+    pub(super) fn blocking_lock(&self) -> Locked<'_> {
+        Locked { hub: self, registry: self.registry.blocking_lock() }
     }
 
-    /// Adds a watch to a stream. Returns the status that the response contains.
-    pub(super) fn create(&self, stream: StreamSlot, create: Create) -> Status {
-        let mut registry = self.registry();
-        let is_first = registry.is_empty();
-        // Read the revision under the lock, so that no later event is dispatched before the watch
-        // exists.
-        let revision = self.reader.revision();
-        if let Err(error) = registry.admit(stream, &create, &self.reader.auth(), revision) {
-            return error.into();
+    pub(super) fn close(self: &Arc<Self>, stream: StreamSlot) {
+        self.soon(move |locked| locked.registry.close(stream));
+    }
+
+    pub(super) fn on_room(self: &Arc<Self>, stream: StreamSlot) {
+        self.soon(move |locked| {
+            locked.registry.on_room(stream);
+            locked.hub.history_needed.notify_one();
+        });
+    }
+
+    /// Changes the registry now if it is free, and in a task otherwise.
+    fn soon(self: &Arc<Self>, change: impl FnOnce(&mut Locked<'_>) + Send + 'static) {
+        if let Ok(registry) = self.registry.try_lock() {
+            change(&mut Locked { hub: self, registry });
+        } else if let Ok(runtime) = Handle::try_current() {
+            let hub = Arc::clone(self);
+            runtime.spawn(async move { change(&mut hub.lock().await) });
         }
-        let created = registry.create(stream, create, revision);
-        if registry.needs_history() {
-            self.history_needed.notify_one();
-        }
-        if is_first {
-            self.first_watch.notify_one();
-        }
-        created
-    }
-
-    /// Responds to a request for a watch with invalid credentials.
-    pub(super) fn refuse(&self, stream: StreamSlot, error: AuthError) {
-        self.registry().refuse(stream, error, self.reader.revision());
-    }
-
-    pub(super) fn cancel(&self, stream: StreamSlot, watch_id: i64) {
-        let mut registry = self.registry();
-        registry.cancel(stream, watch_id, self.reader.revision());
-    }
-
-    pub(super) fn request_progress(&self, stream: StreamSlot) {
-        let mut registry = self.registry();
-        registry.request_progress(stream, self.reader.revision());
-    }
-
-    pub(super) fn notify_idle(&self, stream: StreamSlot) {
-        self.registry().notify_idle(stream);
-    }
-
-    pub(super) fn on_room(&self, stream: StreamSlot) {
-        self.registry().on_room(stream);
-        self.history_needed.notify_one();
     }
 
     async fn run_dispatch(self: Arc<Self>) -> Result<(), Failure> {
@@ -155,11 +145,11 @@ impl Hub {
             newest.borrow_and_update();
             match self.step(Self::dispatch_new).await? {
                 Step::Done => tokio::task::yield_now().await,
-                Step::Idle | Step::MustBlock if self.registry().is_empty() => {
-                    self.first_watch.notified().await;
-                }
                 Step::Idle | Step::MustBlock => {
-                    if newest.changed().await.is_err() {
+                    let has_watches = !self.registry.lock().await.is_empty();
+                    if !has_watches {
+                        self.first_watch.notified().await;
+                    } else if newest.changed().await.is_err() {
                         return Ok(());
                     }
                 }
@@ -180,7 +170,7 @@ impl Hub {
     async fn run_permission_checks(&self) {
         let mut changes = self.reader.auth_changes();
         while changes.changed().await.is_ok() {
-            drop(self.permitted());
+            drop(self.permitted(self.registry.lock().await));
         }
     }
 
@@ -202,21 +192,26 @@ impl Hub {
 
     /// Dispatches new events to the synced watches.
     pub(super) fn dispatch_new(&self, on: RunOn) -> Result<Step, Failure> {
-        let Some(from) = self.registry().next() else { return Ok(Step::Idle) };
-        if self.reader.revision() < from {
+        let Some(next) = self.registry(on).map(|it| it.next()) else { return Ok(Step::MustBlock) };
+        let Some(from) = next.filter(|from| *from <= self.reader.revision()) else {
             return Ok(Step::Idle);
-        }
+        };
         let events = match on {
-            RunOn::Task => self.reader.events_in_memory(from, HISTORY_LIMITS),
+            RunOn::Task => {
+                self.reader.try_glance().map_or(Ok(None), |it| it.events(from, HISTORY_LIMITS))
+            }
             RunOn::Thread => self.reader.events(from, HISTORY_LIMITS).map(Some),
         };
         let Events { events, until } = match events {
             Ok(Some(events)) => events,
             Ok(None) => return Ok(Step::MustBlock),
+            Err(Failure::Refused(KvError::Compacted)) if on == RunOn::Task => {
+                return Ok(Step::MustBlock);
+            }
             Err(Failure::Refused(KvError::Compacted)) => {
                 // A restored snapshot has skipped these events. Watches either catch up from the
                 // remaining history or are canceled.
-                self.registry().skip_to(self.reader.revision());
+                self.registry.blocking_lock().skip_to(self.reader.revision());
                 self.history_needed.notify_one();
                 return Ok(Step::Done);
             }
@@ -224,7 +219,10 @@ impl Hub {
         };
         let mut changes: Vec<Change> = events.into_iter().map(Change::new).collect();
         let wanted: Vec<&mut Change> = {
-            let registry = self.registry();
+            let Some(registry) = self.registry(on) else { return Ok(Step::MustBlock) };
+            if on == RunOn::Task && !registry.matches_at_most(&changes, QUICK_MATCHES_MAX) {
+                return Ok(Step::MustBlock);
+            }
             let unread = changes.iter_mut().filter(|change| change.is_previous_unread());
             unread.filter(|change| registry.wants_previous(change)).collect()
         };
@@ -240,7 +238,8 @@ impl Hub {
             }
         }
         let changes: Vec<_> = changes.into_iter().map(Arc::new).collect();
-        let mut registry = self.permitted();
+        let Some(registry) = self.registry(on) else { return Ok(Step::MustBlock) };
+        let mut registry = self.permitted(registry);
         registry.dispatch(&changes, until);
         if registry.needs_history() {
             self.history_needed.notify_one();
@@ -250,32 +249,87 @@ impl Hub {
 
     /// Reads a part of the history for unsynced watches.
     pub(super) fn read_history(&self, on: RunOn) -> Result<Step, Failure> {
-        let Some(from) = self.registry().next_history_read() else { return Ok(Step::Idle) };
+        let next = self.registry(on).map(|mut registry| registry.next_history_read());
+        let Some(next) = next else { return Ok(Step::MustBlock) };
+        let Some(from) = next else { return Ok(Step::Idle) };
         if on == RunOn::Task {
             return Ok(Step::MustBlock);
         }
         let Events { events, until } = match self.reader.events(from, HISTORY_LIMITS) {
             Ok(events) => events,
             Err(Failure::Refused(KvError::Compacted)) => {
-                self.registry().cancel_compacted(self.reader.compacted());
+                self.registry.blocking_lock().cancel_compacted(self.reader.compacted());
                 return Ok(Step::Done);
             }
             Err(failure) => return Err(failure),
         };
         let changes: Vec<_> = events.into_iter().map(Change::new).map(Arc::new).collect();
         let revision = self.reader.revision();
-        self.permitted().deliver(&HistoryPart { from, until, changes: &changes, revision });
+        let part = HistoryPart { from, until, changes: &changes, revision };
+        self.permitted(self.registry.blocking_lock()).deliver(&part);
         Ok(Step::Done)
     }
 
     /// Returns the registry without the watches that are no longer permitted.
-    fn permitted(&self) -> MutexGuard<'_, Registry> {
-        let mut registry = self.registry();
+    fn permitted<'a>(&self, mut registry: MutexGuard<'a, Registry>) -> MutexGuard<'a, Registry> {
         registry.enforce(&self.reader.auth(), self.reader.revision());
         registry
     }
 
-    fn registry(&self) -> MutexGuard<'_, Registry> {
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the registry for a step. Returns `None` if a task would have to wait.
+    fn registry(&self, on: RunOn) -> Option<MutexGuard<'_, Registry>> {
+        match on {
+            RunOn::Task => self.registry.try_lock().ok(),
+            RunOn::Thread => Some(self.registry.blocking_lock()),
+        }
+    }
+}
+
+/// The hub with its registry locked, for a request of a stream.
+pub(super) struct Locked<'a> {
+    hub: &'a Hub,
+    registry: MutexGuard<'a, Registry>,
+}
+
+impl Locked<'_> {
+    pub fn open(mut self, queue: Arc<Queue>) -> StreamSlot {
+        self.registry.open(queue)
+    }
+
+    /// Adds a watch to a stream. Returns the status that the response contains.
+    pub fn create(self, stream: StreamSlot, create: Create) -> Status {
+        let Self { hub, mut registry } = self;
+        let is_first = registry.is_empty();
+        // Read the revision under the lock, so that no later event is dispatched before the watch
+        // exists.
+        let revision = hub.reader.revision();
+        if let Err(error) = registry.admit(stream, &create, &hub.reader.auth(), revision) {
+            return error.into();
+        }
+        let created = registry.create(stream, create, revision);
+        if registry.needs_history() {
+            hub.history_needed.notify_one();
+        }
+        if is_first {
+            hub.first_watch.notify_one();
+        }
+        created
+    }
+
+    /// Responds to a request for a watch with invalid credentials.
+    pub fn refuse(self, stream: StreamSlot, error: AuthError) {
+        self.registry.refuse(stream, error, self.hub.reader.revision());
+    }
+
+    pub fn cancel(mut self, stream: StreamSlot, watch_id: i64) {
+        self.registry.cancel(stream, watch_id, self.hub.reader.revision());
+    }
+
+    pub fn request_progress(mut self, stream: StreamSlot) {
+        self.registry.request_progress(stream, self.hub.reader.revision());
+    }
+
+    pub fn notify_idle(mut self, stream: StreamSlot) {
+        self.registry.notify_idle(stream);
     }
 }

@@ -32,18 +32,18 @@ pub(crate) enum Update {
 
 impl InternalWatch {
     /// Creates a watch with the permissions of `caller`.
-    pub fn new(hub: &Arc<Hub>, caller: Caller) -> Self {
+    pub async fn new(hub: &Arc<Hub>, caller: Caller) -> Self {
         let queue = Arc::new(Queue::new(BOUNDS));
-        let stream = hub.open(Arc::clone(&queue));
+        let stream = hub.lock().await.open(Arc::clone(&queue));
         Self { hub: Arc::clone(hub), caller, queue, stream }
     }
 
     /// Adds keys to watch, starting at revision `start`.
-    #[must_use]
-    pub fn watch(self, key: &[u8], range_end: &[u8], start: i64) -> Self {
+    pub async fn watch(self, key: &[u8], range_end: &[u8], start: i64) -> Self {
         let options = WatchOptions { puts: true, deletions: true, ..WatchOptions::default() };
         let (keys, caller) = (Keys::new(key, range_end), self.caller.clone());
-        self.hub.create(self.stream, Create { keys, watch_id: 0, start, options, caller });
+        let create = Create { keys, watch_id: 0, start, options, caller };
+        self.hub.lock().await.create(self.stream, create);
         self
     }
 

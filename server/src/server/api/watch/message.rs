@@ -18,6 +18,9 @@ use crate::server::net::budget::{Budget, Share};
 use crate::server::net::limits::LARGE_BYTES_MIN;
 use crate::store::{KvError, StoreReader};
 
+/// The number of events up to which messages are built on the current thread.
+const QUICK_EVENTS_MAX: usize = 2000;
+
 /// The limits of a message.
 #[derive(Clone, Copy)]
 pub(super) struct MessageLimits {
@@ -37,7 +40,7 @@ pub(super) struct Messages {
     /// The charge for `held`.
     share: Share,
     limits: MessageLimits,
-    must_read: bool,
+    may_block: bool,
 }
 
 /// A message of a reply.
@@ -72,14 +75,15 @@ impl Messages {
             Content::Progress => {}
         }
         let (changes, format) = events;
-        let must_read = format.previous && changes.iter().any(|it| it.is_previous_unread());
+        let may_block = changes.len() > QUICK_EVENTS_MAX
+            || format.previous && changes.iter().any(|it| it.is_previous_unread());
         let (changes, held) = (changes.into_iter(), VecDeque::new());
-        Self { head, changes, format, held, share: Share::of(limits.budget), limits, must_read }
+        Self { head, changes, format, held, share: Share::of(limits.budget), limits, may_block }
     }
 
-    /// Returns true if [`next`](Self::next) reads from the store, and so may block.
-    pub fn must_read(&self) -> bool {
-        self.must_read
+    /// Returns true if [`next`](Self::next) reads from the store, or has many events.
+    pub fn may_block(&self) -> bool {
+        self.may_block
     }
 
     /// Builds the next message.

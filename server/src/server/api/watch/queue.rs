@@ -146,7 +146,8 @@ pub(super) struct Queue {
 
 #[derive(Default)]
 struct Inner {
-    replies: VecDeque<Reply>,
+    /// The replies with their sizes, which take long to compute for many events.
+    replies: VecDeque<(Reply, usize)>,
     bytes: usize,
     /// True if a reply was rejected because the queue was full.
     is_room_wanted: bool,
@@ -161,12 +162,12 @@ impl Inner {
         self.replies.len() >= bounds.replies || self.bytes >= bounds.bytes
     }
 
-    fn push(&mut self, reply: Reply) -> Option<Waker> {
+    fn push(&mut self, reply: Reply, bytes: usize) -> Option<Waker> {
         if self.has_ended {
             return None;
         }
-        self.bytes += reply.bytes();
-        self.replies.push_back(reply);
+        self.bytes += bytes;
+        self.replies.push_back((reply, bytes));
         self.waker.take()
     }
 }
@@ -187,12 +188,13 @@ impl Queue {
 
     /// Adds a reply if there is room.
     pub fn offer(&self, reply: Reply) -> Result<(), Full> {
+        let bytes = reply.bytes();
         let mut inner = self.inner();
         if inner.is_full(self.bounds) {
             inner.is_room_wanted = true;
             return Err(Full);
         }
-        let waker = inner.push(reply);
+        let waker = inner.push(reply, bytes);
         drop(inner);
         waker.into_iter().for_each(Waker::wake);
         Ok(())
@@ -201,7 +203,8 @@ impl Queue {
     /// Adds a reply regardless of the limits, for responses to requests. At most two of them exceed
     /// the limit, because requests wait for [`room`](Self::room).
     pub fn push(&self, reply: Reply) {
-        let waker = self.inner().push(reply);
+        let bytes = reply.bytes();
+        let waker = self.inner().push(reply, bytes);
         waker.into_iter().for_each(Waker::wake);
     }
 
@@ -248,11 +251,11 @@ impl Queue {
         if inner.has_ended {
             return Poll::Ready(inner.end.take().map(Next::End));
         }
-        let Some(reply) = inner.replies.pop_front() else {
+        let Some((reply, reply_bytes)) = inner.replies.pop_front() else {
             inner.waker = Some(context.waker().clone());
             return Poll::Pending;
         };
-        inner.bytes -= reply.bytes();
+        inner.bytes -= reply_bytes;
         let Bounds { replies, bytes } = self.bounds;
         let is_half_empty = inner.replies.len() <= replies / 2 && inner.bytes <= bytes / 2;
         let reports_room = inner.is_room_wanted && is_half_empty;

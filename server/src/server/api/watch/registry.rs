@@ -112,7 +112,7 @@ struct ProgressRequests {
 }
 
 /// The numbers of streams and watches of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WatchCounts {
     pub streams: usize,
     pub watches: usize,

@@ -4,6 +4,7 @@ mod messages;
 mod model;
 mod permissions;
 mod rules;
+mod steps;
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -42,14 +43,17 @@ struct Client {
 
 impl Node {
     fn new() -> Self {
-        let memory = tempfile::tempdir_in("/dev/shm");
-        let directory = memory.or_else(|_| tempfile::tempdir()).expect("a directory");
-        let options = Options {
+        Self::with(&Options {
             flush_bytes: 4 << 10,
             flush_interval: std::time::Duration::from_millis(2),
             cache_bytes: 1 << 20,
-        };
-        let opened = Store::open(&directory.path().join("store"), &options);
+        })
+    }
+
+    fn with(options: &Options) -> Self {
+        let memory = tempfile::tempdir_in("/dev/shm");
+        let directory = memory.or_else(|_| tempfile::tempdir()).expect("a directory");
+        let opened = Store::open(&directory.path().join("store"), options);
         let (store, reader) = opened.expect("a fresh store");
         let hub = Hub::new(reader.clone());
         Self { store, reader, hub, applied: 0, _directory: directory }
@@ -68,12 +72,12 @@ impl Node {
 
     fn client(&self, bounds: Bounds) -> Client {
         let queue = Arc::new(Queue::new(bounds));
-        let stream = self.hub.open(Arc::clone(&queue));
+        let stream = self.hub.blocking_lock().open(Arc::clone(&queue));
         Client { queue, stream }
     }
 
     fn watch(&self, client: &Client, key: &str, range_end: &str, start: i64) {
-        self.hub.create(client.stream, create(key, range_end, start));
+        self.hub.blocking_lock().create(client.stream, create(key, range_end, start));
     }
 
     /// Runs the hub until there is no more work.

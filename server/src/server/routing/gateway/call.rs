@@ -21,7 +21,7 @@ use crate::server::net::limits::TRANSLATIONS_MAX;
 
 /// The size up to which messages are translated on the current thread. This takes about 100 µs
 /// for a large value, and a few milliseconds for thousands of small ones.
-const QUICK_BYTES_MAX: usize = 16 << 10;
+pub(super) const QUICK_BYTES_MAX: usize = 16 << 10;
 
 /// Calls a method, and returns its response message as JSON.
 pub(super) async fn answer<S, B>(
@@ -37,10 +37,10 @@ where
 {
     let message = frame(&read(collect(body, json_bytes_max).await?, route).await?);
     let mut response = send(route, head, Body::new(Full::new(message)), services).await?;
-    let (mut frames, mut trailers) = (BytesMut::new(), None);
+    let (mut frames, mut trailers) = (Bytes::new(), None);
     while let Some(frame) = response.body_mut().frame().await {
         match frame.map_err(internal_error)?.into_data() {
-            Ok(data) => frames.extend_from_slice(&data),
+            Ok(data) => append(&mut frames, data),
             Err(frame) => trailers = frame.into_trailers().ok(),
         }
     }
@@ -150,14 +150,19 @@ pub(super) fn frame(message: &[u8]) -> Bytes {
     frame.freeze()
 }
 
+/// Appends data of a response. The services send whole messages, which need no copy.
+pub(super) fn append(frames: &mut Bytes, data: Bytes) {
+    *frames = if frames.is_empty() { data } else { [&frames[..], &data].concat().into() };
+}
+
 /// Removes the first message from `bytes`, if it is complete.
-pub(super) fn take_frame(bytes: &mut BytesMut) -> Option<Bytes> {
+pub(super) fn take_frame(bytes: &mut Bytes) -> Option<Bytes> {
     let len = u32::from_be_bytes(*bytes.get(1..HEAD)?.first_chunk()?) as usize;
     if bytes.len() - HEAD < len {
         return None;
     }
     bytes.advance(HEAD);
-    Some(bytes.split_to(len).freeze())
+    Some(bytes.split_to(len))
 }
 
 /// Returns the client's timeout from the `Grpc-Timeout` header.
@@ -208,14 +213,14 @@ mod tests {
 
     #[test]
     fn takes_only_complete_frames() {
-        let mut bytes = BytesMut::from(&frame(b"abc")[..]);
-        bytes.extend_from_slice(&frame(b""));
+        let mut bytes = frame(b"abc");
+        append(&mut bytes, frame(b""));
         let whole = bytes.clone();
         assert_eq!(take_frame(&mut bytes), Some(Bytes::from_static(b"abc")));
         assert_eq!(take_frame(&mut bytes), Some(Bytes::new()));
         assert_eq!(take_frame(&mut bytes), None);
         for len in 0..HEAD + 3 {
-            let mut part = BytesMut::from(&whole[..len]);
+            let mut part = whole.slice(..len);
             assert_eq!(take_frame(&mut part), None);
             assert_eq!(part.len(), len, "the input is unchanged");
         }

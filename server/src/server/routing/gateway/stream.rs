@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{Request, Response};
 use http_body::{Body as _, Frame};
@@ -16,6 +17,7 @@ use http_body_util::{Full, StreamBody};
 use prost_reflect::MessageDescriptor;
 use serde::Serialize;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -23,7 +25,8 @@ use tonic::body::Body;
 use tower::Service;
 
 use super::call::{
-    check, collect, frame, internal_error, read, send, take_frame, too_large, translate,
+    QUICK_BYTES_MAX, append, check, collect, frame, internal_error, read, send, take_frame,
+    too_large, translate,
 };
 use super::json::{self, Split};
 use super::routes::Route;
@@ -57,7 +60,7 @@ where
         Err(status) => return Ok(early_error(&status)),
     };
     let (output, inner) = (route.output.clone(), Some(response.into_body()));
-    let mut lines = Lines { output, frames: BytesMut::new(), inner, first: None };
+    let mut lines = Lines { output, frames: Bytes::new(), inner, line: None, first: None };
     match std::future::poll_fn(|context| lines.poll_line(context)).await {
         Some(Ok(line)) => lines.first = Some(line),
         Some(Err(status)) => return Ok(early_error(&status)),
@@ -220,7 +223,9 @@ impl Incoming {
 struct Lines<B> {
     output: MessageDescriptor,
     /// Received data without a complete message.
-    frames: BytesMut,
+    frames: Bytes,
+    /// The next line, while it is translated.
+    line: Option<BoxFuture<'static, Result<Bytes, Status>>>,
     /// `None` after the end of the stream.
     inner: Option<B>,
     /// The first line, until it is sent.
@@ -233,13 +238,19 @@ where
 {
     fn poll_line(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
+            if let Some(line) = &mut self.line {
+                let line = ready!(line.as_mut().poll(context));
+                self.line = None;
+                return Poll::Ready(Some(line));
+            }
             if let Some(message) = take_frame(&mut self.frames) {
-                return Poll::Ready(Some(self.line(message)));
+                self.line = Some(Box::pin(line(message, self.output.clone())));
+                continue;
             }
             let Some(inner) = &mut self.inner else { return Poll::Ready(None) };
             match ready!(Pin::new(inner).poll_frame(context)) {
                 Some(Ok(frame)) => match frame.into_data() {
-                    Ok(data) => self.frames.extend_from_slice(&data),
+                    Ok(data) => append(&mut self.frames, data),
                     Err(frame) => {
                         self.inner = None;
                         if let Err(status) = check(frame.into_trailers().ok().as_ref()) {
@@ -255,13 +266,24 @@ where
             }
         }
     }
+}
 
-    fn line(&self, message: Bytes) -> Result<Bytes, Status> {
+/// Translates a message to a line.
+async fn line(message: Bytes, output: MessageDescriptor) -> Result<Bytes, Status> {
+    let bytes = message.len();
+    let write = move || {
         let mut text = br#"{"result":"#.to_vec();
-        json::write(message, &self.output, &mut text).map_err(internal_error)?;
+        json::write(message, &output, &mut text).map_err(internal_error)?;
         text.extend_from_slice(b"}\n");
-        Ok(text.into())
+        Ok(Bytes::from(text))
+    };
+    if bytes <= QUICK_BYTES_MAX {
+        return write();
     }
+    // In a task, because a stream that pauses must not keep its turn. It ends with the set.
+    let mut task = JoinSet::new();
+    task.spawn(translate(bytes, write));
+    task.join_all().await.remove(0)
 }
 
 impl<B> http_body::Body for Lines<B>

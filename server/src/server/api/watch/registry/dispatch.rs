@@ -6,6 +6,16 @@ use super::{Registry, Slot, WatchState};
 use crate::server::api::watch::queue::{Change, Content, EventFormat};
 
 impl Registry {
+    /// Returns true if the events match synced watches at most `matches_max` times.
+    pub fn matches_at_most(&self, changes: &[Change], matches_max: usize) -> bool {
+        let mut matches = 0;
+        changes.len().saturating_mul(self.watches.len()) <= matches_max
+            || changes.iter().all(|change| {
+                self.index.for_each_watch(change.key(), |_| matches += 1);
+                matches <= matches_max
+            })
+    }
+
     /// Returns true if a synced watch needs the previous value for this event.
     pub fn wants_previous(&self, change: &Change) -> bool {
         let mut wants = false;

@@ -20,7 +20,7 @@ fn filled() -> Node {
 fn watch_previous(node: &Node, start: i64, fragments: bool) -> Client {
     let (client, create) = (node.client(BOUNDS), create("k", "l", start));
     let options = WatchOptions { previous: true, fragments, ..create.options };
-    node.hub.create(client.stream, Create { options, ..create });
+    node.hub.blocking_lock().create(client.stream, Create { options, ..create });
     client
 }
 

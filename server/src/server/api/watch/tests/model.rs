@@ -199,14 +199,14 @@ impl Simulation {
             }
             Operation::Cancel(client, id) => {
                 if !self.clients[client].queue.is_full() {
-                    self.node.hub.cancel(self.clients[client].stream, id);
+                    self.node.hub.blocking_lock().cancel(self.clients[client].stream, id);
                 }
             }
             Operation::RequestProgress(client) => {
                 if !self.clients[client].queue.is_full() {
                     let revision = self.revision();
                     self.asked[client].push(revision);
-                    self.node.hub.request_progress(self.clients[client].stream);
+                    self.node.hub.blocking_lock().request_progress(self.clients[client].stream);
                 }
             }
             Operation::Dispatch => {
@@ -268,7 +268,7 @@ impl Simulation {
             let watch = ExpectedWatch { keys, from, puts, deletions, previous, received, is_ended };
             self.creating[client].push(watch);
         }
-        self.node.hub.create(self.clients[client].stream, create);
+        self.node.hub.blocking_lock().create(self.clients[client].stream, create);
     }
 
     fn on_reply(&mut self, client: usize, reply: Reply) -> Result<(), TestCaseError> {

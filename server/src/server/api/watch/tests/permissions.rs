@@ -45,7 +45,9 @@ fn no_event_after_a_revocation_is_sent() {
     let clients =
         [node.client(ROOMY), node.client(ROOMY), node.client(Bounds { replies: 1, ..ROOMY })];
     for (client, start) in clients.iter().zip([0, 1, 0]) {
-        node.hub.create(client.stream, Create { caller: alice(), ..create("a", "", start) });
+        node.hub
+            .blocking_lock()
+            .create(client.stream, Create { caller: alice(), ..create("a", "", start) });
     }
     node.settle();
     node.put("a", "2");
@@ -64,13 +66,17 @@ fn watches_without_a_user_end_when_users_are_enabled() {
     let mut node = Node::new();
     let client = node.client(ROOMY);
     node.watch(&client, "a", "", 0);
-    node.hub.create(client.stream, Create { caller: alice(), ..create("a", "", 0) });
+    node.hub
+        .blocking_lock()
+        .create(client.stream, Create { caller: alice(), ..create("a", "", 0) });
     enable(&mut node);
     node.put("a", "1");
     let replies = node.replies(&client);
     assert_eq!(rules::replies_to(&replies, 0), "created etcdserver: user name is empty");
     assert_eq!(rules::replies_to(&replies, 1), "created 2a=1");
-    node.hub.create(client.stream, Create { caller: alice(), ..create("a", "b", 0) });
+    node.hub
+        .blocking_lock()
+        .create(client.stream, Create { caller: alice(), ..create("a", "b", 0) });
     assert_eq!(node.replies(&client), ["-1@2 etcdserver: permission denied"]);
 }
 
@@ -82,13 +88,16 @@ fn a_user_has_at_most_the_permitted_number_of_watches() {
     change(&mut node, Change::SetLimits(SetLimitsRequest { user: "alice".into(), limits }));
     let [first, second] = [node.client(ROOMY), node.client(ROOMY)];
     let watch = |client: &Client| {
-        node.hub.create(client.stream, Create { caller: alice(), ..create("a", "", 0) }).code()
+        node.hub
+            .blocking_lock()
+            .create(client.stream, Create { caller: alice(), ..create("a", "", 0) })
+            .code()
     };
     assert_eq!(
         [&first, &second, &second].map(watch),
         [Code::Ok, Code::Ok, Code::ResourceExhausted]
     );
-    node.hub.cancel(second.stream, 0);
+    node.hub.blocking_lock().cancel(second.stream, 0);
     assert_eq!([&second, &first].map(watch), [Code::Ok, Code::ResourceExhausted]);
     node.hub.close(first.stream);
     assert_eq!([&second, &second].map(watch), [Code::Ok, Code::ResourceExhausted]);

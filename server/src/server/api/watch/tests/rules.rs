@@ -45,14 +45,15 @@ fn watches_start_at_past_current_and_future_revisions() {
 fn assigns_or_accepts_watch_ids_and_rejects_duplicates() {
     let node = Node::new();
     let client = node.client(ROOMY);
-    let chosen =
-        |watch_id| node.hub.create(client.stream, Create { watch_id, ..create("a", "", 0) });
+    let chosen = |watch_id| {
+        node.hub.blocking_lock().create(client.stream, Create { watch_id, ..create("a", "", 0) })
+    };
     for id in [0, 2, 0, 0, 2, -7] {
         chosen(id);
     }
     node.watch(&client, "b", "a", 0);
-    node.hub.cancel(client.stream, 2);
-    node.hub.cancel(client.stream, 99);
+    node.hub.blocking_lock().cancel(client.stream, 2);
+    node.hub.blocking_lock().cancel(client.stream, 99);
     chosen(2);
     let refused = "-1@1 mvcc: duplicate watch ID provided on the WatchStream";
     let replies = node.replies(&client);
@@ -119,26 +120,26 @@ fn a_slow_client_catches_up_or_is_canceled() {
 fn the_answer_to_a_progress_request_follows_all_earlier_events() {
     let mut node = Node::new();
     let client = node.client(Bounds { replies: 2, bytes: 1 << 20 });
-    node.hub.request_progress(client.stream);
+    node.hub.blocking_lock().request_progress(client.stream);
     assert_eq!(node.replies(&client), ["-1@1 progress"]);
     node.watch(&client, "a", "", 0);
     assert_eq!(node.replies(&client), ["0@1 created"]);
     node.put("a", "2");
-    node.hub.request_progress(client.stream);
+    node.hub.blocking_lock().request_progress(client.stream);
     assert_eq!(node.replies(&client), ["0@2 2a=2", "-1@2 progress"]);
     // The watch is unsynced: the answer waits until it has caught up.
     for _ in 0..5 {
         node.put("a", "x");
         node.settle();
     }
-    node.hub.request_progress(client.stream);
+    node.hub.blocking_lock().request_progress(client.stream);
     let replies = node.replies(&client);
     assert_eq!(replies.last().map(String::as_str), Some("-1@7 progress"), "{replies:?}");
     assert_eq!(replies_to(&replies, 0), "3a=x 4a=x 5a=x 6a=x 7a=x");
     // The answer must also wait for watches that start later. Otherwise, the client would assume
     // that they have started.
     node.watch(&client, "a", "", 9);
-    node.hub.request_progress(client.stream);
+    node.hub.blocking_lock().request_progress(client.stream);
     assert_eq!(node.replies(&client), ["1@7 created"]);
     node.put("b", "8");
     assert_eq!(node.replies(&client), ["-1@8 progress"]);
@@ -150,15 +151,15 @@ fn idle_watches_receive_progress_notifications_on_request() {
     let client = node.client(ROOMY);
     let options = WatchOptions { progress: true, puts: true, ..WatchOptions::default() };
     for key in ["a", "b"] {
-        node.hub.create(client.stream, Create { options, ..create(key, "", 0) });
+        node.hub.blocking_lock().create(client.stream, Create { options, ..create(key, "", 0) });
     }
     node.watch(&client, "c", "", 0);
-    node.hub.create(client.stream, Create { options, ..create("a", "", 100) });
+    node.hub.blocking_lock().create(client.stream, Create { options, ..create("a", "", 100) });
     node.put("a", "2");
     node.replies(&client);
-    node.hub.notify_idle(client.stream);
+    node.hub.blocking_lock().notify_idle(client.stream);
     assert_eq!(node.replies(&client), ["1@2 progress"], "`a` has just received an event");
-    node.hub.notify_idle(client.stream);
+    node.hub.blocking_lock().notify_idle(client.stream);
     let mut replies = node.replies(&client);
     replies.sort();
     assert_eq!(replies, ["0@2 progress", "1@2 progress"]);
@@ -171,8 +172,9 @@ fn includes_previous_values_unless_they_are_compacted() {
     let client = node.client(ROOMY);
     let options =
         WatchOptions { previous: true, puts: true, deletions: true, ..WatchOptions::default() };
-    let watch =
-        |start| node.hub.create(client.stream, Create { options, ..create("a", "", start) });
+    let watch = |start| {
+        node.hub.blocking_lock().create(client.stream, Create { options, ..create("a", "", start) })
+    };
     watch(0);
     let mut node = node;
     node.put("a", "3");
@@ -180,7 +182,7 @@ fn includes_previous_values_unless_they_are_compacted() {
     node.put("a", "5");
     node.settle();
     node.apply(compact(3));
-    node.hub.create(client.stream, Create { options, ..create("a", "", 3) });
+    node.hub.blocking_lock().create(client.stream, Create { options, ..create("a", "", 3) });
     node.settle();
     let mut seen = Vec::new();
     while let Some(reply) = node.read(&client) {
@@ -246,7 +248,7 @@ fn delivers_all_matching_events_of_a_revision_together() {
     node.watch(&client, "b", "", 0);
     node.watch(&client, "x", "", 0);
     let options = WatchOptions { deletions: true, ..WatchOptions::default() };
-    node.hub.create(client.stream, Create { options, ..create("a", "\0", 0) });
+    node.hub.blocking_lock().create(client.stream, Create { options, ..create("a", "\0", 0) });
     let put = |key| Request::RequestPut(put(key, "v"));
     node.apply(txn(vec![put("c"), put("b"), put("a")]));
     node.apply(txn(vec![put("d"), Request::RequestDeleteRange(delete("a", "c"))]));
@@ -284,11 +286,11 @@ fn unsynced_watches_receive_no_progress_notifications() {
     node.put("a", "2");
     node.put("a", "3");
     node.settle();
-    node.hub.create(client.stream, Create { options, ..create("a", "", 2) });
-    node.hub.notify_idle(client.stream);
+    node.hub.blocking_lock().create(client.stream, Create { options, ..create("a", "", 2) });
+    node.hub.blocking_lock().notify_idle(client.stream);
     assert_eq!(node.replies(&client), ["0@1 created", "1@3 created", "1@3 2a=2 3a=3"]);
-    node.hub.notify_idle(client.stream);
-    node.hub.notify_idle(client.stream);
+    node.hub.blocking_lock().notify_idle(client.stream);
+    node.hub.blocking_lock().notify_idle(client.stream);
     assert_eq!(node.replies(&client), ["1@3 progress"]);
 }
 
@@ -298,9 +300,9 @@ fn canceling_a_watch_unblocks_progress_requests() {
     let client = node.client(ROOMY);
     node.watch(&client, "a", "", 0);
     node.watch(&client, "a", "", 9);
-    node.hub.request_progress(client.stream);
+    node.hub.blocking_lock().request_progress(client.stream);
     assert_eq!(node.replies(&client), ["0@1 created", "1@1 created"]);
-    node.hub.cancel(client.stream, 1);
+    node.hub.blocking_lock().cancel(client.stream, 1);
     assert_eq!(node.replies(&client), ["1@1 canceled", "-1@1 progress"]);
 }
 
@@ -311,15 +313,15 @@ fn answers_a_progress_request_after_the_last_watch_has_ended() {
     let client = node.client(ROOMY);
     node.watch(&client, "a", "", 0);
     node.put("a", "2");
-    node.hub.request_progress(client.stream);
-    node.hub.cancel(client.stream, 0);
+    node.hub.blocking_lock().request_progress(client.stream);
+    node.hub.blocking_lock().cancel(client.stream, 0);
     assert_eq!(node.replies(&client), ["0@1 created", "0@2 canceled", "-1@2 progress"]);
 
     // The same applies if a compaction cancels the last watch.
     node.apply(compact(2));
     node.watch(&client, "a", "", 1);
     node.put("a", "3");
-    node.hub.request_progress(client.stream);
+    node.hub.blocking_lock().request_progress(client.stream);
     node.hub.read_history(RunOn::Thread).expect("the store works");
     assert_eq!(node.replies(&client), ["1@2 created", "1@0 compacted 2", "-1@3 progress"]);
 }
@@ -361,7 +363,7 @@ fn a_stream_can_close_while_it_waits_for_a_progress_answer() {
     node.put("a", "2");
     let (client, other) = (node.client(ROOMY), node.client(ROOMY));
     node.watch(&client, "a", "", 2);
-    node.hub.request_progress(client.stream);
+    node.hub.blocking_lock().request_progress(client.stream);
     node.watch(&other, "a", "", 0);
     node.hub.close(client.stream);
     node.put("a", "3");
