@@ -15,6 +15,11 @@ releases() {
   awk -v kept="$1" '!/^#/ { for (i = 2; i <= NF; i++) if ($i == kept) print $1 }' tests/releases/list
 }
 
+# Prints the newest of them.
+newest_release() {
+  releases "$1" | tail -n 1
+}
+
 # Unpacks the commit $1 into $target/releases/$1/source, unless it is there.
 unpack() {
   local source=$target/releases/$1/source

@@ -1,17 +1,22 @@
-//! Opens the directories that an `App` wrote with the crates of each release.
+//! Opens the directories that an `App` and a host wrote with the crates of each release.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki::Node;
+use kontiki::host::HostError;
 
 use self::ledger::{Command, Ledger, commands};
+use self::profiles::{Profiles, REMOVED, WITH_LOG, WITH_SNAPSHOT};
 use crate::kit::DEADLINE;
 use crate::release::{Release, read};
 
 #[allow(dead_code)] // Its `main` writes the test data.
 #[path = "../../../tests/releases/ledger.rs"]
 mod ledger;
+#[allow(dead_code)] // Its `main` writes the test data.
+#[path = "../../../tests/releases/profiles.rs"]
+mod profiles;
 
 #[tokio::test]
 async fn directories_open_with_their_state_and_their_clock() {
@@ -43,6 +48,36 @@ async fn directories_open_with_their_state_and_their_clock() {
             assert_eq!(state.commands, [expected.commands, vec![Command::Audit; 2]].concat());
             assert!(state.time >= expected.time, "the replicated clock went back");
             node.shutdown().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn hosts_open_with_all_their_groups() {
+    for release in Release::keeping("data").iter().filter(|release| release.has_hosts()) {
+        let dir = release.unpack("host");
+        for run in 0..2 {
+            let builder = Node::builder(1).data_dir(dir.path().join("host"));
+            let host = profiles::start(builder.call_timeout(DEADLINE)).await.expect("starts");
+            let emails = |it: &Profiles| Vec::from_iter(it.emails.clone());
+            assert_eq!(host.root().read(emails).await, Ok(vec![("root".into(), Some(None))]));
+            for group in [WITH_LOG, WITH_SNAPSHOT] {
+                let node = host.open::<Profiles>(group).await.expect("opens");
+                let expected = [
+                    ("anna".into(), Some(Some(format!("anna@{}.example", group.0)))),
+                    ("ben".into(), Some(None)),
+                    ("cleo".into(), None),
+                    ("dan".into(), Some(None)),
+                    ("eve".into(), Some(None)),
+                ];
+                assert_eq!(node.read(emails).await.as_deref(), Ok(&expected[..4 + run]));
+                // Today's entries and snapshots continue those of the release.
+                assert_eq!(node.execute(expected[4].clone()).await, Ok(5));
+                node.snapshot().await.expect("a snapshot");
+            }
+            let created = host.create(REMOVED, [1], "profiles").await;
+            assert_eq!(created, Err(HostError::Removed(REMOVED)));
+            host.shutdown().await;
         }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! stores      data directories and backups of the store open with all their content
-//! apps        so do the directories of an `App`
+//! apps        so do the directories of an `App` and of a host
 //! interface   commands, flags, variables, files, routes and metrics are still there
 //! names       so are the first release's names at the root of the crate `kontiki`
 //! upgrade     a cluster is upgraded node by node, under load

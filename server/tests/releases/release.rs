@@ -32,6 +32,11 @@ impl Release {
         self.commit == "e115928"
     }
 
+    /// Returns true for the releases from the first one with `Host` on.
+    pub(crate) fn has_hosts(&self) -> bool {
+        !self.is_first() && self.commit != "6570a09"
+    }
+
     /// Returns the path of a file of the test data.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         let commit = &self.commit;

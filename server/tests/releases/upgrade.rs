@@ -20,9 +20,15 @@ const LEASES: [i64; 3] = [1, 2, 3];
 const TTL: i64 = 3600;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "builds earlier releases"]
+#[ignore = "builds an earlier release"]
 async fn a_rolling_upgrade_loses_no_write_and_no_lease() {
-    for release in Release::keeping("peers") {
+    upgrade(&Release::keeping("peers").last().expect("not empty").binary()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "builds earlier releases"]
+async fn a_rolling_upgrade_may_skip_releases() {
+    for release in Release::keeping("peers").iter().rev().skip(1) {
         println!("upgrade from {}", release.commit);
         upgrade(&release.binary()).await;
     }
