@@ -108,7 +108,7 @@ impl<A: App> Node<A> {
         if needed > group.active_version {
             Box::pin(service.check_active(needed, deadline)).await?;
         }
-        let prepared = Prepared::new::<A>(&command, group.phase).map_err(NotExecuted::Encode)?;
+        let prepared = Prepared::new::<A>(&command, group.format).map_err(NotExecuted::Encode)?;
         drop(command); // Do not keep both while the call waits.
         let mut prepared = prepared.map_err(|error| {
             tracing::warn!(%error, "rejected a command that cannot be decoded");

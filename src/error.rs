@@ -395,7 +395,7 @@ pub enum SnapshotError {
         last: Index,
     },
     /// The state machine could not be captured, or the file could not be written. The node retries
-    /// later.
+    /// later. [`Status::snapshot_failure`](crate::Status::snapshot_failure) has the reason.
     #[error("cannot write the snapshot; see the log messages of this node")]
     Failed,
     /// Too many calls are pending. Retry later.

@@ -55,7 +55,18 @@
 //! - **Three outcomes.** [`Node::execute`] ends within the [call timeout](Builder::call_timeout), and
 //!   [`ExecuteError`] says whether the command was executed, was not executed, or may have been.
 //! - **Right, or refusing.** The nodes compare their states. One that differs from the group, or
-//!   whose release cannot read a command, does not serve and says why.
+//!   whose release cannot read a command, does not serve and says why. A value that serde would
+//!   give back changed is refused.
+//!
+//! A diverged node can still answer in these cases, and in no others:
+//!
+//! - The next comparison is not finished yet. That takes up to 15 seconds, and longer if the state
+//!   exceeds a few hundred megabytes, or if the other voters do not report.
+//! - The node has just started, and no majority has answered within two seconds plus three times
+//!   the time of a digest. A [stale](Consistency::Stale) read does not wait for that at all.
+//! - A majority of the voters has made the same mistake, or the node is the only voter.
+//! - The digests do not cover the difference: the order of a map or set, any order in a response, a
+//!   field that serde skips or that a node has nowhere, or the structure beyond 1,024 fields.
 //!
 //! You have to keep these rules:
 //!

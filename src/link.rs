@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -60,6 +60,8 @@ pub(crate) struct Shared<R> {
     pub(crate) root: Option<Session>,
     /// The number of starts of members that the replica of an `App` has seen.
     pub(crate) starts: AtomicU64,
+    /// The number of the format in which the replica of an `App` writes.
+    pub(crate) format: AtomicU8,
     /// Set by a host before the callers of a replica that is down get their errors.
     pub(crate) down: Mutex<Option<Box<ReplicaDown>>>,
 }

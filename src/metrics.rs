@@ -131,6 +131,11 @@ fn log(status: &Status) -> Vec<MetricFamily> {
             snapshot.0 as f64,
         ),
         gauge(
+            "kontiki_snapshot_failing",
+            "Whether the last attempt at a snapshot has failed.",
+            flag(status.snapshot_failure.is_some()),
+        ),
+        gauge(
             "kontiki_apply_lag_entries",
             "The number of committed entries that this node has not applied.",
             committed.0.saturating_sub(applied.0) as f64,

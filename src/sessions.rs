@@ -64,8 +64,10 @@ mod calls;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use kontiki_driver::protocol::Format;
 use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
 pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
 use tokio::time::{self, Instant};
@@ -115,6 +117,11 @@ impl Session {
 
     pub(crate) fn link(&self) -> &Link<Answer> {
         &self.0.link
+    }
+
+    /// Returns the format of the `App` behind this session, from format 2 on.
+    pub(crate) fn format(&self) -> Format {
+        Format::shared_with(self.0.link.format.load(Relaxed))
     }
 
     /// Executes a command exactly once, and returns the response of the state machine. The command

@@ -145,6 +145,8 @@ pub struct Status {
     pub applied: Index,
     /// The last index of the newest snapshot.
     pub snapshot: Index,
+    /// The reason why the last attempt at a snapshot has failed. The log grows until one succeeds.
+    pub snapshot_failure: Option<String>,
     /// The end that the log had before it was damaged, or restored from an old copy. Set until the
     /// log reaches it again; meanwhile the node does not campaign.
     pub repair_target: Option<RepairTarget>,
@@ -226,6 +228,7 @@ impl Status {
             committed: Index::ZERO,
             applied: Index::ZERO,
             snapshot: Index::ZERO,
+            snapshot_failure: None,
             repair_target: None,
             awaited_voters: None,
             transferring_to: None,
@@ -250,7 +253,9 @@ impl Status {
         self.durable = raft.durable_index();
         self.committed = raft.commit_index();
         self.applied = raft.applied_index();
-        self.snapshot = raft.snapshot().index;
+        if std::mem::replace(&mut self.snapshot, raft.snapshot().index) < self.snapshot {
+            self.snapshot_failure = None;
+        }
         self.repair_target = raft.repair_target();
         self.awaited_voters = raft.awaited_voters().map(Iterator::collect);
         self.transferring_to = raft.transferring_to();

@@ -4,7 +4,9 @@
 //!
 //! | module | rule |
 //! |---|---|
-//! | `command` | a command is proposed only if it can be decoded, and executed only if all of it is |
+//! | `command` | a command is executed only if all of it is decoded |
+//! | `fidelity` | a value is written only if decoding gives it back |
+//! | `format` | a group writes only what all of its members can read |
 //! | `group` | the first state and the active version are replicated |
 //! | `registry` | the root of the hosts registers the id of each group once |
 //! | `rejections` | a command that panics is rejected by an entry, so that no later release executes it |
@@ -19,6 +21,8 @@ mod command;
 mod comparison;
 mod digest;
 mod entry;
+mod fidelity;
+mod format;
 mod group;
 mod image;
 mod registry;
@@ -42,7 +46,8 @@ pub mod protocol {
     pub use super::command::{Prepared, Response, command_of, decode_command, decode_response};
     pub use super::comparison::{Divergence, Remedy, Standing};
     pub use super::digest::Fingerprint;
-    pub use super::entry::{Control, Roster};
+    pub use super::entry::{Control, FirstPart, Roster};
+    pub use super::format::Format;
     pub use super::group::{Founding, Phase};
     pub use super::image::Image;
     pub use super::registry::{Registered, Registration, Registry};
@@ -55,6 +60,10 @@ pub mod protocol {
 /// Every node has a copy of the state in memory and executes the same commands in the same order.
 /// Snapshots hold the state as serde encodes it, and a state decoded from them must behave like the
 /// original.
+///
+/// Each command, response and snapshot is decoded once, and compared with the original in serde's
+/// data model. A command that would come back changed is refused. Such a response is replaced by an
+/// error, and such a state gets no snapshot, so the node keeps its log.
 ///
 /// A later release may add fields with `#[serde(default)]`, and enum variants. A release that
 /// executes a command differently needs a new [`VERSION`](Self::VERSION).

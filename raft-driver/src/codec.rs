@@ -3,12 +3,18 @@
 //! [`encode`] and [`decode`] use the standard format of bincode. An [`App`](crate::App) chooses its
 //! [`Encoding`].
 
+mod pack;
+mod unpack;
+
 use std::fmt::Display;
-use std::io::{Read, Write};
+use std::io::{BufReader, Read, Write};
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use pack::Packer;
+use unpack::{Source, Unpacker};
 
 /// The reason why a value cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,6 +31,18 @@ impl CodecError {
     }
 }
 
+impl serde::ser::Error for CodecError {
+    fn custom<T: Display>(reason: T) -> Self {
+        Self::encoding(reason)
+    }
+}
+
+impl serde::de::Error for CodecError {
+    fn custom<T: Display>(reason: T) -> Self {
+        Self::decoding(reason)
+    }
+}
+
 /// The encoding in which an [`App`](crate::App) writes. Every command, response and snapshot names
 /// its encoding, so a node reads both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +51,7 @@ pub enum Encoding {
     /// MessagePack with the names of fields and variants. Serde's attributes mean what they mean in
     /// JSON, so a type may get new variants, and new fields with `#[serde(default)]`.
     ///
-    /// MessagePack cannot tell `Some(None)` or `Some(())` from `None`. A value that contains one of
-    /// them is written in bincode.
+    /// Unlike in JSON, `Some(None)` and `Some(())` stay distinct from `None`.
     MessagePack,
     /// The standard format of bincode, which is smaller and faster. Fields have no names in it, so a
     /// type may grow only by new enum variants at its end. It cannot decode `flatten`, `tag`,
@@ -46,14 +63,10 @@ impl Encoding {
     pub(crate) fn write<T: Serialize>(
         self,
         value: &T,
-        mut into: impl Write,
+        mut into: &mut dyn Write,
     ) -> Result<(), CodecError> {
         match self {
-            Self::MessagePack => {
-                // Serde decodes the inside of `flatten` and `untagged` as a readable format.
-                let serializer = rmp_serde::Serializer::new(into).with_struct_map();
-                value.serialize(&mut serializer.with_human_readable()).map_err(CodecError::encoding)
-            }
+            Self::MessagePack => Packer::streaming(into).pack(value).map(drop),
             Self::Bincode => {
                 let config = bincode::config::standard();
                 let written = bincode::serde::encode_into_std_write(value, &mut into, config);
@@ -62,42 +75,59 @@ impl Encoding {
         }
     }
 
+    /// Returns `bytes` followed by the value.
+    pub(crate) fn append<T: Serialize>(
+        self,
+        value: &T,
+        mut bytes: Vec<u8>,
+    ) -> Result<Vec<u8>, CodecError> {
+        match self {
+            Self::MessagePack => Packer::appending(bytes).pack(value),
+            Self::Bincode => {
+                let config = bincode::config::standard();
+                let written = bincode::serde::encode_into_std_write(value, &mut bytes, config);
+                written.map(|_| bytes).map_err(CodecError::encoding)
+            }
+        }
+    }
+
     pub(crate) fn encode<T: Serialize>(self, value: &T) -> Result<Vec<u8>, CodecError> {
-        let mut bytes = Vec::with_capacity(64);
-        self.write(value, &mut bytes)?;
-        Ok(bytes)
+        self.append(value, Vec::with_capacity(64))
     }
 
     pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, CodecError> {
         match self {
-            Self::MessagePack => {
-                let deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
-                T::deserialize(&mut deserializer.with_human_readable())
-                    .map_err(CodecError::decoding)
-            }
+            Self::MessagePack => T::deserialize(&mut Unpacker::new(Source::Slice(bytes))),
             Self::Bincode => decode(bytes),
         }
     }
 
     /// Decodes a value that fills the rest of a stream. Bincode is limited to 4 GiB.
-    pub(crate) fn read<T: DeserializeOwned>(self, mut from: impl Read) -> Result<T, CodecError> {
-        let value = match self {
+    pub(crate) fn read<T: DeserializeOwned>(self, from: &mut dyn Read) -> Result<T, CodecError> {
+        let mut from = BufReader::with_capacity(64 << 10, from);
+        let (value, is_at_end) = match self {
             Self::MessagePack => {
-                let deserializer = rmp_serde::Deserializer::new(&mut from);
-                T::deserialize(&mut deserializer.with_human_readable())
-                    .map_err(CodecError::decoding)
+                let mut unpacker = Unpacker::new(Source::Stream(from, Vec::new()));
+                (T::deserialize(&mut unpacker)?, unpacker.is_at_end()?)
             }
             Self::Bincode => {
                 let config = bincode::config::standard().with_limit::<{ u32::MAX as usize }>();
-                bincode::serde::decode_from_std_read(&mut from, config)
-                    .map_err(CodecError::decoding)
+                let value = bincode::serde::decode_from_std_read(&mut from, config);
+                let value = value.map_err(CodecError::decoding)?;
+                (value, from.read(&mut [0]).map_err(CodecError::decoding)? == 0)
             }
-        }?;
-        match from.read(&mut [0]).map_err(CodecError::decoding)? {
-            0 => Ok(value),
-            _ => Err(CodecError::decoding("more bytes follow it")),
-        }
+        };
+        if is_at_end { Ok(value) } else { Err(CodecError::decoding("more bytes follow it")) }
     }
+}
+
+/// Encodes and decodes a value, but repeats the first element of each sequence of the named type at
+/// its end. Sequences within such a sequence, and those with one element, stay as they are.
+pub(crate) fn with_repetitions<T: Serialize + DeserializeOwned>(
+    value: &T,
+    type_name: &'static str,
+) -> Result<T, CodecError> {
+    Encoding::MessagePack.decode(&Packer::repeating(type_name).pack(value)?)
 }
 
 /// Encodes a value in bincode.

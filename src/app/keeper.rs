@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Control, Overview, Phase, Response, Standing};
+use kontiki_driver::protocol::{Control, Format, Overview, Phase, Response, Standing};
 use kontiki_driver::sessions::Outcome;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -223,8 +223,10 @@ impl<A: App> Service<A> {
     /// Proposes the state of this node as the first state of the group.
     async fn found(&self) -> Result<(), String> {
         let version = Box::pin(self.first_version()).await.ok_or("the host has stopped")?;
+        let format = Box::pin(self.first_format()).await;
         let attempt = rand::random();
-        let founding = self.blocking(move |view| view.look(|it| it.founding(attempt))).await?;
+        let founding =
+            self.blocking(move |view| view.look(|it| it.founding(attempt, format))).await?;
         let mut founding = founding.map_err(|error| error.to_string())?.with_version(version);
         let room = self.link.entry_bytes_max.saturating_sub(PART_OVERHEAD_BYTES);
         let bytes_max = room.clamp(1, PART_BYTES_MAX);
@@ -301,19 +303,31 @@ impl<A: App> Service<A> {
         }
     }
 
-    /// Converts a group of format 1 once all members have reported, which shows that they know
-    /// format 2.
+    /// Moves the group to the next format once all members can read it.
     async fn convert(&self) {
-        let is_complete =
-            |it: &Overview| self.roster().members().all(|id| it.reporters.contains(&id));
         loop {
-            self.wait_as_leader(|it| it.phase == Phase::Unconverted && is_complete(it)).await;
-            if self.propose(&Control::Convert, self.link.deadline()).await == Ok(true) {
-                tracing::info!(
-                    "all members know versions and MessagePack; the group now uses them"
-                );
+            self.wait_as_leader(|it| self.conversion(it).is_some()).await;
+            let conversion = self.conversion(&self.facts.borrow().overview);
+            if let Some((entry, format)) = conversion
+                && self.propose(&entry, self.link.deadline()).await == Ok(true)
+            {
+                tracing::info!(format = format as u8, "all members know a new format; using it");
+                // Ignore the error: the next command causes a check too.
+                let _ = self.check(false).await;
             }
             sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Returns the entry that begins the next format, if that is due. Any report shows that a member
+    /// knows format 2. A group of a host waits for its root, because other hosts may call it.
+    fn conversion(&self, it: &Overview) -> Option<(Control, Format)> {
+        let known = it.known_format?.min(self.root_format().unwrap_or(Format::NEWEST));
+        let is_complete = || self.roster().members().all(|id| it.reporters.contains(&id));
+        match it.format {
+            _ if known <= it.format || !is_complete() => None,
+            Format::One => Some((Control::Convert, Format::Two)),
+            Format::Two | Format::Three => Some((Control::BeginFormat3, Format::Three)),
         }
     }
 

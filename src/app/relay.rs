@@ -6,7 +6,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use kontiki_driver::App;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Phase, Prepared, command_of};
+use kontiki_driver::protocol::{Format, Prepared, command_of};
 use kontiki_driver::sessions::client::NoAnswer;
 use tokio::time::Instant;
 
@@ -66,7 +66,8 @@ impl<A: App> Node<A> {
             node: service.id,
             reason: error.to_string(),
         };
-        let Some((needed, prepared)) = prepare::<A>(entry).map_err(unreadable)? else {
+        let Some((needed, prepared)) = prepare::<A>(entry, group.format).map_err(unreadable)?
+        else {
             return Ok(());
         };
         if needed > group.active_version {
@@ -77,7 +78,7 @@ impl<A: App> Node<A> {
 }
 
 /// Returns the version that the command in an entry needs, and the command as this release encodes it.
-fn prepare<A: App>(entry: &Bytes) -> Result<Option<(u32, Prepared)>, CodecError> {
+fn prepare<A: App>(entry: &Bytes, format: Format) -> Result<Option<(u32, Prepared)>, CodecError> {
     let Some(command) = command_of::<A>(entry)? else { return Ok(None) };
-    Ok(Some((A::version_of(&command), Prepared::new::<A>(&command, Phase::Founded)??)))
+    Ok(Some((A::version_of(&command), Prepared::new::<A>(&command, format)??)))
 }

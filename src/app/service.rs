@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kontiki_core::NodeId;
-use kontiki_driver::protocol::{Control, Overview, Phase, Replica, Roster, Standing};
+use kontiki_driver::protocol::{Control, Format, Overview, Replica, Roster, Standing};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Runner, View};
 use tokio::sync::watch;
@@ -46,7 +46,7 @@ pub(super) struct Facts {
 /// The facts that a command needs.
 #[derive(Clone, Copy)]
 pub(super) struct Serving {
-    pub(super) phase: Phase,
+    pub(super) format: Format,
     pub(super) active_version: u32,
     pub(super) starts: u64,
 }
@@ -54,10 +54,10 @@ pub(super) struct Serving {
 impl Facts {
     /// Returns whether the node serves, or `None` while that is undecided.
     pub(super) fn serving(&self) -> Option<Result<Serving, String>> {
-        let Overview { phase, active_version, starts, ref standing, .. } = self.overview;
+        let Overview { format, active_version, starts, ref standing, .. } = self.overview;
         match standing {
             Standing::Sound => {
-                self.has_joined.then_some(Ok(Serving { phase, active_version, starts }))
+                self.has_joined.then_some(Ok(Serving { format, active_version, starts }))
             }
             Standing::Disputed(_) => None,
             Standing::Diverged(reason) => Some(Err(reason.to_string())),
@@ -121,6 +121,7 @@ impl<A: App> Service<A> {
             self.facts.send_modify(|facts| {
                 facts.overview = replica.overview();
                 self.link.starts.store(facts.overview.starts, Relaxed);
+                self.link.format.store(facts.overview.format as u8, Relaxed);
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;
                 let app = AppStatus {
@@ -162,7 +163,13 @@ impl<A: App> Service<A> {
         // The replicas of a host announce their starts late, but its root does at once.
         serving.starts +=
             self.link.root.as_ref().map_or(0, |root| root.link().starts.load(Relaxed));
+        serving.format = serving.format.max(self.root_format().unwrap_or(Format::One));
         Ok(serving)
+    }
+
+    /// Returns the format of the host's root, which all hosts can read.
+    pub(super) fn root_format(&self) -> Option<Format> {
+        Some(self.link.root.as_ref()?.format())
     }
 
     async fn wait_for_serving(

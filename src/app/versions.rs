@@ -1,11 +1,11 @@
-//! Chooses the first version of a group, and activates later ones.
+//! Chooses the first version and format of a group, and activates later versions.
 
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use kontiki_core::NodeId;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Control, Overview, Phase, Registration, Registry};
+use kontiki_driver::protocol::{Control, Format, Overview, Phase, Registration, Registry};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -20,7 +20,8 @@ use crate::transport::AskError;
 const REPORTS_MAX: Duration = Duration::from_secs(1);
 /// The pause before a member that is starting is asked again.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
-/// The question for the version that a replica runs. The answer is a `u32`, little-endian.
+/// The question for the version that a replica runs. The answer is a `u32`, little-endian, and
+/// from format 3 on the number of the newest format that the replica knows.
 pub(super) const VERSION: u8 = 3;
 
 impl<A: App> Node<A> {
@@ -75,7 +76,7 @@ impl<A: App> Node<A> {
 
 /// Answers the question [`VERSION`].
 pub(super) fn answer<A: App>() -> Bytes {
-    Bytes::copy_from_slice(&A::VERSION.to_le_bytes())
+    [&A::VERSION.to_le_bytes()[..], &[Format::NEWEST as u8]].concat().into()
 }
 
 impl<A: App> Service<A> {
@@ -84,7 +85,7 @@ impl<A: App> Service<A> {
     /// that answers. Returns `None` if the host stops.
     pub(super) async fn first_version(&self) -> Option<u32> {
         let Some(Kind { name, registry }) = self.kind.get() else { return Some(A::VERSION) };
-        let version = if A::VERSION == 1 { 1 } else { self.lowest_version().await };
+        let version = if A::VERSION == 1 { 1 } else { self.oldest_release().await.0 };
         let of_kind = |registry: &Registry| registry.version(name);
         if registry.look(of_kind).await.is_some_and(|known| known < version) {
             // An activation on another host may have just returned. Without a majority of the root,
@@ -96,26 +97,40 @@ impl<A: App> Service<A> {
         Some(version.min(registry.register(first, of_kind).await?))
     }
 
-    /// Returns the lowest version among the members that answer in time.
-    async fn lowest_version(&self) -> u32 {
+    /// Returns the format in which this leader founds its group.
+    pub(super) async fn first_format(&self) -> Format {
+        match self.root_format() {
+            Some(format) => format,
+            None => self.oldest_release().await.1,
+        }
+    }
+
+    /// Returns the lowest version and the oldest format among the members that answer in time.
+    async fn oldest_release(&self) -> (u32, Format) {
         let ask = |peer| {
             let link = self.link.clone();
             timeout(REPORTS_MAX, async move {
                 loop {
                     match link.questions.ask_replica(peer, &[VERSION]).await {
-                        Ok(mut answer) => return answer.try_get_u32_le().unwrap_or(1),
-                        Err(AskError::Unreachable { .. }) => return A::VERSION,
+                        Ok(answer) => return Some(answer),
+                        Err(AskError::Unreachable { .. } | AskError::Unsupported(_)) => {
+                            return None;
+                        }
                         Err(_) => sleep(RETRY_AFTER).await,
                     }
                 }
             })
         };
         let mut answers: JoinSet<_> = self.peers().into_iter().map(ask).collect();
-        let mut lowest = A::VERSION;
+        let mut version = A::VERSION;
+        let mut format = Format::NEWEST;
         while let Some(answer) = answers.join_next().await {
-            lowest = answer.into_iter().flatten().fold(lowest, u32::min);
+            if let Ok(Ok(Some(mut answer))) = answer {
+                version = version.min(answer.try_get_u32_le().unwrap_or(1));
+                format = format.min(answer.try_get_u8().map_or(Format::Two, Format::shared_with));
+            }
         }
-        lowest
+        (version, format)
     }
 
     /// Lets new groups of this group's kind start with a version that this group has activated.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kontiki_core::{GroupId, Instant, NodeId, ReplicaId};
-use kontiki_driver::protocol::{Phase, Prepared, Registered};
+use kontiki_driver::protocol::{Format, Prepared, Registered};
 use kontiki_driver::sessions::client::{Call, NoAnswer};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Rejected};
@@ -107,7 +107,10 @@ impl<A: App> Remote<A> {
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
         let caller = &self.caller;
         let deadline = caller.shared.root().link().deadline();
-        let prepared = Prepared::new::<A>(&command, Phase::Founded).map_err(NotExecuted::Encode)?;
+        // This host may lag behind the format of the root. A replica refuses what its group cannot read.
+        let prepared = Prepared::new::<A>(&command, caller.shared.root().format())
+            .or_else(|_| Prepared::new::<A>(&command, Format::NEWEST))
+            .map_err(NotExecuted::Encode)?;
         let mut prepared = prepared.map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))?;
         let command = prepared.take_command();
         let call = Call::of_command(prepared.label(), command);

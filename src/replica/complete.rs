@@ -37,10 +37,12 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             }
             Completion::Built { snapshot, result: Ok(()) } => {
                 tracing::info!(last = ?snapshot.last, "wrote a snapshot");
+                self.status().snapshot_failure = None;
                 Input::Built(Ok(snapshot))
             }
             Completion::Built { snapshot, result: Err(reason) } => {
                 tracing::warn!(last = ?snapshot.last, reason, "cannot write a snapshot");
+                self.status().snapshot_failure = Some(reason);
                 Input::Built(Err(BuildFailed))
             }
             Completion::Opened { transfer, peer, term, source, place } => {

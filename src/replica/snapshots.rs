@@ -16,6 +16,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     pub(super) fn build(&mut self, now: Instant, captured: Result<Captured, String>) {
         let captured = captured.map_err(|reason| {
             tracing::warn!(reason, "cannot capture the state machine");
+            self.status().snapshot_failure = Some(reason);
         });
         let index = captured.as_ref().ok().map(|captured| captured.index);
         let snapshot = self.driver.captured(now, index);

@@ -160,6 +160,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             metrics: Sources::new(&commits),
             root,
             starts: Default::default(),
+            format: Default::default(),
             down: Mutex::default(),
         });
         let (_alive, jobs_ended) = oneshot::channel();

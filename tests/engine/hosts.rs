@@ -13,6 +13,7 @@ mod malformed;
 mod moves;
 mod release;
 mod restarts;
+mod values;
 mod versions;
 mod watching;
 

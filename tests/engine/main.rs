@@ -18,3 +18,4 @@ mod reacting;
 mod rejoin;
 mod snapshots;
 mod start;
+mod values;

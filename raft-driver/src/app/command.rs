@@ -5,22 +5,24 @@ use std::collections::BTreeSet;
 use bytes::{BufMut, Bytes, BytesMut};
 use kontiki_core::Index;
 use rmpv::ValueRef;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use super::digest::{Digest, Survey};
+use super::digest::{Digest, Rules, Summary, Survey};
 use super::entry::{Contents, Label};
-use super::group::Phase;
-use super::image::SOME_NOTHING;
+use super::fidelity::Original;
+use super::format::Format;
 use super::{App, Rejected};
-use crate::codec::{CodecError, Encoding, decode, encode};
+use crate::codec::{CodecError, Encoding, decode};
 use crate::sessions::{Frame, Request};
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
 /// begin with the tag of their encoding.
 const PANICKED: u8 = 0xff;
+/// The first byte of a response that would not come back as it was. The reason follows.
+const UNREADABLE: u8 = 0xfe;
+/// The first byte of a response in format 1, where it is the tag of `Ok`.
+const EXECUTED_IN_FORMAT_1: u8 = 0;
 /// The shape of a command of which even its own release drops data, as with `skip_deserializing`.
-/// Other releases cannot be held to more, so it is not checked for completeness.
+/// Earlier releases of Kontiki have proposed such commands. They are not checked for completeness.
 const LOSSY: u32 = u32::MAX;
 
 /// An encoded command.
@@ -37,28 +39,30 @@ impl Prepared {
     /// Encodes a command, and decodes it once. The inner error is that of decoding.
     ///
     /// # Errors
-    /// Serde cannot serialize the command.
+    /// Serde cannot serialize the command, or it would come back changed.
     pub fn new<A: App>(
-        command: &A::Command,
-        phase: Phase,
+        value: &A::Command,
+        format: Format,
     ) -> Result<Result<Self, CodecError>, CodecError> {
-        if phase == Phase::Unconverted {
-            let command = encode(command)?;
-            let decoded = decode::<A::Command>(&command);
-            return Ok(decoded.map(|_| Self { command, label: None, digest: Digest::default() }));
-        }
-        let Survey { digest, has_some_nothing, bytes, .. } = Survey::without_paths(command)?;
-        let encoding = exact_encoding::<A, _>(command, has_some_nothing)?;
-        let mut encoded = Vec::with_capacity(bytes as usize + 64);
-        encoding.write(command, &mut encoded)?;
-        let command = encoded;
-        let mut label = Label { encoding, version: A::VERSION, shape: shape(&digest) };
-        Ok(encoding.decode(&command).map(|decoded| {
-            if check_complete::<A>(label, &command, &decoded).is_err() {
-                label.shape = LOSSY;
+        let mut survey = Survey::without_paths(Rules::Fields);
+        let summary = survey.add(0, value)?;
+        let encoding = format.encoding::<A>(&summary);
+        let original = Original { value, survey: &survey, summary, encoding };
+        let command = encoding.append(value, Vec::with_capacity(summary.bytes as usize + 64))?;
+        match encoding.decode(&command) {
+            Ok(decoded) => original.check::<A>(&decoded)?,
+            // The format of the group is at fault, and not the command.
+            Err(error) if format == Format::Two && encoding != A::ENCODING => {
+                return Err(original.refusal::<A>(error));
             }
-            Self { command: command.into(), label: Some(label.encode()), digest }
-        }))
+            Err(error) => return Ok(Err(error)),
+        }
+        let command = command.into();
+        if format == Format::One {
+            return Ok(Ok(Self { command, label: None, digest: Digest::default() }));
+        }
+        let label = Label { encoding, version: A::VERSION, shape: shape(&survey.digest) };
+        Ok(Ok(Self { command, label: Some(label.encode()), digest: survey.digest }))
     }
 
     /// Returns the bytes that precede the frame of the session in the entry.
@@ -82,7 +86,7 @@ impl Prepared {
     /// # Errors
     /// The bytes are not a response of this type.
     pub fn response<A: App>(&self, bytes: &[u8]) -> Result<Response<A::Response>, CodecError> {
-        if self.label.is_none() {
+        if self.label.is_none() && bytes.first() != Some(&UNREADABLE) {
             let response: Result<A::Response, Rejected> = decode(bytes)?;
             return Ok(response.map_or_else(Response::Rejected, Response::Executed));
         }
@@ -116,42 +120,45 @@ pub(super) fn panic_response(index: Index) -> Bytes {
     [&[PANICKED][..], &index.0.to_le_bytes()].concat().into()
 }
 
-/// Encodes a response in format 2, in the unused part of `buffer`.
-pub(super) fn encode_response<A: App>(
-    response: &A::Response,
-    has_some_nothing: bool,
-    buffer: &mut BytesMut,
-) -> Result<Bytes, CodecError> {
-    let encoding = exact_encoding::<A, _>(response, has_some_nothing)?;
-    buffer.clear(); // The last response may have panicked halfway.
-    buffer.put_u8(encoding.tag());
-    encoding.write(response, buffer.writer())?;
-    Ok(buffer.split().freeze())
-}
-
-/// Decodes a response in format 2.
+/// Encodes a response in the unused part of `buffer`. `survey` is the one that has made `summary`.
 ///
 /// # Errors
-/// The bytes are not a response of this type.
-pub fn decode_response<A: App>(bytes: &[u8]) -> Result<A::Response, CodecError> {
-    let encoding = bytes.first().copied().and_then(Encoding::from_tag);
-    encoding.ok_or_else(|| CodecError::decoding("its encoding is unknown"))?.decode(&bytes[1..])
+/// Serde cannot serialize the response.
+pub(super) fn encode_response<A: App>(
+    value: &A::Response,
+    (survey, summary): (&Survey, Summary),
+    format: Format,
+    buffer: &mut BytesMut,
+) -> Result<Bytes, CodecError> {
+    let encoding = format.encoding::<A>(&summary);
+    buffer.clear(); // The last response may have panicked halfway.
+    buffer.put_u8(if format == Format::One { EXECUTED_IN_FORMAT_1 } else { encoding.tag() });
+    let original = Original { value, survey, summary, encoding };
+    let checked = encoding.write(value, &mut buffer.writer()).map(|()| {
+        let decoded = encoding.decode(&buffer[1..]).map_err(|it| original.refusal::<A>(it))?;
+        original.check::<A>(&decoded)
+    });
+    match checked {
+        Ok(Ok(())) => Ok(buffer.split().freeze()),
+        // Only a caller of an earlier release cannot read this, which is better than none.
+        _ if format == Format::Two && encoding != A::ENCODING => {
+            encode_response::<A>(value, (survey, summary), Format::Three, buffer)
+        }
+        Ok(Err(reason)) => Ok([&[UNREADABLE], reason.0.as_bytes()].concat().into()),
+        Err(error) => Err(error),
+    }
 }
 
-/// Returns the encoding of the app, or bincode if only that keeps the value.
-fn exact_encoding<A: App, T: Serialize + DeserializeOwned>(
-    value: &T,
-    has_some_nothing: bool,
-) -> Result<Encoding, CodecError> {
-    if !has_some_nothing {
-        return Ok(A::ENCODING);
+/// Decodes a response in format 2 or 3.
+///
+/// # Errors
+/// The bytes are not a response of this type, or the response would have come back changed.
+pub fn decode_response<A: App>(bytes: &[u8]) -> Result<A::Response, CodecError> {
+    if let Some(reason) = bytes.strip_prefix(&[UNREADABLE]) {
+        return Err(CodecError(String::from_utf8_lossy(reason).into()));
     }
-    match encode(value).and_then(|bytes| decode::<T>(&bytes)) {
-        Ok(_) => Ok(Encoding::Bincode),
-        Err(_) => {
-            Err(CodecError::encoding(format!("{SOME_NOTHING}, which cannot decode its type")))
-        }
-    }
+    let encoding = bytes.first().copied().and_then(Encoding::from_tag);
+    encoding.ok_or_else(|| CodecError::decoding("its encoding is unknown"))?.decode(&bytes[1..])
 }
 
 /// Decodes a command of another node: its label, then its bytes.
@@ -194,7 +201,9 @@ pub(super) fn check_complete<A: App>(
         return Ok(());
     }
     // In the same shape, all fields with data are still there.
-    if shape(&Survey::without_paths(command)?.digest) == label.shape {
+    let mut survey = Survey::without_paths(Rules::Fields);
+    survey.add(0, command)?;
+    if shape(&survey.digest) == label.shape {
         return Ok(());
     }
     let kept = label.encoding.encode(command)?;

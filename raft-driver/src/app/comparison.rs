@@ -22,6 +22,7 @@ use kontiki_core::Index;
 
 use super::digest::Survey;
 use super::entry::{Digests, Roster};
+use super::format::Format;
 
 /// The number of checks whose reports are still compared.
 const CHECKS_MAX: usize = 16;
@@ -242,6 +243,16 @@ impl Comparison {
     pub(super) fn reporters(&self) -> Vec<u64> {
         let Some(check) = self.checks.back() else { return Vec::new() };
         check.roster.members().filter(|id| check.has_report(*id)).collect()
+    }
+
+    /// Returns the newest format that all members know, if all have reported on the newest check.
+    pub(super) fn known_format(&self) -> Option<Format> {
+        let check = self.checks.back()?;
+        let known = |id| {
+            let named = check.report(id)?.responses.named_format();
+            Some(named.map_or(Format::Two, Format::shared_with))
+        };
+        check.roster.members().map(known).min().flatten()
     }
 }
 

@@ -6,17 +6,52 @@
 //! sum of its field. Addition ignores the order of hash maps and sets. Empty values (zero, `false`,
 //! `""`, `None`, no elements) add nothing, so a sum of zero means that the field holds no data.
 //!
-//! Digests are stored in logs and snapshots. Any change of the hashes is a new format.
+//! Those sums do not show which parts of a set belong to one element. So a digest also has a hash
+//! of the *whole* value, which takes each element as a unit. A new field changes that hash, so its
+//! id is derived from the structure of the value: it is compared only with one of the same structure.
+//!
+//! The id of a sum also includes the rules by which it was made, so sums of different rules never
+//! meet. Digests are stored in logs and snapshots. Any change of the hashes is a new format.
 
+mod order;
+mod parts;
+mod place;
 mod serializer;
+mod walk;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::CodecError;
-use serializer::Place;
+use order::Order;
+use place::{Place, mix};
+use walk::Walk;
+pub(super) use walk::{Identity, Summary};
 
-/// The most fields in a digest. A value with more is compared in those with the lowest ids.
-const FIELDS_MAX: usize = 512;
+/// The range of the ids that name a format. Hashes do not fall into it.
+const FORMAT_IDS: u64 = 1 << 8;
+
+/// The rules by which a digest is made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Rules {
+    /// The rules of formats 1 and 2, for all purposes. Each key of a flattened map is a field.
+    #[default]
+    Format2,
+    /// The rules for finding the fields that hold data. The ids are those of format 2.
+    Fields,
+    /// The rules for comparing replicas that run this version of their app.
+    Comparison { version: u32 },
+}
+
+impl Rules {
+    /// Returns the most fields in a digest. A value with more keeps those with the lowest ids.
+    fn fields_max(self) -> usize {
+        match self {
+            Self::Format2 | Self::Fields => 512,
+            Self::Comparison { .. } => 1024,
+        }
+    }
+}
 
 /// The digest of one or more values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,10 +61,11 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Returns the id of a field that both digests have, with different sums.
+    /// Returns the id of a field that both digests have, with different sums. The hash of the whole
+    /// has a low id, so it is returned only if no field with a name differs.
     pub(super) fn difference(&self, other: &Self) -> Option<u64> {
         let differs = |(id, sum): &&(u64, u64)| other.sum(*id).is_some_and(|other| other != *sum);
-        self.fields.iter().find(differs).map(|(id, _)| *id)
+        self.fields.iter().rfind(differs).map(|(id, _)| *id)
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
@@ -42,18 +78,31 @@ impl Digest {
     }
 
     pub(super) fn sum(&self, id: u64) -> Option<u64> {
-        let at = self.fields.binary_search_by_key(&id, |(id, _)| *id).ok()?;
-        Some(self.fields[at].1)
+        Some(self.fields[self.position(id).ok()?].1)
     }
 
     /// Returns whether the value certainly lacks this field.
     pub(super) fn lacks(&self, id: u64) -> bool {
-        self.fields.binary_search_by_key(&id, |(id, _)| *id).is_err_and(|at| at < FIELDS_MAX)
+        self.position(id).is_err_and(|at| at < Rules::Fields.fields_max())
     }
 
     /// Keeps at most this many fields.
     pub(super) fn truncate(&mut self, count: usize) {
         self.fields.truncate(count);
+    }
+
+    /// Adds an empty field with the number of a format as its id. Earlier releases ignore it.
+    pub(super) fn name_format(&mut self, number: u8) {
+        self.fields.insert(0, (number.into(), 0));
+    }
+
+    /// Returns the number that [`name_format`](Self::name_format) has added.
+    pub(super) fn named_format(&self) -> Option<u8> {
+        self.ids().next().and_then(|id| id.try_into().ok())
+    }
+
+    fn position(&self, id: u64) -> Result<usize, usize> {
+        self.fields.binary_search_by_key(&id, |(id, _)| *id)
     }
 }
 
@@ -63,87 +112,119 @@ pub(super) struct Survey {
     pub(super) digest: Digest,
     /// The path of each field of the digest, for messages. `None` if paths are not wanted.
     paths: Option<Vec<String>>,
-    /// The sum over all fields, including those beyond the limit.
-    pub(super) total: u64,
-    /// The approximate size of the values in a compact encoding.
-    pub(super) bytes: u64,
-    /// True if a value contains `Some(None)` or the like, which MessagePack cannot represent.
-    pub(super) has_some_nothing: bool,
+    rules: Rules,
     /// True if the order of all sequences is ignored.
     is_unordered: bool,
-    /// The position of the field that was used last.
-    cursor: usize,
-    /// The hash of the key of a map, while one is visited.
-    key: Option<u64>,
+    /// The sum over all fields, including those beyond the limit.
+    pub(super) total: u64,
+    /// The hash of the values as a whole.
+    pub(super) whole: u64,
+    /// The sum of the hashed paths of all parts.
+    structure: u64,
+    /// The approximate size of the values in a compact encoding.
+    pub(super) bytes: u64,
 }
 
 impl Survey {
-    /// Surveys a state.
-    pub(super) fn of(state: &impl Serialize) -> Result<Self, CodecError> {
-        let mut survey = Self { paths: Some(Vec::new()), ..Self::default() };
-        survey.add(0, state)?;
-        Ok(survey)
+    /// Returns an empty survey that names its fields.
+    pub(super) fn new(rules: Rules) -> Self {
+        Self { paths: Some(Vec::new()), ..Self::without_paths(rules) }
     }
 
-    /// Surveys a value whose fields need not be named.
-    pub(super) fn without_paths(value: &impl Serialize) -> Result<Self, CodecError> {
-        let mut survey = Self::default();
-        survey.add(0, value)?;
-        Ok(survey)
+    pub(super) fn without_paths(rules: Rules) -> Self {
+        Self { rules, ..Self::default() }
     }
 
     /// Returns an empty survey for responses. It ignores the order of lists, because a response
     /// that lists the keys of a hash map does no harm.
-    pub(super) fn for_responses() -> Self {
-        Self { paths: Some(Vec::new()), is_unordered: true, ..Self::default() }
+    pub(super) fn for_responses(rules: Rules) -> Self {
+        Self { is_unordered: true, ..Self::new(rules) }
+    }
+
+    /// Surveys a state.
+    pub(super) fn of<T>(state: &T, rules: Rules) -> Result<Self, CodecError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        let mut survey = Self::new(rules);
+        let mut order = Order::default();
+        survey.add_in_order(0, state, &mut order)?;
+        if let Rules::Comparison { .. } = rules
+            && order.find_lists(state)
+        {
+            survey = Self::new(rules);
+            survey.add_in_order(0, state, &mut order)?;
+        }
+        Ok(survey.completed())
     }
 
     /// Adds a value. `number` tells it from the other values.
-    pub(super) fn add<T: Serialize>(&mut self, number: u64, value: &T) -> Result<(), CodecError> {
-        self.key = None;
-        serializer::visit(self, Place::root(number), value)
+    pub(super) fn add<T: Serialize>(
+        &mut self,
+        number: u64,
+        value: &T,
+    ) -> Result<Summary, CodecError> {
+        self.add_in_order(number, value, &mut self.order())
+    }
+
+    /// Returns what [`add`](Self::add) would return, and adds nothing.
+    pub(super) fn summarize<T: Serialize>(&self, value: &T) -> Result<Summary, CodecError> {
+        Walk::summarize(value, self.rules, &mut self.order())
+    }
+
+    /// Adds the hash of the whole to the digest. No value may be added afterwards.
+    pub(super) fn completed(mut self) -> Self {
+        if let Rules::Comparison { version } = self.rules {
+            let id = mix(self.structure, version.into()) >> 16 | FORMAT_IDS;
+            if let Some(at) = self.find(id, &Place::root(self.rules, 0)) {
+                self.digest.fields[at].1 = self.whole;
+            }
+        }
+        self
     }
 
     /// Returns the path of a field for a message.
     pub(super) fn path(&self, id: u64) -> &str {
-        let at = self.digest.fields.binary_search_by_key(&id, |(id, _)| *id).ok();
+        let at = self.digest.position(id).ok();
         at.and_then(|at| self.paths.as_ref()?.get(at)).map_or("?", String::as_str)
     }
 
-    /// Adds `hash` to a field, and creates the field if it is new.
-    #[inline]
-    fn add_to_field(&mut self, id: u64, hash: u64, place: &Place<'_>) {
-        if let Some(key) = &mut self.key {
-            *key = key.wrapping_add(hash);
-            return;
-        }
-        self.total = self.total.wrapping_add(hash);
-        if self.digest.fields.get(self.cursor).is_none_or(|(last, _)| *last != id) {
-            let Some(at) = self.find(id, place) else { return };
-            self.cursor = at;
-        }
-        let (_, sum) = &mut self.digest.fields[self.cursor];
-        *sum = sum.wrapping_add(hash);
+    fn order(&self) -> Order {
+        if self.is_unordered { Order::ignored() } else { Order::default() }
     }
 
-    /// Returns the position of a field, or `None` if it is beyond the limit. A field that was
-    /// dropped never returns, because the highest id only falls. So no sum is partial.
+    fn add_in_order<T: Serialize>(
+        &mut self,
+        number: u64,
+        value: &T,
+        order: &mut Order,
+    ) -> Result<Summary, CodecError> {
+        let summary = Walk::add(value, number, self, order)?;
+        self.whole = self.whole.wrapping_add(mix(number, summary.identity.whole));
+        self.bytes += summary.bytes;
+        Ok(summary)
+    }
+
+    /// Returns the position of a field, which is created if it is new, or `None` if it is beyond the
+    /// limit. A field that was dropped never returns, because the highest id only falls. So no sum
+    /// is partial.
     fn find(&mut self, id: u64, place: &Place<'_>) -> Option<usize> {
-        let fields = &mut self.digest.fields;
-        let at = match fields.binary_search_by_key(&id, |(id, _)| *id) {
+        let fields_max = self.rules.fields_max();
+        let at = match self.digest.position(id) {
             Ok(at) => return Some(at),
-            Err(FIELDS_MAX) => return None,
+            Err(at) if at == fields_max => return None,
             Err(at) => at,
         };
+        let fields = &mut self.digest.fields;
         if let Some(paths) = &mut self.paths {
             // Every replica of a host keeps several surveys with paths.
             fields.reserve_exact(1);
             paths.reserve_exact(1);
             paths.insert(at, place.path());
-            paths.truncate(FIELDS_MAX);
+            paths.truncate(fields_max);
         }
         fields.insert(at, (id, 0));
-        fields.truncate(FIELDS_MAX);
+        fields.truncate(fields_max);
         Some(at)
     }
 }
@@ -153,26 +234,48 @@ impl Survey {
 pub struct Fingerprint(Survey);
 
 impl Fingerprint {
-    /// Returns the fingerprint of a state.
+    /// Returns the fingerprint of a state, in a release with this version.
     ///
     /// # Errors
     /// Serde cannot serialize the value.
-    pub fn of_state(state: &impl Serialize) -> Result<Self, CodecError> {
-        Survey::of(state).map(Self)
+    pub fn of_state<T>(state: &T, version: u32) -> Result<Self, CodecError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        Survey::of(state, Rules::Comparison { version }).map(Self)
+    }
+
+    /// Returns the fingerprint of a value that cannot be decoded. It ignores the order of all
+    /// sequences that are not known to be lists.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the value.
+    pub fn of_view(view: &impl Serialize) -> Result<Self, CodecError> {
+        Self::with(Survey::new(Rules::Comparison { version: 0 }), view)
     }
 
     /// Returns the fingerprint of a response, which ignores the order of lists.
     ///
     /// # Errors
     /// Serde cannot serialize the value.
-    pub fn of_response(response: &impl Serialize) -> Result<Self, CodecError> {
-        let mut survey = Survey::for_responses();
-        survey.add(0, response).map(|()| Self(survey))
+    pub fn of_response(response: &impl Serialize, version: u32) -> Result<Self, CodecError> {
+        Self::with(Survey::for_responses(Rules::Comparison { version }), response)
     }
 
-    /// Returns the path of a field that both values have, and in which they differ.
+    /// Returns the path of a field that both values have, and in which they differ. The path is
+    /// empty if they differ only as a whole.
     pub fn difference(&self, other: &Self) -> Option<&str> {
         self.0.digest.difference(&other.0.digest).map(|id| self.0.path(id))
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.0.digest == other.0.digest
+    }
+
+    fn with(mut survey: Survey, value: &impl Serialize) -> Result<Self, CodecError> {
+        survey.add(0, value)?;
+        Ok(Self(survey.completed()))
     }
 }
 

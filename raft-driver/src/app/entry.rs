@@ -1,4 +1,4 @@
-//! The entries of an [`App`](crate::App), format 2.
+//! The entries of an [`App`](crate::App), formats 2 and 3.
 //!
 //! ```text
 //!   f5 4b │ 1 │ encoding u8 │ version u32 │ shape u32 │ a frame of the sessions     a command
@@ -7,7 +7,7 @@
 //! ```
 //! In format 1 an entry is a bare frame of the sessions, with a command in bincode. Releases that
 //! know only format 1 ignore the entries above, so those have no effect on the state until the
-//! group is [converted](Control::Convert).
+//! group is [converted](Control::Convert). Releases that know format 2 stop at a later `Control`.
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Entry, Index, Membership, Payload};
@@ -45,8 +45,8 @@ pub(super) struct Label {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum Control {
-    /// A part of the first state, as a snapshot. `state` is the total of its digest.
-    Found { attempt: u64, offset: u64, is_last: bool, version: u32, state: u64, part: Bytes },
+    /// Founds a group in format 2.
+    Found(FirstPart),
     /// Ends format 1.
     Convert,
     /// Raises the active version.
@@ -63,6 +63,22 @@ pub enum Control {
     Force { node: u64 },
     /// Changes the registry of a root of hosts.
     Register(Registration),
+    /// Founds a group in format 3.
+    FoundInFormat3(FirstPart),
+    /// Ends format 2.
+    BeginFormat3,
+}
+
+/// A part of the first state of a group, as a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FirstPart {
+    pub(super) attempt: u64,
+    pub(super) offset: u64,
+    pub(super) is_last: bool,
+    pub(super) version: u32,
+    /// A hash of the whole state.
+    pub(super) state: u64,
+    pub(super) part: Bytes,
 }
 
 /// The members at a check.
@@ -77,7 +93,8 @@ pub struct Roster {
 /// The digests of a replica at a check. An empty one agrees with any other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digests {
-    /// The responses since the previous check.
+    /// The responses since the previous check. It also names the newest format that the node knows,
+    /// from format 3 on.
     pub(super) responses: Digest,
     pub(super) state: Digest,
 }

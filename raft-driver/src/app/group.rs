@@ -6,6 +6,7 @@
 //!     └──▶ Unconverted ────────────────────────────────────▲
 //!       an entry of format 1      Convert, once all members have reported
 //! ```
+//! A founded group has [`Format`] 2 or 3.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -13,7 +14,8 @@ use std::io::{self, Read};
 use kontiki_core::Term;
 use serde::{Deserialize, Serialize};
 
-use super::entry::{Control, Label};
+use super::entry::{Control, FirstPart, Label};
+use super::format::Format;
 use super::registry::Registry;
 use super::rejections::Rejections;
 
@@ -32,7 +34,7 @@ pub enum Phase {
     New,
     /// The group was founded in format 1, and may have members that know no other.
     Unconverted,
-    /// The group uses format 2.
+    /// The group uses format 2 or a later one.
     Founded,
 }
 
@@ -40,6 +42,9 @@ pub enum Phase {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Group {
     pub(super) phase: Phase,
+    /// A snapshot has it in its first bytes.
+    #[serde(skip)]
+    pub(super) format: Format,
     pub(super) active_version: u32,
     /// The index of the last entry that a later release may not be able to execute: a change of the
     /// phase or of the active version, or a command in format 1 after the conversion.
@@ -65,9 +70,15 @@ struct Anchor {
 }
 
 impl Group {
-    pub(super) fn new(phase: Phase, active_version: u32, changed_at: u64) -> Self {
+    /// Returns a group that has no state yet.
+    pub(super) fn unfounded() -> Self {
+        Self { phase: Phase::New, ..Self::new(Format::Two, 1, 0) }
+    }
+
+    pub(super) fn new(format: Format, active_version: u32, changed_at: u64) -> Self {
         Self {
-            phase,
+            phase: if format == Format::One { Phase::Unconverted } else { Phase::Founded },
+            format,
             active_version,
             changed_at,
             versions: BTreeMap::new(),
@@ -112,6 +123,7 @@ impl Group {
 /// Splits a first state into the entries that found a group.
 pub struct Founding {
     pub(super) image: Box<dyn Read + Send>,
+    pub(super) format: Format,
     pub(super) attempt: u64,
     pub(super) version: u32,
     pub(super) state: u64,
@@ -135,7 +147,10 @@ impl Founding {
         let Self { attempt, version, state, offset, .. } = *self;
         let is_last = part.len() < bytes_max;
         self.offset += part.len() as u64;
-        let part = part.into();
-        Ok((Control::Found { attempt, offset, is_last, version, state, part }, is_last))
+        let part = FirstPart { attempt, offset, is_last, version, state, part: part.into() };
+        match self.format {
+            Format::One | Format::Two => Ok((Control::Found(part), is_last)),
+            Format::Three => Ok((Control::FoundInFormat3(part), is_last)),
+        }
     }
 }

@@ -1,31 +1,32 @@
 //! The snapshots of an [`App`].
 //!
 //! ```text
-//!   format 2:   ff 4b │ 2 │ length of the header u64, little-endian │ header │ state
-//!   format 1:   the sessions, then the state, both in bincode
+//!   formats 2 and 3:   ff 4b │ format u8 │ length of the header u64, little-endian │ header │ state
+//!   format 1:          the sessions, then the state, both in bincode
 //! ```
 //! The header is in MessagePack, and names the encoding of the state. No value in bincode begins
-//! with `ff`, so a release that knows only format 1 stops at a snapshot of format 2.
+//! with `ff`, so a release that knows only format 1 stops at a snapshot of a later format.
+//!
+//! A snapshot replaces the log, so its last byte is given out only after [`Image::read`] has read all
+//! of it, and has found the state that was written. That takes the memory of a second state.
 
 mod stream;
 
-use std::io::{self, BufReader, Cursor, Read, Write};
+use std::io::{Cursor, Read, Write};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::App;
-use super::digest::{Digest, Survey};
-use super::group::{Group, Phase};
+use super::digest::{Digest, Identity, Survey};
+use super::fidelity::{changed, refusal};
+use super::format::Format;
+use super::group::Group;
 use super::runner::Host;
 use crate::codec::{CodecError, Encoding, decode};
 use crate::sessions::Sessions;
 
-const MAGIC: [u8; 3] = [0xff, b'K', 2];
-/// The size up to which an encoded state is decoded before it is written, and the same for one that
-/// is streamed. Decoding all of a large state would take as much memory as the state itself.
-const VERIFIED_BYTES_MAX: usize = 64 << 20;
-const STREAM_VERIFIED_BYTES_MAX: usize = 4 << 20;
+const MAGIC: [u8; 2] = [0xff, b'K'];
 
 /// The contents of a snapshot.
 pub struct Image<A> {
@@ -33,6 +34,7 @@ pub struct Image<A> {
     pub(super) group: Group,
     pub(super) state: A,
     pub(super) survey: Survey,
+    identity: Identity,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -49,11 +51,6 @@ struct Header {
     digest: Option<Digest>,
 }
 
-/// Returns the encoding that keeps all of a state.
-pub(super) fn encoding_for<A: App>(survey: &Survey) -> Encoding {
-    if survey.has_some_nothing { Encoding::Bincode } else { A::ENCODING }
-}
-
 /// The parts of a snapshot besides the state.
 pub(super) struct Capture {
     pub(super) sessions: Sessions,
@@ -63,10 +60,10 @@ pub(super) struct Capture {
 }
 
 impl Capture {
-    /// Returns the snapshot of a state. Reading it fails unless the state can be decoded again.
+    /// Returns the snapshot of a state. Reading it fails unless a restart would get this state.
     ///
-    /// A cheap copy is encoded on another thread while the snapshot is read. Any other state is
-    /// encoded now, and decoded at the first read.
+    /// A cheap copy is encoded and checked on other threads while the snapshot is read. Any other
+    /// state is encoded now, and checked at the first read.
     pub(super) fn snapshot<A: App>(
         self,
         state: &A,
@@ -75,68 +72,79 @@ impl Capture {
         if let Some(host) = host
             && let Some(copy) = state.cheap_copy()
         {
+            let threads = Arc::clone(host);
             return stream::produced(&**host, move |into| {
-                let (head, encoding) = self.head(&copy)?;
-                verify_start(&copy, encoding)?;
-                into.write_all(&head).map_err(CodecError::encoding)?;
-                encoding.write(&copy, into)
+                let (head, written) = self.head(&copy)?;
+                let encoding = written.encoding;
+                let encoded = stream::produced(&*threads, move |into| {
+                    into.write_all(&head).map_err(CodecError::encoding)?;
+                    encoding.write(&copy, into)
+                })?;
+                written.check::<A>(&mut stream::copying(encoded, into))
             });
         }
-        let (mut bytes, encoding) = self.head(state)?;
-        let start = bytes.len();
-        encoding.write(state, &mut bytes)?;
-        let check = move |bytes: &[u8]| verify::<A>(&bytes[start..], VERIFIED_BYTES_MAX, encoding);
-        Ok(stream::checked(bytes, check))
+        let (head, written) = self.head(state)?;
+        let bytes = written.encoding.append(state, head)?;
+        Ok(stream::checked(bytes, move |mut bytes| written.check::<A>(&mut bytes)))
     }
 
-    /// Returns the bytes before the state, and the encoding of the state.
-    fn head<A: App>(self, state: &A) -> Result<(Vec<u8>, Encoding), CodecError> {
+    /// Returns the bytes before the state.
+    fn head<A: App>(self, state: &A) -> Result<(Vec<u8>, Written), CodecError> {
         let Self { sessions, group, first } = self;
-        if group.phase == Phase::Unconverted {
-            return Ok((Encoding::Bincode.encode(&sessions)?, Encoding::Bincode));
-        }
-        let survey = Survey::of(state)?;
-        let encoding = encoding_for::<A>(&survey);
-        let changed = survey.digest.used().filter(|id| first.sum(*id) != survey.digest.sum(*id));
-        let fields = changed.map(|id| (id, survey.path(id).to_owned())).collect();
-        let digest = Some(survey.digest);
-        let header = Header { version: A::VERSION, encoding, sessions, group, fields, digest };
-        let header = Encoding::MessagePack.encode(&header)?;
-        Ok(([&MAGIC[..], &(header.len() as u64).to_le_bytes(), &header].concat(), encoding))
+        let format = group.format;
+        let mut survey = Survey::new(format.fields());
+        let summary = survey.add(0, state)?;
+        let encoding = format.encoding::<A>(&summary);
+        let head = if format == Format::One {
+            Encoding::Bincode.encode(&sessions)?
+        } else {
+            let is_changed = |id: &u64| first.sum(*id) != survey.digest.sum(*id);
+            let changed = survey.digest.used().filter(is_changed);
+            let fields = changed.map(|id| (id, survey.path(id).to_owned())).collect();
+            let digest = Some(survey.digest.clone());
+            let header = Header { version: A::VERSION, encoding, sessions, group, fields, digest };
+            let header = Encoding::MessagePack.encode(&header)?;
+            let len = (header.len() as u64).to_le_bytes();
+            [&MAGIC[..], &[format as u8], &len, &header].concat()
+        };
+        Ok((head, Written { encoding, survey, identity: summary.identity }))
     }
 }
 
-/// Encodes and decodes the first [`STREAM_VERIFIED_BYTES_MAX`] of a state.
-pub(super) fn verify_start<A: App>(state: &A, encoding: Encoding) -> Result<(), CodecError> {
-    let mut start = Start(Vec::new());
-    let written = encoding.write(state, &mut start);
-    if start.0.len() < STREAM_VERIFIED_BYTES_MAX {
-        written?;
-    }
-    verify::<A>(&start.0, STREAM_VERIFIED_BYTES_MAX, encoding)
+/// The state that a snapshot must give back.
+struct Written {
+    encoding: Encoding,
+    survey: Survey,
+    identity: Identity,
 }
 
-/// Takes the first [`STREAM_VERIFIED_BYTES_MAX`] of a stream, and refuses the rest.
-struct Start(Vec<u8>);
-
-impl Write for Start {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(&bytes[..bytes.len().min(STREAM_VERIFIED_BYTES_MAX - self.0.len())])
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+impl Written {
+    fn check<A: App>(&self, snapshot: &mut dyn Read) -> Result<(), CodecError> {
+        let reason = match Image::<A>::try_read(snapshot) {
+            Ok(image) if image.identity == self.identity => return Ok(()),
+            Ok(image) => changed(&self.survey, &image.survey),
+            Err(Unreadable::Snapshot(error)) => error.0,
+            Err(Unreadable::State { problem, .. }) => problem,
+        };
+        let reason = format!("the state could not be restored from its snapshot: {reason}");
+        Err(refusal::<A>(self.encoding, reason))
     }
 }
 
-/// Decodes a state, as far as its first `bytes_max`.
-fn verify<A: App>(bytes: &[u8], bytes_max: usize, encoding: Encoding) -> Result<(), CodecError> {
-    let mut rest = &bytes[..bytes.len().min(bytes_max)];
-    match encoding.read::<A>(&mut rest) {
-        Err(error) if bytes.len() < bytes_max || !rest.is_empty() => {
-            Err(CodecError(format!("the state could not be restored from {encoding:?}: {error}")))
-        }
-        Ok(_) | Err(_) => Ok(()),
+/// The reason why a snapshot is not read.
+enum Unreadable {
+    Snapshot(CodecError),
+    /// The state does not fit this release. The version of the writer is unknown in format 1.
+    State {
+        version: Option<u32>,
+        problem: String,
+        advice: String,
+    },
+}
+
+impl From<CodecError> for Unreadable {
+    fn from(error: CodecError) -> Self {
+        Self::Snapshot(error)
     }
 }
 
@@ -147,73 +155,90 @@ impl<A: App> Image<A> {
     /// The snapshot cannot be decoded, needs a later version, or has data that this release would
     /// lose.
     pub fn read(from: &mut dyn Read) -> Result<Self, CodecError> {
-        let mut from = BufReader::with_capacity(64 << 10, from);
-        let mut magic = Vec::new();
-        from.by_ref().take(3).read_to_end(&mut magic).map_err(CodecError::decoding)?;
-        if magic.first() != Some(&MAGIC[0]) {
-            return Self::read_format_1(Cursor::new(magic).chain(from));
-        }
-        if magic != MAGIC {
-            let reason = "the snapshot has a format that this release of Kontiki does not know";
-            return Err(CodecError(format!("{reason}; upgrade it")));
-        }
+        Self::try_read(from).map_err(|reason| match reason {
+            Unreadable::Snapshot(error) => error,
+            Unreadable::State { version: None, problem, advice } => {
+                CodecError(format!("{problem}; {advice}"))
+            }
+            Unreadable::State { version: Some(version), problem, advice } => CodecError(format!(
+                "the snapshot was written by version {version}, and this node, which runs version \
+                 {}, cannot restore it: {problem}; {advice}",
+                A::VERSION
+            )),
+        })
+    }
+
+    fn try_read(from: &mut dyn Read) -> Result<Self, Unreadable> {
+        let mut start = Vec::new();
+        from.take(3).read_to_end(&mut start).map_err(CodecError::decoding)?;
+        let format = match start.strip_prefix(&MAGIC) {
+            Some([2]) => Format::Two,
+            Some([3]) => Format::Three,
+            _ if start.first() != Some(&MAGIC[0]) => {
+                return Self::read_format_1(Cursor::new(start).chain(from));
+            }
+            _ => {
+                let reason = "the snapshot has a format that this release of Kontiki does not know";
+                return Err(CodecError(format!("{reason}; upgrade it")).into());
+            }
+        };
         let mut len = [0; 8];
         from.read_exact(&mut len).map_err(CodecError::decoding)?;
-        let header = from.by_ref().take(u64::from_le_bytes(len));
-        let Header { version, encoding, sessions, group, fields, digest } =
-            Encoding::MessagePack.read(header)?;
+        let Header { version, encoding, sessions, mut group, fields, digest } =
+            Encoding::MessagePack.read(&mut from.take(u64::from_le_bytes(len)))?;
         check_version::<A>(group.active_version)?;
-        let refuse = |reason: String| {
-            CodecError(format!(
-                "the snapshot was written by version {version}, and this node, which runs version \
-                 {}, cannot restore it: {reason}",
-                A::VERSION
-            ))
-        };
+        let refuse =
+            |problem, advice| Unreadable::State { version: Some(version), problem, advice };
         let state: A = encoding.read(from).map_err(|error| {
             let advice = match (encoding, A::ENCODING) {
-                (Encoding::MessagePack, _) => ", or give new fields a default".into(),
-                (Encoding::Bincode, Encoding::Bincode) => "; bincode allows no new fields".into(),
-                (Encoding::Bincode, _) => format!(
-                    ", and take a snapshot in MessagePack; this one allows no new fields, because \
-                     that release chose bincode, or because {SOME_NOTHING}"
-                ),
+                (Encoding::MessagePack, _) => ", or give new fields a default",
+                (Encoding::Bincode, Encoding::Bincode) => "; bincode allows no new fields",
+                (Encoding::Bincode, _) => {
+                    "; this snapshot is in bincode, which allows no new fields, so first upgrade \
+                     Kontiki without changing your types, and take a snapshot in MessagePack"
+                }
             };
-            refuse(format!("{error}; start the release that wrote it{advice}"))
+            refuse(error.0, format!("start the release that wrote it{advice}"))
         })?;
-        let survey = Survey::of(&state)?;
+        group.format = format;
+        let image = Self::of(sessions, group, state)?;
+        let survey = &image.survey;
         // Serde has given a default to a field that a later release has removed, with its data.
         let written = digest.filter(|_| version > A::VERSION);
         if let Some(id) = written.and_then(|it| survey.digest.ids().find(|id| it.lacks(*id))) {
-            let path = survey.path(id);
-            return Err(refuse(format!("it has removed `{path}`; start version {version} again")));
+            let problem = format!("it has removed `{}`", survey.path(id));
+            return Err(refuse(problem, format!("start version {version} again")));
         }
         // A later release removes a field on purpose. An earlier one loses nothing that was
         // acknowledged if it understands all commands that have led to the state.
         let may_drop = version < A::VERSION
-            || (version > A::VERSION && group.version_of_commands() <= A::VERSION);
+            || (version > A::VERSION && image.group.version_of_commands() <= A::VERSION);
         if let Some((_, path)) = fields.iter().find(|(id, _)| !may_drop && survey.digest.lacks(*id))
         {
-            return Err(refuse(format!(
-                "the data in `{path}` would be lost; start the release that wrote it, or raise \
-                 `App::VERSION` above {version} to remove the field"
-            )));
+            let advice = format!(
+                "start the release that wrote it, or raise `App::VERSION` above {version} to \
+                 remove the field"
+            );
+            return Err(refuse(format!("the data in `{path}` would be lost"), advice));
         }
-        Ok(Self { sessions, group, state, survey })
+        Ok(image)
     }
 
-    fn read_format_1(mut from: impl Read) -> Result<Self, CodecError> {
+    fn read_format_1(mut from: impl Read) -> Result<Self, Unreadable> {
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes).map_err(CodecError::decoding)?;
-        let (sessions, state): (Sessions, A) =
-            decode(&bytes).map_err(|error| CodecError(format!("{error}; {CONVERT_FIRST}")))?;
-        let survey = Survey::of(&state)?;
-        Ok(Self { sessions, group: Group::new(Phase::Unconverted, 1, 0), state, survey })
+        let (sessions, state) = decode(&bytes).map_err(|CodecError(problem)| {
+            Unreadable::State { version: None, problem, advice: CONVERT_FIRST.into() }
+        })?;
+        Ok(Self::of(sessions, Group::new(Format::One, 1, 0), state)?)
+    }
+
+    fn of(sessions: Sessions, group: Group, state: A) -> Result<Self, CodecError> {
+        let mut survey = Survey::new(group.format.fields());
+        let identity = survey.add(0, &state)?.identity;
+        Ok(Self { sessions, group, state, survey, identity })
     }
 }
-
-/// The reason why a value is written in bincode although its app prefers MessagePack.
-pub(super) const SOME_NOTHING: &str = "it contains `Some(None)` or the like, which needs bincode";
 
 /// The advice for data of format 1 that cannot be decoded.
 pub(super) const CONVERT_FIRST: &str = "this group still stores its data in bincode, which allows \

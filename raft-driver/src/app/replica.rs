@@ -2,6 +2,7 @@
 
 mod control;
 mod execute;
+mod founding;
 mod repair;
 
 use std::borrow::Borrow;
@@ -16,17 +17,18 @@ use kontiki_core::{Entry, Index, Payload};
 
 use super::App;
 use super::comparison::{Comparison, Standing};
-use super::digest::Survey;
+use super::digest::{Rules, Survey};
 use super::entry::{Contents, Control};
-use super::group::{Founding, Group, Phase};
-use super::image::{Capture, Image, encoding_for, verify_start};
+use super::format::Format;
+use super::group::{Group, Phase};
+use super::image::{Capture, Image};
 use super::registry::Registry;
 use super::runner::Host;
 use super::savepoint::Savepoint;
 use crate::codec::CodecError;
 use crate::sessions::{Answer, Outcome, Sessions};
-use control::FirstState;
 use execute::Executor;
+use founding::{First, FirstState};
 use repair::Backlog;
 
 /// The most due timers that the engine fires at once.
@@ -49,12 +51,12 @@ pub struct Replica<A> {
     group: Group,
     applied: Index,
     /// The state with which this node was started.
-    first: Survey,
+    first: First,
     /// The parts of the group's first state so far.
     founding: Option<FirstState>,
     comparison: Comparison,
     /// The copies of the state whose digests are still to be computed, by check.
-    copies: VecDeque<(Index, A)>,
+    copies: VecDeque<(Index, Rules, A)>,
     /// The last check of each node that is known to have its report, unless it was applied. The state
     /// is not compared at other checks before them, so that a replay takes few digests.
     last_reported: BTreeMap<u64, Index>,
@@ -80,6 +82,8 @@ pub struct Replica<A> {
 pub struct Overview {
     /// The stage of the group.
     pub phase: Phase,
+    /// The format in which the group writes.
+    pub format: Format,
     /// The version that the group has activated.
     pub active_version: u32,
     /// The index up to which a snapshot should replace the log soon.
@@ -96,6 +100,8 @@ pub struct Overview {
     pub needs_check: bool,
     /// The nodes that have reported on the last check.
     pub reporters: Vec<u64>,
+    /// The newest format that each member has named in its report on the last check.
+    pub known_format: Option<Format>,
     /// The check on which this node should report.
     pub unreported: Option<Index>,
     /// The check of the first copy whose digest is still to be computed.
@@ -174,22 +180,21 @@ impl<A> Replica<A> {
 impl<A: App> Replica<A> {
     pub(super) fn new(state: A) -> Result<Self, CodecError> {
         const { assert!(A::VERSION > 0, "versions begin at 1") };
-        let first = Survey::of(&state)?;
-        verify_start(&state, encoding_for::<A>(&first))?;
+        let first = First::of(&state)?;
         Ok(Self {
             app: Executor {
                 savepoint: Savepoint::new(&state, first.bytes)?,
                 state,
                 state_bytes: first.bytes,
                 changed_at: Index::ZERO,
-                responses: Some(Survey::for_responses()),
+                responses: Some(Survey::for_responses(Rules::Format2)),
                 doomed: BTreeSet::new(),
                 complete_shapes: BTreeSet::new(),
                 rejected: 0,
                 buffer: BytesMut::new(),
             },
             sessions: Sessions::default(),
-            group: Group::new(Phase::New, 1, 0),
+            group: Group::unfounded(),
             applied: Index::ZERO,
             first,
             founding: None,
@@ -215,6 +220,7 @@ impl<A: App> Replica<A> {
         let (standing, confirmed) = self.comparison.result().clone();
         Overview {
             phase: self.group.phase,
+            format: self.group.format,
             active_version: self.group.active_version,
             changed_at: Index(self.group.changed_at).max(self.fetched),
             founded_at: self.founded_at,
@@ -223,8 +229,9 @@ impl<A: App> Replica<A> {
             confirmed,
             needs_check: self.needs_check(),
             reporters: self.comparison.reporters(),
+            known_format: self.comparison.known_format(),
             unreported: self.comparison.unreported().map(|(check, _)| check),
-            undigested: self.copies.front().map(|(check, _)| *check),
+            undigested: self.copies.front().map(|(check, ..)| *check),
             is_replay_verified: !self.comparison.is_pending(self.replay_end),
             digest_time: self.digest_time,
             undecided: self.group.rejections.undecided().collect(),
@@ -248,20 +255,11 @@ impl<A: App> Replica<A> {
             return None;
         }
         let fields_max = bytes_max.saturating_sub(REPORT_BYTES) / FIELD_BYTES / 2;
+        digests.responses.name_format(Format::NEWEST as u8);
         digests.state.truncate(fields_max);
         digests.responses.truncate(fields_max);
         let node = self.comparison.node()?;
         Some(Control::Report { node, version: A::VERSION, check: check.0, digests })
-    }
-
-    /// Returns the entries that found the group with the state of this replica. `attempt` tells
-    /// them from those of another leader.
-    ///
-    /// # Errors
-    /// The state cannot be encoded.
-    pub fn founding(&self, attempt: u64) -> Result<Founding, CodecError> {
-        let image = self.capture()?;
-        Ok(Founding { image, attempt, version: A::VERSION, state: self.first.total, offset: 0 })
     }
 
     /// Returns whether these entries cause no work that grows with a large state: no new savepoint,
@@ -335,7 +333,7 @@ impl<A: App> Replica<A> {
         match contents {
             Contents::Request(label, frame) => {
                 if self.group.phase == Phase::New {
-                    self.group.phase = Phase::Unconverted;
+                    self.group = Group::new(Format::One, 1, 0);
                     self.founding = None;
                     self.is_news = true;
                 }
@@ -377,17 +375,19 @@ impl<A: App> Replica<A> {
         if is_behind || self.founding.is_some() || self.comparison.is_pending(self.replay_end) {
             return Err(CodecError("the state is not complete and verified yet".into()));
         }
-        self.capture()
+        self.capture(self.group.format)
     }
 
-    fn capture(&self) -> Result<Box<dyn Read + Send>, CodecError> {
-        let (sessions, group) = (self.sessions.clone(), self.group.clone());
-        let capture = Capture { sessions, group, first: self.first.digest.clone() };
+    fn capture(&self, format: Format) -> Result<Box<dyn Read + Send>, CodecError> {
+        let mut group = self.group.clone();
+        group.format = format;
+        let capture =
+            Capture { sessions: self.sessions.clone(), group, first: self.first.fields.clone() };
         capture.snapshot(&self.app.state, self.host.as_ref())
     }
 
     pub(super) fn restore(&mut self, applied: Index, image: Image<A>) -> Result<(), CodecError> {
-        let Image { sessions, group, state, survey } = image;
+        let Image { sessions, group, state, survey, .. } = image;
         self.replace_state(applied, state, &survey)?;
         self.sessions = sessions;
         self.group = group;
@@ -405,7 +405,7 @@ impl<A: App> Replica<A> {
 
     fn replace_state(&mut self, at: Index, state: A, survey: &Survey) -> Result<(), CodecError> {
         // An equal first state is kept, with its fields that serde skips.
-        if self.app.changed_at > Index::ZERO || survey.total != self.first.total {
+        if self.app.changed_at > Index::ZERO || !self.first.equals(&state, survey)? {
             self.app.savepoint = Savepoint::new(&state, survey.bytes)?;
             self.app.state = state;
             self.app.state_bytes = survey.bytes;

@@ -6,8 +6,8 @@
 //! ```
 
 use super::App;
-use super::digest::Survey;
-use super::image::encoding_for;
+use super::digest::{Rules, Survey};
+use super::fidelity::Original;
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
 
@@ -44,19 +44,18 @@ pub(super) struct Savepoint<A> {
 
 enum Saved<A> {
     Copy(A),
-    Encoded(Encoding, Vec<u8>),
+    Encoded(Vec<u8>),
 }
 
 impl<A: App> Savepoint<A> {
-    /// Saves a state whose encoding has about this size.
+    /// Saves a state whose encoding has about this size, and is known to give it back.
     pub(super) fn new(state: &A, state_bytes: u64) -> Result<Self, CodecError> {
         let (state, bytes_max) = match state.cheap_copy() {
             Some(copy) => (Saved::Copy(copy), state_bytes as usize / COPY_FRACTION),
             None => {
-                let encoding = encoding_for::<A>(&Survey::without_paths(state)?);
-                let bytes = encoding.encode(state)?;
+                let bytes = A::ENCODING.encode(state)?;
                 let len = bytes.len();
-                (Saved::Encoded(encoding, bytes), len.max((8 * len).min(SMALL_STEPS_BYTES_MAX)))
+                (Saved::Encoded(bytes), len.max((8 * len).min(SMALL_STEPS_BYTES_MAX)))
             }
         };
         let bytes_max = bytes_max.max(BYTES_MIN);
@@ -79,13 +78,24 @@ impl<A: App> Savepoint<A> {
         if self.has_room(0) {
             return;
         }
-        match Self::new(state, state_bytes) {
+        match Self::new(state, state_bytes).and_then(|new| new.checked(state)) {
             Ok(savepoint) => *self = savepoint,
             Err(error) => {
-                tracing::warn!(%error, "the state cannot be encoded, so no snapshot can be taken");
+                tracing::warn!(%error, "the state cannot be saved, so no snapshot can be taken");
                 self.bytes_max *= 2;
             }
         }
+    }
+
+    /// Fails unless the saved state would come back as `value`.
+    fn checked(self, value: &A) -> Result<Self, CodecError> {
+        if let Saved::Encoded(bytes) = &self.state {
+            let survey = &Survey::without_paths(Rules::Fields);
+            let summary = survey.summarize(value)?;
+            let original = Original { value, survey, summary, encoding: A::ENCODING };
+            original.check::<A>(&A::ENCODING.decode(bytes)?)?;
+        }
+        Ok(self)
     }
 
     /// Returns the state after the last step.
@@ -94,7 +104,7 @@ impl<A: App> Savepoint<A> {
             Saved::Copy(copy) => copy.cheap_copy().ok_or_else(|| {
                 CodecError("`cheap_copy` returns `None` for a copy; return `Some` always".into())
             })?,
-            Saved::Encoded(encoding, bytes) => encoding.decode(bytes)?,
+            Saved::Encoded(bytes) => A::ENCODING.decode(bytes)?,
         };
         let mut start = 0;
         for (step, context, end) in &self.steps {

@@ -1,7 +1,10 @@
+mod crates;
 mod format;
+mod generated;
 mod group;
 mod releases;
 mod replicas;
+mod values;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

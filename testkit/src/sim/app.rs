@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use kontiki_core::Instant;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Fingerprint, Phase, Prepared, Response};
+use kontiki_driver::protocol::{Fingerprint, Format, Prepared, Response};
 use kontiki_driver::sessions::Outcome;
 use kontiki_driver::sessions::client::{Call, Client};
 use kontiki_driver::{App, Rejected, Runner};
@@ -34,7 +34,7 @@ impl<A: App> Cluster<Runner<A>> {
         A::Command: Debug,
     {
         let runner = move || Runner::new(make()).expect("the first state can be encoded");
-        let founding = runner().view().look(|replica| replica.founding(1));
+        let founding = runner().view().look(|replica| replica.founding(1, Format::NEWEST));
         let entry = founding.expect("the first state can be encoded").next_entry(usize::MAX);
         let (entry, _) = entry.expect("the first state can be decoded");
         let clients = AppClients::<A> {
@@ -52,7 +52,7 @@ impl<A: App> Cluster<Runner<A>> {
 
 fn fields<A: App>(runner: &dyn Any) -> Result<Fingerprint, CodecError> {
     let runner: &Runner<A> = runner.downcast_ref().expect("the machine runs this app");
-    runner.view().read(Fingerprint::of_state)
+    runner.view().read(|state| Fingerprint::of_state(state, A::VERSION))
 }
 
 type Commands<A> = Box<dyn FnMut(&mut Dice) -> <A as App>::Command>;
@@ -75,7 +75,7 @@ impl<A: App<Command: Debug>> AppClients<A> {
             return Some((Call::of_entry(entry.clone()), String::new()));
         }
         let command = (self.commands)(dice);
-        match Prepared::new::<A>(&command, Phase::Founded).expect("a command can be encoded") {
+        match Prepared::new::<A>(&command, Format::NEWEST).expect("a command can be encoded") {
             Ok(it) => {
                 Some((Call::of_command(it.label(), it.command.clone()), format!("{command:?}")))
             }

@@ -241,7 +241,7 @@ impl<S: StateMachine> CheckedMachine<S> {
     pub(super) fn compare(&self) -> Result<(), String> {
         let fields = match self.hashes.fields() {
             Some(fields) => fields(&self.machine),
-            None => Fingerprint::of_state(&hash(&self.state()?)),
+            None => Fingerprint::of_view(&hash(&self.state()?)),
         };
         self.hashes.compare(self.next.prev(), fields.map_err(|it| it.to_string())?, self.node)
     }

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use kontiki_driver::protocol::{
-    Fingerprint, Overview, Phase, Prepared, Response, decode_command, decode_response,
+    Fingerprint, Format, Overview, Phase, Prepared, Response, decode_command, decode_response,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Runner, StateMachine};
@@ -156,13 +156,21 @@ pub struct Seen {
 }
 
 impl Seen {
-    pub(super) fn of(state: &impl Serialize, detail: Detail) -> Result<Self, String> {
+    pub(super) fn of(view: &impl Serialize, detail: Detail) -> Result<Self, String> {
+        Self::new(view, Fingerprint::of_view(view).map_err(text)?, detail)
+    }
+
+    fn new(
+        state: &impl Serialize,
+        fingerprint: Fingerprint,
+        detail: Detail,
+    ) -> Result<Self, String> {
         let mut value = Vec::new();
         if detail == Detail::Value {
             let serializer = rmp_serde::Serializer::new(&mut value).with_struct_map();
             state.serialize(&mut serializer.with_human_readable()).map_err(text)?;
         }
-        Ok(Self { fingerprint: Fingerprint::of_state(state).map_err(text)?, value })
+        Ok(Self { fingerprint, value })
     }
 }
 
@@ -190,12 +198,13 @@ impl<A: App> Service for A {
     }
 
     fn differ(one: &A::Response, other: &A::Response) -> Option<[String; 2]> {
-        let [own, others] = [one, other].map(|it| Fingerprint::of_response(it).unwrap_or_default());
+        let [own, others] =
+            [one, other].map(|it| Fingerprint::of_response(it, A::VERSION).unwrap_or_default());
         own.difference(&others).map(|_| [one, other].map(to_text))
     }
 
     fn encode(command: &A::Command) -> Result<Command, String> {
-        let prepared = Prepared::new::<A>(command, Phase::Founded).map_err(text)?;
+        let prepared = Prepared::new::<A>(command, Format::NEWEST).map_err(text)?;
         let prepared = prepared.map_err(|error| {
             format!("`{}`: {error}; a field that serde may skip needs a default", to_text(command))
         })?;
@@ -220,7 +229,9 @@ impl<A: App> Service for A {
     }
 
     fn see(runner: &Runner<A>, detail: Detail) -> Result<Seen, String> {
-        runner.view().read(|state| Seen::of(state, detail))
+        runner.view().read(|state| {
+            Seen::new(state, Fingerprint::of_state(state, A::VERSION).map_err(text)?, detail)
+        })
     }
 
     fn is_founded(runner: &Runner<A>) -> bool {
@@ -232,7 +243,8 @@ impl<A: App> Service for A {
     }
 
     fn founding(runner: &Runner<A>) -> Result<Vec<Bytes>, String> {
-        let mut founding = runner.view().look(|replica| replica.founding(1)).map_err(text)?;
+        let mut founding =
+            runner.view().look(|replica| replica.founding(1, Format::NEWEST)).map_err(text)?;
         let mut entries = Vec::new();
         loop {
             let (entry, is_last) = founding.next_entry(PART_BYTES_MAX).map_err(text)?;
@@ -306,7 +318,7 @@ pub(super) fn executed(reply: &Reply) -> Result<&Bytes, String> {
 fn to_text<T: Serialize + DeserializeOwned>(value: &T) -> String {
     let style = ron::ser::PrettyConfig::new().depth_limit(0);
     let is_faithful = |text: &String| {
-        let fingerprint = |value: &T| Fingerprint::of_state(value).unwrap_or_default();
+        let fingerprint = |value: &T| Fingerprint::of_state(value, 1).unwrap_or_default();
         ron::from_str(text)
             .is_ok_and(|it| fingerprint(&it).difference(&fingerprint(value)).is_none())
     };

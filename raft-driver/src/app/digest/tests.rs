@@ -4,22 +4,27 @@ use serde_json::json;
 
 use super::*;
 
+const RULES: Rules = Rules::Comparison { version: 1 };
+
+trait Data: Serialize + DeserializeOwned {}
+impl<T: Serialize + DeserializeOwned> Data for T {}
+
 /// Returns the path of a field in which two values differ.
-fn difference(one: &impl Serialize, other: &impl Serialize) -> Option<String> {
-    let (one, other) = (Survey::of(one).expect("one"), Survey::of(other).expect("two"));
-    one.digest.difference(&other.digest).map(|id| one.path(id).to_owned())
+fn difference(one: &impl Data, other: &impl Data) -> Option<String> {
+    let one = Fingerprint::of_state(one, 1).expect("serializable");
+    one.difference(&Fingerprint::of_state(other, 1).expect("serializable")).map(str::to_owned)
 }
 
-#[derive(Clone, Default, Serialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Account {
     balance: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<String>,
     tags: HashSet<String>,
     history: Vec<i64>,
 }
 
-#[derive(Clone, Default, Serialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Bank {
     accounts: HashMap<String, Account>,
 }
@@ -38,9 +43,14 @@ fn bank(change: impl FnOnce(&mut Bank)) -> Bank {
 
 #[test]
 fn the_order_of_hash_maps_and_sets_is_ignored() {
-    #[derive(Clone, Serialize)]
-    #[serde(into = "Vec<u64>")]
+    #[derive(Clone, Serialize, Deserialize)]
+    #[serde(from = "Vec<u64>", into = "Vec<u64>")]
     struct Listed(HashSet<u64>);
+    impl From<Vec<u64>> for Listed {
+        fn from(list: Vec<u64>) -> Self {
+            Self(list.into_iter().collect())
+        }
+    }
     impl From<Listed> for Vec<u64> {
         fn from(set: Listed) -> Self {
             set.0.into_iter().collect()
@@ -52,6 +62,84 @@ fn the_order_of_hash_maps_and_sets_is_ignored() {
         (bank(|_| {}), nested, Listed((0..100).collect()))
     };
     assert_eq!(difference(&value(), &value()), None);
+    for _ in 0..50 {
+        assert_eq!(difference(&Listed([1, 2].into()), &Listed([1, 2].into())), None);
+    }
+}
+
+#[test]
+fn the_order_of_groups_in_a_converted_hash_map_is_ignored() {
+    #[derive(Clone, Serialize, Deserialize)]
+    #[serde(from = "Vec<u64>", into = "Vec<u64>")]
+    struct ByDigit(HashMap<u64, Vec<u64>>);
+    impl From<Vec<u64>> for ByDigit {
+        fn from(numbers: Vec<u64>) -> Self {
+            let mut groups = HashMap::<_, Vec<_>>::new();
+            numbers.into_iter().for_each(|it| groups.entry(it % 10).or_default().push(it));
+            Self(groups)
+        }
+    }
+    impl From<ByDigit> for Vec<u64> {
+        fn from(groups: ByDigit) -> Self {
+            groups.0.into_values().flatten().collect()
+        }
+    }
+    for _ in 0..50 {
+        assert_eq!(difference(&ByDigit::from(vec![1, 2]), &ByDigit::from(vec![1, 2])), None);
+    }
+}
+
+#[test]
+fn an_element_counts_as_a_whole() {
+    let pairs = |second: [char; 2]| BTreeSet::from([(1, second[0]), (2, second[1])]);
+    assert_eq!(difference(&pairs(['a', 'b']), &pairs(['b', 'a'])).as_deref(), Some(""));
+    let sets = |sets: [[u8; 2]; 2]| BTreeSet::from(sets.map(BTreeSet::from));
+    assert!(difference(&sets([[1, 2], [3, 4]]), &sets([[1, 3], [2, 4]])).is_some());
+}
+
+#[test]
+fn the_order_of_a_list_counts_behind_any_wrapper() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(transparent)]
+    struct List(Vec<u8>);
+    let lists = |list: [u8; 2]| BTreeMap::from([(0, List(vec![])), (1, List(list.into()))]);
+    assert_eq!(difference(&lists([1, 2]), &lists([2, 1])).as_deref(), Some("*.*"));
+    let cell = |list: [u8; 2]| std::cell::RefCell::new(list.to_vec());
+    assert!(difference(&cell([1, 2]), &cell([2, 1])).is_some());
+    assert!(difference(&json!([1, 2]), &json!([2, 1])).is_some());
+}
+
+#[test]
+fn the_forms_of_json_differ() {
+    let forms = json!([null, 0, 1, -1, 0.0, false, true, "", "a", [], [0], {}, {"a": null}]);
+    let forms = forms.as_array().expect("an array");
+    for (one, other) in forms.iter().flat_map(|one| forms.iter().map(move |other| (one, other))) {
+        assert_eq!(difference(one, other).is_some(), one != other, "{one} and {other}");
+    }
+}
+
+#[test]
+fn the_keys_of_a_flattened_map_are_data() {
+    #[derive(Serialize, Deserialize)]
+    struct Open {
+        count: u64,
+        #[serde(flatten)]
+        rest: BTreeMap<String, u64>,
+    }
+    let open = |count, keys| Open { count, rest: (0..keys).map(|n| (n.to_string(), n)).collect() };
+    assert!(difference(&open(1, 50_000), &open(2, 50_000)).is_some_and(|path| path == "?"));
+    assert!(difference(&open(1, 0), &open(1, 1)).is_some());
+    let fields = Survey::of(&open(1, 5000), Rules::Fields).expect("serializable");
+    assert_eq!(fields.digest.ids().count(), 3);
+}
+
+#[test]
+fn sums_of_different_rules_are_not_compared() {
+    let survey = |list: [u8; 2], rules| Survey::of(&list.to_vec(), rules).expect("serializable");
+    let (old, new) = (survey([1, 2], Rules::Format2), survey([3, 4], RULES));
+    assert!(old.digest.ids().all(|id| new.digest.sum(id).is_none()));
+    assert_eq!(difference(&vec![1, 2], &BTreeSet::from([1, 2])), None);
+    assert_eq!(difference(&vec![1_u8, 2], &bytes::Bytes::from_static(&[1, 2])), None);
 }
 
 #[test]
@@ -81,17 +169,17 @@ fn every_difference_is_found_and_named() {
 
 #[test]
 fn new_fields_and_compatible_types_make_no_difference() {
-    #[derive(Serialize)]
+    #[derive(Serialize, Deserialize)]
     struct Old {
         count: u32,
         name: String,
     }
-    #[derive(Serialize)]
+    #[derive(Serialize, Deserialize)]
     struct Extra {
         name: Option<String>,
         limit: u8,
     }
-    #[derive(Serialize)]
+    #[derive(Serialize, Deserialize)]
     struct New {
         #[serde(flatten)]
         extra: Extra,
@@ -101,24 +189,41 @@ fn new_fields_and_compatible_types_make_no_difference() {
     let old = Old { count: 3, name: "x".into() };
     assert_eq!(difference(&old, &new(3)), None);
     assert_eq!(difference(&old, &new(4)).as_deref(), Some("count"));
+    assert_eq!(difference(&HashMap::from([(1, old)]), &BTreeMap::from([(1, new(3))])), None);
+    assert_eq!(difference(&(1_u8, -1_i8, 1.5_f32), &(1_u128, -1_i64, Some(1.5))), None);
 }
 
 #[test]
-fn a_digest_has_a_limited_number_of_fields_whatever_their_order() {
-    #[derive(Serialize)]
-    struct Wide {
-        #[serde(flatten)]
-        fields: HashMap<String, u64>,
+fn a_digest_has_a_limited_number_of_fields_and_still_covers_all() {
+    #[derive(Serialize, Deserialize)]
+    struct Tree {
+        value: u64,
+        left: Option<Box<Tree>>,
+        right: Option<Box<Tree>>,
     }
-    let wide = || Wide { fields: (0..3000).map(|n| (n.to_string(), n)).collect() };
-    let digest = || Survey::of(&[wide(), wide()]).expect("serializable").digest;
-    assert_eq!(digest().fields.len(), FIELDS_MAX);
-    assert_eq!(digest(), digest());
+    /// Each node has its number as its value, except the one with the number `odd`.
+    fn tree(number: u64, odd: u64) -> Tree {
+        let child = |number| (number < 512).then(|| Box::new(tree(number, odd)));
+        let value = number + u64::from(number == odd);
+        Tree { value, left: child(2 * number), right: child(2 * number + 1) }
+    }
+    let digest = Survey::of(&tree(1, 0), RULES).expect("serializable").digest;
+    assert_eq!(digest.fields.len(), RULES.fields_max());
+    for odd in 500..512 {
+        assert!(difference(&tree(1, 0), &tree(1, odd)).is_some(), "{odd}");
+    }
 }
 
 #[test]
 fn the_hashes_are_a_stable_format() {
+    let list = vec![Some(1.5)];
     let value =
-        (BTreeMap::from([("a", vec![Some(1.5)])]), Ok::<_, ()>(-7), u128::MAX, json!([true]));
-    assert_eq!(Survey::of(&value).expect("serializable").total, 10599997884604503226);
+        (BTreeMap::from([("a".to_owned(), list)]), Ok::<_, ()>(-7), u128::MAX, json!([true]));
+    let survey = |rules| Survey::of(&value, rules).expect("serializable");
+    assert_eq!(survey(Rules::Format2).total, 10599997884604503226);
+    let Survey { total, whole, structure, .. } = survey(RULES);
+    assert_eq!(
+        [total, whole, structure],
+        [3954427001328845101, 13756784740015959035, 7720101293336743100]
+    );
 }

@@ -66,6 +66,26 @@ impl Read for Chunks {
     }
 }
 
+/// Returns a reader that also writes all that it reads to `into`.
+pub(super) fn copying(from: impl Read, into: &mut Sink) -> impl Read {
+    Copying { from, into }
+}
+
+struct Copying<'a, R> {
+    from: R,
+    into: &'a mut Sink,
+}
+
+impl<R: Read> Read for Copying<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // A part below the size of a chunk stays in the sink until the next one, or the flush.
+        let len_max = buffer.len().min(CHUNK_BYTES / 2);
+        let len = self.from.read(&mut buffer[..len_max])?;
+        self.into.write_all(&buffer[..len])?;
+        Ok(len)
+    }
+}
+
 /// Returns bytes that can be read only if they pass `check`, which runs at the first read.
 pub(super) fn checked(
     bytes: Vec<u8>,

@@ -1,37 +1,27 @@
 //! Applies the entries that the engine proposes.
 
-use std::io::Cursor;
-
-use bytes::Bytes;
 use kontiki_core::{Entry, Index};
 
 use super::Replica;
 use crate::app::App;
 use crate::app::comparison::{Own, Remedy};
-use crate::app::digest::Survey;
+use crate::app::digest::{Rules, Survey};
 use crate::app::entry::{Control, Digests, Roster};
+use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
-use crate::app::image::{Image, check_version};
+use crate::app::image::check_version;
 use crate::app::rejections::Rejection;
 use crate::app::runner::View;
 use crate::codec::CodecError;
 use crate::sessions::Outcome;
 
 /// The outcomes of a control entry.
-const EFFECTIVE: Outcome = Outcome::Ticked;
-const IGNORED: Outcome = Outcome::Forgotten;
+pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;
+pub(super) const IGNORED: Outcome = Outcome::Forgotten;
 
 /// The most copies that wait for their digest: those of the last reports in the log at the start,
 /// and the newest one.
 const COPIES_MAX: usize = 8;
-
-/// The parts of a first state that have arrived.
-pub(super) struct FirstState {
-    attempt: u64,
-    len_bytes: u64,
-    /// Empty if this node has the same state.
-    bytes: Vec<u8>,
-}
 
 impl<A: App> Replica<A> {
     /// Returns [`Outcome::Ticked`] if the entry has taken effect.
@@ -42,14 +32,9 @@ impl<A: App> Replica<A> {
     ) -> Result<Outcome, CodecError> {
         let at = entry.index;
         match (self.group.phase, control) {
-            (Phase::New, Control::Found { attempt, offset, is_last, version, state, part }) => {
-                let is_own = state == self.first.total;
-                if !self.add_first_part(attempt, offset, &part, is_own) {
-                    return Ok(IGNORED);
-                }
-                if is_last {
-                    self.found(at, version, is_own)?;
-                }
+            (Phase::New, Control::Found(part)) => return self.on_first_part(at, Format::Two, part),
+            (Phase::New, Control::FoundInFormat3(part)) => {
+                return self.on_first_part(at, Format::Three, part);
             }
             (Phase::New, _) => return Ok(IGNORED),
             (_, Control::Check { roster, unix_ms, is_start }) => {
@@ -61,9 +46,8 @@ impl<A: App> Replica<A> {
                 self.on_report(node, Index(check), digests);
             }
             (_, Control::Force { node }) => self.force(at, node),
-            (Phase::Unconverted, Control::Convert) => {
-                self.group = Group::new(Phase::Founded, 1, at.0)
-            }
+            (Phase::Unconverted, Control::Convert) => self.group = Group::new(Format::Two, 1, at.0),
+            (Phase::Founded, Control::BeginFormat3) => self.group.format = Format::Three,
             (Phase::Founded, Control::Activate { version }) => {
                 check_version::<A>(version)?;
                 if version > self.group.active_version {
@@ -83,33 +67,6 @@ impl<A: App> Replica<A> {
         Ok(EFFECTIVE)
     }
 
-    /// Adds a part of the first state if it begins an attempt, or continues the last one.
-    fn add_first_part(&mut self, attempt: u64, offset: u64, part: &Bytes, is_own: bool) -> bool {
-        if offset == 0 {
-            self.founding = Some(FirstState { attempt, len_bytes: 0, bytes: Vec::new() });
-        }
-        let continues =
-            |first: &&mut FirstState| (first.attempt, first.len_bytes) == (attempt, offset);
-        let Some(first) = self.founding.as_mut().filter(continues) else { return false };
-        first.len_bytes += part.len() as u64;
-        if !is_own {
-            first.bytes.extend_from_slice(part);
-        }
-        true
-    }
-
-    fn found(&mut self, at: Index, version: u32, is_own: bool) -> Result<(), CodecError> {
-        check_version::<A>(version)?;
-        if let Some(first) = self.founding.take().filter(|_| !is_own) {
-            let Image { state, survey, .. } = Image::read(&mut Cursor::new(first.bytes))?;
-            tracing::info!("the group was founded with another first state; using that one");
-            self.replace_state(at, state, &survey)?;
-        }
-        self.group = Group::new(Phase::Founded, version, at.0);
-        self.founded_at = at;
-        Ok(())
-    }
-
     fn check(&mut self, entry: &Entry, roster: Roster, unix_ms: u64) {
         if self.group.phase == Phase::Founded {
             let clock_ms = self.group.clock_at_check(entry.term, self.sessions.clock_ms(), unix_ms);
@@ -117,29 +74,31 @@ impl<A: App> Replica<A> {
         }
         self.group.versions.retain(|node, _| roster.members().any(|member| member == *node));
         self.checked = entry.index;
-        let responses = self.app.responses.replace(Survey::for_responses()).unwrap_or_default();
-        let state = self.take_digest(entry.index);
+        let rules = self.group.format.comparison::<A>();
+        let responses = self.app.responses.replace(Survey::for_responses(rules));
+        let responses = responses.unwrap_or_default().completed();
+        let state = self.take_digest(entry.index, rules);
         self.comparison.on_check(entry.index, roster, responses, state);
     }
 
     /// Computes the digest of the state, or leaves a copy for the engine to do that.
-    fn take_digest(&mut self, check: Index) -> Own {
+    fn take_digest(&mut self, check: Index, rules: Rules) -> Own {
         let reported = || self.last_reported.values();
         if reported().any(|last| *last > check) && !reported().any(|last| *last == check) {
             return Own::Skipped;
         }
         if let Some(copy) = self.host.as_ref().and_then(|_| self.app.state.cheap_copy()) {
             if self.copies.len() == COPIES_MAX
-                && let Some((replaced, _)) = self.copies.pop_back()
+                && let Some((replaced, ..)) = self.copies.pop_back()
             {
                 self.comparison.on_digest(replaced, Own::Skipped);
             }
-            self.copies.push_back((check, copy));
+            self.copies.push_back((check, rules, copy));
             return Own::Pending;
         }
         let now = || self.host.as_ref().map(|host| host.now()).unwrap_or_default();
         let start = now();
-        let survey = survey(&self.app.state);
+        let survey = survey(&self.app.state, rules);
         self.digest_time = now().saturating_sub(start);
         self.app.state_bytes = survey.bytes;
         Own::Taken(survey)
@@ -180,9 +139,9 @@ impl<A: App> View<A> {
     #[doc(hidden)]
     pub fn digest_copy(&self) {
         let taken = self.change(|it| it.copies.pop_front().zip(it.host.clone()));
-        let Some(((check, copy), host)) = taken else { return };
+        let Some(((check, rules, copy), host)) = taken else { return };
         let start = host.now();
-        let survey = survey(&copy);
+        let survey = survey(&copy, rules);
         drop(copy);
         let digest_time = host.now().saturating_sub(start);
         self.change(|replica| {
@@ -195,6 +154,6 @@ impl<A: App> View<A> {
 }
 
 /// Surveys a state. One that cannot be serialized is not compared; its snapshots report the error.
-fn survey<A: App>(state: &A) -> Survey {
-    Survey::of(state).unwrap_or_default()
+fn survey<A: App>(state: &A, rules: Rules) -> Survey {
+    Survey::of(state, rules).unwrap_or_default()
 }

@@ -7,8 +7,9 @@ use bytes::{Bytes, BytesMut};
 use kontiki_core::Index;
 
 use crate::app::command::{check_complete, encode_response, panic_response};
-use crate::app::digest::Survey;
+use crate::app::digest::{Rules, Summary, Survey};
 use crate::app::entry::Label;
+use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
 use crate::app::image::CONVERT_FIRST;
 use crate::app::savepoint::{Savepoint, Step, pop_timer};
@@ -59,9 +60,9 @@ impl<A: App> Executor<A> {
             unchecked.map_or(Ok(()), |label| check_complete::<A>(label, bytes, &command))?;
             Ok(command)
         };
-        let respond = |response: &A::Response, has_some_nothing, buffer: &mut _| match label {
-            Some(_) => encode_response::<A>(response, has_some_nothing, buffer),
-            None => encode(&Ok::<_, Rejected>(response)),
+        let format = label.map_or(Format::One, |_| group.format.max(Format::Two));
+        let respond = |response: &A::Response, surveyed: (&Survey, Summary), buffer: &mut _| {
+            encode_response::<A>(response, surveyed, format, buffer)
         };
         let reason = match self.run(context, decode, respond)? {
             Run::Executed(response) => {
@@ -118,7 +119,7 @@ impl<A: App> Executor<A> {
         &mut self,
         context: &Context,
         take: impl Fn(&mut A) -> Result<A::Command, CodecError>,
-        respond: impl Fn(&A::Response, bool, &mut BytesMut) -> Result<Bytes, CodecError>,
+        respond: impl Fn(&A::Response, (&Survey, Summary), &mut BytesMut) -> Result<Bytes, CodecError>,
     ) -> Result<Run, CodecError> {
         let index = context.index;
         if self.doomed.remove(&index) {
@@ -134,13 +135,12 @@ impl<A: App> Executor<A> {
                 };
                 let response = self.state.apply(context, command);
                 is_responding = true;
-                let mut unused = Survey::default();
+                let mut unused = Survey::for_responses(Rules::Fields);
                 let survey = self.responses.as_mut().unwrap_or(&mut unused);
-                survey.has_some_nothing = false;
                 let added = survey.add(index.0, &response);
                 let buffer = &mut self.buffer;
                 let response =
-                    added.and_then(|()| respond(&response, survey.has_some_nothing, buffer));
+                    added.and_then(|summary| respond(&response, (survey, summary), buffer));
                 Run::Executed(response.unwrap_or_else(|error| panic!("its response: {error}")))
             }));
             match run {

@@ -1,13 +1,15 @@
-//! Entries and a snapshot of format 2, as they were first written. Every release must read them.
+//! Entries and a snapshot of each format from 2 on, as they were first written. Every release must read them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::group::{Log, Node};
 use super::*;
+use crate::protocol::Format;
 
 /// One entry per line, in hexadecimal. The last line is the snapshot after them.
-const RECORDED: &str = include_str!("format-2.txt");
+const FORMAT_2: &str = include_str!("format-2.txt");
+const FORMAT_3: &str = include_str!("format-3.txt");
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Notes {
@@ -22,7 +24,7 @@ enum Note {
         number: i64,
     },
     Later(u64, Box<Note>),
-    /// Is written in bincode. It panicked in the release that wrote it.
+    /// Is written in bincode in format 2. It panicked in the release that wrote it.
     Clear(Option<()>),
 }
 
@@ -49,11 +51,16 @@ impl App for Notes {
 
 #[test]
 fn recorded_entries_and_their_snapshot_give_the_recorded_state() {
+    check_recording(FORMAT_2, Format::Two);
+    check_recording(FORMAT_3, Format::Three);
+}
+
+fn check_recording(recorded: &str, format: Format) {
     let unhex = |line: &str| -> Bytes {
         let byte = |at| u8::from_str_radix(&line[at..at + 2], 16).expect("hexadecimal");
         (0..line.len()).step_by(2).map(byte).collect()
     };
-    let mut lines: Vec<Bytes> = RECORDED.lines().map(unhex).collect();
+    let mut lines: Vec<Bytes> = recorded.lines().map(unhex).collect();
     let snapshot = lines.pop().expect("not empty");
     let mut log = Log::founded(Notes::default());
     log.entries.clear();
@@ -71,6 +78,7 @@ fn recorded_entries_and_their_snapshot_give_the_recorded_state() {
         let notes = [("anna".into(), [-7, 8, 1 << 40].into()), ("first".into(), [1].into())];
         node.state(|state| assert_eq!(state.notes, notes.into()));
         let overview = node.overview();
+        assert_eq!(overview.format, format);
         assert_eq!((overview.active_version, overview.next_timers_ms), (2, vec![99]));
     }
 }

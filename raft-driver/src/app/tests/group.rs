@@ -3,21 +3,26 @@
 use std::io::Cursor;
 
 use super::*;
-use crate::protocol::{Control, Overview, Phase, Prepared, Replica, Response, Roster, Standing};
+use crate::protocol::{Control, Format, Overview, Prepared, Replica, Response, Roster, Standing};
 
 /// A log in which the group is founded and a session is open.
 pub(super) struct Log {
     pub(super) entries: Vec<Entry>,
     pub(super) term: Term,
     pub(super) unix_ms: u64,
+    pub(super) format: Format,
     session: u64,
 }
 
 impl Log {
     pub(super) fn founded<A: App>(state: A) -> Self {
-        let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, session: 0 };
+        Self::founded_in(Format::NEWEST, state)
+    }
+
+    pub(super) fn founded_in<A: App>(format: Format, state: A) -> Self {
+        let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, format, session: 0 };
         let founder = Runner::new(state).expect("encodable");
-        let mut founding = founder.view().look(|it| it.founding(1)).expect("encodable");
+        let mut founding = founder.view().look(|it| it.founding(1, format)).expect("encodable");
         loop {
             let (part, is_last) = founding.next_entry(100).expect("decodable");
             log.control(&part);
@@ -42,7 +47,7 @@ impl Log {
 
     /// Appends a command of the release `A`.
     pub(super) fn command<A: App>(&mut self, command: A::Command) -> (u64, Prepared) {
-        let prepared = Prepared::new::<A>(&command, Phase::Founded).expect("encodable");
+        let prepared = Prepared::new::<A>(&command, self.format).expect("encodable");
         let prepared = prepared.expect("decodable");
         let (session, number) = (self.session, self.entries.len() as u64);
         let command = prepared.command.clone();

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 
 use super::group::{Log, Node, assert_says};
 use super::*;
-use crate::protocol::{Control, Phase, Prepared, Response};
+use crate::protocol::{Control, Response};
 
 /// Keeps the last command, and responds with it.
 #[derive(Serialize, Deserialize)]
-struct Last<T, const VERSION: u32 = 1> {
-    commands: Vec<T>,
+pub(super) struct Last<T, const VERSION: u32 = 1> {
+    pub(super) commands: Vec<T>,
 }
 
 impl<T, const VERSION: u32> Default for Last<T, VERSION> {
@@ -23,7 +23,10 @@ impl<T, const VERSION: u32> Default for Last<T, VERSION> {
     }
 }
 
-trait Data: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static {}
+pub(super) trait Data:
+    Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static
+{
+}
 impl<T: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static> Data
     for T
 {
@@ -40,12 +43,12 @@ impl<T: Data, const VERSION: u32> App for Last<T, VERSION> {
     }
 }
 
-fn node<A: App + Default>() -> Node<A> {
+pub(super) fn node<A: App + Default>() -> Node<A> {
     Node::new(1, A::default())
 }
 
 #[track_caller]
-fn assert_survives<T: Data>(value: T) {
+pub(super) fn assert_survives<T: Data>(value: T) {
     let (mut log, mut one) = (Log::founded(Last::<T>::default()), node::<Last<T>>());
     assert_eq!(one.execute(&mut log, value.clone()), Response::Executed(value.clone()));
     let mut other = node::<Last<T>>();
@@ -83,28 +86,8 @@ fn values_survive_as_commands_responses_and_states() {
     assert_survives((u128::MAX, i128::MIN, BTreeMap::from([((1, 'x'), ())])));
     assert_survives(vec![None, Some(None), Some(Some(0))]);
     assert_survives(Some(()));
-}
-
-#[test]
-fn a_state_beyond_the_verified_size_is_accepted() {
-    Runner::new(Last::<String> { commands: vec!["x".repeat(1 << 20); 5] }).expect("decodable");
-}
-
-#[test]
-fn a_state_that_could_not_be_restored_never_becomes_a_snapshot() {
-    #[derive(Default, Serialize, Deserialize)]
-    struct Mixed(Vec<Option<Value>>);
-    impl App for Mixed {
-        type Command = ();
-        type Response = ();
-        fn apply(&mut self, _: &Context, (): ()) {
-            self.0.push(Some(Value::Null));
-        }
-    }
-    let (mut log, mut node) = (Log::founded(Mixed::default()), node::<Mixed>());
-    node.execute(&mut log, ());
-    assert_says(&node.snapshot().expect_err("no encoding keeps it"), &["could not be restored"]);
-    assert!(Runner::new(Mixed(vec![Some(Value::Null)])).is_err(), "nor a first state");
+    assert_survives((Some(None::<u8>), Some(Value::Null), json!({"a": 1})));
+    assert_survives(vec![Some(Some(Some(()))), Some(Some(None)), Some(None), None]);
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -117,21 +100,39 @@ struct New {
     amount: u64,
     #[serde(default)]
     memo: Option<String>,
-    #[serde(default = "hundred")]
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(default = "hundred", skip_serializing_if = "is_hundred")]
     limit: u64,
+}
+
+/// A state with a new field that no command has.
+#[derive(Serialize, Deserialize)]
+struct Limited {
+    commands: Vec<New>,
+    #[serde(default = "hundred")]
+    limit: u64,
+}
+
+impl App for Limited {
+    const VERSION: u32 = 2;
+    type Command = New;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, command: New) {
+        self.limit += command.amount;
+        self.commands.push(command);
+    }
 }
 
 fn hundred() -> u64 {
     100
 }
 
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+fn is_hundred(number: &u64) -> bool {
+    *number == 100
 }
 
 fn new(memo: Option<&str>) -> New {
-    New { amount: 1, memo: memo.map(str::to_owned), limit: 0 }
+    New { amount: 1, memo: memo.map(str::to_owned), limit: 100 }
 }
 
 #[test]
@@ -146,24 +147,13 @@ fn a_release_stops_at_a_command_with_data_that_it_would_drop() {
 }
 
 #[test]
-fn a_command_that_drops_data_in_its_own_release_stops_no_node() {
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    struct Traced {
-        #[serde(skip_deserializing, skip_serializing_if = "String::is_empty")]
-        trace: String,
-    }
-    let (mut log, mut node) = (Log::founded(Last::<Traced>::default()), node::<Last<Traced>>());
-    let response = node.execute(&mut log, Traced { trace: "abc".into() });
-    assert_eq!(response, Response::Executed(Traced { trace: String::new() }));
-}
-
-#[test]
 fn a_release_restores_a_snapshot_unless_it_would_lose_acknowledged_data() {
-    let (mut log, mut writer) = (Log::founded(Last::<Old>::default()), node::<Last<New, 2>>());
+    let mut log = Log::founded(Last::<Old>::default());
+    let mut writer = Node::new(1, Limited { commands: Vec::new(), limit: 0 });
     log.command::<Last<Old>>(Old { amount: 1 });
     writer.follow(&log);
-    writer.state(|it| assert_eq!(it.commands[0].limit, 100));
-    node::<Last<Old>>().restore(&writer).expect("the limit is only a default");
+    writer.state(|it| assert_eq!(it.limit, 101));
+    node::<Last<Old>>().restore(&writer).expect("it can compute the limit again");
 
     log.command::<Last<New, 2>>(new(Some("rent")));
     writer.follow(&log);
@@ -179,13 +169,6 @@ fn a_rollback_stops_at_a_snapshot_from_which_a_later_release_has_removed_a_field
     remover.follow(&log);
     let error = node::<Last<New>>().restore(&remover).expect_err("the memo would be `None`");
     assert_says(&error, &["it has removed `commands.*.", "start version 2 again"]);
-}
-
-#[test]
-fn a_command_that_no_encoding_keeps_is_refused() {
-    type Patch = Last<(Option<Option<u8>>, Value)>;
-    let prepared = Prepared::new::<Patch>(&(Some(None), json!({"a": 1})), Phase::Founded);
-    assert_says(&prepared.expect_err("it would be altered").to_string(), &["`Some(None)`"]);
 }
 
 #[test]
@@ -206,6 +189,6 @@ fn entries_and_snapshots_of_a_later_format_stop_a_node() {
     log.push(Bytes::from_static(b"\xf5K\x03"));
     assert_says(&node::<Last<Old>>().try_follow(&log).expect_err("unknown"), &["upgrade it"]);
     let error =
-        node::<Last<Old>>().0.restore(Index(1), &mut &b"\xffK\x03"[..]).expect_err("unknown");
+        node::<Last<Old>>().0.restore(Index(1), &mut &b"\xffK\x04"[..]).expect_err("unknown");
     assert_says(&error.to_string(), &["upgrade it"]);
 }

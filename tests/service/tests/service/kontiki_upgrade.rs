@@ -1,17 +1,18 @@
-//! A bank moves from the first release of Kontiki with apps to today's.
+//! A bank moves from earlier releases of Kontiki to today's.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use kontiki_harness::poll;
 use serde_json::json;
 
 use crate::group::{ALL, Group};
 use crate::life::under_load;
 
-/// Returns the bank that is built with the old crates.
-fn old_bank() -> PathBuf {
+/// Returns the bank that is built with the crates of a release.
+fn old_bank(commit: &str) -> PathBuf {
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../releases/build");
-    let built = Command::new(build).arg("6570a09").stderr(Stdio::inherit()).output().expect("runs");
+    let built = Command::new(build).arg(commit).stderr(Stdio::inherit()).output().expect("runs");
     assert!(built.status.success(), "the old release cannot be built");
     Path::new(String::from_utf8(built.stdout).expect("a path").trim()).join("examples/bank")
 }
@@ -19,7 +20,7 @@ fn old_bank() -> PathBuf {
 #[test]
 #[ignore = "builds an earlier release"]
 fn a_group_in_bincode_is_converted_once_all_members_are_upgraded() {
-    let (group, old) = (Group::stopped(), old_bank());
+    let (group, old) = (Group::stopped(), old_bank("6570a09"));
     ALL.into_iter().for_each(|id| group.run(id, &old, "first", None));
     group.ok(1, "deposit Anna 1");
 
@@ -61,4 +62,47 @@ fn a_group_in_bincode_is_converted_once_all_members_are_upgraded() {
     // The old release would skip the new entries, so it must not start.
     group.run(3, &old, "first", None);
     group.refuses(3, "stopped", &["cannot be decoded"]);
+}
+
+#[test]
+#[ignore = "builds an earlier release"]
+fn a_group_begins_format_3_once_all_members_are_upgraded() {
+    let (group, old) = (Group::stopped(), old_bank("33db866"));
+    // Any of them may found the group, and must do so in a format that all can read.
+    group.run(3, &old, "first", None);
+    group.until(3, "snapshot", |_| true);
+    group.restart(1, "first");
+    group.restart(2, "first");
+    group.ok(3, "deposit Anna 1");
+
+    let deposits = under_load(&group, |let_run| {
+        let_run();
+        // A node can still go back, with a snapshot that today's release has written.
+        group.snapshot(2);
+        group.run(2, &old, "first", None);
+        let_run();
+        group.snapshot(2);
+        group.restart(2, "first");
+        let_run();
+        assert_eq!(snapshot_format(&group, 1), 2);
+        group.restart(3, "first");
+        for id in ALL {
+            let_run();
+            assert!(poll(|| (snapshot_format(&group, id) == 3).then_some(())).is_some(), "{id}");
+        }
+    });
+    group.assert_balances(&ALL, &json!({"Anna": deposits + 1}));
+
+    group.run(3, &old, "first", None);
+    group.refuses(3, "stopped", &["does not know; upgrade it"]);
+}
+
+/// Returns the format in which a node writes its state.
+fn snapshot_format(group: &Group, id: usize) -> u8 {
+    let file = group.dir.path().join("backup");
+    group.ok(id, &format!("backup {}", file.display()));
+    let backup = std::fs::read(&file).expect("readable");
+    std::fs::remove_file(file).expect("removed");
+    let is_start = |bytes: &&[u8]| bytes.starts_with(b"\xffK") && bytes.ends_with(b"\xa7version");
+    backup.windows(20).find(is_start).expect("a state")[2]
 }

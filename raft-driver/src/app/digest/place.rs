@@ -1,0 +1,76 @@
+//! The position of a part within a value, and the hashes of positions.
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Rules;
+
+/// The aspects of a value. Each is a field of its own, so that `T` may become `Option<T>`.
+#[derive(Clone, Copy)]
+pub(super) enum Aspect {
+    Scalar = 1,
+    Presence = 2,
+    Length = 3,
+    Keys = 4,
+    Variant = 5,
+    /// The [`Kind`](super::walk::Kind). The version of the app is added to this number.
+    Kind = 6,
+}
+
+/// The position of a value within the outermost one.
+#[derive(Clone, Copy)]
+pub(super) struct Place<'a> {
+    /// The hash of the path without keys and indexes.
+    pub(super) field: u64,
+    /// The hash of the path with them.
+    pub(super) exact: u64,
+    parent: Option<&'a Place<'a>>,
+    name: &'static str,
+}
+
+impl<'a> Place<'a> {
+    pub(super) fn root(rules: Rules, number: u64) -> Self {
+        let field = match rules {
+            Rules::Format2 | Rules::Fields => 0,
+            Rules::Comparison { .. } => mix(3, 3),
+        };
+        Self { field, exact: number, parent: None, name: "" }
+    }
+
+    /// Returns the place of a part whose name belongs to the type.
+    #[inline]
+    pub(super) fn named(&'a self, name: &'static str, hash: u64) -> Self {
+        let parent = Some(self);
+        Self { field: mix(self.field, hash), exact: mix(self.exact, hash), parent, name }
+    }
+
+    /// Returns the place of an element of a collection. Elements with different `rule`s are
+    /// different fields.
+    #[inline]
+    pub(super) fn element(&'a self, rule: u64, key: u64) -> Self {
+        let parent = Some(self);
+        Self { field: mix(self.field, rule), exact: mix(self.exact, key), parent, name: "*" }
+    }
+
+    pub(super) fn path(&self) -> String {
+        match self.parent.map(Place::path) {
+            Some(parent) if !parent.is_empty() => format!("{parent}.{}", self.name),
+            _ => self.name.to_owned(),
+        }
+    }
+}
+
+/// Combines two hashes, with the finalizer of SplitMix64.
+#[inline]
+pub(super) fn mix(first: u64, second: u64) -> u64 {
+    let hash = (first.rotate_left(31) ^ 0x9e37_79b9_7f4a_7c15).wrapping_mul(0xd605_bbb5_8c8a_bbfd);
+    let hash = hash.wrapping_add(second);
+    let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ (hash >> 31)
+}
+
+/// Returns the hash of a name, which equals that of the same text as the key of a map.
+#[inline]
+pub(super) fn hash_name(name: &str) -> u64 {
+    mix(Aspect::Scalar as u64, xxh3_64(name.as_bytes()))
+}

@@ -1,0 +1,76 @@
+//! Checks that decoding gives back the value that was encoded.
+//!
+//! Serde does not promise that: `untagged` takes the first variant that fits, a skipped field gets
+//! its default, and bincode takes the next field for one that was skipped. So every command,
+//! response and state is decoded once, and compared with the original in serde's data model.
+
+use serde::Serialize;
+
+use super::App;
+use super::digest::{Rules, Summary, Survey};
+use crate::codec::{CodecError, Encoding};
+
+/// A value that is being encoded.
+pub(super) struct Original<'a, T> {
+    pub(super) value: &'a T,
+    /// The survey to which the value was added, and the result.
+    pub(super) survey: &'a Survey,
+    pub(super) summary: Summary,
+    pub(super) encoding: Encoding,
+}
+
+impl<T: Serialize> Original<'_, T> {
+    /// Fails unless `decoded` equals the original.
+    pub(super) fn check<A: App>(&self, decoded: &T) -> Result<(), CodecError> {
+        if self.survey.summarize(decoded)?.identity == self.summary.identity {
+            return Ok(());
+        }
+        Err(self.refusal::<A>(changed(&fields_of(self.value)?, &fields_of(decoded)?)))
+    }
+
+    /// Adds advice to the reason why the value does not come back.
+    pub(super) fn refusal<A: App>(&self, reason: impl std::fmt::Display) -> CodecError {
+        refusal::<A>(self.encoding, reason)
+    }
+}
+
+/// Returns the fields of a value, with their paths.
+fn fields_of(value: &impl Serialize) -> Result<Survey, CodecError> {
+    let mut survey = Survey::new(Rules::Fields);
+    survey.add(0, value)?;
+    Ok(survey)
+}
+
+/// Says where a decoded value differs from the original.
+pub(super) fn changed(original: &Survey, decoded: &Survey) -> String {
+    let only_in = |one: &Survey, other: &Survey| {
+        let id = one.digest.used().find(|id| other.digest.lacks(*id))?;
+        Some(one.path(id).to_owned())
+    };
+    let differing = original.digest.difference(&decoded.digest);
+    let path = only_in(original, decoded)
+        .or_else(|| only_in(decoded, original))
+        .or_else(|| Some(original.path(differing?).to_owned()));
+    match path.filter(|path| !path.is_empty()) {
+        Some(path) => format!("it would come back changed in `{path}`"),
+        None => "it would come back changed".into(),
+    }
+}
+
+/// Adds advice to the reason why a value does not come back from this encoding.
+pub(super) fn refusal<A: App>(encoding: Encoding, reason: impl std::fmt::Display) -> CodecError {
+    let advice = match (encoding, A::ENCODING) {
+        (Encoding::MessagePack, _) => {
+            "check that the variants of an `untagged` enum do not overlap, that a skipped value \
+             equals the default of its field, and that no flattened key repeats a field"
+        }
+        (Encoding::Bincode, Encoding::Bincode) => {
+            "bincode does not support `skip_serializing_if`, `flatten`, `tag` and `untagged`, so \
+             use `Encoding::MessagePack`"
+        }
+        (Encoding::Bincode, _) => {
+            "the group still writes this value in bincode, so upgrade Kontiki on all members"
+        }
+    };
+    CodecError(format!("{reason}; {advice}"))
+}

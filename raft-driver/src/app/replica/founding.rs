@@ -1,0 +1,110 @@
+//! Replicates the first state of a group, in parts.
+//!
+//! A replica that was started with the same state keeps its own, with the fields that serde skips.
+
+use std::io::{self, Cursor};
+
+use kontiki_core::Index;
+
+use super::Replica;
+use super::control::{EFFECTIVE, IGNORED};
+use crate::app::App;
+use crate::app::digest::{Digest, Rules, Survey};
+use crate::app::entry::FirstPart;
+use crate::app::format::Format;
+use crate::app::group::{Founding, Group};
+use crate::app::image::{Capture, Image, check_version};
+use crate::codec::CodecError;
+use crate::sessions::{Outcome, Sessions};
+
+/// The facts about the state with which this node was started.
+pub(super) struct First {
+    pub(super) fields: Digest,
+    pub(super) bytes: u64,
+    /// The hashes by which formats 2 and 3 name a first state.
+    total: u64,
+    whole: u64,
+}
+
+impl First {
+    /// Surveys a first state. Fails unless a snapshot would give it back.
+    pub(super) fn of<A: App>(state: &A) -> Result<Self, CodecError> {
+        let group = Group::new(Format::NEWEST, 1, 0);
+        let capture = Capture { sessions: Sessions::default(), group, first: Digest::default() };
+        io::copy(&mut capture.snapshot(state, None)?, &mut io::sink())
+            .map_err(|error| CodecError(error.to_string()))?;
+        let Survey { digest: fields, bytes, .. } = Survey::of(state, Rules::Fields)?;
+        let total = Survey::of(state, Rules::Format2)?.total;
+        Ok(Self { fields, bytes, total, whole: whole(state)? })
+    }
+
+    /// Returns whether `state`, of which `survey` was made, equals the first state.
+    pub(super) fn equals<A: App>(&self, state: &A, survey: &Survey) -> Result<bool, CodecError> {
+        // The sizes spare a pass over a large state.
+        Ok(survey.bytes == self.bytes && whole(state)? == self.whole)
+    }
+
+    fn hash(&self, format: Format) -> u64 {
+        if format < Format::Three { self.total } else { self.whole }
+    }
+}
+
+fn whole<A: App>(state: &A) -> Result<u64, CodecError> {
+    Ok(Survey::of(state, Format::NEWEST.comparison::<A>())?.whole)
+}
+
+/// The parts of a first state that have arrived.
+pub(super) struct FirstState {
+    attempt: u64,
+    len_bytes: u64,
+    /// Empty if this node has the same state.
+    bytes: Vec<u8>,
+}
+
+impl<A: App> Replica<A> {
+    /// Returns the entries that found the group in this format, with the state of this replica.
+    /// `attempt` tells them from those of another leader.
+    ///
+    /// # Errors
+    /// The state cannot be encoded.
+    pub fn founding(&self, attempt: u64, format: Format) -> Result<Founding, CodecError> {
+        let image = self.capture(format)?;
+        let state = self.first.hash(format);
+        Ok(Founding { image, format, attempt, version: A::VERSION, state, offset: 0 })
+    }
+
+    /// Adds a part of the first state if it begins an attempt, or continues the last one.
+    pub(super) fn on_first_part(
+        &mut self,
+        at: Index,
+        format: Format,
+        FirstPart { attempt, offset, is_last, version, state, part }: FirstPart,
+    ) -> Result<Outcome, CodecError> {
+        if offset == 0 {
+            self.founding = Some(FirstState { attempt, len_bytes: 0, bytes: Vec::new() });
+        }
+        let continues =
+            |first: &&mut FirstState| (first.attempt, first.len_bytes) == (attempt, offset);
+        let Some(first) = self.founding.as_mut().filter(continues) else { return Ok(IGNORED) };
+        first.len_bytes += part.len() as u64;
+        let is_own = state == self.first.hash(format);
+        if !is_own {
+            first.bytes.extend_from_slice(&part);
+        }
+        if !is_last {
+            return Ok(EFFECTIVE);
+        }
+        check_version::<A>(version)?;
+        if let Some(first) = self.founding.take().filter(|_| !is_own) {
+            let Image { state, survey, .. } = Image::read(&mut Cursor::new(first.bytes))?;
+            self.replace_state(at, state, &survey)?;
+            if self.app.changed_at == at {
+                tracing::info!("the group was founded with another first state; using that one");
+            }
+        }
+        self.group = Group::new(format, version, at.0);
+        self.app.responses = Some(Survey::for_responses(format.comparison::<A>()));
+        self.founded_at = at;
+        Ok(EFFECTIVE)
+    }
+}

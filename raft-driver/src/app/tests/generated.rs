@@ -1,0 +1,142 @@
+//! Properties of generated types, which combine serde's data model and its attributes.
+//!
+//! `KONTIKI_TEST_SEED` is the first seed, and `KONTIKI_TEST_ROUNDS` the number of seeds.
+
+mod types;
+
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64;
+
+use super::group::{Log, Node};
+use super::*;
+use crate::protocol::{Fingerprint, Format, Prepared, Response};
+use types::{Any, Layer, TYPE};
+
+/// Keeps one value, and responds with it.
+#[derive(Default, Serialize, Deserialize)]
+struct Keeper<const IS_BINCODE: bool>(Vec<Any>);
+
+impl<const IS_BINCODE: bool> App for Keeper<IS_BINCODE> {
+    const ENCODING: Encoding = if IS_BINCODE { Encoding::Bincode } else { Encoding::MessagePack };
+    /// The choices from which the value is made, so that it need not pass as a command.
+    type Command = Bytes;
+    type Response = Any;
+
+    fn apply(&mut self, _: &Context, choices: Bytes) -> Any {
+        self.0 = vec![Any::from_choices(&choices)];
+        self.0[0].clone()
+    }
+}
+
+/// Takes a value as its command.
+#[derive(Serialize, Deserialize)]
+struct Taker<const IS_BINCODE: bool>;
+
+impl<const IS_BINCODE: bool> App for Taker<IS_BINCODE> {
+    const ENCODING: Encoding = Keeper::<IS_BINCODE>::ENCODING;
+    type Command = Any;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, _: Any) {}
+}
+
+/// Calls `check` for each seed with a new type, and with the choices for a value of it.
+fn for_each_type(mut check: impl FnMut(&[Layer], &[u8], &mut Pcg64)) {
+    let setting = |name, default| std::env::var(name).map_or(default, |it| it.parse().expect(name));
+    let first: u64 = setting("KONTIKI_TEST_SEED", 0);
+    for seed in first..first + setting("KONTIKI_TEST_ROUNDS", 1500) {
+        let mut random = Pcg64::seed_from_u64(seed);
+        let layers = Layer::random_type(&mut random);
+        let choices: Vec<u8> = (0..32).map(|_| random.random_range(0..12)).collect();
+        TYPE.set(layers.clone());
+        let run = std::panic::AssertUnwindSafe(|| check(&layers, &choices, &mut random));
+        let failed = std::panic::catch_unwind(run).is_err();
+        assert!(!failed, "{layers:?} fails; repeat it with KONTIKI_TEST_SEED={seed}");
+    }
+}
+
+/// Sends the value as a command, a response and a state. Returns for each whether it was accepted.
+fn send<const IS_BINCODE: bool>(choices: &[u8], format: Format) -> [bool; 3] {
+    let value = Any::from_choices(choices);
+    let command = Prepared::new::<Taker<IS_BINCODE>>(&value, format).ok().and_then(Result::ok);
+    if let Some(it) = &command {
+        let labelled = [it.label(), &it.command].concat().into();
+        assert_eq!(protocol::decode_command::<Taker<IS_BINCODE>>(&labelled).as_ref(), Ok(&value));
+    }
+
+    let mut log = Log::founded_in(format, Keeper::<IS_BINCODE>::default());
+    let mut writer = Node::new(1, Keeper::<IS_BINCODE>::default());
+    let (_, prepared) = log.command::<Keeper<IS_BINCODE>>(Bytes::copy_from_slice(choices));
+    let Ok(Some(Outcome::Executed(response))) = writer.try_follow(&log) else { panic!("stopped") };
+    let response = match prepared.response::<Keeper<IS_BINCODE>>(&response) {
+        Ok(Response::Executed(response)) => Some(response),
+        // A value that serde cannot serialize at all rejects its command.
+        _ => None,
+    };
+    assert!(response.as_ref().is_none_or(|it| *it == value), "the response is {response:?}");
+
+    let snapshot = writer.snapshot().ok().filter(|_| writer.state(|it| !it.0.is_empty()));
+    if let Some((index, bytes)) = &snapshot {
+        let mut reader = Node::new(2, Keeper::<IS_BINCODE>::default());
+        reader.0.restore(*index, &mut &bytes[..]).expect("a snapshot can be read");
+        reader.state(|it| assert_eq!(it.0, [value]));
+    }
+    [command.is_some(), response.is_some(), snapshot.is_some()]
+}
+
+#[test]
+fn a_value_comes_back_equal_or_is_refused() {
+    for_each_type(|layers, choices, random| {
+        let accepted = send::<false>(choices, Format::Three);
+        assert!(accepted == [true; 3] || layers.iter().any(Layer::may_lose), "{accepted:?}");
+        match random.random() {
+            true => send::<false>(choices, Format::Two),
+            false => send::<true>(choices, Format::Three),
+        };
+    });
+}
+
+#[test]
+fn the_bytes_are_those_of_format_2_unless_an_option_holds_nothing() {
+    for_each_type(|_, choices, _| {
+        let value = Any::from_choices(choices);
+        let summary = digest::Survey::default().summarize(&value);
+        if summary.is_ok_and(|it| !it.has_some_nothing) {
+            let mut bytes = Vec::new();
+            let writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map();
+            value.serialize(&mut writer.with_human_readable()).expect("serializable");
+            assert_eq!(Encoding::MessagePack.encode(&value).as_ref(), Ok(&bytes));
+            let reader = rmp_serde::Deserializer::from_read_ref(&bytes);
+            let earlier = Any::deserialize(&mut reader.with_human_readable()).ok();
+            assert_eq!(Encoding::MessagePack.decode(&bytes).ok(), earlier);
+        }
+    });
+}
+
+#[test]
+fn values_have_equal_digests_exactly_if_they_are_equal() {
+    for_each_type(|layers, choices, random| {
+        let fingerprint = |choices: &[u8]| {
+            let value = Any::from_choices(choices);
+            Prepared::new::<Taker<false>>(&value, Format::Three).ok()?.ok()?;
+            Some((Fingerprint::of_state(&value, 1).expect("serializable"), value))
+        };
+        let Some((own, value)) = fingerprint(choices) else { return };
+        for round in 0..8 {
+            let mut changed = choices.to_vec();
+            let [at, other] = [(); 2].map(|()| random.random_range(0..4 + 2 * round));
+            match round {
+                0 => {}
+                1..4 => changed[at] = random.random_range(0..12),
+                _ => changed.swap(at, other),
+            }
+            let Some((theirs, changed)) = fingerprint(&changed) else { continue };
+            let is_found = own.difference(&theirs).is_some();
+            assert_eq!(own.is_same(&theirs), value == changed, "{value:?} and {changed:?}");
+            assert!(
+                is_found == (value != changed) || !is_found && layers.iter().any(Layer::may_hide),
+                "{value:?} and {changed:?}"
+            );
+        }
+    });
+}

@@ -1,0 +1,266 @@
+//! A value comes back as it was, or is refused; also while a group changes its format.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::group::{Log, Node, assert_says};
+use super::releases::{Last, assert_survives, node};
+use super::*;
+use crate::protocol::{Control, Format, Host, Prepared, Response};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Patch {
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_admin: bool,
+    email: Option<Option<String>>,
+}
+
+/// Serde decodes `Paid` as `Open`, because it ignores unknown fields.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Order {
+    Open { amount: u64 },
+    Paid { amount: u64, receipt: u64 },
+}
+
+const PAID: Order = Order::Paid { amount: 1, receipt: 2 };
+
+/// A state that its commands give values which they could not carry.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Shop<const HAS_COPY: bool> {
+    text: String,
+    notes: Vec<Option<Value>>,
+    orders: Vec<Order>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Step {
+    Write(usize),
+    Note,
+    Pay,
+    Panic,
+}
+
+impl<const HAS_COPY: bool> App for Shop<HAS_COPY> {
+    type Command = Step;
+    type Response = Option<Order>;
+
+    fn apply(&mut self, _: &Context, step: Step) -> Option<Order> {
+        match step {
+            Step::Write(len) => self.text = "x".repeat(len),
+            Step::Note => self.notes.push(Some(Value::Null)),
+            Step::Pay => self.orders.push(PAID),
+            Step::Panic => panic!("on purpose"),
+        }
+        self.orders.last().cloned()
+    }
+
+    fn cheap_copy(&self) -> Option<Self> {
+        HAS_COPY.then(|| self.clone())
+    }
+}
+
+struct Threads;
+
+impl Host for Threads {
+    fn on_unlock(&self, _: bool) {}
+
+    fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        std::thread::Builder::new().spawn(job).map(drop)
+    }
+
+    fn now(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+fn refusal<A: App>(command: A::Command, format: Format) -> String {
+    Prepared::new::<A>(&command, format).expect_err("it would be changed").to_string()
+}
+
+#[test]
+fn a_skipped_field_beside_a_nested_option_is_kept_or_refused() {
+    let patch = Patch { is_admin: false, email: Some(None) };
+    assert_survives(patch.clone());
+    for format in [Format::One, Format::Two] {
+        let error = refusal::<Last<Patch>>(patch.clone(), format);
+        assert_says(&error, &["changed in `is_admin`", "upgrade Kontiki on all members"]);
+    }
+}
+
+#[test]
+fn a_command_that_would_come_back_changed_is_refused() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Traced {
+        #[serde(skip_deserializing)]
+        trace: u8,
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Number {
+        Narrow(u8),
+        Wide(u64),
+    }
+    assert_says(&refusal::<Last<Order>>(PAID, Format::Three), &["`receipt`", "`untagged`"]);
+    assert_says(&refusal::<Last<Traced>>(Traced { trace: 1 }, Format::Three), &["`trace`"]);
+    assert_says(&refusal::<Last<Number>>(Number::Wide(1), Format::Three), &["changed"]);
+    assert_survives(Traced { trace: 0 });
+    assert_survives(Number::Wide(256));
+}
+
+#[test]
+fn a_response_that_would_come_back_changed_is_an_error_of_an_executed_command() {
+    let (mut log, mut node) = (Log::founded(Shop::<false>::default()), node::<Shop<false>>());
+    let (_, prepared) = log.command::<Shop<false>>(Step::Pay);
+    let Ok(Some(Outcome::Executed(response))) = node.try_follow(&log) else { panic!("stopped") };
+    let error = prepared.response::<Shop<false>>(&response).expect_err("it would be `Open`");
+    assert_says(&error.to_string(), &["changed in `receipt`"]);
+    node.state(|it| assert_eq!(it.orders, [PAID]));
+}
+
+#[test]
+fn a_response_with_a_null_in_an_option_arrives_in_each_format() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Null;
+    impl App for Null {
+        type Command = ();
+        type Response = Option<Value>;
+        fn apply(&mut self, _: &Context, (): ()) -> Option<Value> {
+            Some(json!(null))
+        }
+    }
+    for format in [Format::Two, Format::Three] {
+        let response = node::<Null>().execute(&mut Log::founded_in(format, Null), ());
+        assert_eq!(response, Response::Executed(Some(Value::Null)));
+    }
+}
+
+#[test]
+fn all_of_a_snapshot_is_checked() {
+    fn check<const HAS_COPY: bool>(format: Format, step: Step) -> Result<(), String> {
+        let mut log = Log::founded_in(format, Shop::<HAS_COPY>::default());
+        let mut writer = node::<Shop<HAS_COPY>>();
+        writer.0.view().change(|replica| replica.set_host(Arc::new(Threads)));
+        log.command::<Shop<HAS_COPY>>(Step::Write(5 << 20));
+        log.command::<Shop<HAS_COPY>>(step);
+        writer.follow(&log);
+        let (index, snapshot) = writer.snapshot()?;
+        let mut reader = node::<Shop<HAS_COPY>>();
+        reader.0.restore(index, &mut &snapshot[..]).expect("a snapshot can be read");
+        reader.state(|it| {
+            assert_eq!((it.text.len(), &it.notes), (5 << 20, &vec![Some(json!(null))]))
+        });
+        Ok(())
+    }
+    for check in [check::<false>, check::<true>] {
+        assert_eq!(check(Format::Three, Step::Note), Ok(()));
+        let error = check(Format::Two, Step::Note).expect_err("bincode cannot read JSON");
+        assert_says(&error, &["could not be restored", "upgrade Kontiki on all members"]);
+        let error = check(Format::Three, Step::Pay).expect_err("the receipt would be lost");
+        assert_says(&error, &["could not be restored", "`orders.*.receipt`", "`untagged`"]);
+    }
+    assert!(Runner::new(Shop::<false> { orders: vec![PAID], ..Shop::default() }).is_err());
+}
+
+#[test]
+fn undoing_a_panic_changes_no_value() {
+    let (mut log, mut node) = (Log::founded(Shop::<false>::default()), node::<Shop<false>>());
+    log.command::<Shop<false>>(Step::Pay);
+    for _ in 0..savepoint::BYTES_MIN / 32 {
+        log.command::<Shop<false>>(Step::Write(1));
+    }
+    assert!(matches!(node.execute(&mut log, Step::Panic), Response::Panicked(_)));
+    node.state(|it| assert_eq!(it.orders, [PAID]));
+}
+
+/// Assigns the same workers to the jobs in an order that differs between nodes.
+#[derive(Default, Serialize, Deserialize)]
+struct Jobs {
+    assigned: BTreeSet<(u8, char)>,
+    #[serde(skip)]
+    is_reversed: bool,
+}
+
+impl App for Jobs {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (): ()) {
+        self.assigned = (1..).zip(if self.is_reversed { ['b', 'a'] } else { ['a', 'b'] }).collect();
+    }
+}
+
+#[test]
+fn a_group_learns_when_all_members_know_format_3_and_then_compares_as_a_whole() {
+    let mut log = Log::founded_in(Format::Two, Jobs::default());
+    let mut nodes =
+        [1, 2, 3].map(|id| Node::new(id, Jobs { is_reversed: id == 1, ..Jobs::default() }));
+    log.command::<Jobs>(());
+    log.compare(&mut nodes[..2]);
+    assert_eq!(nodes[0].overview().known_format, None, "node 3 is silent");
+    let check = log.entries.len() as u64 - 2;
+    log.control(&Control::Report { node: 3, version: 1, check, digests: Default::default() });
+    nodes[0].follow(&log);
+    assert_eq!(nodes[0].overview().known_format, Some(Format::Two), "node 3 names no format");
+    log.compare(&mut nodes);
+    assert_eq!(nodes[0].overview().known_format, Some(Format::Three));
+    assert_eq!(nodes[0].standing(), "sound", "by the rules of format 2");
+    assert_eq!(nodes[1].snapshot().expect("sound").1[..3], *b"\xffK\x02");
+
+    log.control(&Control::BeginFormat3);
+    log.compare(&mut nodes);
+    assert_says(&nodes[0].standing(), &["diverged", "differs in its state"]);
+    let mut restored = node::<Jobs>();
+    restored.restore(&nodes[1]).expect("restored");
+    assert_eq!(restored.overview().format, Format::Three);
+}
+
+#[test]
+fn a_snapshot_replaces_a_first_state_of_which_it_is_a_permutation() {
+    let assigned =
+        |workers: [char; 2]| Jobs { assigned: (1..).zip(workers).collect(), is_reversed: true };
+    let (mut log, mut writer) =
+        (Log::founded(assigned(['a', 'b'])), Node::new(1, assigned(['a', 'b'])));
+    writer.execute(&mut log, ());
+    let mut reader = Node::new(2, assigned(['a', 'b']));
+    reader.restore(&writer).expect("restored");
+    reader.state(|it| assert_eq!(it.assigned, assigned(['b', 'a']).assigned));
+}
+
+#[test]
+fn other_writers_of_message_pack_are_understood() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(rename = "_ExtStruct")]
+    struct Extension((i8, Bytes));
+    let extension = Extension((7, Bytes::from_static(b"abc")));
+    let bytes = Encoding::MessagePack.encode(&extension).expect("encodable");
+    assert_eq!(bytes, rmp_serde::to_vec(&extension).expect("encodable"));
+    assert_survives(extension);
+
+    let narrow = rmp_serde::to_vec(&(7_u8, -7, Bytes::from_static(&[1, 2]))).expect("encodable");
+    assert_eq!(Encoding::MessagePack.decode(&narrow), Ok((7_u128, -7_i128, vec![1_u8, 2])));
+}
+
+#[test]
+fn junk_is_refused_with_bounded_memory_and_depth() {
+    let decodes = |bytes: &[u8]| {
+        let streamed = Encoding::MessagePack.read::<Value>(&mut &bytes[..]);
+        Encoding::MessagePack.decode::<Value>(bytes).or(streamed).map_err(|it| it.to_string())
+    };
+    for marker in [0xdb, 0xc6, 0xdd, 0xdf, 0xc9] {
+        assert!(decodes(&[marker, 0xff, 0xff, 0xff, 0xff, 1]).is_err(), "{marker:x}");
+    }
+    let deep =
+        std::thread::Builder::new().stack_size(64 << 20).spawn(move || decodes(&[0x91; 100_000]));
+    assert_says(
+        &deep.expect("spawned").join().expect("no panic").expect_err("too deep"),
+        &["nested"],
+    );
+    let map = rmp_serde::to_vec(&BTreeMap::from([(1, 2)])).expect("encodable");
+    assert!(Encoding::MessagePack.decode::<(u8,)>(&[0x92, 1, 2]).is_err(), "an element is left");
+    assert!(Encoding::MessagePack.decode::<Step>(&map[..2]).is_err());
+}

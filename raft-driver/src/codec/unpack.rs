@@ -1,0 +1,474 @@
+//! Reads the MessagePack that [`pack`](super::pack) writes.
+//!
+//! Stored data was also written and read by `rmp-serde`, so this reader calls the same methods of a
+//! visitor as that crate does.
+
+use std::io::{self, BufReader, Read};
+
+use rmp::Marker;
+use serde::de::value::{BytesDeserializer, SeqDeserializer};
+use serde::de::{self, DeserializeSeed, Deserializer, IntoDeserializer, Unexpected, Visitor};
+use serde::forward_to_deserialize_any;
+
+use super::CodecError;
+use super::pack::{EXTENSION_NAME, SOME_NIL};
+
+/// The deepest nesting of arrays and maps.
+const DEPTH_MAX: u16 = 1024;
+
+/// The bytes of a value.
+pub(super) enum Source<'de> {
+    Slice(&'de [u8]),
+    /// A stream, and the last text or bytes from it.
+    Stream(BufReader<&'de mut dyn Read>, Vec<u8>),
+}
+
+impl Source<'_> {
+    #[inline]
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
+        let mut bytes = [0; N];
+        match self {
+            Self::Slice(slice) => slice.read_exact(&mut bytes),
+            Self::Stream(stream, _) => stream.read_exact(&mut bytes),
+        }
+        .map_err(CodecError::decoding)?;
+        Ok(bytes)
+    }
+}
+
+/// The deserializer.
+pub(super) struct Unpacker<'de> {
+    source: Source<'de>,
+    /// The head of the next value, if it was read already.
+    peeked: Option<Head>,
+    depth: u16,
+}
+
+/// The beginning of a value.
+#[derive(Clone, Copy)]
+enum Head {
+    /// Nil inside this many `Some`s.
+    Nil(u8),
+    /// A number or a boolean.
+    Scalar(Marker),
+    Text(u32),
+    Bytes(u32),
+    Array(u32),
+    Map(u32),
+    Extension(i8, u32),
+}
+
+/// Text or bytes, which last as long as the source, or until the next read.
+enum Data<'de, 'a> {
+    Lasting(&'de [u8]),
+    Passing(&'a [u8]),
+}
+
+impl Data<'_, '_> {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Lasting(bytes) => bytes,
+            Self::Passing(bytes) => bytes,
+        }
+    }
+}
+
+impl<'de> Unpacker<'de> {
+    pub(super) fn new(source: Source<'de>) -> Self {
+        Self { source, peeked: None, depth: 0 }
+    }
+
+    /// Returns whether the source has no more bytes.
+    pub(super) fn is_at_end(&mut self) -> Result<bool, CodecError> {
+        match &mut self.source {
+            Source::Slice(slice) => Ok(slice.is_empty()),
+            Source::Stream(stream, _) => {
+                Ok(stream.read(&mut [0]).map_err(CodecError::decoding)? == 0)
+            }
+        }
+    }
+
+    #[inline]
+    fn head(&mut self) -> Result<Head, CodecError> {
+        if let Some(head) = self.peeked.take() {
+            return Ok(head);
+        }
+        let [byte] = self.source.array()?;
+        Ok(match Marker::from_u8(byte) {
+            Marker::Null => Head::Nil(0),
+            Marker::FixStr(len) => Head::Text(len.into()),
+            Marker::Str8 => Head::Text(self.length::<1>()?),
+            Marker::Str16 => Head::Text(self.length::<2>()?),
+            Marker::Str32 => Head::Text(self.length::<4>()?),
+            Marker::Bin8 => Head::Bytes(self.length::<1>()?),
+            Marker::Bin16 => Head::Bytes(self.length::<2>()?),
+            Marker::Bin32 => Head::Bytes(self.length::<4>()?),
+            Marker::FixArray(len) => Head::Array(len.into()),
+            Marker::Array16 => Head::Array(self.length::<2>()?),
+            Marker::Array32 => Head::Array(self.length::<4>()?),
+            Marker::FixMap(len) => Head::Map(len.into()),
+            Marker::Map16 => Head::Map(self.length::<2>()?),
+            Marker::Map32 => Head::Map(self.length::<4>()?),
+            Marker::FixExt1 => self.extension(1)?,
+            Marker::FixExt2 => self.extension(2)?,
+            Marker::FixExt4 => self.extension(4)?,
+            Marker::FixExt8 => self.extension(8)?,
+            Marker::FixExt16 => self.extension(16)?,
+            Marker::Ext8 => self.length::<1>().and_then(|len| self.extension(len))?,
+            Marker::Ext16 => self.length::<2>().and_then(|len| self.extension(len))?,
+            Marker::Ext32 => self.length::<4>().and_then(|len| self.extension(len))?,
+            marker => Head::Scalar(marker),
+        })
+    }
+
+    #[inline]
+    fn peek(&mut self) -> Result<Head, CodecError> {
+        let head = self.head()?;
+        Ok(*self.peeked.insert(head))
+    }
+
+    fn length<const N: usize>(&mut self) -> Result<u32, CodecError> {
+        Ok(self.source.array::<N>()?.into_iter().fold(0, |len, byte| len << 8 | u32::from(byte)))
+    }
+
+    fn extension(&mut self, len: u32) -> Result<Head, CodecError> {
+        Ok(match (i8::from_be_bytes(self.source.array()?), len) {
+            (SOME_NIL, 1) => Head::Nil(u8::from_be_bytes(self.source.array()?)),
+            (kind, len) => Head::Extension(kind, len),
+        })
+    }
+
+    /// Reads `len` bytes. A false length allocates no more than the source has.
+    #[inline]
+    fn data(&mut self, len: u32) -> Result<Data<'de, '_>, CodecError> {
+        let data = match &mut self.source {
+            Source::Slice(slice) => slice.split_off(..len as usize).map(Data::Lasting),
+            Source::Stream(stream, last) => {
+                last.clear();
+                stream.take(len.into()).read_to_end(last).map_err(CodecError::decoding)?;
+                (last.len() == len as usize).then_some(Data::Passing(last))
+            }
+        };
+        data.ok_or_else(|| CodecError::decoding(io::ErrorKind::UnexpectedEof))
+    }
+
+    #[inline]
+    fn scalar<V: Visitor<'de>>(&mut self, marker: Marker, visitor: V) -> Visited<'de, V> {
+        let source = &mut self.source;
+        match marker {
+            Marker::False => visitor.visit_bool(false),
+            Marker::True => visitor.visit_bool(true),
+            Marker::FixPos(value) => visitor.visit_u8(value),
+            Marker::FixNeg(value) => visitor.visit_i8(value),
+            Marker::U8 => visitor.visit_u8(u8::from_be_bytes(source.array()?)),
+            Marker::U16 => visitor.visit_u16(u16::from_be_bytes(source.array()?)),
+            Marker::U32 => visitor.visit_u32(u32::from_be_bytes(source.array()?)),
+            Marker::U64 => visitor.visit_u64(u64::from_be_bytes(source.array()?)),
+            Marker::I8 => visitor.visit_i8(i8::from_be_bytes(source.array()?)),
+            Marker::I16 => visitor.visit_i16(i16::from_be_bytes(source.array()?)),
+            Marker::I32 => visitor.visit_i32(i32::from_be_bytes(source.array()?)),
+            Marker::I64 => visitor.visit_i64(i64::from_be_bytes(source.array()?)),
+            Marker::F32 => visitor.visit_f32(f32::from_be_bytes(source.array()?)),
+            Marker::F64 => visitor.visit_f64(f64::from_be_bytes(source.array()?)),
+            _ => Err(de::Error::invalid_type(Unexpected::Other("a reserved byte"), &visitor)),
+        }
+    }
+
+    /// Visits the `len` elements or entries of a collection, all of which must be read.
+    #[inline]
+    fn parts<T>(
+        &mut self,
+        len: u32,
+        visit: impl FnOnce(&mut Parts<'_, 'de>) -> Result<T, CodecError>,
+    ) -> Result<T, CodecError> {
+        self.depth += 1;
+        if self.depth >= DEPTH_MAX {
+            return Err(CodecError::decoding(format!("it is nested {DEPTH_MAX} levels deep")));
+        }
+        let mut parts = Parts { unpacker: self, left: len };
+        let value = visit(&mut parts);
+        let left = parts.left;
+        self.depth -= 1;
+        match (value?, left) {
+            (value, 0) => Ok(value),
+            _ => Err(de::Error::invalid_length(len as usize, &"fewer elements")),
+        }
+    }
+
+    /// Reads a 128-bit number, which an earlier release of the service may have had as a smaller one.
+    fn wide(&mut self) -> Result<i128, CodecError> {
+        match self.peek()? {
+            Head::Bytes(16) => {
+                self.peeked = None;
+                Ok(i128::from_be_bytes(self.source.array()?))
+            }
+            Head::Scalar(marker) => {
+                self.peeked = None;
+                self.scalar(marker, Wide)
+            }
+            _ => self.deserialize_any(Wide),
+        }
+    }
+}
+
+type Visited<'de, V> = Result<<V as Visitor<'de>>::Value, CodecError>;
+
+macro_rules! sequences {
+    ($($method:ident($($type:ty),*)),*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, $(_: $type,)* visitor: V) -> Visited<'de, V> {
+            self.deserialize_seq(visitor)
+        }
+    )*};
+}
+
+macro_rules! scalars {
+    ($($method:ident),*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+            let Head::Scalar(marker) = self.peek()? else { return self.deserialize_any(visitor) };
+            self.peeked = None;
+            self.scalar(marker, visitor)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
+    type Error = CodecError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        match self.head()? {
+            Head::Nil(0) => visitor.visit_unit(),
+            Head::Nil(somes) => {
+                self.peeked = Some(Head::Nil(somes - 1));
+                visitor.visit_some(self)
+            }
+            Head::Scalar(marker) => self.scalar(marker, visitor),
+            Head::Text(len) => match self.data(len)? {
+                Data::Lasting(bytes) => visitor.visit_borrowed_str(text(bytes)?),
+                Data::Passing(bytes) => visitor.visit_str(text(bytes)?),
+            },
+            Head::Bytes(len) => match self.data(len)? {
+                Data::Lasting(bytes) => visitor.visit_borrowed_bytes(bytes),
+                Data::Passing(bytes) => visitor.visit_bytes(bytes),
+            },
+            Head::Array(len) => self.parts(len, |parts| visitor.visit_seq(parts)),
+            Head::Map(len) => self.parts(len, |parts| visitor.visit_map(parts)),
+            Head::Extension(kind, len) => {
+                let data = self.data(len)?;
+                let pair = [ExtensionPart::Kind(kind), ExtensionPart::Data(data.bytes())];
+                visitor.visit_newtype_struct(SeqDeserializer::new(pair.into_iter()))
+            }
+        }
+    }
+
+    #[inline]
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        match self.peek()? {
+            Head::Nil(0) => {
+                self.peeked = None;
+                visitor.visit_none()
+            }
+            Head::Nil(_) => self.deserialize_any(visitor),
+            _ => visitor.visit_some(self),
+        }
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Visited<'de, V> {
+        if let Head::Array(0) = self.peek()? {
+            self.peeked = Some(Head::Nil(0));
+        }
+        self.deserialize_any(visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &str,
+        visitor: V,
+    ) -> Visited<'de, V> {
+        match name {
+            EXTENSION_NAME => self.deserialize_any(visitor),
+            _ => visitor.visit_newtype_struct(self),
+        }
+    }
+
+    /// Also accepts bytes, so that `Bytes` and `Vec<u8>` read each other.
+    #[inline]
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        let Head::Bytes(len) = self.peek()? else { return self.deserialize_any(visitor) };
+        self.peeked = None;
+        visitor.visit_seq(SeqDeserializer::new(self.data(len)?.bytes().iter().copied()))
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Visited<'de, V> {
+        let has_contents = matches!(self.peek()?, Head::Map(1));
+        if has_contents {
+            self.peeked = None;
+        }
+        visitor.visit_enum(Variant { unpacker: self, has_contents })
+    }
+
+    fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        visitor.visit_i128(self.wide()?)
+    }
+
+    fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        visitor.visit_u128(self.wide()?.cast_unsigned())
+    }
+
+    sequences!(deserialize_tuple(usize), deserialize_tuple_struct(&str, usize));
+    sequences!(deserialize_struct(&str, &[&str]));
+    scalars!(deserialize_u8, deserialize_u16, deserialize_u32, deserialize_u64, deserialize_bool);
+    scalars!(deserialize_i8, deserialize_i16, deserialize_i32, deserialize_i64);
+    forward_to_deserialize_any!(f32 f64 char str string bytes byte_buf unit map identifier ignored_any);
+}
+
+#[inline]
+fn text(bytes: &[u8]) -> Result<&str, CodecError> {
+    str::from_utf8(bytes).map_err(CodecError::decoding)
+}
+
+/// The elements of an array, or the entries of a map.
+struct Parts<'a, 'de> {
+    unpacker: &'a mut Unpacker<'de>,
+    left: u32,
+}
+
+impl<'de> de::SeqAccess<'de> for Parts<'_, 'de> {
+    type Error = CodecError;
+
+    #[inline]
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, CodecError> {
+        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
+        self.left = left;
+        seed.deserialize(&mut *self.unpacker).map(Some)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.left as usize)
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Parts<'_, 'de> {
+    type Error = CodecError;
+
+    #[inline]
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, CodecError> {
+        de::SeqAccess::next_element_seed(self, seed)
+    }
+
+    #[inline]
+    fn next_value_seed<V: DeserializeSeed<'de>>(
+        &mut self,
+        seed: V,
+    ) -> Result<V::Value, CodecError> {
+        seed.deserialize(&mut *self.unpacker)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.left as usize)
+    }
+}
+
+/// A variant: its name, and perhaps its contents.
+struct Variant<'a, 'de> {
+    unpacker: &'a mut Unpacker<'de>,
+    has_contents: bool,
+}
+
+impl<'a, 'de> Variant<'a, 'de> {
+    fn contents(self) -> Result<&'a mut Unpacker<'de>, CodecError> {
+        let missing = || de::Error::invalid_type(Unexpected::UnitVariant, &"a variant with data");
+        self.has_contents.then_some(self.unpacker).ok_or_else(missing)
+    }
+}
+
+impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
+    type Error = CodecError;
+    type Variant = Self;
+
+    fn variant_seed<V: DeserializeSeed<'de>>(
+        self,
+        seed: V,
+    ) -> Result<(V::Value, Self), CodecError> {
+        Ok((seed.deserialize(&mut *self.unpacker)?, self))
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
+    type Error = CodecError;
+
+    fn unit_variant(self) -> Result<(), CodecError> {
+        if self.has_contents { de::Deserialize::deserialize(self.unpacker) } else { Ok(()) }
+    }
+
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(
+        self,
+        seed: T,
+    ) -> Result<T::Value, CodecError> {
+        seed.deserialize(self.contents()?)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Visited<'de, V> {
+        self.contents()?.deserialize_seq(visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, _: &[&str], visitor: V) -> Visited<'de, V> {
+        self.contents()?.deserialize_seq(visitor)
+    }
+}
+
+/// Visits an integer of up to 64 bits.
+struct Wide;
+
+impl Visitor<'_> for Wide {
+    type Value = i128;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a 128-bit integer")
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<i128, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<i128, E> {
+        Ok(value.into())
+    }
+}
+
+/// One of the two parts in which serde sees an extension.
+enum ExtensionPart<'a> {
+    Kind(i8),
+    Data(&'a [u8]),
+}
+
+impl<'de> Deserializer<'de> for ExtensionPart<'_> {
+    type Error = CodecError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        match self {
+            Self::Kind(kind) => visitor.visit_i8(kind),
+            Self::Data(data) => BytesDeserializer::new(data).deserialize_any(visitor),
+        }
+    }
+
+    forward_to_deserialize_any! {
+        bool u8 u16 u32 u64 i8 i16 i32 i64 f32 f64 char str string bytes byte_buf option unit
+        unit_struct newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
+    }
+}
+
+impl IntoDeserializer<'_, CodecError> for ExtensionPart<'_> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}

@@ -1,0 +1,108 @@
+//! A node gives back the values that it was given, or says why it cannot.
+
+use std::collections::{BTreeSet, HashSet};
+
+use kontiki::machine::SnapshotError;
+use kontiki::{App, Context, ExecuteError, NotExecuted};
+use kontiki_testkit::nodes::Nodes;
+use serde::{Deserialize, Serialize};
+
+use crate::kit::eventually;
+
+/// A change that only format 3 can carry.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Patch {
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_admin: bool,
+    email: Option<Option<String>>,
+}
+
+pub const CLEAR: Patch = Patch { is_admin: false, email: Some(None) };
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Echo;
+
+impl App for Echo {
+    type Command = Patch;
+    type Response = Patch;
+
+    fn apply(&mut self, _: &Context, patch: Patch) -> Patch {
+        patch
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_command_of_a_new_group_is_executed_as_it_was_sent() {
+    let nodes = Nodes::start(3, Echo::default);
+    assert_eq!(nodes[2].execute(CLEAR).await, Ok(CLEAR));
+}
+
+/// Serde decodes `Paid` as `Open`, because it ignores unknown fields.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Order {
+    Open { amount: u64 },
+    Paid { amount: u64, receipt: u64 },
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Shop(Option<Order>);
+
+impl App for Shop {
+    type Command = Order;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (Order::Open { amount } | Order::Paid { amount, .. }): Order) {
+        self.0 = (amount > 0).then_some(Order::Paid { amount, receipt: 1 });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_that_would_come_back_changed_keeps_its_log_and_shows_why() {
+    let mut nodes = Nodes::start(1, Shop::default);
+    let refused = nodes[1].execute(Order::Paid { amount: 7, receipt: 2 }).await;
+    assert!(
+        matches!(refused, Err(ExecuteError::NotExecuted(NotExecuted::Encode(_)))),
+        "{refused:?}"
+    );
+    eventually("the first state is saved", || nodes[1].status().snapshot.0 > 0).await;
+    nodes[1].execute(Order::Open { amount: 7 }).await.expect("executed");
+    assert_eq!(nodes[1].snapshot().await, Err(SnapshotError::Failed));
+    let reason = nodes[1].status().snapshot_failure.expect("a reason");
+    assert!(reason.contains("`receipt`") && reason.contains("`untagged`"), "{reason}");
+    assert!(nodes[1].metrics().contains("\nkontiki_snapshot_failing 1\n"));
+
+    nodes.crash(1).await;
+    nodes.restart(1).await.expect("restarts");
+    let is_paid = nodes[1].read(|shop| matches!(shop.0, Some(Order::Paid { amount: 7, .. }))).await;
+    assert_eq!(is_paid, Ok(true));
+    assert_eq!(nodes[1].snapshot().await, Err(SnapshotError::Failed));
+    nodes[1].execute(Order::Open { amount: 0 }).await.expect("executed");
+    while nodes[1].snapshot().await == Err(SnapshotError::Failed) {
+        tokio::time::sleep(crate::kit::ELECTION).await;
+    }
+    assert_eq!(nodes[1].status().snapshot_failure, None);
+}
+
+/// Assigns the workers in the order of a hash set, which differs between nodes.
+#[derive(Default, Serialize, Deserialize)]
+struct Jobs(BTreeSet<(u8, char)>);
+
+impl App for Jobs {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (): ()) {
+        self.0 = (1..).zip(('a'..='z').collect::<HashSet<_>>()).collect();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_pair_the_same_values_differently_stop_serving() {
+    let nodes = Nodes::start(3, Jobs::default);
+    drop(nodes[1].execute(()).await);
+    for node in nodes.iter() {
+        let has_diverged = || node.status().app.is_some_and(|it| it.divergence.is_some());
+        eventually("the node has diverged", has_diverged).await;
+    }
+}
