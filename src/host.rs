@@ -121,17 +121,18 @@ impl<R: App> Host<R> {
     /// [`ReplicaDown`](crate::ReplicaDown).
     pub async fn open<A: App>(&self, group: GroupId) -> Result<Node<A>, HostError> {
         let replica = self.in_time(group, self.shared.started(group)).await?;
-        match replica.service.node().downcast_ref::<Node<A>>() {
-            Some(node) => Ok(node.clone()),
-            // The caller may have the right type, and the replica may have failed for the wrong one.
-            None if matches!(*replica.link.stopped.borrow(), Some(StopReason::StateMachine(_))) => {
-                Err(HostError::of_stopped(&replica.link).await)
-            }
-            None => {
-                let kind = replica.founding.kind().to_owned();
-                Err(HostError::OtherApp { group, kind, requested: type_name::<A>() })
-            }
+        if let Some(node) = replica.service.node().downcast_ref::<Node<A>>() {
+            return Ok(node.clone());
         }
+        // The caller may have the right type, and the replica may have failed for the wrong one. It
+        // is shown as down before it has stopped.
+        if replica.link.down().is_some_and(|down| !down.awaits_repair)
+            && let StopReason::StateMachine(_) = replica.link.stopped().await
+        {
+            return Err(HostError::of_stopped(&replica.link).await);
+        }
+        let kind = replica.founding.kind().to_owned();
+        Err(HostError::OtherApp { group, kind, requested: type_name::<A>() })
     }
 
     /// Returns a caller for a group whose replicas may be on other hosts. It tries `hosts` first,
