@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Response, Status};
 
+use crate::concurrency::metrics::Meters;
 use crate::dial::Dialer;
 use crate::endpoint::{Connection, Endpoint};
 use crate::error::{ClientError, ErrorStatus, LEADER_REPLACED, Outcome, root_cause};
@@ -42,6 +43,7 @@ pub struct Client {
     login: Option<Arc<Login>>,
     timeouts: Timeouts,
     retries_disabled: bool,
+    pub(crate) meters: Arc<Meters>,
 }
 
 /// The result of sending a call to one endpoint.
@@ -76,6 +78,7 @@ impl Client {
             login: options.user.map(|user| Arc::new(Login::new(user))),
             timeouts: options.timeouts,
             retries_disabled: false,
+            meters: Arc::default(),
         }
     }
 

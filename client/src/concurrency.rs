@@ -12,6 +12,8 @@
 //! larger than all before it. Check it with every write: in the store with a [`Fence`], or in
 //! another resource that remembers the largest token and rejects smaller ones.
 //!
+//! [`Client::metrics`](crate::Client::metrics) exports the state of all four.
+//!
 //! ```no_run
 //! use std::time::Duration;
 //! use kontiki_client::concurrency::{Election, Session, SessionOptions};
@@ -37,12 +39,14 @@ pub mod clock;
 pub mod election;
 pub mod elector;
 pub mod fence;
+pub(crate) mod metrics;
 pub mod mutex;
 pub mod observe;
 mod queue;
 pub mod session;
 mod store;
 pub mod ttl_lock;
+mod validity;
 
 pub use election::{Election, Leadership};
 pub use elector::LeaseElector;

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use crate::concurrency::fence::{Fence, FencedError, Token};
+use crate::concurrency::metrics::Kind;
 use crate::concurrency::observe::{Holder, Observer};
 use crate::concurrency::queue::{self, AcquireError, QueueEntry};
 use crate::concurrency::session::Session;
@@ -53,7 +54,8 @@ impl Election {
     /// Fails if the session is lost, another client deletes the key, or the store rejects a
     /// request.
     pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, AcquireError> {
-        let entry = QueueEntry::acquire(&self.session, &self.name, value.into()).await?;
+        let entry =
+            QueueEntry::acquire(&self.session, Kind::Election, &self.name, value.into()).await?;
         Ok(Leadership { entry })
     }
 
@@ -72,7 +74,7 @@ impl Election {
     /// # Errors
     /// Fails if no endpoint answers or the store rejects the request.
     pub async fn observe(client: &Client, name: &str) -> Result<Observer, ClientError> {
-        Observer::open(client, queue::prefix(name)).await
+        Observer::open(client, name).await
     }
 }
 
@@ -113,9 +115,12 @@ impl Leadership {
     /// those of [`Client::txn`]; it is safe to retry after an unknown outcome.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), FencedError> {
         let session = self.entry.session();
-        let put = PutRequest::new(self.fence().key().clone(), value.into());
+        let value: Bytes = value.into();
+        let put = PutRequest::new(self.fence().key().clone(), value.clone());
         let put = TxnRequest::default().then(put.with_lease(session.lease()));
-        self.fence().write(session.client(), put).await.map(drop)
+        self.fence().write(session.client(), put).await?;
+        self.entry.tenure().inspect(|tenure| tenure.renamed(&value));
+        Ok(())
     }
 
     /// Resigns, and lets the next candidate lead at once. Idempotent: it never deletes the key of

@@ -19,6 +19,7 @@
 //! nothing changes. Failover takes up to the lease duration. An
 //! [`election`](crate::concurrency::election) fails over as soon as the lease ends.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::proto::etcdserverpb::{Compare, PutRequest, TxnRequest};
@@ -32,7 +33,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::concurrency::clock::BootInstant;
 use crate::concurrency::fence::Token;
+use crate::concurrency::metrics::{Kind, Meter};
 use crate::concurrency::store::revision;
+use crate::concurrency::validity::Validity;
 
 /// The record, the identity and the times of a candidate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +106,7 @@ pub struct LeaseElector {
     seen: Option<ObservedRecord>,
     /// The last identity passed to `on_new_leader`.
     reported_leader: String,
+    meter: Meter,
 }
 
 /// The record as it was last read.
@@ -119,7 +123,7 @@ struct Term {
     record: Record,
     /// The revision of this leader's last write.
     mod_revision: i64,
-    deadline: BootInstant,
+    validity: Arc<Validity>,
 }
 
 impl ElectorOptions {
@@ -159,7 +163,8 @@ impl LeaseElector {
         options.check()?;
         // A call that hangs must end in time for the next attempt.
         let client = client.with_command_timeout(options.retry_period);
-        Ok(Self { client, options, seen: None, reported_leader: String::new() })
+        let meter = client.meters.meter(Kind::LeaseElector, &options.key);
+        Ok(Self { client, options, seen: None, reported_leader: String::new(), meter })
     }
 
     /// Campaigns and leads, any number of times, until `cancel` is cancelled. Then it releases the
@@ -168,15 +173,19 @@ impl LeaseElector {
         while let Some(term) = cancel.run_until_cancelled(self.acquire(callbacks)).await {
             let until = CancellationToken::new();
             let token = Token::of_revision(term.mod_revision);
+            let identity = self.options.identity.as_bytes();
+            let tenure = self.meter.acquired(token, identity, Arc::clone(&term.validity));
             self.report_leader(callbacks, term.record.holder_identity.clone());
             callbacks.on_started_leading(token, until.clone());
             let released = self.lead(term, &cancel).await;
             until.cancel();
+            tenure.end();
             callbacks.on_stopped_leading();
             if let Some(term) = released {
                 self.release(term).await;
             }
         }
+        self.meter.observed(b"");
     }
 
     /// Waits until the record is available, and acquires it.
@@ -203,6 +212,7 @@ impl LeaseElector {
                 let free = ours || seen.record.holder_identity.is_empty();
                 if !free && BootInstant::now() < seen.changed_at + held_for {
                     let holder = seen.record.holder_identity.clone();
+                    self.meter.observed(holder.as_bytes());
                     self.report_leader(callbacks, holder);
                     return Ok(None);
                 }
@@ -218,19 +228,19 @@ impl LeaseElector {
             lease_transitions: transitions,
         };
         let sent_at = BootInstant::now();
-        let deadline = sent_at + self.options.renew_deadline;
+        let validity = Arc::new(Validity::new(sent_at, sent_at + self.options.renew_deadline));
         // If the outcome is unknown, the next read finds a record of this candidate and takes it
         // over.
         let written = self.write(&record, mod_revision).await?;
-        let term = written.map(|mod_revision| Term { record, mod_revision, deadline });
-        Ok(term.filter(|_| BootInstant::now() < deadline))
+        let term = written.map(|mod_revision| Term { record, mod_revision, validity });
+        Ok(term.filter(|term| term.validity.deadline().is_some()))
     }
 
     /// Leads until the renew deadline passes or the record is lost. Returns the term to release if
     /// `cancel` ends the leadership first.
     async fn lead(&mut self, mut term: Term, cancel: &CancellationToken) -> Option<Term> {
         loop {
-            let remaining = term.deadline.remaining();
+            let remaining = term.validity.deadline()?.remaining();
             let renewal = async {
                 sleep(self.options.retry_period).await;
                 self.renew(&mut term).await
@@ -243,8 +253,8 @@ impl LeaseElector {
             };
             match outcome {
                 None => return Some(term),
-                Some(Ok(true)) | Some(Err(_)) if BootInstant::now() < term.deadline => {}
-                Some(_) => return None,
+                Some(Ok(true) | Err(_)) => {}
+                Some(Ok(false)) => return None,
             }
         }
     }
@@ -266,8 +276,9 @@ impl LeaseElector {
                 Some(_) | None => return Ok(false),
             },
         };
-        let deadline = sent_at + self.options.renew_deadline;
-        *term = Term { record, mod_revision: written, deadline };
+        term.record = record;
+        term.mod_revision = written;
+        term.validity.extend(sent_at, sent_at + self.options.renew_deadline);
         Ok(true)
     }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use crate::concurrency::fence::{Fence, Token};
+use crate::concurrency::metrics::Kind;
 use crate::concurrency::queue::{AcquireError, QueueEntry};
 use crate::concurrency::session::Session;
 
@@ -38,7 +39,8 @@ impl Mutex {
     /// Fails if the session is lost, another client deletes the key, or the store rejects a
     /// request.
     pub async fn lock(&self) -> Result<MutexGuard, AcquireError> {
-        let entry = QueueEntry::acquire(&self.session, &self.name, Bytes::new()).await?;
+        let entry =
+            QueueEntry::acquire(&self.session, Kind::Mutex, &self.name, Bytes::new()).await?;
         Ok(MutexGuard { entry })
     }
 
@@ -49,7 +51,7 @@ impl Mutex {
     /// Fails if the session is lost, another client deletes the key, or the store rejects a
     /// request.
     pub async fn try_lock(&self) -> Result<Option<MutexGuard>, AcquireError> {
-        let entry = QueueEntry::try_acquire(&self.session, &self.name, Bytes::new()).await?;
+        let entry = QueueEntry::try_acquire(&self.session, &self.name).await?;
         Ok(entry.map(|entry| MutexGuard { entry }))
     }
 }

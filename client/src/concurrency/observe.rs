@@ -15,6 +15,8 @@ use crate::{Client, ClientError, WatchError, Watcher};
 use bytes::Bytes;
 
 use crate::concurrency::fence::{Fence, Token};
+use crate::concurrency::metrics::{Kind, Meter};
+use crate::concurrency::queue;
 
 /// The holder of an election or a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +58,7 @@ pub struct Observer {
     watcher: Option<Watcher>,
     /// Observations that were not returned yet.
     pending: VecDeque<Observation>,
+    meter: Meter,
 }
 
 /// The keys of an election at one revision.
@@ -73,10 +76,15 @@ impl From<KeyValue> for Holder {
 }
 
 impl Observer {
-    pub(crate) async fn open(client: &Client, prefix: Bytes) -> Result<Self, ClientError> {
-        let client = client.clone();
-        let (candidates, pending) = (Candidates::default(), VecDeque::new());
-        let mut observer = Self { client, prefix, candidates, watcher: None, pending };
+    pub(crate) async fn open(client: &Client, name: &str) -> Result<Self, ClientError> {
+        let mut observer = Self {
+            client: client.clone(),
+            prefix: queue::prefix(name),
+            candidates: Candidates::default(),
+            watcher: None,
+            pending: VecDeque::new(),
+            meter: client.meters.meter(Kind::Election, name),
+        };
         observer.reread().await?;
         Ok(observer)
     }
@@ -89,6 +97,7 @@ impl Observer {
     pub async fn next(&mut self) -> Result<Observation, ObserveError> {
         loop {
             if let Some(observation) = self.pending.pop_front() {
+                self.meter.observed(observation.holder.as_ref().map_or(&[], |it| &it.value));
                 return Ok(observation);
             }
             let Some(watcher) = &mut self.watcher else {
@@ -112,6 +121,13 @@ impl Observer {
         self.candidates.by_key = answer.kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
         self.pending.extend(self.candidates.report(revision));
         Ok(())
+    }
+}
+
+impl Drop for Observer {
+    fn drop(&mut self) {
+        // The last observation would become outdated.
+        self.meter.observed(b"");
     }
 }
 

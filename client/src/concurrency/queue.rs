@@ -29,6 +29,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
 
 use crate::concurrency::fence::{Fence, Token};
+use crate::concurrency::metrics::{Kind, Tenure};
 use crate::concurrency::session::{Session, SessionLost};
 use crate::concurrency::store::{first_keys, revision, txn_until_answered};
 
@@ -60,6 +61,8 @@ pub(crate) struct QueueEntry {
     is_leaving: AtomicBool,
     /// Excludes other tasks of this session. Released when the key is deleted.
     permit: Mutex<Option<OwnedMutexGuard<()>>>,
+    /// Set once the key is the oldest.
+    tenure: Option<Tenure>,
 }
 
 /// Returns the common prefix of all keys in a queue.
@@ -81,26 +84,29 @@ impl QueueEntry {
     /// Joins the queue, and waits until its key is the oldest.
     pub(crate) async fn acquire(
         session: &Session,
+        kind: Kind,
         name: &str,
         value: Bytes,
     ) -> Result<Self, AcquireError> {
+        let meter = session.client().meters.meter(kind, name);
         let mut entry = Self::reserve(session, name).await?;
         let no_key = Compare::create_revision(entry.key().clone(), 0);
-        entry.join(TxnRequest::when([no_key]), value).await?;
+        entry.join(TxnRequest::when([no_key]), value.clone()).await?;
         entry.wait_until_first().await?;
+        entry.tenure = Some(meter.acquired(entry.fence.token(), &value, session.validity()));
         Ok(entry)
     }
 
-    /// Joins the queue only if it is empty. Returns `None` if it is not.
+    /// Joins the queue of a lock only if it is empty. Returns `None` if it is not.
     pub(crate) async fn try_acquire(
         session: &Session,
         name: &str,
-        value: Bytes,
     ) -> Result<Option<Self>, AcquireError> {
+        let meter = session.client().meters.meter(Kind::Mutex, name);
         let mut entry = Self::reserve(session, name).await?;
         let RangeRequest { key, range_end, .. } = RangeRequest::prefix(entry.prefix.clone());
         let is_empty = Compare { range_end, ..Compare::create_revision(key, 0) };
-        if !entry.join(TxnRequest::when([is_empty]), value).await? {
+        if !entry.join(TxnRequest::when([is_empty]), Bytes::new()).await? {
             entry.release_permit();
             return Ok(None);
         }
@@ -109,6 +115,7 @@ impl QueueEntry {
             entry.leave().await?;
             return Ok(None);
         }
+        entry.tenure = Some(meter.acquired(entry.fence.token(), b"", session.validity()));
         Ok(Some(entry))
     }
 
@@ -124,6 +131,7 @@ impl QueueEntry {
             fence: Fence::new(key, Token(0)),
             is_leaving: AtomicBool::new(false),
             permit: Mutex::new(Some(permit)),
+            tenure: None,
         })
     }
 
@@ -133,6 +141,10 @@ impl QueueEntry {
 
     pub(crate) fn session(&self) -> &Session {
         &self.session
+    }
+
+    pub(crate) fn tenure(&self) -> Option<&Tenure> {
+        self.tenure.as_ref()
     }
 
     pub(crate) fn is_held(&self) -> bool {
@@ -199,6 +211,7 @@ impl QueueEntry {
             return Err(SessionLost.into());
         }
         if !answer.succeeded {
+            self.tenure().inspect(|tenure| tenure.end());
             return Err(AcquireError::Removed);
         }
         let revision = revision(&answer);
@@ -225,6 +238,7 @@ impl QueueEntry {
             return Ok(());
         }
         self.is_leaving.store(true, Ordering::Release);
+        self.tenure().inspect(|tenure| tenure.end());
         delete_entry(&self.session, &self.fence).await?;
         self.release_permit();
         Ok(())

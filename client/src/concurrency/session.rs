@@ -28,13 +28,14 @@ use crate::proto::etcdserverpb::LeaseRevokeRequest;
 use crate::proto::etcdserverpb::lease_client::LeaseClient;
 use crate::{Client, ClientError, Retry};
 use bytes::Bytes;
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::concurrency::clock::BootInstant;
 use crate::concurrency::store::is_not_found;
+use crate::concurrency::validity::Validity;
 
 /// Limits of the pause after a failed renewal.
 const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -95,8 +96,8 @@ struct Shared {
     lease: i64,
     ttl: Duration,
     margin: Duration,
-    /// `None` once the session is lost. A late renewal does not revive it.
-    deadline: Mutex<Option<BootInstant>>,
+    validity: Arc<Validity>,
+    renewed: Notify,
     lost: CancellationToken,
 }
 
@@ -136,7 +137,8 @@ impl Session {
             lease: granted.id,
             ttl,
             margin: options.margin,
-            deadline: Mutex::new(Some(deadline(sent_at, ttl, options.margin))),
+            validity: Arc::new(Validity::new(sent_at, deadline(sent_at, ttl, options.margin))),
+            renewed: Notify::new(),
             lost: CancellationToken::new(),
         });
         let renewals = tokio::spawn(keep_alive(shared.clone(), sent_at));
@@ -167,6 +169,22 @@ impl Session {
     /// Returns the time until the deadline, if no further renewal succeeds.
     pub fn remaining(&self) -> Duration {
         self.inner.shared.deadline().map_or(Duration::ZERO, BootInstant::remaining)
+    }
+
+    /// Waits until the deadline is later than `known`, and returns it. Use this method to pass each
+    /// new deadline to a watchdog outside of this process. Cancel safe.
+    ///
+    /// # Errors
+    /// Returns [`SessionLost`] if the session is lost first.
+    pub async fn deadline_after(&self, known: BootInstant) -> Result<BootInstant, SessionLost> {
+        let shared = &self.inner.shared;
+        loop {
+            let renewed = shared.renewed.notified();
+            match shared.deadline().ok_or(SessionLost)? {
+                deadline if deadline > known => return Ok(deadline),
+                _ => self.run(renewed).await?,
+            }
+        }
     }
 
     /// Returns a token that is cancelled when the session is lost or closed.
@@ -211,6 +229,10 @@ impl Session {
         }
     }
 
+    pub(crate) fn validity(&self) -> Arc<Validity> {
+        Arc::clone(&self.inner.shared.validity)
+    }
+
     /// Marks the session as lost before its deadline, because the cluster does not know the lease.
     pub(crate) fn mark_lost(&self) {
         self.inner.shared.mark_lost();
@@ -237,12 +259,11 @@ impl Drop for Inner {
 impl Shared {
     /// Returns the deadline, or `None` if it has passed.
     fn deadline(&self) -> Option<BootInstant> {
-        let mut deadline = locked(&self.deadline);
-        if deadline.is_some_and(|deadline| deadline <= BootInstant::now()) {
-            *deadline = None;
+        let deadline = self.validity.deadline();
+        if deadline.is_none() {
             self.lost.cancel();
         }
-        *deadline
+        deadline
     }
 
     fn is_alive(&self) -> bool {
@@ -250,7 +271,7 @@ impl Shared {
     }
 
     fn mark_lost(&self) {
-        *locked(&self.deadline) = None;
+        self.validity.end();
         self.lost.cancel();
     }
 
@@ -266,11 +287,8 @@ impl Shared {
 
     /// Extends the deadline after a granted renewal. Has no effect on a lost session.
     fn extend(&self, sent_at: BootInstant, ttl: Duration) {
-        let Some(old) = self.deadline() else { return };
-        let new = deadline(sent_at, ttl, self.margin);
-        if let Some(deadline) = &mut *locked(&self.deadline) {
-            *deadline = old.max(new);
-        }
+        self.validity.extend(sent_at, deadline(sent_at, ttl, self.margin));
+        self.renewed.notify_waiters();
     }
 
     /// Renews the lease once, and returns when the renewal was sent. The time limit is a third of

@@ -13,7 +13,8 @@
 //! get the lock in no particular order. If they should queue, use a
 //! [`mutex`](crate::concurrency::mutex).
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use crate::proto::etcdserverpb::{
@@ -24,7 +25,9 @@ use bytes::Bytes;
 
 use crate::concurrency::clock::BootInstant;
 use crate::concurrency::fence::Token;
+use crate::concurrency::metrics::{Kind, Meter, Tenure};
 use crate::concurrency::store::{first_keys, idempotent_txn, is_not_found};
+use crate::concurrency::validity::Validity;
 
 /// A lock with a time to live.
 #[derive(Clone, Debug)]
@@ -33,6 +36,7 @@ pub struct TtlLock {
     key: Bytes,
     counter: Bytes,
     ttl_s: i64,
+    meter: Meter,
 }
 
 /// A lock that was acquired. It expires by itself; dropping it changes nothing.
@@ -44,12 +48,15 @@ pub struct HeldTtlLock {
     created: i64,
     token: Token,
     /// The current lease of the key.
-    grant: Mutex<Grant>,
+    lease: AtomicI64,
+    validity: Arc<Validity>,
+    tenure: Tenure,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Grant {
     lease: i64,
+    sent_at: BootInstant,
     deadline: BootInstant,
 }
 
@@ -69,8 +76,9 @@ impl TtlLock {
     /// counted in the key `KEY.fence`; never delete it, or tokens start again.
     pub fn new(client: &Client, key: &str, ttl: Duration) -> Self {
         let ttl_s = i64::try_from(ttl.as_millis().div_ceil(1000)).unwrap_or(i64::MAX).max(1);
+        let meter = client.meters.meter(Kind::TtlLock, key);
         let (key, counter) = (key.to_owned().into(), format!("{key}.fence").into());
-        Self { client: client.clone(), key, counter, ttl_s }
+        Self { client: client.clone(), key, counter, ttl_s, meter }
     }
 
     /// Acquires the lock if it is free; otherwise returns `None`.
@@ -99,16 +107,20 @@ impl TtlLock {
             outcome => outcome?,
         };
         if !answer.succeeded {
-            self.revoke_in_background(grant);
+            self.revoke_in_background(grant.lease);
             return Ok(None);
         }
         let mut found = first_keys(answer);
         let count = found.next().flatten().map_or(0, |kv| kv.version);
         let created = found.next().flatten().map_or(0, |kv| kv.create_revision);
         let token = Token::of_revision(count);
-        let grant = Mutex::new(grant);
-        let held = HeldTtlLock { lock: self.clone(), owner, created, token, grant };
-        Ok(held.is_valid().then_some(held))
+        let validity = Arc::new(Validity::new(grant.sent_at, grant.deadline));
+        if validity.deadline().is_none() {
+            return Ok(None);
+        }
+        let tenure = self.meter.acquired(token, b"", Arc::clone(&validity));
+        let lease = grant.lease.into();
+        Ok(Some(HeldTtlLock { lock: self.clone(), owner, created, token, lease, validity, tenure }))
     }
 
     async fn grant(&self) -> Result<Grant, ClientError> {
@@ -116,13 +128,13 @@ impl TtlLock {
         let granted = self.client.lease_grant(LeaseGrantRequest { ttl: self.ttl_s, id: 0 }).await?;
         let ttl = Duration::from_secs(u64::try_from(granted.ttl).unwrap_or(0));
         // Subtract a tenth for clocks that run at different speeds.
-        Ok(Grant { lease: granted.id, deadline: sent_at + (ttl - ttl / 10) })
+        Ok(Grant { lease: granted.id, sent_at, deadline: sent_at + (ttl - ttl / 10) })
     }
 
     /// Revokes an unused lease in the background. If that fails, it expires by itself.
-    fn revoke_in_background(&self, grant: Grant) {
+    fn revoke_in_background(&self, lease: i64) {
         let client = self.client.clone();
-        tokio::spawn(async move { client.lease_revoke(grant.lease).await });
+        tokio::spawn(async move { client.lease_revoke(lease).await });
     }
 }
 
@@ -134,7 +146,7 @@ impl HeldTtlLock {
 
     /// Returns `true` until the lock expires by the local clock. Does not ask the store.
     pub fn is_valid(&self) -> bool {
-        BootInstant::now() < self.current().deadline
+        self.validity.deadline().is_some()
     }
 
     /// Restarts the time to live if this owner still holds the lock.
@@ -145,13 +157,17 @@ impl HeldTtlLock {
         if !self.is_valid() {
             return Err(RenewError::Lost);
         }
-        let (old, new) = (self.current(), self.lock.grant().await?);
-        if !self.move_to(old.lease, new.lease).await? || !self.is_valid() {
-            self.lock.revoke_in_background(new);
-            *self.locked() = Grant { deadline: BootInstant::now(), ..old };
+        let old = self.lease.load(Ordering::Relaxed);
+        let new = self.lock.grant().await?;
+        match self.move_to(old, new.lease).await? {
+            true => self.validity.extend(new.sent_at, new.deadline),
+            false => self.validity.end(),
+        }
+        if !self.is_valid() {
+            self.lock.revoke_in_background(new.lease);
             return Err(RenewError::Lost);
         }
-        *self.locked() = new;
+        self.lease.store(new.lease, Ordering::Relaxed);
         self.lock.revoke_in_background(old);
         Ok(())
     }
@@ -192,13 +208,14 @@ impl HeldTtlLock {
     /// Fails if no endpoint answers or the store rejects the request. The lock then expires by
     /// itself.
     pub async fn release(&self) -> Result<bool, ClientError> {
-        *self.locked() = Grant { deadline: BootInstant::now(), ..self.current() };
+        self.validity.end();
+        self.tenure.end();
         let delete = DeleteRangeRequest::key(self.lock.key.clone());
         let release = TxnRequest::when(self.ours()).then(delete);
         // Idempotent: no other owner writes this value.
         let answer = idempotent_txn(&self.lock.client, &release).await?;
         if answer.succeeded {
-            self.lock.revoke_in_background(self.current());
+            self.lock.revoke_in_background(self.lease.load(Ordering::Relaxed));
         }
         Ok(answer.succeeded)
     }
@@ -209,13 +226,5 @@ impl HeldTtlLock {
             Compare::value(key.clone(), self.owner.clone()),
             Compare::create_revision(key, self.created),
         ]
-    }
-
-    fn current(&self) -> Grant {
-        *self.locked()
-    }
-
-    fn locked(&self) -> std::sync::MutexGuard<'_, Grant> {
-        self.grant.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,11 +2,12 @@
 //! `KONTIKI_ETCD` names it, with networks that hang and holders that fail.
 //!
 //! - `system`: starts a store; `each_system!` runs a test on both;
-//! - `session`, `election`, `queue`, `mutex`, `elector`, `ttl_lock`, `fencing`: the tests.
+//! - `session`, `election`, `queue`, `mutex`, `elector`, `ttl_lock`, `fencing`, `metrics`: the tests.
 
 mod election;
 mod elector;
 mod fencing;
+mod metrics;
 mod mutex;
 mod queue;
 mod session;
