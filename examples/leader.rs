@@ -1,7 +1,7 @@
 //! cargo run --example leader -- anna
 //!
 //! Elects one leader among processes that are not part of a group, and protects a database from
-//! former leaders. It needs the store: start it with `cargo run --profile quick -- cluster`. Then start this
+//! former leaders. It needs the store at `KONTIKI_ENDPOINTS`, or `kontiki cluster`. Start this
 //! program several times, each with a name of its own, and end the leader.
 //!
 //! A process may be paused at any time and still believe that it leads when it continues. So every
@@ -15,6 +15,10 @@ use std::time::Duration;
 use kontiki_client::concurrency::{Election, Session, SessionOptions, Token};
 use kontiki_client::{Client, Timeouts};
 use rusqlite::Connection;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The nodes of `kontiki cluster`.
+const ENDPOINTS: &str = "127.0.0.1:2379,127.0.0.1:22379,127.0.0.1:32379";
 
 const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS fence (id INTEGER PRIMARY KEY, token INTEGER NOT NULL);
@@ -43,9 +47,10 @@ fn write_invoice(
 async fn run(name: &str) -> Result<(), Box<dyn Error>> {
     let mut database = Connection::open(std::env::temp_dir().join("kontiki-invoices.sqlite"))?;
     database.execute_batch(SCHEMA)?;
-    let endpoints = ["127.0.0.1:2379", "127.0.0.1:22379", "127.0.0.1:32379"];
-    let endpoints = endpoints.iter().map(|it| it.parse()).collect::<Result<_, _>>()?;
+    let endpoints = std::env::var("KONTIKI_ENDPOINTS").unwrap_or(ENDPOINTS.to_owned());
+    let endpoints = endpoints.split(',').map(str::parse).collect::<Result<_, _>>()?;
     let client = Client::new(endpoints, Timeouts::default());
+    let mut terminate = signal(SignalKind::terminate())?;
 
     // The session keeps a lease alive. If this process dies, another one leads after five seconds.
     let session = Session::open(&client, SessionOptions::new(Duration::from_secs(5))).await?;
@@ -61,7 +66,8 @@ async fn run(name: &str) -> Result<(), Box<dyn Error>> {
     };
     tokio::select! {
         ended = session.run(work) => ended?, // The work stops when the lease ends.
-        _ = tokio::signal::ctrl_c() => Ok(session.close().await?), // Another one leads at once.
+        _ = terminate.recv() => Ok(session.close().await?), // Another one leads at once.
+        _ = tokio::signal::ctrl_c() => Ok(session.close().await?),
     }
 }
 

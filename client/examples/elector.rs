@@ -1,12 +1,13 @@
 //! cargo run -p kontiki-client --example elector -- host-1
 //!
-//! Elects a leader as Kubernetes does, with one record that the leader renews. Ctrl-C releases it.
-//! Give each process its own name. Needs a store on 127.0.0.1:2379; start one with
-//! `cargo run -p kontiki-server -- cluster`.
+//! Elects a leader as Kubernetes does, with one record that the leader renews. SIGTERM and Ctrl-C
+//! release it. Give each process its own name. Needs the store at `KONTIKI_ENDPOINTS`, or
+//! `kontiki cluster`.
+
+mod common;
 
 use kontiki_client::concurrency::elector::{ElectorOptions, LeaderCallbacks};
 use kontiki_client::concurrency::{LeaseElector, Token};
-use kontiki_client::{Client, Timeouts};
 use tokio_util::sync::CancellationToken;
 
 struct Worker;
@@ -32,14 +33,9 @@ impl LeaderCallbacks for Worker {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let identity = std::env::args().nth(1).ok_or("pass a unique name as the first argument")?;
-    let client = Client::new(vec!["127.0.0.1:2379".parse()?], Timeouts::default());
+    let client = common::client()?;
+    let stop = common::stop_requested()?;
     let elector = LeaseElector::new(&client, ElectorOptions::new("example-record", identity))?;
-    let cancel = CancellationToken::new();
-    let interrupted = cancel.clone();
-    tokio::spawn(async move {
-        let _ = tokio::signal::ctrl_c().await;
-        interrupted.cancel();
-    });
-    elector.run(&mut Worker, cancel).await;
+    elector.run(&mut Worker, stop).await;
     Ok(())
 }

@@ -1,18 +1,28 @@
 //! cargo run -p kontiki-client --example lock
 //!
 //! Holds a lock for three seconds. Start several: they take turns in the order of their arrival.
-//! Needs a store on 127.0.0.1:2379; start one with `cargo run -p kontiki-server -- cluster`.
+//! SIGTERM and Ctrl-C unlock at once. Needs the store at `KONTIKI_ENDPOINTS`, or `kontiki cluster`.
 
+mod common;
+
+use std::error::Error;
 use std::time::Duration;
 
 use kontiki_client::concurrency::{Mutex, Session, SessionOptions};
-use kontiki_client::{Client, Timeouts};
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let client = Client::new(vec!["127.0.0.1:2379".parse()?], Timeouts::default());
+async fn main() -> Result<(), Box<dyn Error>> {
+    let client = common::client()?;
+    let stop = common::stop_requested()?;
     let session = Session::open(&client, SessionOptions::new(Duration::from_secs(5))).await?;
-    let mutex = Mutex::new(&session, "example-lock");
+    let outcome = stop.run_until_cancelled(work(&session)).await;
+    // Releases the lock, or the place in its queue.
+    session.close().await?;
+    outcome.unwrap_or(Ok(()))
+}
+
+async fn work(session: &Session) -> Result<(), Box<dyn Error>> {
+    let mutex = Mutex::new(session, "example-lock");
     let guard = match mutex.try_lock().await? {
         Some(guard) => guard,
         None => {
@@ -25,6 +35,5 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     session.run(tokio::time::sleep(Duration::from_secs(3))).await?;
     guard.unlock().await?;
     println!("unlocked");
-    session.close().await?;
     Ok(())
 }

@@ -1,27 +1,27 @@
 //! cargo run -p kontiki-client --example observe
 //!
-//! Prints each leader of the election in `examples/leader.rs`. Needs a store on 127.0.0.1:2379; start
-//! one with `cargo run --profile quick -- cluster`.
+//! Prints each leader of the election in `examples/leader.rs`. Needs the store at
+//! `KONTIKI_ENDPOINTS`, or `kontiki cluster`.
+
+mod common;
 
 use kontiki_client::concurrency::Election;
-use kontiki_client::{Client, Timeouts};
+use kontiki_client::concurrency::observe::Observation;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let client = Client::new(vec!["127.0.0.1:2379".parse()?], Timeouts::default());
+    let client = common::client()?;
+    let stop = common::stop_requested()?;
     let mut observer = Election::observe(&client, "invoices").await?;
-    loop {
-        let observation = observer.next().await?;
-        match observation.holder {
+    while let Some(observation) = stop.run_until_cancelled(observer.next()).await {
+        let Observation { revision, holder } = observation?;
+        match holder {
             Some(holder) => {
                 let value = String::from_utf8_lossy(&holder.value);
-                println!(
-                    "revision {}: {value}, token {}",
-                    observation.revision,
-                    holder.fence.token()
-                );
+                println!("revision {revision}: {value}, token {}", holder.fence.token());
             }
-            None => println!("revision {}: no leader", observation.revision),
+            None => println!("revision {revision}: no leader"),
         }
     }
+    Ok(())
 }
