@@ -19,6 +19,7 @@ use super::base::{Base, Mark};
 use super::delta::{Delta, Unflushed};
 use super::error::{Failure, KvError, StoreError};
 use super::format::{Change, Revision, Version};
+use super::holders::Claims;
 use super::lease::Attached;
 use super::scan::Scan;
 use super::span::Span;
@@ -48,6 +49,8 @@ pub(super) struct State {
     pub mark: Mark,
     /// The keys currently attached to each lease.
     pub attached: Attached,
+    /// The keys that may name the holder of a lock or an election.
+    pub claims: Claims,
 }
 
 impl State {
@@ -59,7 +62,8 @@ impl State {
     /// Returns a [view](Self::view) of tables without further changes.
     pub fn of_tables(base: Base) -> Self {
         let (mark, base, attached) = (base.mark.clone(), Arc::new(base), Attached::default());
-        Self { active: Delta::default(), frozen: None, flushed: None, base, mark, attached }
+        let claims = Claims::default();
+        Self { active: Delta::default(), frozen: None, flushed: None, base, mark, attached, claims }
     }
 
     /// Returns an immutable view of the current state. It shares all data except the list of active
@@ -82,6 +86,7 @@ impl State {
             base: Arc::clone(&self.base),
             mark: self.mark.clone(),
             attached: Attached::default(),
+            claims: Claims::default(),
         }
     }
 

@@ -61,6 +61,7 @@ impl<'a> Writer<'a> {
         let key = request.key;
         self.state.attached.detach(&key, newest.as_ref().map_or(0, |newest| newest.lease));
         self.state.attached.attach(&key, lease);
+        self.state.claims.on_put(&key, &value, lease);
         self.state.active.push(Change {
             at,
             previous: newest.as_ref().map_or(Revision::NONE, |newest| newest.modified),
@@ -103,6 +104,7 @@ impl<'a> Writer<'a> {
     fn delete(&mut self, key: &Bytes, version: &Version) {
         let at = self.next();
         self.state.attached.detach(key, version.lease);
+        self.state.claims.on_delete(key);
         self.state.active.push(Change {
             key: key.clone(),
             at,

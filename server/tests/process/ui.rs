@@ -3,9 +3,12 @@
 mod browser;
 
 use std::io::{Read, Write};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_client::Options;
+use kontiki_client::concurrency::TtlLock;
+use kontiki_client::concurrency::elector::Record;
 use kontiki_harness::certificates::Issuer;
 use kontiki_server::proto::etcdserverpb::kv_client::KvClient;
 use kontiki_server::proto::etcdserverpb::lease_client::LeaseClient;
@@ -204,6 +207,56 @@ async fn users_see_the_holders_that_they_may_read_and_lists_are_limited() {
         let expected = if lease < 5 { json!([50, 63, true]) } else { json!([0, 0, true]) };
         assert_eq!(summary(), expected, "{lease}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn all_kinds_of_holders_are_shown_until_they_release() {
+    let cluster = Cluster::start_with(&["--election-timeout=2000"]).await;
+    let client = cluster.client(0).0;
+    let session = Session::to(&cluster, 0);
+    let put = async |key, value: Vec<u8>, lease| {
+        let put = PutRequest::new(key, value).with_lease(lease);
+        until("the key is written", async || client.put(put.clone()).await.ok()).await;
+    };
+    let record = |identity: &str| {
+        let record = Record {
+            holder_identity: identity.to_owned(),
+            lease_duration_seconds: 15,
+            acquire_time: String::new(),
+            renew_time: "noon".to_owned(),
+            lease_transitions: 0,
+        };
+        serde_json::to_vec(&record).expect("JSON")
+    };
+    put("a record", record("anna"), 0).await;
+    put("released", record("bert"), 0).await;
+    put("released", record(""), 0).await;
+    put("secret record", record("cleo"), 0).await;
+    session.grant(1).await;
+    session.campaign("election", 1, "dora").await;
+    session.campaign("job", 1, "lock:emil").await;
+    session.lock(b"mutex", 1).await;
+    put("no lock", vec![b'a'; 32], 1).await;
+    let lock = TtlLock::new(&client, "ttl", Duration::from_secs(3600));
+    lock.acquire().await.expect("answered").expect("free").release().await.expect("released");
+    let list =
+        |token: &str| state(&cluster.nodes[0], token).expect("shown")["queues"]["list"].take();
+    assert_eq!(
+        each(&list(""), "name"),
+        json!(["a record", "election", "job", "mutex", "secret record"])
+    );
+
+    let _held = lock.acquire().await.expect("answered").expect("free");
+    let all = list("");
+    let kinds = ["lease record", "election", "lock", "lock", "lease record", "TTL lock"];
+    assert_eq!(each(&all, "kind"), json!(kinds));
+    assert_eq!(each(&all, "value"), json!(["anna", "dora", "emil", "", "cleo", null]));
+    assert_eq!(json!([all[0]["renewed"], all[5]["token"]]), json!(["noon", 2]));
+
+    enable(&cluster).await;
+    let mut alice = Session::to(&cluster, 0);
+    alice.log_in("alice", "alice's password").await.expect("the right password");
+    assert_eq!(each(&list(&alice.token), "name"), json!(["a record"]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

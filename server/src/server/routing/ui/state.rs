@@ -12,17 +12,17 @@ use tonic::Status;
 use super::members;
 use crate::server::api::Api;
 use crate::server::api::kv::run_read;
-use crate::store::{Caller, Queues};
+use crate::store::{Caller, Holders, Holding, LOCK_MARK};
 
 /// The maximum number of bytes shown of a name or a value.
 const TEXT_BYTES_MAX: usize = 200;
 const ALARMS_MAX: usize = 50;
 
-/// Returns the state that a user may see. Only the queues depend on the user's permissions.
+/// Returns the state that a user may see. Only the holders depend on the user's permissions.
 pub(super) async fn read(api: &Api, caller: Caller) -> Result<Value, Status> {
     let user = caller.user_name().map(|name| text(name.as_bytes()));
     let reader = api.reader.clone();
-    let found = run_read(move || reader.queues(&caller)).await?;
+    let found = run_read(move || reader.holders(&caller)).await?;
     let status = api.node.status();
     let alarms = api.reader.alarms().into_iter().take(ALARMS_MAX).map(|alarm| {
         json!({ "member": format!("{:x}", alarm.member_id), "kind": alarm.alarm().as_str_name() })
@@ -58,21 +58,42 @@ pub(super) async fn read(api: &Api, caller: Caller) -> Result<Value, Status> {
         "traffic": traffic.collect::<Value>(),
         "changes": changes.collect::<Value>(),
         "alarms": alarms.collect::<Value>(),
-        "queues": queues(&found),
+        "queues": holders(&found),
     }))
 }
 
-fn queues(Queues { list, total, is_partial }: &Queues) -> Value {
-    let list = list.iter().map(|queue| {
-        json!({
-            "name": text(&queue.name),
-            "lease": format!("{:x}", queue.lease),
-            "revision": queue.created,
-            "value": queue.value.as_deref().map_or_else(|| "…".to_owned(), text),
-            "waiting": queue.waiting,
-        })
+fn holders(Holders { list, total, is_partial }: &Holders) -> Value {
+    let list = list.iter().map(|(name, holding)| {
+        let mut holder = holder(holding);
+        holder["name"] = text(name).into();
+        holder
     });
     json!({ "list": list.collect::<Value>(), "total": total, "is_partial": is_partial })
+}
+
+fn holder(holding: &Holding) -> Value {
+    match holding {
+        Holding::Queue { lease, token, value, waiting } => {
+            let (kind, value) = match value.as_deref() {
+                None => ("election", "…".to_owned()),
+                Some([]) => ("lock", String::new()),
+                Some(value) => match value.strip_prefix(LOCK_MARK.as_bytes()) {
+                    Some(id) => ("lock", text(id)),
+                    None => ("election", text(value)),
+                },
+            };
+            let lease = format!("{lease:x}");
+            json!({ "kind": kind, "value": value, "lease": lease, "token": token, "waiting": waiting })
+        }
+        Holding::TtlLock { lease, token } => {
+            json!({ "kind": "TTL lock", "lease": format!("{lease:x}"), "token": token })
+        }
+        Holding::Record(record) => json!({
+            "kind": "lease record",
+            "value": text(record.holder_identity.as_bytes()),
+            "renewed": text(record.renew_time.as_bytes()),
+        }),
+    }
 }
 
 /// Returns the start of `bytes` as text. Invalid UTF-8 is escaped, and so are characters that are

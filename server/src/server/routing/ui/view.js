@@ -120,13 +120,22 @@ function showQueues({ user, queues }) {
   setTexts({ "queues-note": isPartial ? "too many keys: holders may be wrong or missing" : cut });
   const none = user === null ? "None is held" : "None is held that you may read";
   element("queues").dataset.empty = isPartial ? "None found" : none;
-  showList("queues", "row", list, (queue) => ({
-    tone: queue.value ? "other" : "accent",
-    name: queue.name,
-    tag: queue.value ? "election" : "lock",
-    text: `${queue.value ? `led by ${queue.value}  ·  ` : "held by "}lease ${queue.lease}  ·  queued at revision ${count(queue.revision)}`,
-    aside: queue.waiting > 0 ? `${count(queue.waiting)} waiting` : "",
-  }));
+  showList("queues", "row", list, ({ kind, name, value, lease, token, renewed, waiting }) => {
+    const isLock = kind.endsWith("lock");
+    const facts = [
+      value && `${isLock ? "held" : "led"} by ${value}`,
+      lease && `lease ${lease}`,
+      token && `token ${token}`,
+      renewed && `renewed ${renewed}`,
+    ];
+    return {
+      tone: isLock ? "accent" : "other",
+      name,
+      tag: kind,
+      text: facts.filter(Boolean).join("  ·  "),
+      aside: waiting > 0 ? `${count(waiting)} waiting` : "",
+    };
+  });
 }
 
 /**

@@ -2,12 +2,15 @@
 //!
 //! The store has no list of them. Each client in the queue `NAME` has the key `NAME/LEASE`, which is
 //! attached to that lease, and the oldest key holds it. So only the keys of leases are examined,
-//! which are in memory.
+//! which are in memory. Holders without a queue are found by their [values](claims).
+
+mod claims;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kontiki_client::concurrency::elector::Record;
 
 use super::auth::{Access, Caller};
 use super::base::Base;
@@ -15,53 +18,66 @@ use super::error::{Failure, KvError, StoreError};
 use super::reader::StoreReader;
 use super::span::Span;
 use super::state::{NEWEST, Selection, State};
+pub(super) use claims::Claims;
 
 /// The maximum number of leases and keys that a search examines while it delays writes.
 const EXAMINED_MAX: usize = 5000;
 /// The maximum number of examined keys of one lease, so that it cannot hide all others.
 const EXAMINED_PER_LEASE_MAX: usize = 1000;
-/// The maximum number of returned queues.
-const QUEUES_MAX: usize = 50;
+/// The maximum number of returned holders.
+const HOLDERS_MAX: usize = 50;
 /// The maximum number of keys that are read, beyond one for each queue.
 const WAITERS_MAX: usize = 500;
 /// The maximum size of a value that is read.
 const VALUE_BYTES_MAX: u64 = 4096;
 
-/// The queues that a caller may read.
-pub(crate) struct Queues {
-    /// The first queues, ordered by name.
-    pub list: Vec<Queue>,
-    /// The number of queues found.
+/// The start of the value that `kontiki lock` publishes. The name of the holder follows.
+pub(crate) const LOCK_MARK: &str = "lock:";
+
+/// The locks and elections that a caller may read.
+pub(crate) struct Holders {
+    /// The first ones with their names, ordered by name.
+    pub list: Vec<(Bytes, Holding)>,
+    /// The number found.
     pub total: usize,
-    /// True if keys were skipped. Queues may then be missing, or have an older key than their holder.
+    /// True if keys were skipped. Holders may then be missing, or a queue may have an older key.
     pub is_partial: bool,
 }
 
-/// A lock or an election, and its holder.
-pub(crate) struct Queue {
-    pub name: Bytes,
-    pub lease: i64,
-    /// The revision at which the holder entered the queue.
-    pub created: i64,
-    /// The value of the holder, which is empty for a lock. `None` if it is too large.
-    pub value: Option<Bytes>,
-    /// The number of other clients.
-    pub waiting: usize,
+/// The holder of a lock or an election.
+pub(crate) enum Holding {
+    Queue {
+        lease: i64,
+        /// The revision at which the holder entered the queue.
+        token: i64,
+        /// The value of the holder, which is empty for a mutex. `None` if it is too large.
+        value: Option<Bytes>,
+        /// The number of other clients.
+        waiting: usize,
+    },
+    TtlLock {
+        lease: i64,
+        token: i64,
+    },
+    /// The record of a lease elector. It stays if its holder dies.
+    Record(Record),
 }
 
 impl StoreReader {
-    /// Returns the queues of which the caller may read all keys.
+    /// Returns the locks and elections of which the caller may read all keys.
     ///
     /// # Errors
     /// Fails if the caller is no user, or if the store failed.
-    pub(crate) fn queues(&self, caller: &Caller) -> Result<Queues, Failure> {
+    pub(crate) fn holders(&self, caller: &Caller) -> Result<Holders, Failure> {
         let state = self.0.checked()?;
         let access = state.mark.auth.access(caller).map_err(KvError::from)?;
         let (found, mut is_partial) = find(&state, access);
-        let total = found.len();
+        is_partial |= state.claims.is_full();
+        let claims = claims::select(&state, access);
+        let mut total = found.len();
         let mut waiters_left = WAITERS_MAX;
         let mut selected = Vec::new();
-        for (name, mut keys) in found.into_iter().take(QUEUES_MAX) {
+        for (name, mut keys) in found.into_iter().take(HOLDERS_MAX) {
             let waiting = keys.len() - 1;
             is_partial |= waiting > waiters_left;
             keys.truncate(1 + waiters_left);
@@ -73,9 +89,16 @@ impl StoreReader {
         drop(state);
         let mut list = Vec::new();
         for (name, waiting, keys) in selected {
-            list.extend(read(&base, name, waiting, keys)?);
+            list.extend(read(&base, waiting, keys)?.map(|holding| (name, holding)));
         }
-        Ok(Queues { list, total, is_partial })
+        for claim in claims {
+            let holder = claim.read(&base)?;
+            total += usize::from(holder.is_some());
+            list.extend(holder);
+        }
+        list.sort_by(|a, b| a.0.cmp(&b.0));
+        list.truncate(HOLDERS_MAX);
+        Ok(Holders { list, total, is_partial })
     }
 }
 
@@ -105,16 +128,11 @@ fn find(state: &State, access: Access<'_>) -> (BTreeMap<Bytes, Vec<Bytes>>, bool
 }
 
 /// Returns the queue with the oldest of `keys` as its holder.
-fn read(
-    base: &Base,
-    name: Bytes,
-    waiting: usize,
-    keys: Vec<Selection>,
-) -> Result<Option<Queue>, StoreError> {
+fn read(base: &Base, waiting: usize, keys: Vec<Selection>) -> Result<Option<Holding>, StoreError> {
     let rows: Vec<_> = keys.into_iter().flat_map(Selection::rows).collect::<Result<_, _>>()?;
     let Some((_, holder)) = rows.iter().min_by_key(|(_, version)| version.create) else {
         return Ok(None);
     };
     let value = (holder.value_len() <= VALUE_BYTES_MAX).then(|| base.value(holder)).transpose()?;
-    Ok(Some(Queue { name, lease: holder.lease, created: holder.create, value, waiting }))
+    Ok(Some(Holding::Queue { lease: holder.lease, token: holder.create, value, waiting }))
 }
