@@ -1,10 +1,11 @@
 //! The command line of `kontiki`.
 //!
-//! Commands exit with 0 on success, 1 on failure and 2 for invalid arguments. `serve`, `status` and
-//! `wal` have further exit codes, which their help lists.
+//! Commands exit with 0 on success, 1 on failure and 2 for invalid arguments. `serve`, `status`,
+//! `elect`, `lock` and `wal` have further exit codes, which their help lists.
 
 pub(crate) mod cert;
 mod connect;
+mod elect;
 mod embedded;
 mod external;
 mod failure;
@@ -56,6 +57,13 @@ enum Command {
     Get(kv::GetArgs),
     /// Delete a key, or a range of keys
     Del(kv::DelArgs),
+    /// Run a program on one machine at a time, or show the leader and the candidates
+    Elect(elect::ElectArgs),
+    /// Run a program once while holding a lock, or show the holder and the queue
+    Lock(elect::ElectArgs),
+    /// Run the program of `elect` or `lock`, and stop it in time
+    #[command(hide = true)]
+    Watchdog(elect::WatchdogArgs),
     /// Print the status of each endpoint; exits with 1 if the cluster is not healthy
     Status(status::StatusArgs),
     /// List and change the members, and transfer leadership
@@ -95,7 +103,7 @@ enum Command {
 pub fn main() -> ExitCode {
     // Stores, backups, traces and logs contain client data. The umask restricts them to the owner,
     // including files that libraries create.
-    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    let inherited_umask = rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let translated = match serve::translate_args(std::env::args_os().collect()) {
         Ok(translated) => translated,
         Err(failure) => return failure.report(),
@@ -106,6 +114,9 @@ pub fn main() -> ExitCode {
         Command::Put(args) => kv::put(args),
         Command::Get(args) => kv::get(args),
         Command::Del(args) => kv::del(args),
+        Command::Elect(args) => elect::run(elect::Mode::Elect, args, inherited_umask),
+        Command::Lock(args) => elect::run(elect::Mode::Lock, args, inherited_umask),
+        Command::Watchdog(args) => elect::watchdog(args, inherited_umask),
         Command::Status(args) => status::run(args),
         Command::Member(command) => member::run(command),
         Command::Auth(command) => users::auth(command),
@@ -126,13 +137,14 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Runs a node if the first argument is `serve`, as the `kontiki` binary does, and returns its exit
-/// code.
+/// Acts as the `kontiki` binary if the first argument is `serve`, `elect` or `watchdog`, and returns
+/// the exit code.
 ///
-/// A program that uses [`cluster`] calls this first, because the nodes are copies of its own
-/// process.
+/// A program that uses [`cluster`] or runs candidates calls this first, because the nodes and the
+/// candidates are copies of its own process.
 pub fn run_as_node() -> Option<ExitCode> {
-    std::env::args_os().nth(1).is_some_and(|command| command == "serve").then(main)
+    let command = std::env::args_os().nth(1)?;
+    matches!(command.to_str()?, "serve" | "elect" | "watchdog").then(main)
 }
 
 /// Parses a positive number of seconds, fractions included.

@@ -1,6 +1,8 @@
 //! The flags of all commands that connect to a cluster.
 
-use std::io::{self, IsTerminal, stdin};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, stdin};
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -144,7 +146,9 @@ pub(super) fn piped_password() -> io::Result<Option<String>> {
         return Ok(None);
     }
     let mut line = String::new();
-    stdin().read_line(&mut line)?;
+    // Reads single bytes, because the rest of the input belongs to the program of `elect` or `lock`.
+    let input = File::from(stdin().as_fd().try_clone_to_owned()?);
+    BufReader::with_capacity(1, input).read_line(&mut line)?;
     Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()))
 }
 

@@ -26,6 +26,7 @@ mod damage;
 mod demonstration;
 mod deployment;
 mod disks;
+mod elect;
 mod embedded;
 mod endpoints;
 mod failover;

@@ -23,7 +23,7 @@ pub(crate) use kontiki_harness::{
 pub(crate) use load::{Acknowledged, Load, lost_or_duplicated};
 pub(crate) use operator::{add_voter, set_address};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_kontiki");
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_kontiki");
 
 /// Returns today's binary as the program of a node.
 pub(crate) fn program() -> Program {

@@ -1,0 +1,175 @@
+//! The commands `kontiki elect` and `kontiki lock`: run a program on one machine at a time.
+//!
+//! ```text
+//!   store ◀── renewals ── candidate ── deadlines ──▶ watchdog ──▶ program ──▶ its children
+//! ```
+//! The candidate holds the lease, and passes each new deadline to the watchdog, a second process.
+//! The watchdog stops the program if the candidate is frozen, disconnected or killed. The candidate
+//! does so if the watchdog is frozen or killed. It releases the lease only when no process is left.
+//!
+//! ```text
+//!   last granted renewal was sent       deadline: SIGTERM   SIGKILL   the lease may expire
+//!   ├───────────────────────────────────────────┼── grace ──┼─ TTL/10 ─┤
+//!   ├──────────────────────────────── TTL ─────────────────────────────┤
+//! ```
+
+mod candidate;
+mod holders;
+mod link;
+mod metrics;
+mod program;
+mod signals;
+mod tree;
+mod watchdog;
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use kontiki_client::concurrency::SessionOptions;
+use rustix::fs::Mode as Umask;
+
+use super::{Connect, Failure, block_on, seconds};
+use crate::store::LOCK_MARK;
+use candidate::Candidate;
+pub(super) use watchdog::{WatchdogArgs, run as watchdog};
+
+/// The shortest time to live, in seconds. With less, one slow renewal would stop the program.
+const TTL_MIN: u64 = 2;
+const TTL_MAX: u64 = 86_400;
+
+const DETAILS: &str = "\
+The program starts with its fencing token in KONTIKI_FENCING_TOKEN, and the key that holds the \
+leadership in KONTIKI_FENCING_KEY. If the lease cannot be renewed, the program and its children \
+get SIGTERM and then SIGKILL before it can expire. `elect` then campaigns again, and `lock` exits \
+with 75.
+
+When the program ends, its remaining children are stopped, the next candidate takes over, and the \
+exit code is that of the program, or 128 plus its signal. `elect` exits with 0 if it has stopped \
+the program on SIGTERM or Ctrl-C. Other exit codes: 1 the store cannot be used, 2 invalid \
+arguments, 126 the program cannot be started, 127 it does not exist.";
+
+#[derive(Args)]
+#[command(after_long_help = DETAILS)]
+pub(super) struct ElectArgs {
+    /// Name of the election or the lock; its keys begin with NAME/
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    /// Program and arguments, which pass through no shell [default: show the holder and the queue]
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+    /// Time to live of the lease, in whole seconds: how long the others wait for a dead holder
+    #[arg(long, value_name = "S", default_value_t = 10, value_parser = ttl)]
+    ttl: u64,
+    /// Time between SIGTERM and SIGKILL, in seconds; at most 0.4 of --ttl [default: 0.2 of --ttl]
+    #[arg(long, value_name = "S", value_parser = seconds)]
+    grace: Option<Duration>,
+    /// Name under which others see this candidate [default: HOSTNAME:PID]
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    id: Option<String>,
+    /// Address at which to serve /metrics, over plain HTTP
+    #[arg(long, value_name = "IP:PORT")]
+    listen_metrics: Option<SocketAddr>,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+/// Decides what follows the loss of the lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Campaigns again, and restarts the program.
+    Elect,
+    /// Exits: the program runs at most once.
+    Lock,
+}
+
+/// The times of the diagram above.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Timing {
+    ttl: Duration,
+    grace: Duration,
+}
+
+/// Runs `elect` or `lock`. The program gets `umask`.
+pub(super) fn run(mode: Mode, args: ElectArgs, umask: Umask) -> Result<ExitCode, Failure> {
+    let timing = Timing::new(args.ttl, args.grace)?;
+    let Some(program) = args.command.first() else {
+        return block_on(holders::show(&args.connect.client()?, &args.name))?;
+    };
+    program::check(program)?;
+    let client = args.connect.client()?;
+    rustix::process::umask(umask);
+    block_on(async {
+        if let Some(address) = args.listen_metrics {
+            metrics::serve(address, client.clone()).await?;
+        }
+        Candidate::new(mode, client, timing, args)?.run().await.map(ExitCode::from)
+    })?
+}
+
+impl ElectArgs {
+    /// Returns the value that this candidate publishes.
+    fn value(&self, mode: Mode) -> String {
+        let id = self.id.clone().unwrap_or_else(|| {
+            let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+            format!("{}:{}", host.trim(), std::process::id())
+        });
+        match mode {
+            Mode::Elect => id,
+            Mode::Lock => format!("{LOCK_MARK}{id}"),
+        }
+    }
+}
+
+impl Timing {
+    fn new(ttl_s: u64, grace: Option<Duration>) -> Result<Self, Failure> {
+        let ttl = Duration::from_secs(ttl_s);
+        let grace = grace.unwrap_or(ttl / 5);
+        // Half of the time to live must remain for renewals.
+        if grace > ttl * 2 / 5 {
+            let grace = grace.as_secs_f64();
+            return Err(Failure::usage(format!(
+                "--ttl {ttl_s} is too short for --grace {grace}, because the program must be \
+                 stopped before the lease expires; pass --ttl {} or a shorter --grace",
+                (grace * 2.5).ceil()
+            )));
+        }
+        Ok(Self { ttl, grace })
+    }
+
+    /// Returns the options of a session that is lost when the program must get SIGTERM.
+    fn session(self) -> SessionOptions {
+        SessionOptions { ttl: self.ttl, margin: self.grace + self.reserve() }
+    }
+
+    /// Returns the time between SIGKILL and the expiry. It allows for a late watchdog, and for clocks
+    /// that run at different speeds.
+    fn reserve(self) -> Duration {
+        self.ttl / 10
+    }
+}
+
+fn ttl(text: &str) -> Result<u64, String> {
+    match text.parse() {
+        Ok(seconds @ TTL_MIN..=TTL_MAX) => Ok(seconds),
+        _ => Err(format!("expected a whole number of seconds from {TTL_MIN} to {TTL_MAX}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_grace_and_a_tenth_of_the_ttl_precede_the_expiry() {
+        let ms = Duration::from_millis;
+        let margin = |ttl, grace| Timing::new(ttl, grace).ok().map(|it| it.session().margin);
+        assert_eq!(margin(10, None), Some(ms(3000)));
+        assert_eq!(margin(10, Some(ms(4000))), Some(ms(5000)));
+        assert_eq!(margin(10, Some(ms(4001))), None);
+        assert_eq!(margin(10, Some(Duration::MAX)), None);
+    }
+}

@@ -1,0 +1,76 @@
+//! Shows the queue of an election or a lock, and follows its holder.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use kontiki_client::Client;
+use kontiki_client::concurrency::observe::Observation;
+use kontiki_client::concurrency::{Election, Token};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::cli::{self, Align, Failure, Table};
+use crate::proto::etcdserverpb::RangeRequest;
+use crate::store::LOCK_MARK;
+
+/// The pause before a failed observation is resumed.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The last observation of an election.
+pub(super) struct Holders(watch::Receiver<Option<Observation>>);
+
+impl Holders {
+    /// Observes the election `name` in the background.
+    pub(super) fn follow(client: Client, name: String) -> Self {
+        let (sender, receiver) = watch::channel(None);
+        tokio::spawn(async move {
+            loop {
+                // Ignore errors: the campaign meets them too, and reports them.
+                if let Ok(mut observer) = Election::observe(&client, &name).await {
+                    while let Ok(observation) = observer.next().await {
+                        sender.send_replace(Some(observation));
+                    }
+                }
+                sleep(PAUSE).await;
+            }
+        });
+        Self(receiver)
+    }
+
+    /// Waits until the key of the holder with this token is known to be deleted. Cancel safe.
+    pub(super) async fn replaced(&mut self, token: Token) {
+        // The observer may lag behind, and still see an earlier holder or none.
+        let is_later = |seen: &Observation| match &seen.holder {
+            Some(holder) => holder.fence.token() > token,
+            None => u64::try_from(seen.revision).is_ok_and(|revision| revision > token.0),
+        };
+        // Cannot fail: the task above never ends.
+        let _ = self.0.wait_for(|seen| seen.as_ref().is_some_and(is_later)).await;
+    }
+}
+
+/// Prints the holder and the waiting candidates, in the order in which they will take over.
+pub(super) async fn show(client: &Client, name: &str) -> Result<ExitCode, Failure> {
+    let mut queue = client.range(RangeRequest::prefix(format!("{name}/"))).await?.kvs;
+    if queue.is_empty() {
+        return cli::show(format!("{name} has no holder\n").as_bytes());
+    }
+    queue.sort_by_key(|kv| kv.create_revision);
+    let mut table = Table::new([
+        ("STATE", Align::Left),
+        ("ID", Align::Left),
+        ("TOKEN", Align::Right),
+        ("LEASE", Align::Left),
+    ]);
+    for (place, kv) in queue.iter().enumerate() {
+        let id = String::from_utf8_lossy(&kv.value);
+        table.row([
+            if place == 0 { "holds" } else { "waits" }.to_owned(),
+            // Other clients have written the values, which must not control the terminal.
+            id.strip_prefix(LOCK_MARK).unwrap_or(&id).escape_debug().to_string(),
+            kv.create_revision.to_string(),
+            format!("{:x}", kv.lease),
+        ]);
+    }
+    cli::show(table.boxed().as_bytes())
+}

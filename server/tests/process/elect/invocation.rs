@@ -1,0 +1,118 @@
+//! What the program receives, and what its caller gets back.
+
+use std::ffi::OsStr;
+use std::fs::{File, Permissions};
+use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
+
+use kontiki_harness::certificates::Issuer;
+use kontiki_harness::{Process, command, free_address};
+
+use super::{LONG, Stage, code};
+use crate::kit::{BINARY, run_to_end};
+use crate::refusals::{single_node, start_with_key};
+
+#[tokio::test]
+async fn the_program_gets_its_arguments_and_the_settings_of_its_caller() {
+    let stage = Stage::start().await;
+    let args = [&b"$(exit 1); *"[..], b"", b"--ttl", b"--", b"\xff\n"].map(OsStr::from_bytes);
+    let mut printf = stage.command(&["lock", "e", LONG, "--", "printf", "<%s>"]);
+    let output = printf.args(args).output().expect("it runs");
+    assert_eq!(output.stdout, b"<$(exit 1); *><><--ttl><--><\xff\n>");
+    assert_eq!(output.stderr, b"");
+
+    // The program gets the default of the system, which the caller of this test may have changed.
+    rustix::thread::disable_transparent_huge_pages(false).expect("set");
+    let settings = "umask; ls /proc/self/fd; grep -e THP_enabled -e SigBlk /proc/self/status; \
+                    kill -HUP $$; echo ignores SIGHUP";
+    let seen = |wrapper: &[&str]| {
+        let args = [&["-c", r#"umask 027; trap "" HUP; exec "$@""#, "sh"], wrapper].concat();
+        run_to_end(stage.prepare(command("sh"), &args).args(["sh", "-c", settings])).succeeded()
+    };
+    assert_eq!(seen(&[BINARY, "lock", "e", LONG, "--"]), seen(&[]));
+}
+
+#[tokio::test]
+async fn exit_codes_tell_what_has_happened() {
+    let stage = Stage::start().await;
+    std::fs::write(stage.path("text"), "").expect("written");
+    std::fs::write(stage.path("script"), "#!/no/interpreter\n").expect("written");
+    std::fs::set_permissions(stage.path("script"), Permissions::from_mode(0o755)).expect("set");
+    let nowhere = format!("--endpoints={}", free_address());
+    let taken = format!("--listen-metrics={}", stage.node.serve.endpoint());
+    for mode in ["elect", "lock"] {
+        for (args, code, message) in [
+            (&[LONG, "--", "sh", "-c", "kill -TERM $$"][..], 143, ""),
+            (&[LONG, "--", "./script"], 127, "or its interpreter"),
+            // These two are noticed before the store is used.
+            (&[&nowhere, "--", "echo hello"], 127, "cannot find the program \"echo hello\""),
+            (&[&nowhere, "--", "./text"], 126, "check that it is executable"),
+            (&[&nowhere, "--", "true"], 1, &nowhere["--endpoints=".len()..]),
+            (&[&taken, "--", "true"], 1, "pass another --listen-metrics"),
+            (&["--ttl=1", "--", "true"], 2, "seconds from 2 to 86400"),
+            (&["--ttl=5", "--grace=3", "--", "true"], 2, "pass --ttl 8 or a shorter --grace"),
+            (&["true"], 2, "[-- <COMMAND>...]"),
+        ] {
+            run_to_end(stage.command(&[mode, "e"]).args(args)).failed(code, message);
+        }
+    }
+    assert!(stage.queue("e").is_empty());
+}
+
+#[tokio::test]
+async fn the_program_reads_the_terminal_and_handles_ctrl_c() {
+    let stage = Stage::start().await;
+    let script = r#"
+        trap 'sleep 0.3; echo cleaned up >>program; exit 3' INT
+        read -r line </dev/tty; echo "$line" >program
+        while :; do sleep 0.02; done"#;
+    std::fs::write(stage.path("program.sh"), script).expect("written");
+    // script(1) runs the command on a terminal of its own.
+    let lock = format!("exec \"$BINARY\" lock e {LONG} -- sh program.sh");
+    let mut terminal = stage.prepare(command("script"), &["-qec", &lock, "/dev/null"]);
+    terminal.env("BINARY", BINARY).env("SHELL", "/bin/sh").stdin(Stdio::piped());
+    let mut terminal = Process::spawn_logging(&mut terminal, &stage.path("log"));
+    let mut keys = terminal.child.stdin.take().expect("a pipe");
+    keys.write_all(b"typed\n").expect("written");
+    assert_eq!(stage.line("program", 1).await, "typed");
+    keys.write_all(b"\x03").expect("written");
+    assert_eq!(code(&mut terminal), Some(3));
+    assert_eq!(stage.read("program"), "typed\ncleaned up\n");
+    assert!(stage.queue("e").is_empty());
+}
+
+#[tokio::test]
+async fn a_user_locks_over_tls_and_the_input_after_the_password_reaches_the_program() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let issuer = Issuer::new("authority");
+    issuer.write_own(dir.path(), "ca");
+    issuer.write(dir.path(), "node", &["127.0.0.1"]);
+    let mut serve = single_node(&dir, "node");
+    let secure = format!("https://{}", free_address());
+    serve.extra_args = vec![
+        format!("--listen-client-urls=http://{},{secure}", serve.endpoint()),
+        format!("--cert-file={}", dir.path().join("node.crt").display()),
+        format!("--key-file={}", dir.path().join("node.key").display()),
+    ];
+    let stage = Stage { node: start_with_key(serve).await, dir };
+    for args in [
+        "user add root --no-password",
+        "user add anna:secret",
+        "role add jobs",
+        "role grant-permission jobs readwrite --prefix job/",
+        "user grant-role anna jobs",
+        "auth enable",
+    ] {
+        run_to_end(&mut stage.command(&args.split(' ').collect::<Vec<_>>())).succeeded();
+    }
+    std::fs::write(stage.path("input"), "secret\nthe rest\n").expect("written");
+    let lock = |name| {
+        let mut lock = stage.command(&["lock", name, LONG, "--cacert=ca.crt", "--user=anna"]);
+        lock.args(["--endpoints", &secure, "--", "cat"]);
+        run_to_end(lock.stdin(File::open(stage.path("input")).expect("a file")))
+    };
+    assert_eq!(lock("job").succeeded(), "the rest\n");
+    lock("other").failed(1, "permission denied");
+}
