@@ -4,11 +4,13 @@
 //! one. The generator has its own minimal HTTP/2 client (`wire`), because it shares the machine
 //! with the store. Keys are random, and values do not compress.
 //!
-//! The program starts itself as a node of this store (`serve`), so it needs no other binary.
+//! The program starts itself as a node of this store (`serve`) and as a candidate (`elect`), so it
+//! needs no other binary.
 
 mod compare;
 mod comparison;
 mod fill;
+mod handover;
 mod leases;
 mod load;
 mod null;
@@ -52,6 +54,9 @@ enum Command {
     Null(null::NullArgs),
     /// Kill the leader of a cluster with many sessions; exit code 1 if a session is lost
     Sessions(sessions::SessionsArgs),
+    /// Measure how fast `kontiki elect` and `etcdctl lock` pass the leadership on, on Kontiki and on
+    /// etcd
+    Handover(handover::HandoverArgs),
     /// Keep many leases alive, on Kontiki and on etcd; exit code 1 if a lease is lost
     Leases(leases::LeasesArgs),
     /// Measure watches, with many watchers of one key and many idle watches, on Kontiki and on
@@ -157,6 +162,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         }
         Command::Null(args) => null::run(args),
         Command::Sessions(args) => sessions::run(&args),
+        Command::Handover(args) => handover::run(&args),
         Command::Leases(args) => leases::run(&args),
         Command::Watch(args) => watch::run(&args),
         Command::Security(args) => security::run(&args),

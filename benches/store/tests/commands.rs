@@ -55,6 +55,12 @@ fn a_learner_catches_up_while_clients_write() {
     assert!(result["catch_up"]["puts"]["count"].as_u64() >= Some(20), "{result:#}");
 }
 
+#[test]
+fn each_handover_is_measured() {
+    let result = measure(&["handover"], &["--rounds=2"]);
+    assert_eq!([&result["cases"][0]["count"], &result["cases"][1]["count"]], [2, 2], "{result:#}");
+}
+
 fn check_maintenance(command: &[&str], expected_phases: usize) {
     let result = measure(command, &["--gigabytes=0.02", "--duration=1"]);
     assert_eq!(result["keys"], 4000, "{result:#}");
