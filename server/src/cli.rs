@@ -137,8 +137,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Acts as the `kontiki` binary if the first argument is `serve`, `elect` or `watchdog`, and returns
-/// the exit code.
+/// Acts as the `kontiki` binary if the first argument is `serve`, `elect` or `watchdog`, and
+/// returns the exit code.
 ///
 /// A program that uses [`cluster`] or runs candidates calls this first, because the nodes and the
 /// candidates are copies of its own process.

@@ -54,8 +54,8 @@ enum Command {
     Null(null::NullArgs),
     /// Kill the leader of a cluster with many sessions; exit code 1 if a session is lost
     Sessions(sessions::SessionsArgs),
-    /// Measure how fast `kontiki elect` and `etcdctl lock` pass the leadership on, on Kontiki and on
-    /// etcd
+    /// Measure how fast `kontiki elect` and `etcdctl lock` pass the leadership on, on Kontiki and
+    /// on etcd
     Handover(handover::HandoverArgs),
     /// Keep many leases alive, on Kontiki and on etcd; exit code 1 if a lease is lost
     Leases(leases::LeasesArgs),

@@ -2,7 +2,8 @@
 //! `KONTIKI_ETCD` names it, with networks that hang and holders that fail.
 //!
 //! - `system`: starts a store; `each_system!` runs a test on both;
-//! - `session`, `election`, `queue`, `mutex`, `elector`, `ttl_lock`, `fencing`, `metrics`: the tests.
+//! - `session`, `election`, `queue`, `mutex`, `elector`, `ttl_lock`, `fencing`, `metrics`: the
+//!   tests.
 
 mod election;
 mod elector;

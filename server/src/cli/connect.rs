@@ -146,7 +146,8 @@ pub(super) fn piped_password() -> io::Result<Option<String>> {
         return Ok(None);
     }
     let mut line = String::new();
-    // Reads single bytes, because the rest of the input belongs to the program of `elect` or `lock`.
+    // Reads single bytes, because the rest of the input belongs to the program of `elect` or
+    // `lock`.
     let input = File::from(stdin().as_fd().try_clone_to_owned()?);
     BufReader::with_capacity(1, input).read_line(&mut line)?;
     Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()))

@@ -145,8 +145,8 @@ impl Timing {
         SessionOptions { ttl: self.ttl, margin: self.grace + self.reserve() }
     }
 
-    /// Returns the time between SIGKILL and the expiry. It allows for a late watchdog, and for clocks
-    /// that run at different speeds.
+    /// Returns the time between SIGKILL and the expiry. It allows for a late watchdog, and for
+    /// clocks that run at different speeds.
     fn reserve(self) -> Duration {
         self.ttl / 10
     }

@@ -23,7 +23,8 @@ use crate::refusals::{single_node, start_with_key};
 
 const LONG: &str = "--ttl=3600";
 
-/// Starts a daemon that ignores SIGTERM: a grandchild in a session of its own, whose parent has ended.
+/// Starts a daemon that ignores SIGTERM: a grandchild in a session of its own, whose parent has
+/// ended.
 const DAEMON: &str = r#"
     rm -f daemon
     (setsid sh -c 'trap "" TERM; echo $$ >daemon; exec sleep 600' &)
@@ -53,7 +54,8 @@ impl Stage {
         command
     }
 
-    /// Starts `kontiki ARGS -- sh -c SCRIPT` in a process group of its own, with the output in `log`.
+    /// Starts `kontiki ARGS -- sh -c SCRIPT` in a process group of its own, with the output in
+    /// `log`.
     fn spawn(&self, args: &[&str], script: &str) -> Process {
         let mut command = self.command(args);
         command.args(["--", "sh", "-c", script]).process_group(0);

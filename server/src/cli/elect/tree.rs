@@ -67,7 +67,8 @@ impl Tree {
         Reaped { status, is_empty }
     }
 
-    /// Sends SIGTERM to the processes that have not got it yet, and resumes them if they are stopped.
+    /// Sends SIGTERM to the processes that have not got it yet, and resumes them if they are
+    /// stopped.
     pub(super) fn terminate(&mut self) {
         for process in self.descendants() {
             if self.terminated.insert(process.clone()) {

@@ -1,8 +1,8 @@
 //! Finds the holders that keep no queue: locks with a time to live, and records of lease electors.
 //!
 //! Their keys can have any name, so the store notes a key when it gets a value of their form. The
-//! notes are only in memory. Holders write their key with each renewal, so they are found again soon
-//! after a restart.
+//! notes are only in memory. Holders write their key with each renewal, so they are found again
+//! soon after a restart.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,11 @@
-//! Three candidates write to a fenced SQLite table while they, their connections and the store fail.
+//! Three candidates write to a fenced SQLite table while they, their connections and the store
+//! fail.
 //!
 //! ```text
 //!   kontiki elect ── watchdog ── sh ── writer: ignores SIGTERM, and has a session of its own
 //! ```
-//! Each writer holds a lock on a file until the kernel ends it. A writer that does not get this lock
-//! overlaps with another one, however briefly.
+//! Each writer holds a lock on a file until the kernel ends it. A writer that does not get this
+//! lock overlaps with another one, however briefly.
 
 use std::fs::File;
 use std::path::Path;
@@ -235,7 +236,8 @@ impl Run {
         self.database.query_one(&count, [], |row| row.get(0)).expect("counted")
     }
 
-    /// Asserts that no programs have overlapped, and that each had a larger token than those before.
+    /// Asserts that no programs have overlapped, and that each had a larger token than those
+    /// before.
     fn check(&self, fault: &str) {
         let log = std::fs::read_to_string(self.cluster.dir().join("candidates.log"));
         let log = log.expect("a log");

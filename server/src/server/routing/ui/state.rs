@@ -82,8 +82,13 @@ fn holder(holding: &Holding) -> Value {
                     None => ("election", text(value)),
                 },
             };
-            let lease = format!("{lease:x}");
-            json!({ "kind": kind, "value": value, "lease": lease, "token": token, "waiting": waiting })
+            json!({
+                "kind": kind,
+                "value": value,
+                "lease": format!("{lease:x}"),
+                "token": token,
+                "waiting": waiting,
+            })
         }
         Holding::TtlLock { lease, token } => {
             json!({ "kind": "TTL lock", "lease": format!("{lease:x}"), "token": token })
