@@ -150,6 +150,17 @@ impl Base {
         Ok(Self { keys, revisions, index, tables, taken_at, mark, local, disk_bytes })
     }
 
+    /// Takes a view of the same rows in the current files, so that merged ones can be deleted.
+    pub fn renewed(&self) -> Self {
+        let taken_at = Instant::now();
+        let tables = self.tables.clone();
+        let [keys, revisions, index] =
+            [&tables.keys, &tables.revisions, &tables.index].map(|table| table.view());
+        let (mark, local) = (self.mark.clone(), self.local.clone());
+        let disk_bytes = tables.disk_bytes();
+        Self { keys, revisions, index, tables, taken_at, mark, local, disk_bytes }
+    }
+
     /// Counts the keys if the mark has none, as in stores of the first release.
     pub fn with_key_count(mut self) -> Result<Self, StoreError> {
         if self.local.keys == 0 {

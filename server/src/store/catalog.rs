@@ -111,10 +111,10 @@ impl Catalog {
             }
             rows.insert(row(b'n', new.ids[at]), Some(name(table, new.number).into_bytes()));
         }
-        self.table.write(rows)?;
+        self.table.write(rows, 0)?;
         self.table.release_views();
         // Older releases can reuse an id, and a deletion that is left would hide its new name.
-        self.table.rewrite()
+        self.table.rewrite(|| Ok(()))
     }
 }
 
@@ -143,7 +143,7 @@ pub(super) fn verify(path: &Path, depth: Depth) -> Result<Generation, StoreError
     let seal = Seal::read(path)?;
     let verify_table = |id| {
         let manifest = Manifest::verify(&table_path(path, id), depth)?;
-        seal.check(id, manifest.version, &table_path(path, id)).map(|()| manifest.runs)
+        seal.check(id, manifest.version, &table_path(path, id)).map(|()| manifest.levels.runs())
     };
     let catalog = verify_table(CATALOG_ID)?;
     let mut ids = BTreeMap::new();
@@ -178,7 +178,7 @@ pub(super) fn find_received(
 ) -> Result<Option<Generation>, StoreError> {
     let verify_table = |id| Manifest::verify(&table_path(path, id), Depth::Metadata);
     let applied = |keys| -> Result<_, StoreError> {
-        let mark = verify_table(keys)?.runs.get(MARK)?;
+        let mark = verify_table(keys)?.levels.runs().get(MARK)?;
         mark.map(|row| Ok(decode_mark(&row)?.0.applied)).transpose()
     };
     let mut others = table_ids(path)?;

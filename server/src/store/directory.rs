@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use super::error::StoreError;
 use super::fault::At;
 use super::merger::Queue;
+use super::{Options, settings};
 
 /// The maximum number of open table files. `server/limits.rs` reserves these descriptors.
 const OPEN_FILES_MAX: usize = 128;
@@ -30,6 +31,8 @@ pub(super) struct Directory {
     /// Numbers the sorted runs. It is above every number in the files, so that new rows win.
     pub sequence: SequenceNumberCounter,
     pub merges: Queue,
+    /// The size of the files that merges write.
+    pub file_bytes: u64,
     /// Set to end a defragmentation early.
     pub is_stopping: AtomicBool,
     failure: OnceLock<StoreError>,
@@ -38,13 +41,14 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    pub fn new(path: &Path, lock: Lock, cache_bytes: u64) -> Self {
+    pub fn new(path: &Path, lock: Lock, options: &Options) -> Self {
         Self {
             path: path.to_owned(),
-            cache: Arc::new(Cache::with_capacity_bytes(cache_bytes)),
+            cache: Arc::new(Cache::with_capacity_bytes(options.cache_bytes)),
             open_files: Arc::new(DescriptorTable::new(OPEN_FILES_MAX)),
             sequence: SequenceNumberCounter::default(),
             merges: Queue::default(),
+            file_bytes: settings::file_bytes(options.flush_bytes),
             is_stopping: AtomicBool::new(false),
             failure: OnceLock::new(),
             failed: Notify::new(),

@@ -29,6 +29,12 @@ impl StoreError {
         }
     }
 
+    /// Returns true if the disk is full.
+    pub(super) fn is_lack_of_space(&self) -> bool {
+        let Self::Tables(error) = self else { return false };
+        matches!(fault_in(error), Some(Fault::Disk { error, .. }) if is_full(error))
+    }
+
     /// Returns the error for a damaged file or directory.
     pub(crate) fn damaged(path: &Path, reason: impl Into<String>) -> Self {
         let fault = Fault::Damaged { path: path.to_owned(), reason: reason.into() };
@@ -80,8 +86,12 @@ fn fault_in(error: &fjall::Error) -> Option<&Fault> {
 }
 
 fn advice(error: &io::Error) -> &'static str {
-    match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free some space on its disk",
-        _ => "check its disk and its permissions",
+    match is_full(error) {
+        true => "free some space on its disk",
+        false => "check its disk and its permissions",
     }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }

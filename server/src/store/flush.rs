@@ -35,7 +35,7 @@ pub(super) fn flush(base: &Base, frozen: &Frozen) -> Result<Base, StoreError> {
 /// Writes the rows of `revisions`.
 pub(super) fn write_revisions(tables: &Tables, delta: &Delta) -> Result<(), StoreError> {
     let changes = delta.since(Revision::NONE).iter();
-    tables.revisions.write(changes.map(|change| (change.at.row(), Some(change.encode()))))
+    tables.revisions.write(changes.map(|change| (change.at.row(), Some(change.encode()))), 0)
 }
 
 /// Writes the rows of `index`: one for each deletion, and one for each version that is no longer
@@ -53,7 +53,7 @@ pub(super) fn write_index(
         let indexed = history.enumerate().filter(|(age, change)| *age > 0 || change.put.is_none());
         indexed.map(|(_, it)| (index_row(&it.key, it.at), Some(index_value(it)))).chain(before)
     });
-    tables.index.write(rows)
+    tables.index.write(rows, 0)
 }
 
 /// Writes the newest version of each key, removes deleted keys, and writes the mark atomically with
@@ -65,7 +65,9 @@ fn write_keys(tables: &Tables, delta: &Delta, mark: Vec<u8>) -> Result<(), Store
         let was_there = || history.last().is_some_and(|oldest| !oldest.previous.is_none());
         (version.is_some() || was_there()).then(|| (key_row(&newest.key), version))
     });
-    tables.keys.write(rows.chain([(MARK.to_vec(), Some(mark))]))
+    let replaced = delta.histories().filter_map(Iterator::last).map(Change::previous_key_bytes);
+    let replaced_bytes = replaced.sum::<u64>() + mark.len() as u64;
+    tables.keys.write(rows.chain([(MARK.to_vec(), Some(mark))]), replaced_bytes)
 }
 
 /// Writes only the mark.
@@ -74,13 +76,16 @@ pub(super) fn write_mark(
     mark: &Mark,
     local: &LocalMark,
 ) -> Result<(), StoreError> {
-    tables.keys.write([(MARK, Some(encode_mark(mark, local)))])
+    let mark = encode_mark(mark, local);
+    let replaced_bytes = mark.len() as u64;
+    tables.keys.write([(MARK, Some(mark))], replaced_bytes)
 }
 
-/// Removes rows from a table. `rows` must be sorted and unique.
+/// Removes rows of about `bytes` from a table. `rows` must be sorted and unique.
 pub(super) fn remove<R: Into<UserKey>>(
     table: &Arc<Table>,
     rows: impl IntoIterator<Item = R>,
+    bytes: u64,
 ) -> Result<(), StoreError> {
-    table.write(rows.into_iter().map(|row| (row, None::<UserValue>)))
+    table.write(rows.into_iter().map(|row| (row, None::<UserValue>)), bytes)
 }

@@ -60,6 +60,7 @@ struct Control {
     is_flush_requested: bool,
     /// Flush until this entry is durable. This may take several flushes.
     flush_up_to: Index,
+    is_view_requested: bool,
     is_stopping: bool,
 }
 
@@ -149,7 +150,8 @@ impl Shared {
         if Arc::ptr_eq(&state.base, old) {
             state.advance(new);
             state.publish();
-            self.progress.send_replace(Progress::from(&*state.base));
+            let progress = Progress::from(&*state.base);
+            self.progress.send_if_modified(|old| std::mem::replace(old, progress) != progress);
         }
         sweep::is_due(&state.base)
     }
@@ -181,21 +183,17 @@ impl Shared {
         self.wait_until(|state| state.base.mark.applied >= applied)
     }
 
-    /// Replaces the view of the tables by a newer one, with a flush that may be empty.
+    /// Requests a newer view of the tables without waiting for it.
+    pub fn request_view(&self) {
+        self.control().is_view_requested = true;
+        self.changed.notify_all();
+    }
+
+    /// Replaces the view of the tables by a newer one.
     pub fn renew_base(&self) -> Result<(), StoreError> {
         let began = Instant::now();
-        let is_renewed = |state: &State| state.base.taken_at > began;
-        // A flush that is in progress may have taken its view already.
-        while !is_renewed(&self.read()) {
-            let mut state = self.write();
-            if state.frozen.is_none() {
-                state.freeze();
-            }
-            drop(state);
-            self.request_flush();
-            self.wait_until(|state| is_renewed(state) || state.frozen.is_none())?;
-        }
-        Ok(())
+        self.request_view();
+        self.wait_until(|state| state.base.taken_at >= began)
     }
 
     /// Blocks until `ready` returns true. The condition is checked after each step of the flusher.
@@ -224,19 +222,23 @@ impl Shared {
         self.control.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Blocks until there is a task.
-    fn next_task(&self, flush_at: Instant, sweep_is_due: bool) -> Task {
+    /// Blocks until there is a task. Flushes and sweeps take turns, so that neither starves.
+    fn next_task(&self, last: Task, flush_at: Instant, sweep_is_due: bool) -> Task {
         let durable = self.read().base.mark.applied;
         let mut control = self.control();
         loop {
             let left = flush_at.saturating_duration_since(Instant::now());
             if control.is_stopping {
                 return Task::Stop;
+            } else if sweep_is_due && last == Task::Flush {
+                return Task::Sweep;
             } else if control.is_flush_waiting(durable) || left.is_zero() {
                 control.is_flush_requested = false;
                 return Task::Flush;
             } else if sweep_is_due {
                 return Task::Sweep;
+            } else if std::mem::take(&mut control.is_view_requested) {
+                return Task::View;
             }
             let waited = self.changed.wait_timeout(control, left);
             control = waited.unwrap_or_else(PoisonError::into_inner).0;
@@ -248,6 +250,8 @@ impl Shared {
 enum Task {
     Flush,
     Sweep,
+    /// Takes a newer view of the tables, as the other tasks also do.
+    View,
     Stop,
 }
 
@@ -282,11 +286,12 @@ impl Drop for Flusher {
 fn run(shared: &Shared, interval: Duration) {
     let mut flush_at = Instant::now() + interval;
     let mut sweep_is_due = sweep::is_due(&shared.read().base);
+    let mut task = Task::View;
     loop {
-        let task = shared.next_task(flush_at, sweep_is_due);
+        task = shared.next_task(task, flush_at, sweep_is_due);
         match task {
             Task::Flush => flush_at = Instant::now() + interval,
-            Task::Sweep => {}
+            Task::Sweep | Task::View => {}
             Task::Stop => return,
         }
         let done = catch_unwind(AssertUnwindSafe(|| run_task(shared, task, flush_at)));
@@ -303,7 +308,7 @@ fn run(shared: &Shared, interval: Duration) {
     }
 }
 
-/// Flushes, or does one step of a sweep. Returns true if there is more to sweep.
+/// Does a task. Returns true if there is more to sweep.
 fn run_task(shared: &Shared, task: Task, flush_at: Instant) -> Result<bool, StoreError> {
     let (frozen, base) = {
         let mut state = shared.write();
@@ -314,13 +319,13 @@ fn run_task(shared: &Shared, task: Task, flush_at: Instant) -> Result<bool, Stor
         }
         (state.frozen.clone(), Arc::clone(&state.base))
     };
-    let new = match &frozen {
-        Some(frozen) => {
+    let new = match (task, &frozen) {
+        (Task::Flush, Some(frozen)) => {
             base.tables.wait_for_merges()?;
             let _timed = shared.meter.commits.start_timer();
             flush(&base, frozen)?
         }
-        None if sweep::is_due(&base) => {
+        (Task::Sweep, _) if sweep::is_due(&base) => {
             base.tables.wait_for_merges()?;
             sweep::step(&base, sweep::STEP_CHANGES, || {
                 let control = shared.control();
@@ -328,7 +333,7 @@ fn run_task(shared: &Shared, task: Task, flush_at: Instant) -> Result<bool, Stor
                 is_requested || control.is_stopping || flush_at <= Instant::now()
             })?
         }
-        None => return Ok(false),
+        _ => return Ok(shared.advance(&base, base.renewed())),
     };
     new.tables.seal();
     Ok(shared.advance(&base, new))

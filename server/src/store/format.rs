@@ -129,6 +129,13 @@ impl Change {
         kept_bytes(&self.key, self.put.as_ref().map_or(0, |put| put.value.len() as u64))
     }
 
+    /// Returns the size of the previous version in `keys`, or 0 if there was none.
+    pub fn previous_key_bytes(&self) -> u64 {
+        let without_value = kept_bytes(&self.key, 0);
+        let is_inline = self.previous_bytes <= without_value + INLINE_BYTES_MAX as u64;
+        if is_inline { self.previous_bytes } else { without_value }
+    }
+
     /// Returns true if a compaction at `compacted` keeps the previous version: it was still current
     /// at that revision, or it was written at exactly that revision.
     pub fn keeps_previous(&self, compacted: i64) -> bool {

@@ -55,11 +55,17 @@ pub(super) struct Merger {
 }
 
 impl Merger {
-    pub fn start(directory: &Arc<Directory>) -> Result<Self, StoreError> {
+    /// Starts the thread. It calls `on_merged` when a view would keep old files on disk.
+    pub fn start(
+        directory: &Arc<Directory>,
+        on_merged: impl Fn() + Send + 'static,
+    ) -> Result<Self, StoreError> {
         let shared = Arc::clone(directory);
         let run = move || {
             while let Some(table) = shared.merges.pop() {
-                table.upgrade().inspect(|table| table.merge());
+                if table.upgrade().is_some_and(|table| table.merge()) {
+                    on_merged();
+                }
             }
         };
         let thread = std::thread::Builder::new().name("kv-merger".into()).spawn(run);

@@ -35,20 +35,23 @@ mod error;
 mod fault;
 mod flush;
 mod flusher;
+mod folder;
 mod format;
 mod glance;
 mod hash;
 mod history;
 mod holders;
 mod lease;
+mod levels;
 mod manifest;
+mod merge;
 mod merger;
 mod meter;
-mod pace;
 mod range;
 mod reader;
 mod runs;
 mod scan;
+mod schedule;
 mod seal;
 mod settings;
 mod snapshot;
@@ -160,10 +163,11 @@ impl Store {
         options: &Options,
         snapshot: Index,
     ) -> Result<(Self, StoreReader), StoreError> {
-        let tables = Tables::open_at(path, options.cache_bytes, snapshot)?;
+        let tables = Tables::open_at(path, options, snapshot)?;
         let base = Base::read(tables)?.with_key_count()?;
         let shared = Arc::new(Shared::new(State::new(base)?));
-        let merger = Merger::start(&shared.directory)?;
+        let viewer = Arc::clone(&shared);
+        let merger = Merger::start(&shared.directory, move || viewer.request_view())?;
         let flusher = Flusher::start(&shared, options.flush_interval)?;
         let reader = StoreReader(Arc::clone(&shared));
         Ok((
@@ -224,7 +228,11 @@ impl Store {
         drop(state);
         self.shared.publish_revision(revision);
         self.shared.meter.on_applied(&responses[earlier..]);
-        if is_full || is_compaction {
+        if is_compaction {
+            // The sweep begins when this entry is durable.
+            self.request_flush();
+        }
+        if is_full {
             self.shared.request_flush();
         }
         if must_wait {
@@ -279,9 +287,9 @@ impl Store {
         }
         let mut incoming = Incoming::open(&mut snapshot)?;
         let mark = bump.new_cluster(&incoming.mark)?;
-        let Options { cache_bytes, flush_bytes, .. } = Options::default();
-        Tables::make(path, cache_bytes, |tables| {
-            snapshot::load(&mut incoming, tables, &mark, flush_bytes).map(drop)
+        let options = Options::default();
+        Tables::make(path, &options, |tables| {
+            snapshot::load(&mut incoming, tables, &mark, options.flush_bytes).map(drop)
         })?;
         Ok(incoming.status())
     }

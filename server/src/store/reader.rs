@@ -16,11 +16,11 @@ use super::base::detach;
 use super::error::{Failure, KvError, StoreError};
 use super::fault::At;
 use super::flusher::{Progress, Shared};
+use super::folder;
 use super::format::{Change, Revision};
 use super::hash;
 use super::lease::{Lease, Leases};
 use super::meter::StoreMeter;
-use super::pace;
 use super::range::{self, RangeParts, key_value};
 use super::snapshot::Outgoing;
 use super::state::{Selection, State};
@@ -220,8 +220,8 @@ impl StoreReader {
     /// writes continue in the meantime.
     ///
     /// # Errors
-    /// Fails if the store failed, or if the disk has no room for a second copy of the data. In the
-    /// second case, the new files are deleted, and the store continues.
+    /// Fails if the store failed, or if the disk is nearly full. In the second case, the store
+    /// continues.
     pub fn defragment(&self) -> Result<(), StoreError> {
         let (applied, compacted, local) = {
             let state = self.0.read();
@@ -230,7 +230,7 @@ impl StoreReader {
         // Do not begin with a flush if the rest is bound to fail.
         if local.sweep.done >= compacted {
             let path = &self.0.directory.path;
-            pace::check_space(path, local.kept_bytes).at(path)?;
+            folder::check_space(path, local.kept_bytes).at(path)?;
         }
         self.0.request_flush_up_to(applied);
         self.0.wait_until(|state| {

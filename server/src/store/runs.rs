@@ -1,7 +1,4 @@
-//! Reads the files of a table, without the locks of lsm-tree.
-//!
-//! That crate locks a table against readers while it syncs a new list of files and deletes old ones.
-//! Puts and gets read rows on the threads that also send heartbeats, so they must not wait for that.
+//! Reads the files of a table, without any lock.
 
 use std::ops::Bound::{self, Unbounded};
 use std::ops::RangeBounds;
@@ -23,7 +20,7 @@ type RunRow = lsm_tree::Result<InternalValue>;
 type Bounds = (Bound<UserKey>, Bound<UserKey>);
 
 /// The sorted runs of a table at one moment, newest first. Their files stay on disk until this is
-/// dropped. They contain all rows, because the store never writes to memtables.
+/// dropped.
 pub(super) struct Runs(pub Vec<Vec<File>>);
 
 impl Runs {
@@ -80,7 +77,8 @@ impl Runs {
         })
     }
 
-    fn scan_of(self: Arc<Self>, run: usize) -> impl Iterator<Item = RunRow> + Send {
+    /// Returns all rows of one run, including deletions. Reads in large pieces, past the cache.
+    pub fn scan_of(self: Arc<Self>, run: usize) -> impl Iterator<Item = RunRow> + Send {
         (0..self.0[run].len()).flat_map(move |at| {
             let file = &self.0[run][at];
             let (rows, error) =

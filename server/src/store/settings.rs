@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use fjall::KeyspaceCreateOptions;
+use lsm_tree::CompressionType;
 use lsm_tree::compaction::Leveled;
 use lsm_tree::config::{
-    BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
-    PartitioningPolicy, RestartIntervalPolicy,
+    BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
 };
-use lsm_tree::{CompressionType, Config};
+use lsm_tree::table::Writer;
 
 /// The size of the files that merges write. Small files keep merges and deletions short.
-pub(super) const FILE_BYTES: u64 = 8 << 20;
+const FILE_BYTES: u64 = 8 << 20;
+const FILE_BYTES_MIN: u64 = 4 << 10;
+const FILTER: BloomConstructionPolicy = BloomConstructionPolicy::BitsPerKey(10.0);
 
 /// The way in which single rows of a table are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,40 +24,32 @@ pub(super) enum Lookups {
     Known,
 }
 
-/// Adds the settings of a table to `config`.
-pub(super) fn for_tree(config: Config, lookups: Lookups) -> Config {
-    let compression = [CompressionType::None, CompressionType::None, CompressionType::Lz4];
-    config
-        .data_block_compression_policy(CompressionPolicy::new(compression))
-        .data_block_restart_interval_policy(RestartIntervalPolicy::new([10, 16]))
-        .filter_block_partitioning_policy(partitions())
-        .index_block_partitioning_policy(partitions())
-        .filter_policy(filters(lookups))
-        .expect_point_read_hits(lookups == Lookups::Known)
+/// Returns the size of files for flushes of this size. The sizes of levels and slices follow it.
+pub(super) fn file_bytes(flush_bytes: usize) -> u64 {
+    (flush_bytes as u64).clamp(FILE_BYTES_MIN, FILE_BYTES)
+}
+
+/// Adds the settings of a table to the writer of one file.
+pub(super) fn for_file(writer: Writer, lookups: Lookups, compression: CompressionType) -> Writer {
+    // Without partitions, the filter and the index of a large file are blocks of a megabyte. They do
+    // not fit into the cache, so each search would read them from the file.
+    let writer = writer.use_data_block_compression(compression).use_partitioned_index();
+    match lookups {
+        Lookups::Searched => writer.use_bloom_policy(FILTER).use_partitioned_filter(),
+        Lookups::Known => writer.use_bloom_policy(BloomConstructionPolicy::BitsPerKey(0.0)),
+    }
 }
 
 /// Returns the same settings for the catalog, from which older releases read them.
 pub(super) fn for_catalog(lookups: Lookups) -> KeyspaceCreateOptions {
+    let filters = match lookups {
+        Lookups::Searched => FilterPolicy::all(FilterPolicyEntry::Bloom(FILTER)),
+        Lookups::Known => FilterPolicy::disabled(),
+    };
     KeyspaceCreateOptions::default()
         .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(FILE_BYTES)))
-        .filter_block_partitioning_policy(partitions())
-        .index_block_partitioning_policy(partitions())
-        .filter_policy(filters(lookups))
+        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
+        .filter_policy(filters)
         .expect_point_read_hits(lookups == Lookups::Known)
-}
-
-/// Without partitions, the filter and the index of a large table are blocks of a megabyte. They do
-/// not fit into the cache, so each search would read them from the file.
-fn partitions() -> PartitioningPolicy {
-    PartitioningPolicy::all(true)
-}
-
-fn filters(lookups: Lookups) -> FilterPolicy {
-    match lookups {
-        Lookups::Known => FilterPolicy::disabled(),
-        Lookups::Searched => FilterPolicy::new([
-            FilterPolicyEntry::Bloom(BloomConstructionPolicy::FalsePositiveRate(0.0001)),
-            FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0)),
-        ]),
-    }
 }

@@ -8,6 +8,8 @@
 //! The sweep uses the compacted revision of the mark on disk, not a later one. Otherwise, a crash
 //! could restore a state that still needs the deleted versions. The progress of the sweep is part
 //! of the mark.
+//!
+//! The sweep only writes deletions. Merges free the space, see `schedule.rs`.
 
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use super::base::{Base, LocalMark};
 use super::error::StoreError;
 use super::flush::{remove, write_mark};
 use super::format::{Revision, index_row};
+use super::table::ROW_BYTES;
 use super::tables::Tables;
 use crate::proto::kontiki::SweepMark;
 
@@ -100,7 +103,8 @@ impl Garbage {
     fn delete(mut self, tables: &Tables) -> Result<(), StoreError> {
         self.index.sort_unstable();
         self.revisions.sort_unstable();
-        remove(&tables.index, self.index)?;
-        remove(&tables.revisions, self.revisions.into_iter().map(Revision::row))
+        let index_bytes = self.index.iter().map(|row| row.len() as u64 + ROW_BYTES).sum();
+        remove(&tables.index, self.index, index_bytes)?;
+        remove(&tables.revisions, self.revisions.into_iter().map(Revision::row), self.bytes)
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki::Index;
-use lsm_tree::AbstractTree;
 
+use super::Options;
 use super::base::{LocalMark, Mark};
 use super::catalog::{self, Catalog, Generation, TABLES, table_path};
 use super::directory::{self, Directory, Lock, is_missing_or_empty, sync_parent};
@@ -18,13 +18,10 @@ use super::flush::write_mark;
 use super::manifest::Depth;
 use super::merger::Merger;
 use super::seal::Seal;
-use super::table::{RUNS_LIMIT, Table};
+use super::table::Table;
 
 /// Writes wait for background merges while a table has more sorted runs than this.
 const RUNS_MAX: usize = 12;
-/// The same limit while the table is rewritten. It cannot be merged in the meantime, which can take
-/// minutes.
-const RUNS_MAX_REWRITING: usize = RUNS_LIMIT - 5;
 /// Interval for checking whether the merges are done.
 const MERGE_POLL: Duration = Duration::from_millis(5);
 
@@ -42,15 +39,15 @@ pub(super) struct Tables {
 impl Tables {
     #[cfg(test)]
     pub fn open(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
-        Self::open_at(path, cache_bytes, Index::ZERO)
+        Self::open_at(path, &Options { cache_bytes, ..Options::default() }, Index::ZERO)
     }
 
     /// Verifies and opens the tables in `path`, and creates them if the directory is missing or
     /// empty. A damaged store is not changed. The received tables of the snapshot at `snapshot`
     /// replace older ones.
-    pub fn open_at(path: &Path, cache_bytes: u64, snapshot: Index) -> Result<Self, StoreError> {
+    pub fn open_at(path: &Path, options: &Options, snapshot: Index) -> Result<Self, StoreError> {
         if is_missing_or_empty(path)? {
-            Self::make(path, cache_bytes, |tables| {
+            Self::make(path, options, |tables| {
                 write_mark(tables, &Mark::empty(), &LocalMark::default())
             })?;
         }
@@ -58,7 +55,7 @@ impl Tables {
         let current = catalog::verify(path, Depth::Metadata)?;
         let lock = lock.map_or_else(|| Lock::create(path), Ok)?;
         let received = catalog::find_received(path, current, snapshot)?;
-        let directory = Directory::new(path, lock, cache_bytes);
+        let directory = Directory::new(path, lock, options);
         let tables = Self::open_verified(directory, current, received)?;
         tables.seal();
         Ok(tables)
@@ -67,7 +64,7 @@ impl Tables {
     /// Creates tables in `path` and fills them. They get this name only when they are complete.
     pub fn make(
         path: &Path,
-        cache_bytes: u64,
+        options: &Options,
         fill: impl FnOnce(&Self) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let mut temporary = path.as_os_str().to_owned();
@@ -75,9 +72,9 @@ impl Tables {
         let temporary = Path::new(&temporary);
         directory::remove(temporary)?;
         let filled = catalog::create(temporary).and_then(|generation| {
-            let directory = Directory::new(temporary, Lock::create(temporary)?, cache_bytes);
+            let directory = Directory::new(temporary, Lock::create(temporary)?, options);
             let tables = Self::open_verified(directory, generation, None)?;
-            let merger = Merger::start(&tables.directory)?;
+            let merger = Merger::start(&tables.directory, || ())?;
             fill(&tables)?;
             drop(merger);
             tables.directory.check()
@@ -158,25 +155,8 @@ impl Tables {
         &self,
         renew_view: impl Fn() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        // A file is deleted with its last handle. Without these handles, the flusher would delete
-        // all files at once, and delay writers meanwhile.
-        let mut old_files = Vec::new();
-        let rewritten = self.all().into_iter().try_for_each(|table| {
-            let version = table.tree.current_version();
-            table.rewrite().map(|()| old_files.extend(version.iter_tables().cloned()))
-        });
-        if old_files.is_empty() {
-            return rewritten; // A flush could fail on a full disk, and would free nothing.
-        }
-        renew_view()?;
-        renew_view()?; // The flusher has now released the view of the old files.
-        for file in old_files {
-            let path = Arc::clone(&file.path);
-            drop(file);
-            // The file system frees the blocks now, instead of gigabytes within a sync of the log.
-            sync_parent(&path)?;
-        }
-        rewritten
+        self.all().into_iter().try_for_each(|table| table.rewrite(&renew_view))?;
+        renew_view() // The flusher has now released the view of the last old files.
     }
 
     /// Deletes the files that only dropped views have used.
@@ -186,7 +166,7 @@ impl Tables {
 
     /// Returns the disk usage of the tables in bytes.
     pub fn disk_bytes(&self) -> u64 {
-        self.all().into_iter().map(|table| table.tree.disk_space()).sum()
+        self.all().into_iter().map(|table| table.bytes()).sum()
     }
 
     /// Blocks until background merges leave room for another sorted run in each table. Reads would
@@ -205,12 +185,8 @@ impl Tables {
         Ok(())
     }
 
-    pub fn needs_merges(&self) -> bool {
-        let runs_max = |table: &Table| match table.is_rewriting() {
-            true => RUNS_MAX_REWRITING,
-            false => RUNS_MAX,
-        };
-        self.all().into_iter().any(|table| table.runs() > runs_max(table))
+    fn needs_merges(&self) -> bool {
+        self.all().into_iter().any(|table| table.runs() > RUNS_MAX)
     }
 
     /// Sets whether these tables are deleted with their last handle and view.

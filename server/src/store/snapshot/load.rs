@@ -126,6 +126,8 @@ struct ByKey {
     index: BTreeMap<Vec<u8>, &'static [u8]>,
     /// The estimated memory usage.
     bytes: usize,
+    /// The size of the rows in earlier runs that those of `keys` replace.
+    replaced_bytes: u64,
 }
 
 struct Newest {
@@ -149,14 +151,21 @@ impl ByKey {
         let version = put.as_ref().map(|put| encode_version(*at, put));
         self.bytes += ROW_BYTES + key.len() + version.as_ref().map_or(0, Vec::len);
         let first = Newest { version: None, was_there: !previous.is_none() };
-        self.keys.entry(key_row(key)).or_insert(first).version = version;
+        let newest = self.keys.entry(key_row(key)).or_insert_with(|| {
+            if change.keeps_previous(compacted) {
+                self.replaced_bytes += change.previous_key_bytes();
+            }
+            first
+        });
+        newest.version = version;
     }
 
     /// Writes the rows. The mark, if given, is written atomically with the last table.
     fn write(self, tables: &Tables, mark: Option<Vec<u8>>) -> Result<(), StoreError> {
-        tables.index.write(self.index.into_iter().map(|(row, kind)| (row, Some(kind))))?;
+        tables.index.write(self.index.into_iter().map(|(row, kind)| (row, Some(kind))), 0)?;
         let keys = self.keys.into_iter().filter(|(_, it)| it.version.is_some() || it.was_there);
         let keys = keys.map(|(row, newest)| (row, newest.version));
-        tables.keys.write(keys.chain(mark.map(|mark| (MARK.to_vec(), Some(mark)))))
+        let mark = mark.map(|mark| (MARK.to_vec(), Some(mark)));
+        tables.keys.write(keys.chain(mark), self.replaced_bytes)
     }
 }

@@ -216,7 +216,7 @@ fn defragmenting_after_a_compaction_reduces_the_size() {
 }
 
 /// Returns the sizes of all files in `dir` and below it.
-fn file_sizes(dir: &Path) -> Vec<u64> {
+pub(super) fn file_sizes(dir: &Path) -> Vec<u64> {
     // A merge may delete a file meanwhile.
     let entries = dir.read_dir().expect("a directory").flatten();
     let sizes = entries.flat_map(|entry| match entry.metadata() {

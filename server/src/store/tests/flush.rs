@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use lsm_tree::AbstractTree;
-
 use super::{ANYONE, Fixture, eager, lazy, put, range};
 use crate::proto::kontiki::command::Action;
 use crate::store::Options;
@@ -57,7 +55,7 @@ fn a_search_in_a_large_table_reads_few_blocks() {
     assert!(each < 24 << 10, "each search read {each} bytes");
 }
 
-/// Lsm-tree holds these locks while it syncs and deletes files.
+/// A table holds this lock while it syncs a manifest.
 #[test]
 fn puts_and_gets_do_not_wait_for_the_end_of_a_merge() {
     let (mut fixture, long) = (Fixture::new(lazy()), "long".repeat(400));
@@ -66,7 +64,7 @@ fn puts_and_gets_do_not_wait_for_the_end_of_a_merge() {
     let tables = fixture.reader().0.read().base.tables.clone();
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {
-        let _locks = [&tables.keys, &tables.revisions].map(|it| it.tree.get_version_history_lock());
+        let _locks = [&tables.keys, &tables.revisions].map(|it| it.turn.lock().expect("no panic"));
         scope.spawn(|| {
             fixture.put("b", "short");
             sender.send(fixture.reader().range(ANYONE, &range("a", ""))).is_ok()

@@ -8,12 +8,14 @@ mod flush;
 mod glance;
 mod lease;
 mod memory;
+mod merges;
 mod model;
 mod random;
 mod requests;
 mod restore;
 mod rules;
 mod snapshot;
+mod space;
 mod transfers;
 mod view;
 

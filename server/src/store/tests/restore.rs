@@ -116,7 +116,7 @@ fn a_crash_during_a_restore_leaves_the_old_or_the_new_state() {
 
 fn restore_until(crash: Crash, fixture: &Fixture, snapshot: &[u8]) {
     let old = Tables::open(fixture.directory.path(), 1 << 20).expect("the store opens");
-    let _merger = Merger::start(&old.directory).expect("it starts");
+    let _merger = Merger::start(&old.directory, || ()).expect("it starts");
     let new = old.next_generation().expect("the store works");
     // A crash deletes nothing.
     new.set_retired(false);

@@ -104,7 +104,7 @@ fn flip(fixture: &Fixture, row: &[u8], table: fn(&Base) -> &Arc<Table>) {
     let table = table(&base);
     let mut value = table.view().get(row).expect("the store works").expect("a row").to_vec();
     *value.last_mut().expect("a value") ^= 1;
-    table.write([(row, Some(value))]).expect("the store works");
+    table.write([(row, Some(value))], 0).expect("the store works");
 }
 
 #[test]
