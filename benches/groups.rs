@@ -2,14 +2,19 @@
 //! busy ones, failovers and a restart. Needs Linux.
 //!
 //! ```text
-//!   cargo bench --bench groups [-- --groups COUNT]     10,000 by default
+//!   cargo bench --bench groups [-- --groups COUNT]      10,000 by default
+//!   cargo bench --bench groups -- --soak ROUNDS GROUPS  see groups/soak.rs
 //! ```
+
+#[path = "groups/soak.rs"]
+mod soak;
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use kontiki::host::HostLimits;
 use kontiki::{App, Context, GroupId, Host, Node};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -39,12 +44,22 @@ impl App for Counter {
 fn main() -> Result<(), Failure> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let value = |flag| arguments.iter().position(|it| it == flag).map(|at| &arguments[at + 1..]);
-    match (value("--host"), value("--groups")) {
-        (Some([id, parent, dir]), _) => serve(id.parse()?, parent.parse()?, Path::new(dir)),
+    match (value("--host"), value("--groups"), value("--soak")) {
+        (Some([id, parent, dir]), ..) => {
+            let limits = value(soak::SMALL_LIMITS).map(|_| soak::limits()).unwrap_or_default();
+            serve(id.parse()?, parent.parse()?, Path::new(dir), limits)
+        }
         _ if !cfg!(target_os = "linux") => Ok(()),
-        (_, Some([count, ..])) => measure(count.parse()?, Duration::from_secs(3)),
+        (_, Some([count, ..]), _) => measure(count.parse()?, Duration::from_secs(3)),
+        (.., Some([rounds, groups, ..])) => soak::measure(soak::Work {
+            rounds: rounds.parse()?,
+            groups: groups.parse()?,
+            commands: 10,
+        }),
         _ if value("--bench").is_some() => measure(10_000, Duration::from_secs(3)),
-        _ => measure(BUSY + 6, Duration::from_millis(30)), // `cargo test` checks that it works.
+        // `cargo test` checks that both work.
+        _ => measure(BUSY + 6, Duration::from_millis(30))
+            .and_then(|()| soak::measure(soak::Work { rounds: 1, groups: 2, commands: 1 })),
     }
 }
 
@@ -135,7 +150,12 @@ struct Usage {
 
 impl Process {
     fn start(id: u64, dir: &Path) -> Result<Self, Failure> {
+        Self::start_with(&[], id, dir)
+    }
+
+    fn start_with(flags: &[&str], id: u64, dir: &Path) -> Result<Self, Failure> {
         let mut command = Command::new(std::env::current_exe()?);
+        command.args(flags);
         command.args(["--host", &id.to_string(), &std::process::id().to_string()]).arg(dir);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let answers = BufReader::new(child.stdout.take().ok_or("no pipe")?).lines();
@@ -183,11 +203,12 @@ impl Drop for Process {
 }
 
 #[tokio::main]
-async fn serve(id: u64, parent: u32, dir: &Path) -> Result<(), Failure> {
+async fn serve(id: u64, parent: u32, dir: &Path, limits: HostLimits) -> Result<(), Failure> {
     let [.., high, low] = parent.to_be_bytes();
     let builder =
         Node::builder(id).members([1, 2, 3].map(|id| (id, format!("127.80.{high}.{low}:700{id}"))));
     let builder = builder.data_dir(dir.join(id.to_string())).call_timeout(Duration::from_secs(60));
+    let builder = builder.host_limits(limits);
     let host =
         builder.start_host(Counter::default(), |group| group.start(Counter::default())).await?;
     for line in std::io::stdin().lines() {
@@ -218,6 +239,10 @@ async fn execute(host: &Host<Counter>, name: &str, numbers: &[u64]) -> Result<u6
             let writes: u64 = tasks.join_all().await.into_iter().sum::<Result<_, _>>()?;
             return Ok(writes * 1000 / millis);
         }
+        ("execute", &[first, last, commands]) => {
+            return soak::execute(host, first..=last, commands).await;
+        }
+        ("remove", &[first, last]) => return soak::remove(host, first, last).await,
         ("rest", []) => loop {
             let groups = host.groups().await?;
             if groups.iter().all(|it| it.is_asleep && it.status.as_ref().and_then(leader).is_some())

@@ -20,6 +20,7 @@ mod resources;
 mod scale;
 mod security;
 mod sessions;
+mod soak;
 mod stats;
 mod system;
 mod watch;
@@ -69,6 +70,9 @@ enum Command {
     Scale(scale::ScaleArgs),
     /// Measure only how a new member receives many gigabytes, on Kontiki and on etcd
     CatchUp(scale::catch_up::CatchUpArgs),
+    /// Replace keys, leases, watches and connections for a long time, on Kontiki and on etcd; exit
+    /// code 1 if a request fails, or if disk, memory or descriptors do not level off
+    Soak(soak::SoakArgs),
     /// Measure etcd, Kontiki and the null server, and print one table
     Compare(compare::CompareArgs),
 }
@@ -168,6 +172,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Security(args) => security::run(&args),
         Command::Scale(args) => scale::run(&args),
         Command::CatchUp(args) => scale::catch_up::run(&args),
+        Command::Soak(args) => soak::run(&args),
         Command::Compare(args) => compare::run(args),
     }
 }

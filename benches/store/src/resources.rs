@@ -16,6 +16,11 @@ pub(super) fn memory(pid: u32, field: &str) -> Option<u64> {
     Some(kib << 10)
 }
 
+/// Returns the number of open files and sockets of a process.
+pub(super) fn descriptors(pid: u32) -> u64 {
+    std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().count() as u64
+}
+
 /// Returns the CPU time that running processes have used so far.
 pub(super) fn cpu_time(processes: &[u32]) -> Duration {
     let threads = |pid| std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();

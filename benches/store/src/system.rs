@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde::Serialize;
 use tempfile::TempDir;
 
-use super::resources::{cpu_time, disk_usage, file_system, memory};
+use super::resources::{cpu_time, descriptors, disk_usage, file_system, memory};
 use kontiki_server::cli::Failure;
 use kontiki_server::cluster::process::{Process, Program, last_lines};
 use kontiki_server::cluster::{NodePlan, PassThrough, Plan};
@@ -231,6 +231,17 @@ impl System {
     /// Returns the disk space that the largest node uses, in bytes.
     pub(super) fn disk_max(&self) -> u64 {
         self.nodes.iter().map(|node| disk_usage(&node.data_dir)).max().unwrap_or(0)
+    }
+
+    /// Returns the same without the log.
+    pub(super) fn database_max(&self) -> u64 {
+        let database = if self.kind == Kind::Etcd { "member/snap" } else { "store" };
+        self.nodes.iter().map(|node| disk_usage(&node.data_dir.join(database))).max().unwrap_or(0)
+    }
+
+    /// Returns the number of open files and sockets of the process that has the most.
+    pub(super) fn descriptors_max(&self) -> u64 {
+        self.processes().into_iter().map(descriptors).max().unwrap_or(0)
     }
 
     /// Returns the process ids of all running nodes.

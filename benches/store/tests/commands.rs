@@ -61,6 +61,20 @@ fn each_handover_is_measured() {
     assert_eq!([&result["cases"][0]["count"], &result["cases"][1]["count"]], [2, 2], "{result:#}");
 }
 
+/// The run is too short to level off, so the exit code does not count.
+#[test]
+#[ignore = "slow"]
+fn the_soak_measures_each_resource_in_each_quarter() {
+    let ran =
+        bench(&["soak", "--systems=kontiki", "--json", "--keys=32", "--sessions=2", "--rounds=1"]);
+    let result = serde_json::from_str::<Value>(&ran.stdout).expect("it is JSON")[0].take();
+    for quarter in 0..4 {
+        for resource in ["database", "disk", "memory", "descriptors"] {
+            assert!(result["quarters"][quarter]["peak"][resource].as_u64() > Some(0), "{result:#}");
+        }
+    }
+}
+
 fn check_maintenance(command: &[&str], expected_phases: usize) {
     let result = measure(command, &["--gigabytes=0.02", "--duration=1"]);
     assert_eq!(result["keys"], 4000, "{result:#}");
