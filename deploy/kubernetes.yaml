@@ -163,5 +163,5 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          # Twice the quota of 2 GiB, for a defragmentation, and room for the log and snapshots.
+          # Twice the quota of 2 GiB, for a received snapshot, and room for the log.
           requests: { storage: 10Gi }
