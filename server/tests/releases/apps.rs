@@ -76,7 +76,7 @@ async fn hosts_open_with_all_their_groups() {
                 node.snapshot().await.expect("a snapshot");
             }
             let created = host.create(REMOVED, [1], "profiles").await;
-            assert_eq!(created, Err(HostError::Removed(REMOVED)));
+            assert_eq!(created, Err(HostError::Removed { group: REMOVED, host: 1 }));
             host.shutdown().await;
         }
     }
