@@ -23,10 +23,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::proto::etcdserverpb::LeaseGrantRequest;
-use crate::proto::etcdserverpb::LeaseRevokeRequest;
-use crate::proto::etcdserverpb::lease_client::LeaseClient;
-use crate::{Client, ClientError, Retry};
 use bytes::Bytes;
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard};
 use tokio::task::JoinHandle;
@@ -36,6 +32,9 @@ use tokio_util::sync::CancellationToken;
 use crate::concurrency::clock::BootInstant;
 use crate::concurrency::store::is_not_found;
 use crate::concurrency::validity::Validity;
+use crate::proto::etcdserverpb::lease_client::LeaseClient;
+use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use crate::{Client, ClientError, Retry};
 
 /// Limits of the pause after a failed renewal.
 const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -129,8 +128,14 @@ impl Session {
     /// Fails if the options are invalid or no lease is granted.
     pub async fn open(client: &Client, options: SessionOptions) -> Result<Self, SessionError> {
         let ttl = options.check()?;
-        let sent_at = BootInstant::now();
-        let granted = client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await?;
+        // The request may be repeated: a lease whose grant gets no answer expires without keys.
+        let send = |channel, request| async move {
+            let sent_at = BootInstant::now();
+            let granted = LeaseClient::new(channel).lease_grant(request).await?;
+            Ok(granted.map(|granted| (sent_at, granted)))
+        };
+        let request = LeaseGrantRequest { ttl, id: 0 };
+        let (sent_at, granted) = client.call(Retry::Safe, request, send).await?;
         let ttl = seconds(granted.ttl);
         let shared = Arc::new(Shared {
             client: client.clone(),

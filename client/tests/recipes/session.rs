@@ -19,6 +19,7 @@ each_system!(
     renewals_fail_over_when_an_endpoint_hangs,
     #[ignore = "slow"]
     a_failed_renewal_is_retried,
+    a_session_opens_when_the_first_endpoint_hangs,
     reads_do_not_extend_a_session,
     a_late_renewal_counts_from_when_it_was_sent,
     a_revoked_lease_ends_the_session,
@@ -128,6 +129,16 @@ async fn a_late_renewal_counts_from_when_it_was_sent(store: &Store) {
         remaining <= ttl - margin - late / 2,
         "{remaining:?} remain: counted from the response"
     );
+}
+
+async fn a_session_opens_when_the_first_endpoint_hangs(store: &Store) {
+    let (first, second) = (store.proxy().await, store.proxy().await);
+    let client = client(&[first.port(), second.port()]).with_command_timeout(PATIENCE);
+    client.get("k").await.expect("connected to the first");
+    first.hold();
+    let options = SessionOptions::new(Duration::from_secs(600));
+    let session = Session::open(&client, options).await.expect("granted by the second");
+    assert!(lease_lives(store, session.lease()).await);
 }
 
 async fn a_revoked_lease_ends_the_session(store: &Store) {

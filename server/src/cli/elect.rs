@@ -48,9 +48,10 @@ get SIGTERM and then SIGKILL before it can expire. `elect` then campaigns again,
 with 75.
 
 When the program ends, its remaining children are stopped, the next candidate takes over, and the \
-exit code is that of the program, or 128 plus its signal. `elect` exits with 0 if it has stopped \
-the program on SIGTERM or Ctrl-C. Other exit codes: 1 the store cannot be used, 2 invalid \
-arguments, 126 the program cannot be started, 127 it does not exist.";
+exit code is that of the program, or 128 plus its signal. `elect` exits with 0 if it gets \
+SIGTERM or Ctrl-C, and the program ends of that signal within the grace. Other exit codes: 1 the \
+store cannot be used, 2 invalid arguments, 126 the program cannot be started, 127 it does not \
+exist.";
 
 #[derive(Args)]
 #[command(after_long_help = DETAILS)]

@@ -203,7 +203,7 @@ async fn a_removed_key_kills_the_program_and_only_elect_runs_it_again() {
         let mut candidate = stage.spawn(&[mode, mode, LONG], &script);
         let token: u64 = stage.line(mode, 1).await.parse().expect("a token");
         let daemon = stage.pid("daemon").await;
-        let key = format!("{mode}/{}", stage.queue(mode)[0][3]);
+        let key = stage.queue(mode)[0][3].clone();
         client.delete(DeleteRangeRequest::key(key)).await.expect("deleted");
         match mode {
             "elect" => assert!(stage.line(mode, 2).await.parse::<u64>().expect("a token") > token),

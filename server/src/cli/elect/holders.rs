@@ -9,6 +9,7 @@ use kontiki_client::concurrency::{Election, Token};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::cli::failure::print_warning;
 use crate::cli::{self, Align, Failure, Table};
 use crate::proto::etcdserverpb::RangeRequest;
 use crate::store::LOCK_MARK;
@@ -28,6 +29,7 @@ impl Holders {
                 // Ignore errors: the campaign meets them too, and reports them.
                 if let Ok(mut observer) = Election::observe(&client, &name).await {
                     while let Ok(observation) = observer.next().await {
+                        warn_of_plain_key(&name, &observation);
                         sender.send_replace(Some(observation));
                     }
                 }
@@ -49,6 +51,17 @@ impl Holders {
     }
 }
 
+/// Warns if a key without a lease is first in the queue. It never expires, so nobody gets a turn.
+fn warn_of_plain_key(name: &str, seen: &Observation) {
+    if let Some(holder) = seen.holder.as_ref().filter(|holder| holder.lease == 0) {
+        let key = holder.fence.key().escape_ascii();
+        print_warning(format!(
+            "the key \"{key}\" has no lease, and holds {name} until it is deleted; delete it, or \
+             choose a name that is no folder of other keys"
+        ));
+    }
+}
+
 /// Prints the holder and the waiting candidates, in the order in which they will take over.
 pub(super) async fn show(client: &Client, name: &str) -> Result<ExitCode, Failure> {
     let mut queue = client.range(RangeRequest::prefix(format!("{name}/"))).await?.kvs;
@@ -60,7 +73,7 @@ pub(super) async fn show(client: &Client, name: &str) -> Result<ExitCode, Failur
         ("STATE", Align::Left),
         ("ID", Align::Left),
         ("TOKEN", Align::Right),
-        ("LEASE", Align::Left),
+        ("KEY", Align::Left),
     ]);
     for (place, kv) in queue.iter().enumerate() {
         let id = String::from_utf8_lossy(&kv.value);
@@ -69,7 +82,7 @@ pub(super) async fn show(client: &Client, name: &str) -> Result<ExitCode, Failur
             // Other clients have written the values, which must not control the terminal.
             id.strip_prefix(LOCK_MARK).unwrap_or(&id).escape_debug().to_string(),
             kv.create_revision.to_string(),
-            format!("{:x}", kv.lease),
+            kv.key.escape_ascii().to_string(),
         ]);
     }
     cli::show(table.boxed().as_bytes())

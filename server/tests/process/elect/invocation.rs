@@ -35,6 +35,18 @@ async fn the_program_gets_its_arguments_and_the_settings_of_its_caller() {
 }
 
 #[tokio::test]
+async fn a_plain_key_that_blocks_the_queue_is_named() {
+    let stage = Stage::start().await;
+    run_to_end(&mut stage.command(&["put", "e/plain", "text"])).succeeded();
+    let mut waiter = stage.spawn(&["lock", "e", LONG], "true");
+    let warning = stage.line("log", 1).await;
+    assert!(warning.contains(r#""e/plain" has no lease"#), "{warning}");
+    assert_eq!(stage.queue("e")[0][3], "e/plain");
+    run_to_end(&mut stage.command(&["del", "e/plain"])).succeeded();
+    assert_eq!(code(&mut waiter), Some(0));
+}
+
+#[tokio::test]
 async fn exit_codes_tell_what_has_happened() {
     let stage = Stage::start().await;
     std::fs::write(stage.path("text"), "").expect("written");
