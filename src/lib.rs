@@ -55,8 +55,8 @@
 //! - **Three outcomes.** [`Node::execute`] ends within the [call timeout](Builder::call_timeout), and
 //!   [`ExecuteError`] says whether the command was executed, was not executed, or may have been.
 //! - **Right, or refusing.** The nodes compare their states. One that differs from the group, or
-//!   whose release cannot read a command, does not serve and says why. A value that serde would
-//!   give back changed is refused.
+//!   whose release cannot read a command, does not serve and says why. A value is refused if
+//!   decoding would change what its `Serialize` has written.
 //!
 //! A diverged node can still answer in these cases, and in no others:
 //!
@@ -66,7 +66,8 @@
 //!   the time of a digest. A [stale](Consistency::Stale) read does not wait for that at all.
 //! - A majority of the voters has made the same mistake, or the node is the only voter.
 //! - The digests do not cover the difference: the order of a map or set, any order in a response, a
-//!   field that serde skips or that a node has nowhere, or the structure beyond 1,024 fields.
+//!   field that serde skips or that a node has nowhere, the structure beyond 1,024 fields, or the
+//!   arrangement of a set or a wrapped list between releases whose fields differ.
 //!
 //! You have to keep these rules:
 //!

@@ -122,7 +122,7 @@ impl Encoding {
 }
 
 /// Encodes and decodes a value, but repeats the first element of each sequence of the named type at
-/// its end. Sequences within such a sequence, and those with one element, stay as they are.
+/// its end. Sequences with one element stay as they are. Fails if the value would grow too much.
 pub(crate) fn with_repetitions<T: Serialize + DeserializeOwned>(
     value: &T,
     type_name: &'static str,

@@ -38,22 +38,28 @@ async fn the_first_command_of_a_new_group_is_executed_as_it_was_sent() {
 }
 
 /// Serde decodes `Paid` as `Open`, because it ignores unknown fields.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(untagged)]
 enum Order {
     Open { amount: u64 },
     Paid { amount: u64, receipt: u64 },
 }
 
-#[derive(Default, Serialize, Deserialize)]
-struct Shop(Option<Order>);
+/// An order after 5 MiB of text. Its copy is streamed into the snapshot.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Shop(String, Option<Order>);
 
 impl App for Shop {
     type Command = Order;
     type Response = ();
 
     fn apply(&mut self, _: &Context, (Order::Open { amount } | Order::Paid { amount, .. }): Order) {
-        self.0 = (amount > 0).then_some(Order::Paid { amount, receipt: 1 });
+        self.0 = "x".repeat(5 << 20);
+        self.1 = (amount > 0).then_some(Order::Paid { amount, receipt: 1 });
+    }
+
+    fn cheap_copy(&self) -> Option<Self> {
+        Some(self.clone())
     }
 }
 
@@ -69,12 +75,12 @@ async fn a_state_that_would_come_back_changed_keeps_its_log_and_shows_why() {
     nodes[1].execute(Order::Open { amount: 7 }).await.expect("executed");
     assert_eq!(nodes[1].snapshot().await, Err(SnapshotError::Failed));
     let reason = nodes[1].status().snapshot_failure.expect("a reason");
-    assert!(reason.contains("`receipt`") && reason.contains("`untagged`"), "{reason}");
+    assert!(reason.contains(".receipt`") && reason.contains("`untagged`"), "{reason}");
     assert!(nodes[1].metrics().contains("\nkontiki_snapshot_failing 1\n"));
 
     nodes.crash(1).await;
     nodes.restart(1).await.expect("restarts");
-    let is_paid = nodes[1].read(|shop| matches!(shop.0, Some(Order::Paid { amount: 7, .. }))).await;
+    let is_paid = nodes[1].read(|shop| matches!(shop.1, Some(Order::Paid { amount: 7, .. }))).await;
     assert_eq!(is_paid, Ok(true));
     assert_eq!(nodes[1].snapshot().await, Err(SnapshotError::Failed));
     nodes[1].execute(Order::Open { amount: 0 }).await.expect("executed");
@@ -82,6 +88,9 @@ async fn a_state_that_would_come_back_changed_keeps_its_log_and_shows_why() {
         tokio::time::sleep(crate::kit::ELECTION).await;
     }
     assert_eq!(nodes[1].status().snapshot_failure, None);
+    nodes.crash(1).await;
+    nodes.restart(1).await.expect("restarts");
+    assert_eq!(nodes[1].read(|shop| (shop.0.len(), shop.1.is_some())).await, Ok((5 << 20, false)));
 }
 
 /// Assigns the workers in the order of a hash set, which differs between nodes.

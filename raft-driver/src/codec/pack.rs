@@ -27,6 +27,9 @@ pub(super) const EXTENSION_NAME: &str = "_ExtStruct";
 /// The size from which the buffer is passed on.
 const CHUNK_BYTES: usize = 64 << 10;
 
+/// Repetitions may make a value this many times as large, plus a chunk. Nested ones multiply.
+const GROWTH_MAX: usize = 8;
+
 type Done = Result<(), CodecError>;
 
 /// The destination of a value.
@@ -37,8 +40,9 @@ pub(super) struct Packer<'a> {
     sink: Option<&'a mut dyn Write>,
     /// The number of open collections whose length is not written yet.
     unsized_count: usize,
-    /// The name of a type whose outermost sequences repeat their first element at their end.
+    /// The name of a type whose sequences repeat their first element at their end.
     repeating: Option<&'static str>,
+    repeated_bytes: usize,
 }
 
 impl<'a> Packer<'a> {
@@ -134,7 +138,7 @@ impl<'a, 'b> Value<'a, 'b> {
             None => packer.unsized_count += 1,
         }
         let start = packer.buffer.as_slice().len();
-        Ok(Parts { packer, kind, len, count: 0, start, first_end: start, repeated: None })
+        Ok(Parts { packer, kind, len, count: 0, start, first_end: start, repeats: false })
     }
 }
 
@@ -237,9 +241,9 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
     }
 
     fn serialize_seq(self, len: Option<usize>) -> Result<Parts<'a, 'b>, CodecError> {
-        let repeated = self.packer.repeating.take_if(|name| *name == self.type_name);
-        let parts = self.begin(Collection::Array, len.filter(|_| repeated.is_none()))?;
-        Ok(Parts { repeated, ..parts })
+        let repeats = self.packer.repeating == Some(self.type_name);
+        let parts = self.begin(Collection::Array, len.filter(|_| !repeats))?;
+        Ok(Parts { repeats, ..parts })
     }
 
     fn serialize_tuple(self, len: usize) -> Result<Parts<'a, 'b>, CodecError> {
@@ -302,8 +306,8 @@ struct Parts<'a, 'b> {
     count: usize,
     start: usize,
     first_end: usize,
-    /// The name of the type, if the first element is repeated.
-    repeated: Option<&'static str>,
+    /// True if the first element is repeated.
+    repeats: bool,
 }
 
 impl Parts<'_, '_> {
@@ -319,12 +323,14 @@ impl Parts<'_, '_> {
 
     fn finish(mut self) -> Done {
         let buffer = self.packer.buffer.as_mut_vec();
-        if self.repeated.is_some() {
-            self.packer.repeating = self.repeated;
-            if self.count > 1 {
-                buffer.extend_from_within(self.start..self.first_end);
-                self.count += 1;
+        if self.repeats && self.count > 1 {
+            let original_bytes = buffer.len() - self.packer.repeated_bytes;
+            self.packer.repeated_bytes += self.first_end - self.start;
+            if self.packer.repeated_bytes > GROWTH_MAX * original_bytes + CHUNK_BYTES {
+                return Err(CodecError::encoding("its repetitions are too large"));
             }
+            buffer.extend_from_within(self.start..self.first_end);
+            self.count += 1;
         }
         match self.len {
             Some(len) if len == self.count => Ok(()),

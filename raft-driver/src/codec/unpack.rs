@@ -472,3 +472,22 @@ impl IntoDeserializer<'_, CodecError> for ExtensionPart<'_> {
         self
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+    use serde::de::IgnoredAny;
+
+    use super::*;
+
+    #[test]
+    fn the_depth_is_limited() {
+        let decodes = |bytes| {
+            let mut unpacker =
+                Unpacker { depth: DEPTH_MAX - 3, ..Unpacker::new(Source::Slice(bytes)) };
+            IgnoredAny::deserialize(&mut unpacker).is_ok()
+        };
+        assert!(decodes(&[0x92, 0x90, 0x90]));
+        assert!(!decodes(&[0x91, 0x91, 0x90]));
+    }
+}

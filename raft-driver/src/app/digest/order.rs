@@ -18,6 +18,17 @@ use crate::codec::with_repetitions;
 /// The crates whose collections are recognised by their names.
 const CRATES: [&str; 7] = ["alloc", "std", "hashbrown", "im", "imbl", "indexmap", "rpds"];
 
+/// The meaning of the order in a sequence.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Meaning {
+    List,
+    /// A list by a test. That depends on the data, so only the hash of the whole relies on it.
+    TestedList,
+    Set,
+    /// The order is ignored, unless a test shows that it counts.
+    Unknown,
+}
+
 /// The knowledge about the sequences in one value.
 #[derive(Default)]
 pub(super) struct Order {
@@ -26,8 +37,7 @@ pub(super) struct Order {
     lists: Vec<&'static str>,
     /// The names of the types that need a test, because they have several elements.
     untested: Vec<&'static str>,
-    /// The type whose sequences are hashed as [`with_repetitions`] changes them. It is taken out
-    /// within such a sequence.
+    /// The type whose sequences are hashed as [`with_repetitions`] changes them.
     pub(super) repeating: Option<&'static str>,
 }
 
@@ -36,29 +46,28 @@ impl Order {
         Self { is_ignored: true, ..Self::default() }
     }
 
-    /// Returns whether the order counts in a sequence of this type, or `None` if that is unknown.
     #[inline]
-    pub(super) fn counts(&self, rules: Rules, type_name: &str) -> Option<bool> {
+    pub(super) fn meaning(&self, rules: Rules, type_name: &str) -> Meaning {
         if self.is_ignored {
-            return Some(false);
+            return Meaning::Set;
         }
         let path = collection(type_name);
         let name = path.rsplit(':').next().unwrap_or(path);
         if matches!(name, "[" | "Vec" | "VecDeque" | "LinkedList" | "Vector" | "GenericVector") {
-            return Some(true);
+            return Meaning::List;
         }
         if !matches!(rules, Rules::Comparison { .. }) {
-            return Some(false);
+            return Meaning::Set;
         }
-        match path.split(':').next().unwrap_or(path) {
-            "serde_json" => Some(true),
-            owner if CRATES.contains(&owner) && name.ends_with("Set") => Some(false),
-            "rpds" => Some(matches!(name, "List" | "Queue" | "Stack")),
-            _ => self.lists.contains(&type_name).then_some(true),
+        match (path.split(':').next().unwrap_or(path), name) {
+            ("serde_json", _) | ("rpds", "List" | "Queue" | "Stack") => Meaning::List,
+            (owner, _) if CRATES.contains(&owner) && name.ends_with("Set") => Meaning::Set,
+            _ if self.lists.contains(&type_name) => Meaning::TestedList,
+            _ => Meaning::Unknown,
         }
     }
 
-    /// Notes a type for which [`counts`](Self::counts) has no answer.
+    /// Notes a type whose meaning is unknown.
     pub(super) fn note_untested(&mut self, type_name: &'static str) {
         if !self.untested.contains(&type_name) {
             self.untested.push(type_name);

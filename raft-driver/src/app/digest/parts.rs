@@ -5,9 +5,10 @@ use std::any::type_name;
 use serde::ser::{self, Serialize};
 
 use super::Rules;
+use super::order::Meaning;
 use super::place::{Aspect, Place, hash_name, mix};
 use super::serializer::{Visited, Visitor};
-use super::walk::{Kind, Walk, Whole};
+use super::walk::{Kind, Shape, Walk, Whole};
 use crate::codec::CodecError;
 
 type Done = Result<(), CodecError>;
@@ -28,10 +29,7 @@ impl Sum {
 
 pub(super) struct Sequence<'a, 'w> {
     whole: Visitor<'a, 'w>,
-    /// `None` if it is unknown whether the order counts. It is then ignored.
-    is_list: Option<bool>,
-    /// The name of the type, if the first element is hashed again at the end.
-    repeated: Option<&'static str>,
+    meaning: Meaning,
     count: u64,
     first: u64,
     sum: Sum,
@@ -40,10 +38,8 @@ pub(super) struct Sequence<'a, 'w> {
 impl<'a, 'w> Sequence<'a, 'w> {
     #[inline]
     pub(super) fn new(whole: Visitor<'a, 'w>) -> Self {
-        let Walk { order, rules, .. } = whole.walk;
-        let is_list = order.counts(*rules, whole.type_name);
-        let repeated = order.repeating.take_if(|name| *name == whole.type_name);
-        Self { whole, is_list, repeated, count: 0, first: 0, sum: Sum::default() }
+        let meaning = whole.walk.order.meaning(whole.walk.rules, whole.type_name);
+        Self { whole, meaning, count: 0, first: 0, sum: Sum::default() }
     }
 }
 
@@ -55,12 +51,16 @@ impl ser::SerializeSeq for Sequence<'_, '_> {
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         self.count += 1;
         let Visitor { walk, place, .. } = &mut self.whole;
-        let (rule, position) = match (self.is_list, walk.rules) {
-            (Some(true), Rules::Comparison { .. }) => (IN_ORDER, self.count),
-            (Some(true), _) => (0, self.count),
-            (Some(false) | None, _) => (0, 0),
+        let (rule, key, position) = match (self.meaning, walk.rules) {
+            (Meaning::List, Rules::Comparison { .. }) => (IN_ORDER, self.count, self.count),
+            (Meaning::List, _) => (0, self.count, self.count),
+            (Meaning::TestedList, _) => {
+                walk.add_to_structure(place, Shape::Position);
+                (0, 0, self.count)
+            }
+            (Meaning::Set | Meaning::Unknown, _) => (0, 0, 0),
         };
-        let element = walk.visit(&place.element(rule, position), value)?;
+        let element = walk.visit(&place.element(rule, key), value)?;
         self.sum.add(position, element);
         if self.count == 1 {
             self.first = element;
@@ -71,14 +71,11 @@ impl ser::SerializeSeq for Sequence<'_, '_> {
     #[inline]
     fn end(mut self) -> Visited {
         let order = &mut *self.whole.walk.order;
-        if self.is_list.is_none() && self.count > 1 {
+        if self.meaning == Meaning::Unknown && self.count > 1 {
             order.note_untested(self.whole.type_name);
         }
-        if self.repeated.is_some() {
-            order.repeating = self.repeated;
-            if self.count > 1 {
-                self.sum.add(self.count + 1, self.first);
-            }
+        if order.repeating == Some(self.whole.type_name) && self.count > 1 {
+            self.sum.add(self.count + 1, self.first);
         }
         self.whole.add(Aspect::Length, self.count);
         let kind = if self.count == 0 { Kind::Neutral } else { Kind::Sequence };

@@ -6,6 +6,7 @@ use super::Rules;
 
 /// The aspects of a value. Each is a field of its own, so that `T` may become `Option<T>`.
 #[derive(Clone, Copy)]
+#[repr(u64)]
 pub(super) enum Aspect {
     Scalar = 1,
     Presence = 2,
@@ -14,6 +15,8 @@ pub(super) enum Aspect {
     Variant = 5,
     /// The [`Kind`](super::walk::Kind). The version of the app is added to this number.
     Kind = 6,
+    /// A float in a comparison, so that it may replace an integer.
+    Float = u64::MAX,
 }
 
 /// The position of a value within the outermost one.

@@ -5,6 +5,7 @@ use std::any::type_name;
 use serde::ser::{self, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::Rules;
 use super::parts::{Entries, Fields, Sequence};
 use super::place::{Aspect, Place, hash_name, mix};
 use super::walk::{Kind, Shape, Walk, Whole};
@@ -50,7 +51,11 @@ impl<'a, 'w> Visitor<'a, 'w> {
     #[inline]
     fn scalar(mut self, class: Scalar, kind: Kind, value: u64, bytes: usize) -> Visited {
         self.walk.summary.bytes += bytes as u64;
-        self.add(Aspect::Scalar, value);
+        let aspect = match (class, self.walk.rules) {
+            (Scalar::Float, Rules::Comparison { .. }) => Aspect::Float,
+            _ => Aspect::Scalar,
+        };
+        self.add(aspect, value);
         let kind = if value == 0 && kind != Kind::Bytes { Kind::Neutral } else { kind };
         Ok(Whole { hash: mix(class as u64, value), kind })
     }
@@ -138,7 +143,12 @@ impl<'a, 'w> ser::Serializer for Visitor<'a, 'w> {
     }
 
     fn serialize_char(self, value: char) -> Visited {
-        self.scalar(Scalar::Text, Kind::Text, value.into(), 4)
+        match self.walk.rules {
+            Rules::Comparison { .. } => self.serialize_str(value.encode_utf8(&mut [0; 4])),
+            Rules::Format2 | Rules::Fields => {
+                self.scalar(Scalar::Text, Kind::Text, value.into(), 4)
+            }
+        }
     }
 
     fn serialize_u128(self, value: u128) -> Visited {

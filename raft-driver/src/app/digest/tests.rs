@@ -103,10 +103,23 @@ fn the_order_of_a_list_counts_behind_any_wrapper() {
     #[serde(transparent)]
     struct List(Vec<u8>);
     let lists = |list: [u8; 2]| BTreeMap::from([(0, List(vec![])), (1, List(list.into()))]);
-    assert_eq!(difference(&lists([1, 2]), &lists([2, 1])).as_deref(), Some("*.*"));
+    assert_eq!(difference(&lists([1, 2]), &lists([2, 1])).as_deref(), Some(""));
     let cell = |list: [u8; 2]| std::cell::RefCell::new(list.to_vec());
     assert!(difference(&cell([1, 2]), &cell([2, 1])).is_some());
     assert!(difference(&json!([1, 2]), &json!([2, 1])).is_some());
+}
+
+#[test]
+fn the_test_of_a_recursive_list_takes_bounded_memory() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(transparent)]
+    struct Tree(Vec<Tree>);
+    let deep = |depth| (0..depth).fold(Tree(vec![]), |tree, _| Tree(vec![tree, Tree(vec![])]));
+    let mirrored = |depth| Tree(vec![Tree(vec![Tree(vec![]), deep(depth)])]);
+    assert!(difference(&Tree(vec![deep(4)]), &mirrored(3)).is_some());
+    let nested = |len| Tree(vec![Tree(vec![Tree((0..len).map(|_| deep(0)).collect())])]);
+    assert!(difference(&nested(1), &nested(2)).is_some(), "only one of them needs a test");
+    assert_eq!(difference(&deep(60), &deep(60)), None);
 }
 
 #[test]
@@ -194,6 +207,13 @@ fn new_fields_and_compatible_types_make_no_difference() {
 }
 
 #[test]
+fn a_later_version_may_give_a_field_another_type() {
+    let earlier = Fingerprint::of_state(&(3_u32, 'x', "a".to_owned()), 1).expect("serializable");
+    let later = Fingerprint::of_state(&(3.0, "x".to_owned(), ["a".to_owned()]), 2);
+    assert_eq!(earlier.difference(&later.expect("serializable")), None);
+}
+
+#[test]
 fn a_digest_has_a_limited_number_of_fields_and_still_covers_all() {
     #[derive(Serialize, Deserialize)]
     struct Tree {
@@ -224,6 +244,6 @@ fn the_hashes_are_a_stable_format() {
     let Survey { total, whole, structure, .. } = survey(RULES);
     assert_eq!(
         [total, whole, structure],
-        [3954427001328845101, 13756784740015959035, 7720101293336743100]
+        [14360229477537032030, 13756784740015959035, 7720101293336743100]
     );
 }

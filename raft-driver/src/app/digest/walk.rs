@@ -50,6 +50,8 @@ pub(super) enum Shape {
     Part,
     Bytes,
     Variant,
+    /// An element of a tested list.
+    Position,
 }
 
 /// A part of a value, as a unit.

@@ -1,16 +1,13 @@
 //! A value comes back as it was, or is refused; also while a group changes its format.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::group::{Log, Node, assert_says};
 use super::releases::{Last, assert_survives, node};
 use super::*;
-use crate::protocol::{Control, Format, Host, Prepared, Response};
+use crate::protocol::{Control, Format, Prepared, Response};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Patch {
@@ -30,8 +27,8 @@ enum Order {
 const PAID: Order = Order::Paid { amount: 1, receipt: 2 };
 
 /// A state that its commands give values which they could not carry.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Shop<const HAS_COPY: bool> {
+#[derive(Default, Serialize, Deserialize)]
+struct Shop {
     text: String,
     notes: Vec<Option<Value>>,
     orders: Vec<Order>,
@@ -45,7 +42,7 @@ enum Step {
     Panic,
 }
 
-impl<const HAS_COPY: bool> App for Shop<HAS_COPY> {
+impl App for Shop {
     type Command = Step;
     type Response = Option<Order>;
 
@@ -57,24 +54,6 @@ impl<const HAS_COPY: bool> App for Shop<HAS_COPY> {
             Step::Panic => panic!("on purpose"),
         }
         self.orders.last().cloned()
-    }
-
-    fn cheap_copy(&self) -> Option<Self> {
-        HAS_COPY.then(|| self.clone())
-    }
-}
-
-struct Threads;
-
-impl Host for Threads {
-    fn on_unlock(&self, _: bool) {}
-
-    fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        std::thread::Builder::new().spawn(job).map(drop)
-    }
-
-    fn now(&self) -> Duration {
-        Duration::ZERO
     }
 }
 
@@ -114,10 +93,10 @@ fn a_command_that_would_come_back_changed_is_refused() {
 
 #[test]
 fn a_response_that_would_come_back_changed_is_an_error_of_an_executed_command() {
-    let (mut log, mut node) = (Log::founded(Shop::<false>::default()), node::<Shop<false>>());
-    let (_, prepared) = log.command::<Shop<false>>(Step::Pay);
+    let (mut log, mut node) = (Log::founded(Shop::default()), node::<Shop>());
+    let (_, prepared) = log.command::<Shop>(Step::Pay);
     let Ok(Some(Outcome::Executed(response))) = node.try_follow(&log) else { panic!("stopped") };
-    let error = prepared.response::<Shop<false>>(&response).expect_err("it would be `Open`");
+    let error = prepared.response::<Shop>(&response).expect_err("it would be `Open`");
     assert_says(&error.to_string(), &["changed in `receipt`"]);
     node.state(|it| assert_eq!(it.orders, [PAID]));
 }
@@ -141,37 +120,31 @@ fn a_response_with_a_null_in_an_option_arrives_in_each_format() {
 
 #[test]
 fn all_of_a_snapshot_is_checked() {
-    fn check<const HAS_COPY: bool>(format: Format, step: Step) -> Result<(), String> {
-        let mut log = Log::founded_in(format, Shop::<HAS_COPY>::default());
-        let mut writer = node::<Shop<HAS_COPY>>();
-        writer.0.view().change(|replica| replica.set_host(Arc::new(Threads)));
-        log.command::<Shop<HAS_COPY>>(Step::Write(5 << 20));
-        log.command::<Shop<HAS_COPY>>(step);
+    let restored = |format, step| {
+        let mut log = Log::founded_in(format, Shop::default());
+        let mut writer = node::<Shop>();
+        log.command::<Shop>(Step::Write(1 << 20));
+        log.command::<Shop>(step);
         writer.follow(&log);
         let (index, snapshot) = writer.snapshot()?;
-        let mut reader = node::<Shop<HAS_COPY>>();
+        let mut reader = node::<Shop>();
         reader.0.restore(index, &mut &snapshot[..]).expect("a snapshot can be read");
-        reader.state(|it| {
-            assert_eq!((it.text.len(), &it.notes), (5 << 20, &vec![Some(json!(null))]))
-        });
-        Ok(())
-    }
-    for check in [check::<false>, check::<true>] {
-        assert_eq!(check(Format::Three, Step::Note), Ok(()));
-        let error = check(Format::Two, Step::Note).expect_err("bincode cannot read JSON");
-        assert_says(&error, &["could not be restored", "upgrade Kontiki on all members"]);
-        let error = check(Format::Three, Step::Pay).expect_err("the receipt would be lost");
-        assert_says(&error, &["could not be restored", "`orders.*.receipt`", "`untagged`"]);
-    }
-    assert!(Runner::new(Shop::<false> { orders: vec![PAID], ..Shop::default() }).is_err());
+        Ok::<_, String>(reader.state(|it| (it.text.len(), it.notes.clone())))
+    };
+    assert_eq!(restored(Format::Three, Step::Note), Ok((1 << 20, vec![Some(json!(null))])));
+    let error = restored(Format::Two, Step::Note).expect_err("bincode cannot read JSON");
+    assert_says(&error, &["could not be restored", "upgrade Kontiki on all members"]);
+    let error = restored(Format::Three, Step::Pay).expect_err("the receipt would be lost");
+    assert_says(&error, &["could not be restored", "`orders.*.receipt`", "`untagged`"]);
+    assert!(Runner::new(Shop { orders: vec![PAID], ..Shop::default() }).is_err());
 }
 
 #[test]
 fn undoing_a_panic_changes_no_value() {
-    let (mut log, mut node) = (Log::founded(Shop::<false>::default()), node::<Shop<false>>());
-    log.command::<Shop<false>>(Step::Pay);
+    let (mut log, mut node) = (Log::founded(Shop::default()), node::<Shop>());
+    log.command::<Shop>(Step::Pay);
     for _ in 0..savepoint::BYTES_MIN / 32 {
-        log.command::<Shop<false>>(Step::Write(1));
+        log.command::<Shop>(Step::Write(1));
     }
     assert!(matches!(node.execute(&mut log, Step::Panic), Response::Panicked(_)));
     node.state(|it| assert_eq!(it.orders, [PAID]));
@@ -246,7 +219,7 @@ fn other_writers_of_message_pack_are_understood() {
 }
 
 #[test]
-fn junk_is_refused_with_bounded_memory_and_depth() {
+fn junk_is_refused_with_bounded_memory() {
     let decodes = |bytes: &[u8]| {
         let streamed = Encoding::MessagePack.read::<Value>(&mut &bytes[..]);
         Encoding::MessagePack.decode::<Value>(bytes).or(streamed).map_err(|it| it.to_string())
@@ -254,12 +227,6 @@ fn junk_is_refused_with_bounded_memory_and_depth() {
     for marker in [0xdb, 0xc6, 0xdd, 0xdf, 0xc9] {
         assert!(decodes(&[marker, 0xff, 0xff, 0xff, 0xff, 1]).is_err(), "{marker:x}");
     }
-    let deep =
-        std::thread::Builder::new().stack_size(64 << 20).spawn(move || decodes(&[0x91; 100_000]));
-    assert_says(
-        &deep.expect("spawned").join().expect("no panic").expect_err("too deep"),
-        &["nested"],
-    );
     let map = rmp_serde::to_vec(&BTreeMap::from([(1, 2)])).expect("encodable");
     assert!(Encoding::MessagePack.decode::<(u8,)>(&[0x92, 1, 2]).is_err(), "an element is left");
     assert!(Encoding::MessagePack.decode::<Step>(&map[..2]).is_err());

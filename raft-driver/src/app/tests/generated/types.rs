@@ -159,7 +159,11 @@ impl Layer {
         for _ in 0..random.random_range(0..4) {
             // Directly nested options are the hardest case, so they are frequent.
             let at = random.random_range(0..wrappers.len() + 4);
-            layers.push(wrappers.get(at).copied().unwrap_or(Self::Option));
+            let layer = wrappers.get(at).copied().unwrap_or(Self::Option);
+            // With two of these, two values would write the same, which serde cannot tell apart.
+            if layer != Self::Untagged || !layers.contains(&layer) {
+                layers.push(layer);
+            }
         }
         layers.push(leaves[random.random_range(0..leaves.len())]);
         layers
