@@ -38,7 +38,7 @@ pub fn comeback(_: u64) -> Result<Question, String> {
     let returned = film.state(N2, film.end);
     Ok(Question {
         setup: "The leader N2 loses power, and again the first timer to expire wins. Kontiki sets \
-                these timers to half a second, which is less than in the Raft paper (lesson 6). N2 \
+                these timers to about half a second; lesson 6 explains its timing. N2 \
                 is about to restart. Its disk still says term 1.",
         question: "What does N2 do?",
         choices: vec![
