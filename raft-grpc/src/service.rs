@@ -159,6 +159,10 @@ impl Reader {
     ) -> Result<Vec<Envelope>, Status> {
         let probe_reply = batch.probe_reply;
         let from_host = host::encoding::decode(&mut batch, self.peer.id, self.node)?;
+        if backlog.is_some() {
+            // The root's entries arrive in the same buffers as those of the groups.
+            batch.envelopes.iter_mut().for_each(host::encoding::copy_small_payloads);
+        }
         let envelopes = decode::batch(batch, self.peer.id, self.node)?;
         if envelopes.iter().any(|it| it.message.lane() != self.lane)
             || from_host.iter().any(|it| it.lane() != self.lane)

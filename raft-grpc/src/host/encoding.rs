@@ -92,7 +92,8 @@ fn member(field: &'static str, host: NodeId, generation: u64) -> Result<NodeId, 
     Ok(host.with_generation(generation.try_into().map_err(too_large)?))
 }
 
-fn copy_small_payloads(envelope: &mut proto::Envelope) {
+/// Copies the payloads below [`SHARED_BYTES_MIN`] out of their receive buffer.
+pub(crate) fn copy_small_payloads(envelope: &mut proto::Envelope) {
     let payloads = match &mut envelope.message {
         Some(Wire::Append(append)) => &mut append.payloads,
         Some(Wire::Propose(propose)) => &mut propose.payloads,

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kontiki_core::{Envelope, GroupId, HostMessage};
+use kontiki_core::{Envelope, GroupId, HostMessage, Payload};
 use kontiki_grpc::{Config, HostInbound};
 use tokio::sync::mpsc;
 
@@ -57,6 +57,17 @@ fn parts(message: &HostMessage) -> (u64, &Envelope) {
         HostMessage::Raft { group, envelope, .. } => (group.0, envelope),
         other => panic!("expected the message of a group, got {other:?}"),
     }
+}
+
+#[tokio::test]
+async fn an_entry_of_the_root_does_not_keep_the_entries_of_groups_in_memory() {
+    let (a, mut b) = hosts(Config::default(), Config::default()).await;
+    a.root.send([append(1, 2, 1, &[10])]);
+    a.send([of(7, append(1, 2, 1, &[100_000]))]);
+    let _of_group = receive(&mut b.bulk, 1).await;
+    let of_root = receive(&mut b.root.bulk, 1).await;
+    let payload = &appended(&of_root[0]).entries[0].payload;
+    assert!(matches!(payload, Payload::Command(bytes) if bytes.is_unique()), "it shares a buffer");
 }
 
 #[tokio::test]
