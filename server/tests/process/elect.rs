@@ -127,7 +127,7 @@ async fn sigterm_passes_the_leadership_when_the_last_process_has_ended() {
     stage.wait_for_queue("e", &["a", "b", r"c\u{1b}"]).await;
     let queue = stage.queue("e");
     assert_eq!(queue.iter().map(|row| &row[0]).collect::<Vec<_>>(), ["holds", "waits", "waits"]);
-    assert_eq!(fence, format!("{} e/{}", queue[0][2], queue[0][3]));
+    assert_eq!(fence, format!("{} {}", queue[0][2], queue[0][3]));
     let shows = async |leader: &str, leads: u8| {
         let page = web::get(port, "/metrics").expect("a page").1;
         page.contains(&format!(r#"leader_info{{kind="election",leader="{leader}",name="e"}} 1"#))
