@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use kontiki_server::proto::etcdserverpb::{RangeRequest, RangeResponse};
+use tonic::transport::Endpoint;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
 
 use crate::kit::{Client, ClientError, Cluster, kontiki, until, web, with_deadline};
 
@@ -95,6 +98,10 @@ async fn a_restarted_member_serves_only_operators_until_it_has_caught_up() {
 
     let impatient = cluster.client(0).within(Duration::from_millis(500));
     read_local(&impatient, "key").await.expect_err("the member has not caught up");
+    // A waiting client leaves a node that does not answer this.
+    let channel = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("a URL");
+    let mut health = HealthClient::new(channel.connect_lazy());
+    health.check(HealthCheckRequest::default()).await.expect("the node is alive");
 
     cluster.nodes[1].start();
     let first = until("it serves", async || read_local(&client, "key").await.ok()).await;

@@ -19,6 +19,8 @@ use crate::server::node::rebuild::REBUILDING;
 
 /// The calls with which operators follow a node. They return no keys, leases or users.
 const ALWAYS: [&str; 2] = ["/etcdserverpb.Maintenance/Status", "/kontiki.Admin/Inspect"];
+/// The call with which a waiting client asks whether the node is alive. It must never wait.
+const HEALTH: &str = "/grpc.health.v1.Health/Check";
 /// The calls with which operators examine and rescue a member that has no quorum.
 const WITHOUT_QUORUM: [&str; 5] = [
     "/etcdserverpb.Cluster/MemberList",
@@ -53,7 +55,8 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let path = request.uri().path();
         let is_rebuilding = self.api.checks.is_rebuilding();
-        if (self.api.phase() == Phase::CaughtUp && !is_rebuilding) || ALWAYS.contains(&path) {
+        let is_due = self.api.phase() == Phase::CaughtUp || path == HEALTH;
+        if (is_due && !is_rebuilding) || ALWAYS.contains(&path) {
             return Either::Left(self.inner.call(request));
         }
         if is_rebuilding {
