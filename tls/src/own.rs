@@ -1,6 +1,6 @@
 //! The certificate and the key of this side.
 //!
-//! They are reloaded apart from the authorities. Otherwise an unfinished renewal would keep a
+//! These files are reloaded apart from the authorities. Otherwise an unfinished renewal would keep a
 //! revocation from taking effect, and an invalid revocation list would block a renewal.
 
 use std::fmt;

@@ -1,6 +1,6 @@
 //! The metrics of the elections and locks of a client.
 //!
-//! Whether this process leads is read from the clock when the page is requested, so the page is
+//! The leadership of this process is read from the clock when the page is requested, so the page is
 //! correct immediately after a pause of the process.
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@
 //! sum of its field. Addition ignores the order of hash maps and sets. Empty values (zero, `false`,
 //! `""`, `None`, no elements) add nothing, so a sum of zero means that the field holds no data.
 //!
-//! Those sums do not show which parts of a set belong to one element. So a digest also has a hash
+//! The sums do not show which parts of a set belong to one element. So a digest also has a hash
 //! of the *whole* value, which takes each element as a unit. A new field changes that hash, so its
 //! id is derived from the structure of the value: it is compared only with one of the same structure.
 //!

@@ -37,7 +37,7 @@ struct Case {
     chain: Vec<Vec<&'static str>>,
     /// The position of the trusted certificate. All below it are presented.
     trusted: usize,
-    /// Whether the certificates from the trusted one upwards are presented too.
+    /// True if the certificates from the trusted one upwards are presented too.
     presents_all: bool,
     /// Further certificates with the subject of the trusted one, which come before it in the file.
     twins: Vec<Twin>,

@@ -22,7 +22,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// its id if `/proc` belongs to another PID namespace.
 pub(super) struct Tree {
     /// Children from before the start of this program, such as `tee` in `kontiki … > >(tee log)`.
-    /// They are no part of the tree.
+    /// The tree does not include them.
     inherited: Vec<String>,
     /// The processes that have got SIGTERM. Many programs take a second one as a demand to abort.
     terminated: BTreeSet<String>,

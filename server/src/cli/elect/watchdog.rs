@@ -1,6 +1,6 @@
 //! The watchdog: the parent of the program, which stops it by the clock.
 //!
-//! It does not use the network, and does not depend on the candidate to act. The program stays in
+//! The watchdog needs neither the network nor the candidate to act. The program stays in
 //! the candidate's process group, so that it can use the terminal. The watchdog leaves that group,
 //! so that Ctrl-Z and signals to the whole group do not reach it.
 

@@ -1,6 +1,6 @@
 //! Decides when a node that has started is ready: as in etcd, once it has caught up with a leader.
 //!
-//! Until then its store may lack any number of writes, and the users that protect them. Calls of
+//! A store that has not caught up may lack writes, and the users that protect them. Calls of
 //! clients wait, and so does the service manager. A node that is ready stays so.
 
 use std::time::Duration;

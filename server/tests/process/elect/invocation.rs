@@ -1,4 +1,4 @@
-//! What the program receives, and what its caller gets back.
+//! The arguments and settings that the program receives, and the results for its caller.
 
 use std::ffi::OsStr;
 use std::fs::{File, Permissions};
