@@ -179,6 +179,7 @@ impl<R: Send + 'static> Handle<R> {
 
     /// Takes a snapshot of this node's state machine, and returns the index of the last entry in
     /// it. If a snapshot is in progress, the call waits for that one. The call has no timeout.
+    /// When it returns, the log has recorded the snapshot, so a restart begins with it.
     ///
     /// If the state machine is durable by itself, no snapshot is written. The log is compacted up
     /// to the index that the state machine has made durable, and that index is returned.

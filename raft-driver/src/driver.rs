@@ -281,6 +281,7 @@ impl<W> Driver<W> {
             }
             Input::Persisted(ticket) => {
                 self.snapshots.on_persisted(ticket, &mut work.snapshots);
+                self.snapshot_calls.on_persisted(ticket, work);
                 Event::Persisted(ticket)
             }
             Input::StorageFailed => Event::StorageFailed,
@@ -294,11 +295,7 @@ impl<W> Driver<W> {
                 self.installs -= 1;
                 self.on_applied(index, work)
             }
-            Input::Built(Ok(snapshot)) => {
-                self.snapshots.on_built(now, &snapshot, &mut work.snapshots);
-                self.snapshot_calls.on_built(snapshot.last.index, work);
-                Event::SnapshotTaken(snapshot)
-            }
+            Input::Built(Ok(snapshot)) => return self.on_built(now, snapshot, work),
             Input::Built(Err(BuildFailed)) => {
                 self.snapshots.on_build_failed(now);
                 Event::Timer // The core is not concerned.
@@ -349,7 +346,7 @@ impl<W> Driver<W> {
 
     /// Ends all open requests, because the node stops.
     pub fn stop(&mut self, work: &mut Work<W>) {
-        self.snapshot_calls.end_all(&RequestResult::Stopped, work);
+        self.snapshot_calls.stop(work);
         let ended = &mut work.ended;
         ended.extend(self.committed.drain(..).map(|(_, waiter)| (waiter, RequestResult::Unknown)));
         ended.extend(self.confirmed.drain(..).map(|it| (it.reader, RequestResult::Stopped)));

@@ -1,6 +1,8 @@
 //! The callers that wait for a snapshot, and the snapshots that are due after a step.
 
-use kontiki_core::{Event, Index, Instant, Refusal};
+use std::mem;
+
+use kontiki_core::{Event, Index, Instant, Refusal, Snapshot, Ticket};
 
 use super::snapshots::Due;
 use super::{Driver, NoSnapshot, RequestResult, Task, Work, refuse_all};
@@ -14,24 +16,36 @@ pub(super) struct SnapshotCalls<W> {
     next_file: Vec<W>,
     /// The callers that wait for the file in progress.
     this_file: Vec<W>,
+    /// The callers whose snapshot is recorded in the log by this write, which is not durable yet.
+    unrecorded: Vec<(Ticket, W, RequestResult)>,
 }
 
 impl<W> SnapshotCalls<W> {
     pub(super) fn new() -> Self {
-        Self { any: Vec::new(), next_file: Vec::new(), this_file: Vec::new() }
+        Self {
+            any: Vec::new(),
+            next_file: Vec::new(),
+            this_file: Vec::new(),
+            unrecorded: Vec::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.any.len() + self.next_file.len() + self.this_file.len()
+        self.any.len() + self.next_file.len() + self.this_file.len() + self.unrecorded.len()
     }
 
-    /// Answers the callers that a new file up to `last` satisfies.
-    pub(super) fn on_built(&mut self, last: Index, work: &mut Work<W>) {
-        end(&mut self.any, &RequestResult::Snapshot(Ok(last)), work);
-        end(&mut self.this_file, &RequestResult::Snapshot(Ok(last)), work);
+    pub(super) fn on_persisted(&mut self, ticket: Ticket, work: &mut Work<W>) {
+        let recorded = self.unrecorded.extract_if(.., |(record, ..)| *record <= ticket);
+        work.ended.extend(recorded.map(|(_, waiter, result)| (waiter, result)));
     }
 
-    pub(super) fn end_all(&mut self, result: &RequestResult, work: &mut Work<W>) {
+    pub(super) fn stop(&mut self, work: &mut Work<W>) {
+        self.any.extend(self.unrecorded.drain(..).map(|(_, waiter, _)| waiter));
+        self.end_unserved(&RequestResult::Stopped, work);
+    }
+
+    /// Ends the calls that have no snapshot yet.
+    fn end_unserved(&mut self, result: &RequestResult, work: &mut Work<W>) {
         for callers in [&mut self.any, &mut self.this_file, &mut self.next_file] {
             end(callers, result, work);
         }
@@ -45,8 +59,7 @@ impl<W> Driver<W> {
             return refuse_all([waiter], Refusal::Overloaded, work);
         }
         if let Err(last) = self.snapshots.request(self.raft.applied_index()) {
-            let result = RequestResult::Snapshot(Err(NoSnapshot::NothingNew(last)));
-            return work.ended.push((waiter, result));
+            return self.end_when_recorded(vec![waiter], Err(NoSnapshot::NothingNew(last)), work);
         }
         self.snapshot_calls.any.push(waiter);
         self.follow_up(now, work);
@@ -61,6 +74,33 @@ impl<W> Driver<W> {
         self.snapshots.request_file();
         self.snapshot_calls.next_file.push(waiter);
         self.follow_up(now, work);
+    }
+
+    /// Handles a new file, and answers the callers that it satisfies.
+    pub(super) fn on_built(&mut self, now: Instant, snapshot: Snapshot, work: &mut Work<W>) {
+        let last = snapshot.last.index;
+        self.snapshots.on_built(now, &snapshot, &mut work.snapshots);
+        self.handle_event(now, Event::SnapshotTaken(snapshot), work);
+        let callers = mem::take(&mut self.snapshot_calls.any);
+        self.end_when_recorded(callers, Ok(last), work);
+        end(&mut self.snapshot_calls.this_file, &RequestResult::Snapshot(Ok(last)), work);
+        self.follow_up(now, work);
+    }
+
+    /// Answers the callers once the log has recorded the newest snapshot. Until then, a restart
+    /// begins with an older one, and applies entries that the next release may not understand.
+    fn end_when_recorded(
+        &mut self,
+        mut callers: Vec<W>,
+        result: Result<Index, NoSnapshot>,
+        work: &mut Work<W>,
+    ) {
+        let result = RequestResult::Snapshot(result);
+        let Some(record) = self.snapshots.pending_record() else {
+            return end(&mut callers, &result, work);
+        };
+        let waiting = callers.into_iter().map(|waiter| (record, waiter, result.clone()));
+        self.snapshot_calls.unrecorded.extend(waiting);
     }
 
     /// Begins the snapshot that is due, and tells peers and callers if none can be built.
@@ -81,17 +121,20 @@ impl<W> Driver<W> {
                 if let Some(snapshot) = snapshot {
                     self.handle_event(now, Event::SnapshotTaken(snapshot), work);
                 }
-                end(&mut self.snapshot_calls.any, &RequestResult::Snapshot(taken), work);
+                let callers = mem::take(&mut self.snapshot_calls.any);
+                self.end_when_recorded(callers, taken, work);
             }
         }
         if self.snapshots.has_failed(now) {
-            self.snapshot_calls.end_all(&RequestResult::Snapshot(Err(NoSnapshot::Failed)), work);
+            self.snapshot_calls
+                .end_unserved(&RequestResult::Snapshot(Err(NoSnapshot::Failed)), work);
         }
     }
 
     /// Returns when snapshots need the timer. Callers learn of a failed capture at once.
     pub(super) fn snapshot_deadline(&self, now: Instant) -> Option<Instant> {
-        let has_news = self.snapshots.has_failed(now) && self.snapshot_calls.len() > 0;
+        let has_unserved = self.snapshot_calls.len() > self.snapshot_calls.unrecorded.len();
+        let has_news = self.snapshots.has_failed(now) && has_unserved;
         if has_news { Some(now) } else { self.snapshots.deadline(now) }
     }
 }

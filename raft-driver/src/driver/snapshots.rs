@@ -309,6 +309,11 @@ impl Snapshots {
         self.marks.push_back((write.ticket, keep));
     }
 
+    /// Returns the write that records the newest snapshot, unless it is durable.
+    pub(crate) fn pending_record(&self) -> Option<Ticket> {
+        self.marks.back().map(|(ticket, _)| *ticket)
+    }
+
     pub(crate) fn on_persisted(&mut self, ticket: Ticket, jobs: &mut Jobs) {
         let mut keep = None;
         while let Some((_, position)) = self.marks.pop_front_if(|(noted, _)| *noted <= ticket) {

@@ -257,11 +257,16 @@ fn takes_a_snapshot_on_request() {
         scene.driver.captured(scene.now, Some(Index(2))).expect("the membership is known");
     assert_eq!(scene.ended(), []);
     scene.driver.handle(scene.now, Input::Built(Ok(snapshot)), &mut scene.work);
+    scene.driver.take_snapshot(scene.now, "late", &mut scene.work);
+    assert_eq!(scene.ended(), [], "a restart would not begin with the snapshot yet");
+    let record = scene.work.writes.iter().rfind(|write| write.snapshot.is_some());
+    let record = record.expect("the log records the snapshot").ticket;
+    scene.driver.handle(scene.now, Input::Persisted(record), &mut scene.work);
     let taken = RequestResult::Snapshot(Ok(Index(2)));
-    assert_eq!(scene.ended(), [("a", taken.clone()), ("b", taken)]);
+    let nothing = RequestResult::Snapshot(Err(NoSnapshot::NothingNew(Index(2))));
+    assert_eq!(scene.ended(), [("a", taken.clone()), ("b", taken), ("late", nothing.clone())]);
 
     scene.driver.take_snapshot(scene.now, "c", &mut scene.work);
-    let nothing = RequestResult::Snapshot(Err(NoSnapshot::NothingNew(Index(2))));
     assert_eq!(scene.ended(), [("c", nothing)]);
 
     scene.append(2, &[(3, Payload::Empty)], 3);
