@@ -1,12 +1,14 @@
 //! A node that runs an [`App`].
 
+mod decode_test;
 mod host;
-mod keeper;
-mod probe;
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) mod identity;
+mod maintenance;
 mod reading;
 mod registry;
 #[cfg(all(feature = "wal", feature = "grpc"))]
-mod relay;
+pub(crate) mod relay;
 mod service;
 mod versions;
 
@@ -22,11 +24,9 @@ use kontiki_driver::{App, Rejected, Runner};
 use tokio::time::timeout;
 use tracing::Instrument;
 
-#[cfg(all(feature = "wal", feature = "grpc"))]
-use crate::builder::Builder;
 use crate::error::{ExecuteError, NotExecuted, StartError, StopReason};
 use crate::handle::Handle;
-pub(crate) use keeper::OldEntries;
+pub(crate) use maintenance::OldEntries;
 pub use reading::Changes;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub(crate) use registry::RootRegistry;
@@ -51,18 +51,10 @@ pub struct Node<A> {
     service: Arc<Service<A>>,
 }
 
-#[cfg(all(feature = "wal", feature = "grpc"))]
-impl Node<()> {
-    /// Returns the settings of the node `id`, to start it with. Zero is not an id. Never give an id
-    /// to a second node of the group, not even that of a removed one.
-    pub fn builder(id: u64) -> Builder {
-        Builder::new(id)
-    }
-}
-
 impl<A: App> Node<A> {
-    /// Starts a node that runs `app` in another way than [`Builder::start`] does, for example on a
-    /// log or a transport of your own: `start` starts the state machine that it is given.
+    /// Starts a node that runs `app` in another way than [`Builder::start`](crate::Builder::start)
+    /// does, for example on a log or a transport of your own: `start` starts the state machine that
+    /// it is given.
     ///
     /// # Errors
     /// The state cannot be encoded, or the error of `start`.
@@ -85,7 +77,7 @@ impl<A: App> Node<A> {
         let connect = Service::prepare(&machine);
         let handle = start(machine)?;
         let service = Arc::new(connect(handle.link()));
-        tokio::spawn(keeper::run(Arc::clone(&service), old_entries).in_current_span());
+        tokio::spawn(maintenance::run(Arc::clone(&service), old_entries).in_current_span());
         Ok(Self { handle, service })
     }
 
@@ -114,7 +106,7 @@ impl<A: App> Node<A> {
             tracing::warn!(%error, "rejected a command that cannot be decoded");
             NotExecuted::Rejected(Rejected::Undecodable)
         })?;
-        service.probe(&prepared, group.starts).await?;
+        service.test_decoding(&prepared, group.starts).await?;
         let command = prepared.take_command();
         let call = Call::of_command(prepared.label(), command);
         let Outcome::Executed(response) = service.session.run(call, deadline).await? else {

@@ -4,7 +4,22 @@
 //! it. The root comes first in every turn, and has its own threads and budgets, so that the other
 //! groups cannot starve it.
 
+pub(crate) mod callers;
+pub(crate) mod commits;
+pub(crate) mod completion;
+pub(crate) mod config;
+pub(crate) mod link;
+pub(crate) mod mailbox;
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) mod meters;
+mod pacer;
+pub(crate) mod persist;
+pub(crate) mod pool;
+pub(crate) mod reads;
+mod removal;
+pub(crate) mod replica;
 mod root;
+mod sources;
 
 use std::convert::Infallible;
 use std::future::{poll_fn, ready};
@@ -18,11 +33,11 @@ use kontiki_driver::StateMachine;
 use tokio::sync::{mpsc, oneshot};
 use tokio::{task, time};
 
+use crate::engine::persist::Writes;
+use crate::engine::replica::Replica;
 use crate::error::StopReason;
-use crate::persist::Writes;
-use crate::replica::Replica;
-use crate::runtime::Inbox;
-use crate::transport::{Notice, Peers};
+use crate::peers::Inbox;
+use crate::peers::{Notice, Peers};
 
 /// The maximum number of items that are taken from each channel in one turn.
 const DRAIN_MAX: usize = 1024;
@@ -40,7 +55,7 @@ pub(crate) struct Engine<S: StateMachine, L, T> {
 
 /// The groups of a host besides its root.
 pub(crate) trait Groups: Send {
-    /// Polls the inputs that do not ring the bell.
+    /// Polls the inputs that do not wake the engine by themselves.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()>;
 
     /// Returns when the next turn is due.

@@ -33,7 +33,7 @@ pub use start::*;
 ///     Ok(())
 /// }
 /// ```
-pub struct Error(Box<dyn std::error::Error + Send + Sync>);
+pub struct Error(pub(crate) Box<dyn std::error::Error + Send + Sync>);
 
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
@@ -61,7 +61,7 @@ impl fmt::Debug for Error {
 
 macro_rules! error_from {
     ($($error:ty),* $(,)?) => {$(
-        impl From<$error> for Error {
+        impl From<$error> for $crate::error::Error {
             fn from(error: $error) -> Self {
                 Self(Box::new(error))
             }
@@ -70,7 +70,6 @@ macro_rules! error_from {
 }
 
 error_from!(
-    crate::BackupError,
     StartError,
     ActivateError,
     ExecuteError,
@@ -82,8 +81,7 @@ error_from!(
     std::io::Error,
 );
 
-#[cfg(all(feature = "wal", feature = "grpc"))]
-error_from!(crate::host::HostError);
+pub(crate) use error_from;
 
 /// The reason why a command has no response. Each variant says whether the command was executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

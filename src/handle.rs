@@ -1,5 +1,12 @@
 //! The handle of a running node, whatever its state machine.
 
+pub(crate) mod backup;
+pub(crate) mod launch;
+mod leading;
+pub mod metrics;
+pub(crate) mod replace;
+pub mod sessions;
+
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
@@ -9,15 +16,14 @@ use kontiki_core::{ChangeSet, Index, NodeId};
 use kontiki_driver::Applied;
 use tokio::sync::oneshot;
 
+use crate::engine::link::Link;
+use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::{
     ChangeMembershipError, ProposeError, ReadError, SnapshotError, StopReason,
     TransferLeadershipError,
 };
-use crate::link::Link;
-use crate::reads::{Consistency, ReadPermit};
+use crate::peers::{AnswerFn, AskError};
 use crate::status::{AppliedWatch, FencingToken, LeadershipWatch, MembersWatch, Status};
-use crate::transport::{AnswerFn, AskError};
-use crate::{leading, metrics};
 
 /// A running node whose state machine responds with `R`. Clones are cheap and share it; when the
 /// last one is dropped, the node stops.

@@ -21,13 +21,14 @@
 //! The hosts are the members of the *root* group, an ordinary [`Node`] that never sleeps. Its `App`
 //! is the place for what all hosts must know, such as the group of each key.
 
+mod awaited;
 mod creating;
 mod disaster;
 mod error;
 mod factory;
 mod groups;
-mod identity;
 mod lost;
+mod metrics;
 mod moving;
 mod peers;
 mod placement;
@@ -37,7 +38,6 @@ mod search;
 mod shared;
 mod status;
 mod transfer;
-mod witnesses;
 
 use std::any::type_name;
 use std::collections::BTreeSet;
@@ -56,11 +56,9 @@ pub use error::HostError;
 pub(crate) use factory::Factory;
 pub use factory::{Group, Started};
 pub(crate) use groups::{HostGroups, Setup};
-pub(crate) use identity::AppId;
 pub use kontiki_driver::host::HostLimits;
 pub(crate) use placement::check_placement;
 pub use remote::Remote;
-pub(crate) use remote::{Attempt, Relay};
 pub(crate) use shared::Shared;
 pub(crate) use status::Counts;
 pub use status::GroupStatus;
@@ -212,7 +210,7 @@ impl<R: App> Host<R> {
         let counts = Counts::of(&self.groups().await?);
         let replicas = groups.into_iter().filter_map(|group| self.shared.replica(group)?.ok());
         let links = [self.root.link()].into_iter().chain(replicas.map(|it| it.link.clone()));
-        Ok(crate::metrics::host::page(&counts, self.shared.files.live_bytes(), links))
+        Ok(metrics::page(&counts, self.shared.files.live_bytes(), links))
     }
 
     /// Stops all groups, then the root. Leaders transfer their leadership first, and open calls

@@ -151,60 +151,42 @@
 //! [`machine::StateMachine`]; [`sessions`] gives it commands that are executed
 //! exactly once. [`machine::start`] also takes a log store and a transport of your own.
 
-#[cfg(all(feature = "wal", feature = "grpc"))]
-#[doc(hidden)]
-pub mod admin;
 mod app;
-mod backup;
-#[cfg(all(feature = "wal", feature = "grpc"))]
-mod builder;
-mod callers;
 mod clock;
-mod completion;
 mod engine;
 mod error;
 mod former_names;
 mod handle;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub mod host;
-mod leading;
-mod link;
 pub mod machine;
-mod mailbox;
+mod peers;
 #[cfg(all(feature = "wal", feature = "grpc"))]
-mod meters;
-#[doc(hidden)]
-pub mod metrics;
-mod pacer;
-mod persist;
-mod pool;
-mod reads;
-mod removal;
-mod replace;
-mod replica;
-mod runtime;
-#[cfg(all(feature = "wal", feature = "grpc"))]
-mod scrub;
-pub mod sessions;
+mod start;
 pub mod status;
-mod transfers;
-pub mod transport;
+mod sync;
 
 pub use app::{Changes, Node};
-pub use backup::BackupError;
-#[cfg(all(feature = "wal", feature = "grpc"))]
-pub use builder::Builder;
+pub use engine::reads::Consistency;
 pub use error::{
     ActivateError, Error, ExecuteError, NotExecuted, ReadError, ReplicaDown, StartError,
     StartErrorKind, StopReason,
 };
 pub use former_names::*;
+pub use handle::backup::BackupError;
+#[doc(hidden)]
+pub use handle::metrics;
+pub use handle::sessions;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub use host::Host;
 pub use kontiki_core::{GroupId, Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::{App, Rejected, TimerId, Timers, codec, trace};
-pub use reads::Consistency;
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub use start::Builder;
+#[cfg(all(feature = "wal", feature = "grpc"))]
+#[doc(hidden)]
+pub use start::admin;
 // A former name too. It stays here, because `tests/releases/check-api` does not follow globs.
 #[doc(hidden)]
 pub use transport::Peers;
@@ -231,4 +213,12 @@ pub mod storage {
         RepairTarget, Saved, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
         TermRuns, Write,
     };
+}
+
+/// The interface for your own transport.
+pub mod transport {
+    pub use crate::peers::{
+        Answerer, AskError, Asking, Notice, OutgoingSnapshot, Peers, QUESTION_BYTES_MAX,
+    };
+    pub use kontiki_core::{Incarnation, Transport};
 }

@@ -6,14 +6,15 @@
 //! bytes. To have them executed exactly once, embed the table of [`sessions`](crate::sessions).
 //! [`start`] runs a node on a log store and a transport of your own.
 
+pub use crate::engine::config::Config;
 #[cfg(all(feature = "wal", feature = "grpc"))]
-pub use crate::builder::Opened;
+pub use crate::engine::meters::Meters;
+pub use crate::engine::reads::ReadPermit;
 pub use crate::error::{ProposeError, Refused, SnapshotError};
 pub use crate::handle::Handle;
+pub use crate::handle::launch::{Parts, start};
+pub use crate::peers::{AskError, Inbox, QUESTION_BYTES_MAX};
 #[cfg(all(feature = "wal", feature = "grpc"))]
-pub use crate::meters::Meters;
-pub use crate::reads::ReadPermit;
-pub use crate::runtime::{Config, Inbox, Parts, start};
-pub use crate::transport::{AskError, QUESTION_BYTES_MAX};
+pub use crate::start::Opened;
 pub use kontiki_core::{Entry, Payload};
 pub use kontiki_driver::{Applied, Runner, StateMachine};

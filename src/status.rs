@@ -1,13 +1,15 @@
 //! The state of a node: its role, the leader, the members, the log and the peers.
 
+pub(crate) mod transfers;
+
 use std::sync::Arc;
 
 pub use kontiki_core::RoleKind;
 use kontiki_core::{Index, Membership, NodeId, PeerView, Raft, RepairTarget, Term};
 use tokio::sync::watch;
 
-pub use crate::transfers::SnapshotProgress;
-use crate::transfers::Transfers;
+pub use crate::status::transfers::SnapshotProgress;
+use crate::status::transfers::Transfers;
 
 /// The leader and this node's role, as this node knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

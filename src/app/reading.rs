@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
 use super::service::Service;
+use crate::engine::reads::Consistency;
 use crate::error::{NotExecuted, ReadError};
-use crate::reads::Consistency;
 
 /// The pause before a read of [`Changes`] is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);

@@ -4,16 +4,52 @@ use std::any::{Any, type_name};
 use std::pin::Pin;
 
 use bytes::Bytes;
+use kontiki_core::NodeId;
 use kontiki_driver::App;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{Format, Prepared, command_of};
+use kontiki_driver::sessions::Answer;
 use kontiki_driver::sessions::client::NoAnswer;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Node;
+use super::identity::AppId;
 use crate::error::NotExecuted;
-use crate::host::{AppId, Attempt, Relay};
-use crate::sessions::{Route, Session};
+use crate::handle::sessions::{Route, Session};
+
+/// The result of a proposal on behalf of another host.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Attempt {
+    Answered(Answer),
+    Failed(NoAnswer),
+    Inactive {
+        needed: u32,
+        active: u32,
+    },
+    Unreadable {
+        node: NodeId,
+        reason: String,
+    },
+    /// The group runs the `App` with this name.
+    OtherApp(String),
+    /// The state of the replica differs from the group's, for this reason.
+    Diverged(String),
+    /// The replica is down, for this reason.
+    Down(String),
+}
+
+/// The node of a replica, of any `App`.
+pub(crate) trait Relay: Send + Sync {
+    fn node(&self) -> &dyn Any;
+
+    /// Checks the command in an entry like one of its own, and proposes the entry once.
+    fn propose(
+        &self,
+        app: AppId,
+        entry: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Attempt> + Send + '_>>;
+}
 
 impl<A: App> Relay for Node<A> {
     fn node(&self) -> &dyn Any {
@@ -73,7 +109,7 @@ impl<A: App> Node<A> {
         if needed > group.active_version {
             service.check_active(needed, deadline).await?;
         }
-        service.probe(&prepared, group.starts).await
+        service.test_decoding(&prepared, group.starts).await
     }
 }
 

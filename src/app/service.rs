@@ -1,4 +1,4 @@
-//! The state that the calls of a node share with its keeper, and the rule for when a node serves.
+//! The state that the calls of a node share with its maintenance task, and the rule for when a node serves.
 
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,12 +12,12 @@ use kontiki_driver::{App, Runner, View};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use super::decode_test::DecodeTests;
 use super::host::TokioHost;
-use super::probe::Probes;
 use super::registry::Kind;
+use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
-use crate::link::Link;
-use crate::sessions::Session;
+use crate::handle::sessions::Session;
 use crate::status::AppStatus;
 
 /// A replica and its connection to the group. It does not keep the node running.
@@ -28,7 +28,7 @@ pub(super) struct Service<A> {
     pub(super) view: View<A>,
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
-    pub(super) probes: Probes,
+    pub(super) decode_tests: DecodeTests,
     /// Set for a group of a host, except the root.
     pub(super) kind: OnceLock<Kind>,
 }
@@ -95,7 +95,7 @@ impl<A: App> Service<A> {
                 view,
                 host,
                 facts,
-                probes: Probes::default(),
+                decode_tests: DecodeTests::default(),
                 kind: OnceLock::new(),
             }
         }

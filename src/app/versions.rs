@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::Node;
 use super::registry::Kind;
 use super::service::Service;
+use crate::engine::reads::Consistency;
 use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
-use crate::reads::Consistency;
-use crate::transport::AskError;
+use crate::peers::AskError;
 
 /// The time that members have to report their versions, besides that for their digests.
 const REPORTS_MAX: Duration = Duration::from_secs(1);

@@ -7,10 +7,10 @@ use kontiki_driver::{Questions, StateMachine};
 use tokio::time::timeout;
 
 use super::{Drained, Engine};
-use crate::completion::Completion;
+use crate::engine::completion::Completion;
+use crate::engine::persist::Job;
 use crate::error::StopReason;
-use crate::persist::Job;
-use crate::transport::{Notice, Peers, ask_for_report};
+use crate::peers::{Notice, Peers, ask_for_report};
 
 impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
     /// Passes the inputs to the root. Returns the reason if it must stop.

@@ -19,8 +19,8 @@ use super::groups::HostGroups;
 use super::question::{Question, Reply};
 use super::search::Search;
 use super::shared::Shared;
+use crate::engine::reads::Consistency;
 use crate::error::ReadError;
-use crate::reads::Consistency;
 
 /// The time that a founder has to store a group, in election timeouts.
 const STORING_TIMEOUTS: u32 = 3;

@@ -21,8 +21,8 @@ use tokio::task::spawn_blocking;
 use super::creating::{Presence, Reserved, check, presence};
 use super::factory::Trial;
 use super::{Host, HostError, founding};
+use crate::engine::reads::Consistency;
 use crate::error::ReadError;
-use crate::reads::Consistency;
 use crate::status::Status;
 
 const CHUNK_BYTES: usize = 256 << 10;

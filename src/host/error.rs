@@ -4,8 +4,8 @@ use kontiki_core::{Founding, GroupId};
 use kontiki_driver::protocol::Registry;
 use kontiki_driver::sessions::Answer;
 
-use crate::error::{ChangeMembershipError, RESTART};
-use crate::link::Link;
+use crate::engine::link::Link;
+use crate::error::{ChangeMembershipError, RESTART, error_from};
 
 /// The reason why a call of a [`Host`](super::Host) has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -172,6 +172,8 @@ pub enum HostError {
     #[error("this host has stopped; use another one")]
     Stopped,
 }
+
+error_from!(HostError);
 
 impl HostError {
     /// Waits until a replica has stopped. Returns its own failure, or else that of its host.

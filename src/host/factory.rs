@@ -16,10 +16,10 @@ use tokio::sync::{oneshot, watch};
 use super::peers::GroupPeers;
 use super::shared::{Running, Shared};
 use crate::app::{Node, OldEntries};
-use crate::completion::Completion;
+use crate::engine::completion::Completion;
+use crate::engine::replica::{Facilities, Replica, Seed};
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
-use crate::replica::{Facilities, Replica, Seed};
 
 const OTHER_GROUP: &str = "the function of start_host returned another group";
 
@@ -119,7 +119,7 @@ impl Purpose {
     fn call(self, factory: &Factory) -> Result<Outcome, String> {
         match panic::catch_unwind(AssertUnwindSafe(|| factory(Group(self)))) {
             Ok(Ok(Started(outcome))) => Ok(outcome),
-            Ok(Err(error)) => Err(format!("{:?}", crate::Error::from(error))),
+            Ok(Err(error)) => Err(format!("{:?}", crate::error::Error::from(error))),
             Err(panic) => Err(describe(&*panic)),
         }
     }
@@ -172,10 +172,10 @@ impl Launch {
             let (completions, stopped) = (Arc::clone(&completions), node.stopped());
             tokio::spawn(async move {
                 let members = tokio::select! {
-                    members = shared.witnesses(id.group) => members,
+                    members = shared.awaited_members(id.group) => members,
                     _ = stopped => return,
                 };
-                completions.send(Completion::Witnesses(members));
+                completions.send(Completion::AwaitedMembers(members));
             });
         }
         let running =
@@ -200,7 +200,7 @@ impl<A: App> Hosted for Replica<Runner<A>, GroupReader, GroupPeers> {
             return Some(reason); // The callers get their errors once the host has left the reason.
         }
         self.dispatch();
-        if let Some(due) = self.gathering_until() {
+        if let Some(due) = self.batching_until() {
             host.notify_at(id, due);
         }
         if host.state(id.group) == Some(ReplicaState::Asleep) {

@@ -20,12 +20,12 @@ use super::factory::{Factory, Hosted, Launch, Launched, span};
 use super::shared::{CALLS_MAX, Call, Shared};
 use super::status::note_damage;
 use super::transfer::TRANSFERS_MAX;
-use crate::completion::Completion;
+use crate::engine::completion::Completion;
+use crate::engine::mailbox::Mailbox;
+use crate::engine::persist::{Job, Writes};
+use crate::engine::replica::Facilities;
 use crate::engine::{Groups, drain};
 use crate::error::{StartError, StopReason};
-use crate::mailbox::Mailbox;
-use crate::persist::{Job, Writes};
-use crate::replica::Facilities;
 
 /// The maximum number of batches that are taken from each channel in one turn.
 const DRAIN_MAX: usize = 64;

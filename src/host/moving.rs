@@ -14,8 +14,8 @@ use super::creating::Presence;
 use super::placement::on_host;
 use super::question::{Question, Reply};
 use super::shared::Shared;
+use crate::engine::link::Link;
 use crate::error::{ChangeMembershipError, StopReason};
-use crate::link::Link;
 use crate::status::Members;
 
 impl Shared {

@@ -8,7 +8,7 @@ use kontiki_core::{Envelope, Founding, GroupId, NodeId, ReplicaId, Transport};
 
 use super::question::{Address, Question, Reply};
 use super::shared::Shared;
-use crate::transport::{AskError, Asking, OutgoingSnapshot, Peers};
+use crate::peers::{AskError, Asking, OutgoingSnapshot, Peers};
 
 pub(super) struct GroupPeers {
     shared: Arc<Shared>,

@@ -5,8 +5,8 @@ use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, Member, Membership, 
 use super::HostError;
 use super::question::{Question, Reply, ask_own_host};
 use super::shared::Shared;
+use crate::engine::link::Link;
 use crate::error::ChangeMembershipError;
-use crate::link::Link;
 use crate::status::Members;
 
 /// Refuses to add a member on an unknown host, or a second one on any host. The result is refused in

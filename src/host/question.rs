@@ -12,12 +12,12 @@ use kontiki_driver::codec::{decode, encode};
 use serde::{Deserialize, Serialize};
 
 use super::creating::Presence;
-use super::identity::AppId;
-use super::remote::Attempt;
 use super::shared::Shared;
 use super::transfer::Offer;
-use crate::link::Link;
-use crate::transport::{AnswerFn, FOR_HOST};
+use crate::app::identity::AppId;
+use crate::app::relay::Attempt;
+use crate::engine::link::Link;
+use crate::peers::{AnswerFn, FOR_HOST};
 
 /// The first byte of a reply. Earlier releases refuse the question with another one.
 const REPLY: u8 = 0;

@@ -3,10 +3,8 @@
 //! The session stays with the caller, and any replica proposes its entries. So a retry through
 //! another replica is recognised like any other.
 
-use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -15,20 +13,20 @@ use kontiki_driver::protocol::{Format, Prepared, Registered};
 use kontiki_driver::sessions::client::{Call, NoAnswer};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Rejected};
-use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{self, timeout_at};
 
 use super::HostError;
-use super::identity::AppId;
 use super::question::{Question, Reply};
 use super::search::Search;
 use super::shared::Shared;
 use super::status::could_not_start;
 use crate::app::conclude;
+use crate::app::identity::AppId;
+use crate::app::relay::Attempt;
 use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
-use crate::mailbox::lock;
-use crate::sessions::{Calls, Route};
+use crate::handle::sessions::{Calls, Route};
+use crate::sync::lock;
 
 /// The maximum number of calls in flight to one host. It leaves room for other questions.
 const CALLS_MAX: usize = 24;
@@ -56,39 +54,6 @@ struct RemoteRoute<'a> {
     caller: &'a RemoteCaller,
     /// The reason why a replica has refused the command.
     refusal: Mutex<Option<NotExecuted>>,
-}
-
-/// The result of a proposal on behalf of another host.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Attempt {
-    Answered(Answer),
-    Failed(NoAnswer),
-    Inactive {
-        needed: u32,
-        active: u32,
-    },
-    Unreadable {
-        node: NodeId,
-        reason: String,
-    },
-    /// The group runs the `App` with this name.
-    OtherApp(String),
-    /// The state of the replica differs from the group's, for this reason.
-    Diverged(String),
-    /// The replica is down, for this reason.
-    Down(String),
-}
-
-/// The node of a replica, of any `App`.
-pub(crate) trait Relay: Send + Sync {
-    fn node(&self) -> &dyn Any;
-
-    /// Checks the command in an entry like one of its own, and proposes the entry once.
-    fn propose(
-        &self,
-        app: AppId,
-        entry: Bytes,
-    ) -> Pin<Box<dyn Future<Output = Attempt> + Send + '_>>;
 }
 
 impl<A: App> Remote<A> {

@@ -14,17 +14,17 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::HostError;
 use super::groups::HostGroups;
-use super::remote::Relay;
 use super::transfer::Receiving;
 use crate::app::RootRegistry;
-use crate::callers::Caller;
-use crate::completion::{Completion, Completions};
+use crate::app::relay::Relay;
+use crate::engine::callers::Caller;
+use crate::engine::completion::{Completion, Completions};
+use crate::engine::link::Link;
+use crate::engine::meters::Meters;
 use crate::error::{ReplicaDown, StopReason};
-use crate::link::Link;
-use crate::mailbox::lock;
-use crate::meters::Meters;
-use crate::sessions::Session;
-use crate::transport::{AnswerFn, Answerer, Notice};
+use crate::handle::sessions::Session;
+use crate::peers::{AnswerFn, Answerer, Notice};
+use crate::sync::lock;
 
 /// The maximum number of calls that wait for the engine. Further callers wait.
 pub(super) const CALLS_MAX: usize = 1024;
@@ -48,7 +48,7 @@ pub(crate) struct Shared {
     pub(super) receiving: Receiving,
     /// For each host, a permit for each remote call that may still be in flight.
     pub(super) calling: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
-    /// Held during a search for witnesses, so that only one waits for silent hosts.
+    /// Held during a search for awaited members, so that only one waits for silent hosts.
     pub(super) searching: tokio::sync::Mutex<()>,
     /// True once all replicas are asked to stop.
     pub(super) is_shutting_down: AtomicBool,

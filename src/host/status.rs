@@ -6,8 +6,8 @@ use kontiki_driver::host::ReplicaState;
 use super::HostError;
 use super::shared::{Running, Shared};
 use crate::error::{RESTART, ReplicaDown};
-use crate::mailbox::lock;
 use crate::status::Status;
+use crate::sync::lock;
 
 /// The state of one replica of a host.
 #[derive(Clone, Debug)]

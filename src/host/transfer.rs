@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::question::{Address, Question, Reply};
 use super::shared::{Running, Shared};
-use crate::completion::Completion;
-use crate::mailbox::lock;
-use crate::transport::Notice;
+use crate::engine::completion::Completion;
+use crate::peers::Notice;
+use crate::sync::lock;
 
 /// The maximum number of transfers of a host, in each direction.
 pub(super) const TRANSFERS_MAX: usize = 2;

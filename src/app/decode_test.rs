@@ -1,0 +1,100 @@
+//! Asks the other members whether they can read a command, before it is proposed.
+//!
+//! A member that cannot read a committed command must stop, so a new variant that is used too early
+//! could stop a majority. Only a command with a field or a variant that the members have not
+//! accepted since the last start of any of them is shown to them. A member that does not answer in
+//! time is left to stop.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_driver::App;
+use kontiki_driver::protocol::{Prepared, decode_command};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::service::Service;
+use crate::error::NotExecuted;
+
+/// The first byte of the question. A labelled command follows. The answer is empty, or the error.
+pub(super) const DECODE_TEST: u8 = 0;
+/// The time that a member has to answer, unless the call timeout is short.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// The most fields that are remembered. Beyond it, commands are not shown to the members.
+const FIELDS_MAX: usize = 4096;
+
+#[derive(Default)]
+pub(super) struct DecodeTests {
+    /// The number of starts of members, and the fields that were accepted after the last one.
+    accepted: RwLock<(u64, BTreeSet<u64>)>,
+    /// Held during a decode test, so that concurrent commands of one kind cause only one.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl DecodeTests {
+    fn is_accepted(&self, command: &Prepared, starts: u64) -> bool {
+        let (since, fields) = &*self.accepted.read().unwrap_or_else(PoisonError::into_inner);
+        let is_known =
+            |id| *since >= starts && (fields.len() >= FIELDS_MAX || fields.contains(&id));
+        command.fields().all(is_known)
+    }
+
+    fn accept(&self, command: &Prepared, starts: u64) {
+        let (since, fields) = &mut *self.accepted.write().unwrap_or_else(PoisonError::into_inner);
+        if *since < starts {
+            *since = starts;
+            fields.clear();
+        }
+        fields.extend(command.fields());
+    }
+}
+
+impl<A: App> Service<A> {
+    /// Fails if a member cannot read the command.
+    pub(super) async fn test_decoding(
+        self: &Arc<Self>,
+        command: &Prepared,
+        starts: u64,
+    ) -> Result<(), NotExecuted> {
+        if self.decode_tests.is_accepted(command, starts) {
+            return Ok(());
+        }
+        Box::pin(self.ask_members(command, starts)).await
+    }
+
+    async fn ask_members(&self, command: &Prepared, starts: u64) -> Result<(), NotExecuted> {
+        let patience = PATIENCE.min(self.link.call_timeout / 8);
+        let turn = timeout(patience, self.decode_tests.turn.lock()).await;
+        if self.decode_tests.is_accepted(command, starts) {
+            return Ok(());
+        }
+        let question = Bytes::from([&[DECODE_TEST], command.label(), &command.command].concat());
+        let mut answers = JoinSet::new();
+        for node in self.peers() {
+            let (link, question) = (self.link.clone(), question.clone());
+            answers.spawn(async move {
+                let answer = timeout(patience, link.questions.ask_replica(node, &question)).await;
+                let reason = answer.ok()?.ok().filter(|reason| !reason.is_empty())?;
+                Some(NotExecuted::Unreadable {
+                    node,
+                    reason: String::from_utf8_lossy(&reason).into(),
+                })
+            });
+        }
+        while let Some(answer) = answers.join_next().await {
+            if let Ok(Some(refusal)) = answer {
+                return Err(refusal);
+            }
+        }
+        self.decode_tests.accept(command, starts);
+        drop(turn);
+        Ok(())
+    }
+}
+
+/// Answers a decode test.
+pub(super) fn answer<A: App>(command: &Bytes) -> Bytes {
+    decode_command::<A>(command).err().map(|error| error.to_string().into()).unwrap_or_default()
+}

@@ -1,0 +1,422 @@
+//! The task that proposes the entries which a replica needs besides commands. Each duty is a loop
+//! that waits for the [facts](super::service::Facts) to call for it.
+//!
+//! A group of a host runs its duties only while it has any. So an idle replica takes little memory,
+//! and a restart proposes nothing: the replica is compared with its group before its first call.
+
+mod repair;
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::Index;
+use kontiki_driver::App;
+use kontiki_driver::protocol::{Control, Format, Overview, Phase, Response, Standing};
+use kontiki_driver::sessions::Outcome;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::decode_test::{self, DECODE_TEST};
+use super::service::{Facts, Service};
+use super::versions::{self, VERSION};
+use crate::engine::reads::Consistency;
+use crate::peers::AnswerFn;
+use repair::Source;
+
+/// The pause after a proposal has failed.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// The time for which a node waits for the reports of others, besides the time for their digests.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The longest pause between the snapshots that the maintenance task asks for. It doubles with each one.
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The largest part of a first state in one entry, and the room that the entry needs besides it.
+const PART_BYTES_MAX: usize = 1 << 20;
+const PART_OVERHEAD_BYTES: usize = 48;
+
+/// The treatment of the entries before a change of the format or the version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OldEntries {
+    /// The entries are removed at once. Every node must then start from a snapshot, at which a release
+    /// of Kontiki without versions stops; it would skip the entries that it does not know.
+    Removed,
+    /// The entries stay as usual, because the transport may not be able to send snapshots.
+    Retained,
+}
+
+/// Performs all duties until the node stops.
+pub(super) async fn run<A: App>(service: Arc<Service<A>>, old_entries: OldEntries) {
+    let source = Arc::new(Source::default());
+    let answer = answerer(&service, &source);
+    service.link.questions.answer_for_replica(&answer);
+    let duties = async {
+        let id = service.id.get();
+        if service.link.root.is_none() {
+            // Ignore the error: the runtime is shutting down.
+            let _ = service.blocking(move |view| view.change(|replica| replica.identify(id))).await;
+            return Box::pin(service.perform_duties(old_entries)).await;
+        }
+        loop {
+            tokio::select! {
+                () = service.until(|facts| service.has_duties(facts, old_entries).then_some(())) => {}
+                () = service.must_found() => {}
+            }
+            Box::pin(async {
+                tokio::select! {
+                    () = service.perform_duties(old_entries) => {}
+                    () = service.idle(old_entries) => {}
+                }
+            })
+            .await;
+        }
+    };
+    tokio::select! {
+        _ = async { tokio::join!(service.follow(), source.expire(), duties) } => {}
+        _ = service.link.stopped() => {}
+    }
+}
+
+/// Returns the function that answers the questions of other replicas.
+fn answerer<A: App>(service: &Arc<Service<A>>, source: &Arc<Source>) -> Arc<AnswerFn> {
+    let (service, source) = (Arc::clone(service), Arc::clone(source));
+    Arc::new(move |from, question: Bytes| {
+        let (service, source) = (Arc::clone(&service), Arc::clone(&source));
+        Box::pin(async move {
+            match question.first() {
+                Some(&DECODE_TEST) => decode_test::answer::<A>(&question.slice(1..)),
+                Some(&VERSION) => versions::answer::<A>(),
+                _ => source.answer(&service, from, &question).await,
+            }
+        })
+    })
+}
+
+/// Returns the time between two checks. Digests take a hundredth of the time, or up to a twentieth
+/// where that finds a divergence within ten seconds.
+fn check_interval(digest_time: Duration) -> Duration {
+    let usual = (100 * digest_time).clamp(Duration::from_millis(100), Duration::from_secs(10));
+    usual.max(20 * digest_time)
+}
+
+impl<A: App> Service<A> {
+    async fn perform_duties(self: &Arc<Self>, old_entries: OldEntries) {
+        let duties = async {
+            let has_joined = self.facts.borrow().has_joined;
+            let caught_up = if has_joined { None } else { Some(self.catch_up().await) };
+            let join = async {
+                if let Some(index) = caught_up {
+                    self.join(index).await;
+                }
+            };
+            tokio::join!(
+                join,
+                self.session.keep_time(),
+                self.report(),
+                self.call_for_checks(),
+                self.convert(),
+                self.decide_panics(),
+                self.fire_timers(),
+                self.compact(old_entries),
+                self.repair(),
+            );
+        };
+        tokio::join!(self.digest_copies(), duties);
+    }
+
+    /// Waits until this node leads a group without a state.
+    async fn must_found(&self) {
+        let is_new = |it: &Overview| it.phase == Phase::New;
+        self.wait_as_leader(is_new).await;
+        // An old group looks like a new one until its log is replayed.
+        let at_least = self.link.current_status().committed;
+        // Ignore the error: the replica has stopped.
+        let _ = Box::pin(self.link.read(Consistency::Stale { at_least })).await;
+        Box::pin(self.publish()).await;
+        self.wait_as_leader(is_new).await;
+    }
+
+    /// Returns whether any duty has work, or a memory that it needs later.
+    fn has_duties(&self, facts: &Facts, old_entries: OldEntries) -> bool {
+        let it = &facts.overview;
+        // After a rollback, the group must not activate the version that this node ran before.
+        let is_misreported =
+            it.phase != Phase::New && it.versions.get(&self.id.get()) != Some(&A::VERSION);
+        (!facts.has_joined && (facts.is_wanted || is_misreported))
+            || it.needs_check
+            || it.unreported.is_some()
+            || it.undigested.is_some()
+            || !it.undecided.is_empty()
+            || !it.next_timers_ms.is_empty()
+            || it.standing != Standing::Sound
+            || it.repairs > 0
+            || self.uncompacted(it, old_entries).is_some()
+    }
+
+    /// Waits until this node has joined, and has had no duties for longer than between two checks.
+    async fn idle(&self, old_entries: OldEntries) {
+        let is_busy = |facts: &Facts| !facts.has_joined || self.has_duties(facts, old_entries);
+        loop {
+            self.until(|facts| (!is_busy(facts)).then_some(())).await;
+            let busy = self.until(|facts| is_busy(facts).then_some(()));
+            if timeout(2 * check_interval(self.digest_time()), busy).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Publishes every change of the replica.
+    async fn follow(&self) {
+        loop {
+            self.publish().await;
+            self.host.news.notified().await;
+        }
+    }
+
+    /// Waits until `holds` returns true for the overview.
+    async fn wait(&self, holds: impl Fn(&Overview) -> bool) {
+        self.until(|facts| holds(&facts.overview).then_some(())).await;
+    }
+
+    /// Waits until this node leads, and `holds` returns true for the overview.
+    async fn wait_as_leader(&self, holds: impl Fn(&Overview) -> bool) {
+        loop {
+            if self.link.leadership().wait_for(|now| now.is_leader()).await.is_none() {
+                return std::future::pending().await;
+            }
+            self.wait(&holds).await;
+            if self.link.fencing_token().is_some() {
+                return;
+            }
+        }
+    }
+
+    fn digest_time(&self) -> Duration {
+        self.facts.borrow().overview.digest_time
+    }
+
+    /// Waits until this node has applied what the group had committed at its start, and the group
+    /// has a state. Returns that index.
+    async fn catch_up(&self) -> Index {
+        let index = loop {
+            match self.link.read(Consistency::Linearizable).await {
+                Ok(permit) => break permit.index,
+                Err(_) => sleep(RETRY_AFTER).await,
+            }
+        };
+        self.publish().await;
+        let founding = async {
+            loop {
+                self.wait_as_leader(|_| true).await;
+                if let Err(reason) = self.found().await {
+                    tracing::warn!(reason, "cannot replicate the first state");
+                }
+                sleep(RETRY_AFTER).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.wait(|it| it.phase != Phase::New) => index,
+            () = founding => index,
+        }
+    }
+
+    /// Proposes the state of this node as the first state of the group.
+    async fn found(&self) -> Result<(), String> {
+        let version = Box::pin(self.first_version()).await.ok_or("the host has stopped")?;
+        let format = Box::pin(self.first_format()).await;
+        let attempt = rand::random();
+        let founding =
+            self.blocking(move |view| view.look(|it| it.founding(attempt, format))).await?;
+        let mut founding = founding.map_err(|error| error.to_string())?.with_version(version);
+        let room = self.link.entry_bytes_max.saturating_sub(PART_OVERHEAD_BYTES);
+        let bytes_max = room.clamp(1, PART_BYTES_MAX);
+        loop {
+            let next;
+            (next, founding) =
+                self.blocking(move |_| (founding.next_entry(bytes_max), founding)).await?;
+            let (entry, is_last) = next.map_err(|error| error.to_string())?;
+            let proposed = self.propose(&entry, self.link.deadline()).await;
+            let is_accepted = proposed.map_err(|error| error.to_string())?;
+            if is_last || !is_accepted || self.link.fencing_token().is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Announces this node, and lets it serve once it was compared with the group.
+    async fn join(&self, caught_up: Index) {
+        let announce = async {
+            while self.check(true).await.is_err() {
+                sleep(RETRY_AFTER).await;
+            }
+        };
+        let admit = async {
+            self.wait(|it| it.is_replay_verified).await;
+            // Members of an unconverted group may not report. Others may be slow, or unable to.
+            let confirmed = self.wait(|it| it.confirmed > caught_up || it.phase != Phase::Founded);
+            let _ = timeout(PATIENCE + 3 * self.digest_time(), confirmed).await;
+            self.facts.send_modify(|facts| facts.has_joined = true);
+        };
+        tokio::join!(announce, admit);
+    }
+
+    async fn digest_copies(&self) {
+        loop {
+            self.wait(|it| it.undigested.is_some()).await;
+            if let Err(reason) = self.blocking(|view| view.digest_copy()).await {
+                tracing::error!(reason, "cannot compute the digest of the state");
+            }
+            self.publish().await;
+        }
+    }
+
+    /// Proposes the digests of this replica after each check.
+    async fn report(&self) {
+        let mut facts = self.facts.subscribe();
+        loop {
+            self.wait(|it| it.unreported.is_some()).await;
+            facts.mark_unchanged();
+            match self.look(|replica| replica.report(self.link.entry_bytes_max)).await {
+                Some(report) => {
+                    if self.propose(&report, self.link.deadline()).await.is_err() {
+                        sleep(RETRY_AFTER).await;
+                    }
+                }
+                None => drop(facts.changed().await),
+            }
+        }
+    }
+
+    /// Proposes a check now and then, while commands are executed and this node leads.
+    async fn call_for_checks(&self) {
+        let mut earliest = Instant::now();
+        loop {
+            self.wait_as_leader(|it| it.needs_check).await;
+            let due = self.link.checks.reserve().max(earliest);
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+            // Ignore the error: the check is still needed then.
+            let _ = self.check(false).await;
+            self.publish().await;
+            earliest = Instant::now() + check_interval(self.digest_time());
+        }
+    }
+
+    /// Moves the group to the next format once all members can read it.
+    async fn convert(&self) {
+        loop {
+            self.wait_as_leader(|it| self.conversion(it).is_some()).await;
+            let conversion = self.conversion(&self.facts.borrow().overview);
+            if let Some((entry, format)) = conversion
+                && self.propose(&entry, self.link.deadline()).await == Ok(true)
+            {
+                tracing::info!(format = format as u8, "all members know a new format; using it");
+                // Ignore the error: the next command causes a check too.
+                let _ = self.check(false).await;
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Returns the entry that begins the next format, if that is due. Any report shows that a member
+    /// knows format 2. A group of a host waits for its root, because other hosts may call it.
+    fn conversion(&self, it: &Overview) -> Option<(Control, Format)> {
+        let known = it.known_format?.min(self.root_format().unwrap_or(Format::NEWEST));
+        let is_complete = || self.roster().members().all(|id| it.reporters.contains(&id));
+        match it.format {
+            _ if known <= it.format || !is_complete() => None,
+            Format::One => Some((Control::Convert, Format::Two)),
+            Format::Two | Format::Three => Some((Control::BeginFormat3, Format::Three)),
+        }
+    }
+
+    /// Rejects commands that have panicked if their callers are gone. A node that has executed them
+    /// first gets a check, and the time to report on it.
+    async fn decide_panics(&self) {
+        let undecided = |facts: &Facts| {
+            let is_sound = facts.overview.standing == Standing::Sound;
+            Some(facts.overview.undecided.clone()).filter(|it| is_sound && !it.is_empty())
+        };
+        loop {
+            let mut commands = self.until(undecided).await;
+            let mut remain = async |pause| {
+                sleep(pause).await;
+                let now = undecided(&self.facts.borrow()).unwrap_or_default();
+                commands.retain(|index| now.contains(index));
+                !commands.is_empty()
+            };
+            if remain(PATIENCE / 4).await
+                && self.check(false).await.is_ok()
+                && remain(PATIENCE + 3 * self.digest_time()).await
+            {
+                for Index(index) in commands {
+                    // Ignore the error: the command is still undecided then.
+                    let _ = self.propose(&Control::Reject { index }, self.link.deadline()).await;
+                }
+            }
+        }
+    }
+
+    /// Proposes an entry for each timer that is due, while this node leads.
+    async fn fire_timers(self: &Arc<Self>) {
+        loop {
+            self.wait_as_leader(|it| it.phase == Phase::Founded && !it.next_timers_ms.is_empty())
+                .await;
+            let timers_ms = self.facts.borrow().overview.next_timers_ms.clone();
+            let clock_ms = self.session.clock_ms();
+            let due = timers_ms.iter().filter(|at_ms| **at_ms <= clock_ms).count();
+            let mut fired: JoinSet<()> =
+                (0..due).map(|_| Arc::clone(self).fire(clock_ms)).collect();
+            while fired.join_next().await.is_some() {}
+            self.publish().await;
+            // The estimate of the clock may jump ahead, so look at it at least once per second.
+            let left_ms = timers_ms.first().and_then(|at_ms| at_ms.checked_sub(clock_ms + 1));
+            let pause = left_ms.map_or(RETRY_AFTER, |ms| Duration::from_millis(ms.min(999) + 1));
+            let _ = timeout(pause, self.wait(|it| it.next_timers_ms != timers_ms)).await;
+        }
+    }
+
+    async fn fire(self: Arc<Self>, clock_ms: u64) {
+        let deadline = self.link.deadline();
+        // Ignore errors: the timer is still due then, or its panic is decided later.
+        let fired = self.session.propose(Control::Fire { clock_ms }.encode(), deadline).await;
+        if let Ok(Outcome::Executed(response)) = fired
+            && let Some(index) = Response::panicked_at(&response)
+        {
+            let _ = self.propose(&Control::Reject { index: index.0 }, deadline).await;
+        }
+    }
+
+    /// Takes a snapshot after each repair, and each change of the format or the version, so that
+    /// the next start need not execute the entries before it.
+    async fn compact(&self, old_entries: OldEntries) {
+        let mut pause = RETRY_AFTER;
+        loop {
+            let changed_at = self
+                .until(|facts| {
+                    facts.serving()?.ok()?;
+                    self.uncompacted(&facts.overview, old_entries)
+                })
+                .await;
+            if old_entries == OldEntries::Removed {
+                self.link.release_log(changed_at).await;
+            }
+            // Ignore the error: it is logged, and the entries are still not covered then.
+            let _ = self.link.snapshot().await;
+            sleep(pause).await;
+            pause = (2 * pause).min(SNAPSHOT_PAUSE_MAX);
+        }
+    }
+
+    /// Returns the index of the last such change, unless a snapshot has replaced its entry.
+    fn uncompacted(&self, overview: &Overview, old_entries: OldEntries) -> Option<Index> {
+        let Overview { changed_at, founded_at, .. } = *overview;
+        let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let covered =
+            if old_entries == OldEntries::Removed { status.base } else { status.snapshot };
+        // No release without versions can open a host, so a new group needs no file.
+        let is_new_group = self.link.root.is_some() && changed_at == founded_at;
+        (changed_at > covered && !is_new_group).then_some(changed_at)
+    }
+}

@@ -1,0 +1,63 @@
+//! The settings of the engine.
+
+use std::time::Duration;
+
+use kontiki_driver::trace::Sink;
+
+use crate::error::StartError;
+
+/// The settings of a node: those of the core, and those of the engine.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// The settings of the core.
+    pub raft: kontiki_core::Config,
+    /// The longest time that a call may take. A call waits for a leader until one election timeout
+    /// before its end. Default 7 s.
+    pub call_timeout: Duration,
+    /// The maximum size of the commands that are pending on this node, from the call to the answer.
+    /// Further callers wait. Default 64 MiB.
+    pub proposing_bytes_max: usize,
+    /// The number of applied entries after which the next snapshot is taken. Default 100 000.
+    pub snapshot_entries: u64,
+    /// The size of the applied entries after which the next snapshot is taken. Default 64 MiB.
+    pub snapshot_bytes: u64,
+    /// Records every event and effect of the core. Default: off.
+    pub trace: Option<Sink>,
+}
+
+impl Config {
+    /// Returns the default settings of the engine with these settings of the core.
+    pub fn new(raft: kontiki_core::Config) -> Self {
+        Self {
+            raft,
+            call_timeout: Duration::from_secs(7),
+            proposing_bytes_max: 64 << 20,
+            snapshot_entries: 100_000,
+            snapshot_bytes: 64 << 20,
+            trace: None,
+        }
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), StartError> {
+        let wrong = |reason| Err(StartError::Settings(reason));
+        let (most, entry) = (self.proposing_bytes_max, self.raft.entry_bytes_max);
+        if most < entry {
+            return wrong(format!(
+                "proposing_bytes_max ({most}) is less than entry_bytes_max ({entry}), so the \
+                 largest entry could never be proposed; increase it"
+            ));
+        }
+        if self.call_timeout.is_zero() {
+            return wrong("call_timeout is zero, so every call would fail; set it to 7 s".into());
+        }
+        for (name, value) in
+            [("snapshot_entries", self.snapshot_entries), ("snapshot_bytes", self.snapshot_bytes)]
+        {
+            if value == 0 {
+                return wrong(format!("{name} is zero; set it to at least 1"));
+            }
+        }
+        Ok(())
+    }
+}

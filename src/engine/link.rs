@@ -1,0 +1,384 @@
+//! Connects handles and sessions to the driver, without keeping the node running.
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::{ChangeSet, Index, NodeId, SnapshotStore};
+use kontiki_driver::{Applied, ReadKind};
+use tokio::sync::{
+    OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError, oneshot, watch,
+};
+use tokio::time::{Instant, timeout_at};
+
+use crate::clock::Clock;
+use crate::engine::mailbox::Mailbox;
+use crate::engine::pacer::Pacer;
+use crate::engine::pool::Blocking;
+use crate::engine::reads::{Consistency, ReadPermit};
+use crate::engine::removal;
+use crate::engine::sources::Sources;
+use crate::error::{
+    ChangeMembershipError, ProposeError, ReadError, Refused, ReplicaDown, SnapshotError,
+    StopReason, Symptom, TransferLeadershipError,
+};
+use crate::handle::sessions::Session;
+use crate::peers::Questions;
+use crate::status::{FencingToken, Leadership, LeadershipWatch, Members, Status};
+use crate::sync::lock;
+
+/// Sends requests to the driver of a node. Clones share the connection.
+pub(crate) struct Link<R>(Arc<Shared<R>>);
+
+pub(crate) struct Shared<R> {
+    pub(crate) requests: Arc<Mailbox<Request<R>>>,
+    /// A permit for each request that may still wait for the engine, which returns it.
+    pub(crate) room: Arc<Semaphore>,
+    pub(crate) blocking: Blocking,
+    /// The times at which the replica may call for a check.
+    pub(crate) checks: Pacer,
+    /// A permit for each byte of commands that may still become pending.
+    pub(crate) budget: Arc<Semaphore>,
+    pub(crate) entry_bytes_max: usize,
+    /// The longest time that a call may take.
+    pub(crate) call_timeout: Duration,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) members: watch::Receiver<Members>,
+    pub(crate) applied: watch::Receiver<Index>,
+    /// Becomes true when the replica stops because its removal is committed.
+    pub(crate) is_removed: watch::Receiver<bool>,
+    /// The clock of the times in read permits.
+    pub(crate) clock: Clock,
+    pub(crate) stopped: watch::Receiver<Option<StopReason>>,
+    pub(crate) status: Arc<Mutex<Status>>,
+    pub(crate) questions: Questions,
+    pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) metrics: Sources,
+    /// The session of the host's root, unless this replica is the root.
+    pub(crate) root: Option<Session>,
+    /// The number of starts of members that the replica of an `App` has seen.
+    pub(crate) starts: AtomicU64,
+    /// The number of the format in which the replica of an `App` writes.
+    pub(crate) format: AtomicU8,
+    /// Set by a host before the callers of a replica that is down get their errors.
+    pub(crate) down: Mutex<Option<Box<ReplicaDown>>>,
+}
+
+/// A request to the driver.
+pub(crate) enum Request<R> {
+    Propose(Bytes, ProposeCaller<R>),
+    Read(ReadKind, ReadCaller),
+    Change(ChangeSet, ChangeCaller),
+    Transfer(Option<NodeId>, TransferCaller),
+    Snapshot(SnapshotCaller),
+    SnapshotFile(SnapshotCaller),
+    ReleaseLog(Index),
+    Shutdown,
+}
+
+/// The caller of a proposal, and the permits for the command's bytes.
+pub(crate) struct ProposeCaller<R> {
+    pub(crate) answer: oneshot::Sender<Result<Applied<R>, ProposeError>>,
+    pub(crate) _permits: OwnedSemaphorePermit,
+}
+
+/// The caller of a read.
+pub(crate) type ReadCaller = oneshot::Sender<Result<ReadPermit, ReadError>>;
+/// The caller of a membership change.
+pub(crate) type ChangeCaller = oneshot::Sender<Result<Index, ChangeMembershipError>>;
+/// The caller of a leadership transfer.
+pub(crate) type TransferCaller = oneshot::Sender<Result<NodeId, TransferLeadershipError>>;
+/// The caller of a snapshot request.
+pub(crate) type SnapshotCaller = oneshot::Sender<Result<Index, SnapshotError>>;
+
+/// A time beyond the end of all calls that the clock can still represent.
+const FOREVER: Duration = Duration::from_secs(1 << 30);
+
+/// The reason why the driver has not answered a request.
+#[derive(Debug, PartialEq, Eq)]
+enum NoAnswer {
+    /// The driver had no room for the request before the call timeout, so it was not sent.
+    NotSent,
+    /// The node had stopped before the request was sent.
+    Stopped,
+    /// The node stopped before it answered.
+    Dropped,
+    /// The call timeout has passed.
+    TimedOut,
+}
+
+impl<R: Send + 'static> Link<R> {
+    pub(crate) fn new(shared: Shared<R>) -> Self {
+        Self(Arc::new(shared))
+    }
+
+    pub(crate) async fn propose(&self, command: Bytes) -> Result<Applied<R>, ProposeError> {
+        self.propose_until(command, self.deadline()).await.map_err(|error| self.explain(error))
+    }
+
+    pub(crate) async fn propose_until(
+        &self,
+        command: Bytes,
+        deadline: Instant,
+    ) -> Result<Applied<R>, ProposeError> {
+        if command.len() > self.entry_bytes_max {
+            return Err(ProposeError::Refused(Refused::TooLarge));
+        }
+        let permits = self.reserve_bytes(command.len(), deadline).await?;
+        let ask = |answer| Request::Propose(command, ProposeCaller { answer, _permits: permits });
+        self.ask(ask, deadline).await.unwrap_or_else(|reason| match reason {
+            NoAnswer::NotSent => Err(ProposeError::Refused(Refused::Overloaded)),
+            NoAnswer::Stopped => Err(ProposeError::Stopped),
+            NoAnswer::Dropped | NoAnswer::TimedOut => Err(ProposeError::Unknown),
+        })
+    }
+
+    async fn reserve_bytes(
+        &self,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<OwnedSemaphorePermit, ProposeError> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        match Arc::clone(&self.budget).try_acquire_many_owned(bytes) {
+            Ok(permits) => Ok(permits),
+            Err(TryAcquireError::Closed) => Err(ProposeError::Stopped),
+            Err(TryAcquireError::NoPermits) => {
+                let permits = Arc::clone(&self.budget).acquire_many_owned(bytes);
+                let permits = timeout_at(deadline, permits).await;
+                let permits = permits.map_err(|_| ProposeError::Refused(Refused::Overloaded))?;
+                permits.map_err(|_| ProposeError::Stopped)
+            }
+        }
+    }
+
+    pub(crate) async fn read(&self, consistency: Consistency) -> Result<ReadPermit, ReadError> {
+        let kind = match consistency {
+            Consistency::Linearizable => ReadKind::Confirmed,
+            Consistency::Lease => ReadKind::Leased,
+            Consistency::Stale { at_least } => return self.read_stale(at_least).await,
+        };
+        self.read_until(kind, self.deadline()).await
+    }
+
+    pub(crate) async fn read_until(
+        &self,
+        kind: ReadKind,
+        deadline: Instant,
+    ) -> Result<ReadPermit, ReadError> {
+        let answer = self.ask(|answer| Request::Read(kind, answer), deadline).await;
+        let result = answer.unwrap_or_else(|reason| match reason {
+            NoAnswer::NotSent => Err(ReadError::Overloaded),
+            NoAnswer::Stopped | NoAnswer::Dropped => Err(ReadError::Stopped),
+            NoAnswer::TimedOut => Err(ReadError::TimedOut),
+        });
+        result.map_err(|error| self.explain(error))
+    }
+
+    async fn read_stale(&self, at_least: Index) -> Result<ReadPermit, ReadError> {
+        let mut applied = self.applied.clone();
+        let index = applied.wait_for(|applied| *applied >= at_least).await.map(|index| *index);
+        match (index, &*self.stopped.borrow()) {
+            (Ok(index), None) => Ok(ReadPermit::new(index, None, self.clock)),
+            (Ok(_), Some(_)) | (Err(_), _) => Err(self.explain(ReadError::Stopped)),
+        }
+    }
+
+    pub(crate) async fn change_membership(
+        &self,
+        set: ChangeSet,
+    ) -> Result<Index, ChangeMembershipError> {
+        #[cfg(all(feature = "wal", feature = "grpc"))]
+        let set = crate::host::check_placement(self, set).await?;
+        let deadline = self.deadline();
+        let answer = self.ask(|answer| Request::Change(set.clone(), answer), deadline).await;
+        let result = answer.unwrap_or_else(|reason| match reason {
+            NoAnswer::NotSent => Err(ChangeMembershipError::Busy),
+            NoAnswer::Stopped => Err(ChangeMembershipError::Stopped),
+            NoAnswer::Dropped | NoAnswer::TimedOut => Err(ChangeMembershipError::Unknown),
+        });
+        if result == Err(ChangeMembershipError::Unknown)
+            && let Some(index) = removal::confirm(self, &set, deadline).await
+        {
+            return Ok(index);
+        }
+        result.map_err(|error| self.explain(error))
+    }
+
+    pub(crate) async fn transfer_leadership(
+        &self,
+        to: Option<NodeId>,
+    ) -> Result<NodeId, TransferLeadershipError> {
+        let answer = self.ask(|answer| Request::Transfer(to, answer), self.deadline()).await;
+        let result = answer.unwrap_or_else(|reason| match reason {
+            NoAnswer::NotSent => Err(TransferLeadershipError::Busy),
+            NoAnswer::Stopped | NoAnswer::Dropped => Err(TransferLeadershipError::Stopped),
+            NoAnswer::TimedOut => Err(TransferLeadershipError::TimedOut),
+        });
+        result.map_err(|error| self.explain(error))
+    }
+
+    pub(crate) async fn snapshot(&self) -> Result<Index, SnapshotError> {
+        let result = self.ask(Request::Snapshot, deadline(Duration::MAX)).await;
+        result.unwrap_or(Err(SnapshotError::Stopped)).map_err(|error| self.explain(error))
+    }
+
+    /// Lets the next snapshot remove the entries up to `index`, although they are recent.
+    pub(crate) async fn release_log(&self, index: Index) {
+        self.send(Request::ReleaseLog(index)).await;
+    }
+
+    /// Waits for room, and sends a request. Returns false if the node has stopped.
+    pub(crate) async fn send(&self, request: Request<R>) -> bool {
+        self.room.acquire().await.is_ok_and(|place| send(&self.requests, place, request))
+    }
+
+    /// Returns when a call that begins now ends at the latest.
+    pub(crate) fn deadline(&self) -> Instant {
+        deadline(self.call_timeout)
+    }
+
+    async fn ask<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
+        deadline: Instant,
+    ) -> Result<T, NoAnswer> {
+        ask(&self.requests, &self.room, request, deadline).await
+    }
+
+    pub(crate) async fn request_shutdown(&self) {
+        self.send(Request::Shutdown).await;
+    }
+
+    pub(crate) fn stopped(&self) -> impl Future<Output = StopReason> + Send + use<R> {
+        let mut stopped = self.stopped.clone();
+        async move {
+            let reason = stopped.wait_for(Option::is_some).await;
+            // The sender is dropped without a reason when the runtime shuts down.
+            reason.ok().and_then(|reason| reason.clone()).unwrap_or(StopReason::Shutdown)
+        }
+    }
+
+    /// Returns the reason why this replica of a host is down, if it is.
+    pub(crate) fn down(&self) -> Option<Box<ReplicaDown>> {
+        let down = lock(&self.down).clone()?;
+        let status = lock(&self.status);
+        let is_unaided = status.repair_target.is_some() && status.leadership.leader.is_none();
+        (!down.awaits_repair || is_unaided).then_some(down)
+    }
+
+    /// Replaces a symptom by its cause, if this replica is down.
+    pub(crate) fn explain<E: Symptom>(&self, error: E) -> E {
+        match self.down() {
+            Some(down) => error.caused_by(down),
+            None => error,
+        }
+    }
+
+    pub(crate) fn current_status(&self) -> Status {
+        lock(&self.status).clone()
+    }
+
+    /// Returns the members after all changes that were committed before this call.
+    pub(crate) async fn newest_members(&self) -> Result<Members, ChangeMembershipError> {
+        self.read(Consistency::Linearizable).await.map_err(|error| match error {
+            ReadError::Stopped => ChangeMembershipError::Stopped,
+            ReadError::ReplicaDown(down) => ChangeMembershipError::ReplicaDown(down),
+            ReadError::Overloaded => ChangeMembershipError::Busy,
+            _ => ChangeMembershipError::NotLeader { leader: None },
+        })?;
+        Ok(self.members.borrow().clone())
+    }
+
+    pub(crate) fn leadership(&self) -> LeadershipWatch {
+        LeadershipWatch(self.leadership.clone())
+    }
+
+    pub(crate) fn fencing_token(&self) -> Option<FencingToken> {
+        let leadership = self.leadership().current();
+        leadership.is_leader().then_some(FencingToken(leadership.term.0))
+    }
+}
+
+/// Returns when a call that begins now ends at the latest.
+fn deadline(call_timeout: Duration) -> Instant {
+    let now = Instant::now();
+    now.checked_add(call_timeout).unwrap_or_else(|| now + FOREVER)
+}
+
+/// Sends a request to the driver, and waits for its answer. The driver answers every request; the
+/// deadline is for a node that is overloaded, or whose disk or state machine hangs.
+async fn ask<R, T>(
+    requests: &Mailbox<Request<R>>,
+    room: &Semaphore,
+    request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
+    deadline: Instant,
+) -> Result<T, NoAnswer> {
+    let (answer, answered) = oneshot::channel();
+    let place = match room.try_acquire() {
+        Ok(place) => Ok(place),
+        Err(_) => timeout_at(deadline, room.acquire()).await.map_err(|_| NoAnswer::NotSent)?,
+    };
+    if !place.is_ok_and(|place| send(requests, place, request(answer))) {
+        return Err(NoAnswer::Stopped);
+    }
+    let answered = timeout_at(deadline, answered).await.map_err(|_| NoAnswer::TimedOut)?;
+    answered.map_err(|_| NoAnswer::Dropped)
+}
+
+fn send<R>(
+    requests: &Mailbox<Request<R>>,
+    place: SemaphorePermit<'_>,
+    request: Request<R>,
+) -> bool {
+    let is_sent = requests.send(request);
+    if is_sent {
+        place.forget();
+    }
+    is_sent
+}
+
+impl<R> Deref for Link<R> {
+    type Target = Shared<R>;
+    fn deref(&self) -> &Shared<R> {
+        &self.0
+    }
+}
+
+impl<R> Clone for Link<R> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<R> fmt::Debug for Link<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        lock(&self.status).fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn distinguishes_requests_that_were_not_sent() {
+        let (requests, room) =
+            (Mailbox::<Request<()>>::new(&Arc::default(), None), Semaphore::new(1));
+        let read = |answer| Request::Read(ReadKind::Confirmed, answer);
+        let now = Instant::now();
+        assert_eq!(ask(&requests, &room, read, now).await.err(), Some(NoAnswer::TimedOut));
+        assert_eq!(ask(&requests, &room, read, now).await.err(), Some(NoAnswer::NotSent));
+        assert_eq!(requests.close().len(), 1, "one was sent");
+        room.add_permits(1);
+        assert_eq!(ask(&requests, &room, read, now).await.err(), Some(NoAnswer::Stopped));
+        assert_eq!(room.available_permits(), 1);
+    }
+
+    #[test]
+    fn the_longest_call_timeout_does_not_overflow() {
+        assert!(deadline(Duration::MAX) > Instant::now());
+    }
+}

@@ -1,0 +1,68 @@
+//! The queues of a replica. An empty one takes a few words, so a host can have thousands.
+
+use std::mem;
+use std::sync::{Arc, Mutex};
+
+use kontiki_core::ReplicaId;
+use tokio::sync::Notify;
+
+use crate::sync::lock;
+
+/// Wakes the engine, and lists the replicas that have mail.
+#[derive(Default)]
+pub(crate) struct Bell {
+    pub(crate) rung: Notify,
+    replicas: Mutex<Vec<ReplicaId>>,
+}
+
+/// A queue that the engine empties in the next turn of its owner. Its senders must limit its length.
+pub(crate) struct Mailbox<T> {
+    /// `None` once it is closed.
+    items: Mutex<Option<Vec<T>>>,
+    bell: Arc<Bell>,
+    /// `None` if the engine looks into this mailbox in every turn.
+    owner: Option<ReplicaId>,
+}
+
+impl Bell {
+    #[cfg(all(feature = "wal", feature = "grpc"))]
+    pub(crate) fn take_replicas(&self) -> Vec<ReplicaId> {
+        mem::take(&mut lock(&self.replicas))
+    }
+}
+
+impl<T> Mailbox<T> {
+    pub(crate) fn new(bell: &Arc<Bell>, owner: Option<ReplicaId>) -> Arc<Self> {
+        Arc::new(Self { items: Mutex::new(Some(Vec::new())), bell: Arc::clone(bell), owner })
+    }
+
+    /// Adds an item. Returns false, and drops the item, if the mailbox is closed.
+    pub(crate) fn send(&self, item: T) -> bool {
+        let mut guard = lock(&self.items);
+        let Some(items) = &mut *guard else { return false };
+        items.push(item);
+        let is_first = items.len() == 1;
+        drop(guard);
+        if is_first {
+            self.ring();
+        }
+        true
+    }
+
+    /// Requests a turn for the owner.
+    pub(crate) fn ring(&self) {
+        if let Some(owner) = self.owner {
+            lock(&self.bell.replicas).push(owner);
+        }
+        self.bell.rung.notify_one();
+    }
+
+    pub(crate) fn take(&self) -> Vec<T> {
+        lock(&self.items).as_mut().map(mem::take).unwrap_or_default()
+    }
+
+    /// Refuses further items, and returns those that are left.
+    pub(crate) fn close(&self) -> Vec<T> {
+        lock(&self.items).take().unwrap_or_default()
+    }
+}

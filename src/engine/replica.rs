@@ -1,0 +1,214 @@
+//! A replica: one member of one group, with its driver, its state machine and its callers.
+//!
+//! The [engine](crate::engine) gives it a turn in three steps, and takes its writes and messages:
+//! [`take_mail`](Replica::take_mail), [`perform_tasks`](Replica::perform_tasks) and
+//! [`dispatch`](Replica::dispatch).
+
+mod batching;
+mod complete;
+mod dispatch;
+mod forwarded;
+mod requests;
+mod snapshots;
+mod start;
+mod tasks;
+
+use std::convert::Infallible;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use kontiki_core::{Index, Instant, LogReader, RoleKind, SnapshotStore};
+use kontiki_driver::{Answer, Driver, Input, RequestResult, StateMachine, Work};
+use tokio::sync::{oneshot, watch};
+
+use crate::engine::callers::Caller;
+use crate::engine::commits::CommitTimer;
+use crate::engine::completion::{Completion, Completions};
+use crate::engine::config::Config;
+use crate::engine::link::Request;
+use crate::engine::mailbox::Mailbox;
+use crate::error::StopReason;
+use crate::peers::Peers;
+use crate::status::transfers::Transfers;
+use crate::status::{Leadership, Members, Status};
+use crate::sync::lock;
+use batching::Batching;
+use forwarded::Forwarded;
+pub(crate) use start::{Facilities, Seed};
+use tasks::Worker;
+
+pub(crate) type CallerOf<S> = Caller<<S as StateMachine>::Response>;
+pub(crate) type AnswerOf<S> = Answer<CallerOf<S>, S>;
+
+pub(crate) struct Replica<S: StateMachine, L, T> {
+    pub(crate) driver: Driver<CallerOf<S>>,
+    pub(crate) work: Work<CallerOf<S>>,
+    pub(crate) facilities: Arc<Facilities>,
+    pub(crate) transport: Arc<T>,
+    /// False while too many entries of its host wait for the disk.
+    pub(crate) has_room: bool,
+    requests: Arc<Mailbox<Request<S::Response>>>,
+    reader: L,
+    worker: Arc<Worker<S, L>>,
+    jobs_ended: Option<oneshot::Receiver<Infallible>>,
+    /// The number of tasks in the pool.
+    queued: usize,
+    proposals: Batching<(Bytes, CallerOf<S>)>,
+    forwarded: Forwarded,
+    /// The size of the commands in `proposals` and `forwarded`.
+    proposed_bytes: usize,
+    reads: Batching<CallerOf<S>>,
+    snapshots: Arc<dyn SnapshotStore>,
+    transfers: Transfers,
+    shutting_down: Option<ShuttingDown>,
+    views: Views,
+    commits: CommitTimer,
+}
+
+/// A shutdown in progress.
+struct ShuttingDown {
+    reason: StopReason,
+    /// The time at which the node stops at the latest.
+    until: Instant,
+}
+
+/// The state that handles can read.
+struct Views {
+    leadership: watch::Sender<Leadership>,
+    members: watch::Sender<Members>,
+    applied: watch::Sender<Index>,
+    is_removed: watch::Sender<bool>,
+    status: Arc<Mutex<Status>>,
+}
+
+impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+    pub(crate) fn config(&self) -> &Config {
+        &self.facilities.config
+    }
+
+    pub(crate) fn now(&self) -> Instant {
+        self.facilities.clock.now()
+    }
+
+    pub(crate) fn completions(&self) -> &Completions<AnswerOf<S>> {
+        &self.worker.completions
+    }
+
+    pub(crate) fn status(&self) -> MutexGuard<'_, Status> {
+        lock(&self.views.status)
+    }
+
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.shutting_down.is_some()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let until = self.shutting_down.as_ref().map(|shutdown| shutdown.until);
+        [self.driver.deadline(self.now()), self.batching_until(), until].into_iter().flatten().min()
+    }
+
+    /// Returns when the requests that are being gathered need a turn.
+    pub(crate) fn batching_until(&self) -> Option<Instant> {
+        self.proposals.deadline().into_iter().chain(self.reads.deadline()).min()
+    }
+
+    /// Returns whether callers were answered that should run before the next turn.
+    pub(crate) fn awaits_callers(&self) -> bool {
+        self.proposals.awaits_callers() || self.reads.awaits_callers()
+    }
+
+    /// Passes completions, requests and the timer to the driver. Returns the reason if the replica
+    /// must stop.
+    pub(crate) fn take_mail(&mut self, now: Instant) -> Option<StopReason> {
+        self.proposals.begin_turn(now);
+        self.reads.begin_turn(now);
+        let mut reason = None;
+        for completion in self.worker.completions.take() {
+            self.queued -= usize::from(matches!(completion, Completion::Task(Ok(_))));
+            reason = self.complete(now, completion).or(reason);
+        }
+        self.count_committed();
+        let requests = self.requests.take();
+        self.facilities.room.add_permits(requests.len());
+        self.request(now, requests);
+        if self.driver.deadline(now).is_some_and(|due| due <= now) {
+            self.driver.handle(now, Input::Timer, &mut self.work);
+        }
+        self.time_commits(now);
+        reason
+    }
+
+    /// Ends all requests. Take the last writes and messages afterwards, then call [`end`](Self::end).
+    pub(crate) fn halt(&mut self, reason: &StopReason) {
+        self.refresh_views();
+        self.views.is_removed.send_replace(*reason == StopReason::Removed);
+        let requests = self.requests.close();
+        self.facilities.room.add_permits(requests.len());
+        requests.into_iter().for_each(|request| self.reject(request, RequestResult::Stopped));
+        let now = self.now();
+        let proposers = self.proposals.take(now).into_iter().map(|(_, caller)| caller);
+        let gathered = proposers.chain(self.reads.take(now));
+        self.work.ended.extend(gathered.map(|caller| (caller, RequestResult::Stopped)));
+        self.driver.write_commit(now, &mut self.work);
+        self.driver.stop(&mut self.work);
+        self.work.tasks.clear(); // The entries are in the log, and are applied after a restart.
+    }
+
+    /// Drops the replica. The future waits until its jobs have ended.
+    pub(crate) fn end(mut self) -> impl Future<Output = ()> + Send + use<S, L, T> {
+        self.dispatch();
+        let jobs_ended = self.jobs_ended.take();
+        async {
+            if let Some(ended) = jobs_ended {
+                drop(ended.await);
+            }
+        }
+    }
+
+    fn time_commits(&mut self, now: Instant) {
+        let raft = self.driver.raft();
+        let leading = (raft.role() == RoleKind::Leader).then(|| raft.term());
+        self.commits.on_turn(now, leading, raft.last().index, raft.commit_index());
+    }
+
+    /// Begins to shut down: refuses new requests, transfers leadership, and lets open requests
+    /// complete for a limited time.
+    pub(crate) fn begin_shutdown(&mut self, now: Instant, reason: StopReason) {
+        if self.shutting_down.is_some() {
+            return;
+        }
+        self.propose_batch(now);
+        self.read_batch(now);
+        let until = now + self.config().raft.election_timeout;
+        self.shutting_down = Some(ShuttingDown { reason, until });
+        if self.driver.raft().role() == RoleKind::Leader {
+            // A single node is refused, and stops without a transfer.
+            self.driver.resign(now, Caller::Node, &mut self.work);
+        }
+    }
+
+    /// Returns the reason to stop once the shutdown is complete or has taken too long.
+    pub(crate) fn has_finished(&mut self, now: Instant) -> Option<StopReason> {
+        let raft = self.driver.raft();
+        if let Some(contradiction) = raft.contradiction() {
+            return Some(StopReason::WrongDisk(contradiction.to_string()));
+        }
+        if raft.is_removed() && raft.role() != RoleKind::Leader {
+            return Some(StopReason::Removed);
+        }
+        let driver = &self.driver;
+        let left =
+            self.shutting_down.take_if(|shutdown| shutdown.until <= now || driver.is_idle())?;
+        Some(left.reason)
+    }
+}
+
+/// A replica is also dropped with its runtime. Its callers and its snapshot must not outlive it.
+impl<S: StateMachine, L, T> Drop for Replica<S, L, T> {
+    fn drop(&mut self) {
+        self.worker.is_stopping.store(true, Ordering::Relaxed);
+        self.facilities.room.add_permits(self.requests.close().len());
+        self.worker.completions.close();
+    }
+}

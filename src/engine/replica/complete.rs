@@ -1,0 +1,133 @@
+//! Handles the reports of the worker threads and of the transport.
+
+use kontiki_core::{Instant, LogReader, PeerReport};
+use kontiki_driver::{BuildFailed, Input, StateMachine, TaskError, TaskOutput};
+
+use super::{AnswerOf, Replica};
+use crate::engine::completion::Completion;
+use crate::error::StopReason;
+use crate::peers::{IncomingReport, Notice, Peers};
+
+impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+    /// Handles a completed or failed operation. Returns the reason if the node must stop.
+    pub(super) fn complete(
+        &mut self,
+        now: Instant,
+        done: Completion<AnswerOf<S>>,
+    ) -> Option<StopReason> {
+        let input = match done {
+            Completion::Persisted(ticket) => Input::Persisted(ticket),
+            Completion::Loaded { peer, entries } => Input::Loaded { peer, entries },
+            Completion::Question(IncomingReport { report, answer, .. }) => {
+                // Ignore the error: the peer has cancelled its question.
+                let _ = answer.send(self.driver.answer(now, &report, &mut self.work));
+                return None;
+            }
+            Completion::Answer { round, report } => {
+                self.on_answer(now, round, &report);
+                return None;
+            }
+            Completion::Task(Ok(done)) => return self.on_done(now, done),
+            Completion::Task(Err(TaskError::Storage(reason))) => {
+                return Some(self.fail(now, StopReason::Storage(reason)));
+            }
+            // A node whose state machine has failed must not stay leader.
+            Completion::Task(Err(TaskError::Machine(reason))) => {
+                return Some(self.fail(now, StopReason::StateMachine(reason)));
+            }
+            Completion::Built { snapshot, result: Ok(()) } => {
+                tracing::info!(last = ?snapshot.last, "wrote a snapshot");
+                self.status().snapshot_failure = None;
+                Input::Built(Ok(snapshot))
+            }
+            Completion::Built { snapshot, result: Err(reason) } => {
+                tracing::warn!(last = ?snapshot.last, reason, "cannot write a snapshot");
+                self.status().snapshot_failure = Some(reason);
+                Input::Built(Err(BuildFailed))
+            }
+            Completion::Opened { transfer, peer, term, source, place } => {
+                self.on_opened(now, (transfer, peer, term), source, place);
+                return None;
+            }
+            Completion::Notice(notice) => return self.on_notice(now, notice),
+            Completion::LogIsFull => {
+                self.driver.shed_log(now, &mut self.work);
+                return None;
+            }
+            Completion::AwaitedMembers(members) => {
+                self.driver.name_witnesses(now, members, &mut self.work);
+                return None;
+            }
+            Completion::SnapshotSent { transfer, peer, last } => {
+                if !self.transfers.end(peer, transfer) {
+                    return None; // A newer transfer has replaced it.
+                }
+                Input::SnapshotSent { peer, last }
+            }
+            Completion::StorageFailed(reason) => {
+                return Some(self.fail(now, StopReason::Storage(reason)));
+            }
+        };
+        self.driver.handle(now, input, &mut self.work);
+        None
+    }
+
+    /// Handles the output of a task of the state machine.
+    fn on_done(&mut self, now: Instant, done: TaskOutput<AnswerOf<S>>) -> Option<StopReason> {
+        let input = match done {
+            TaskOutput::Applied { progress, answers } => {
+                self.proposals.on_answered(answers.len());
+                for (caller, applied) in answers {
+                    caller.applied(applied);
+                }
+                if let Some(missing) = self.driver.missing_entry(progress) {
+                    return Some(StopReason::Storage(format!(
+                        "the log no longer has entry {missing}, which the state machine has not \
+                         applied; replace this node with a new member"
+                    )));
+                }
+                Input::Applied(progress)
+            }
+            TaskOutput::Installed(index) => Input::Installed(index),
+            TaskOutput::Captured(captured) => {
+                self.build(now, captured);
+                return None;
+            }
+        };
+        self.driver.handle(now, input, &mut self.work);
+        None
+    }
+
+    /// Stops the core as after a storage failure, so that it makes no further promises.
+    fn fail(&mut self, now: Instant, reason: StopReason) -> StopReason {
+        self.driver.handle(now, Input::StorageFailed, &mut self.work);
+        reason
+    }
+
+    fn on_answer(&mut self, now: Instant, round: u64, report: &PeerReport) {
+        let has_waited = self.driver.raft().awaited_voters().is_some();
+        self.driver.on_answer(now, round, report, &mut self.work);
+        if has_waited && self.driver.raft().awaited_voters().is_none() {
+            tracing::info!("all voters have reported; this restored node takes part again");
+        }
+    }
+
+    pub(crate) fn on_notice(&mut self, now: Instant, notice: Notice) -> Option<StopReason> {
+        let input = match notice {
+            Notice::Identified { peer, incarnation } => Input::Identified { peer, incarnation },
+            Notice::PeerGone(peer) => Input::PeerGone(peer),
+            Notice::SnapshotReceived { from, term, snapshot } => {
+                Input::SnapshotReceived { from, term, snapshot }
+            }
+            Notice::Removed => return Some(StopReason::Removed),
+            Notice::WrongDisk(reason) => return Some(StopReason::WrongDisk(reason)),
+            Notice::SnapshotDamaged => Input::SnapshotDamaged,
+            Notice::Damaged(reason) => {
+                self.begin_shutdown(now, StopReason::Damaged(reason));
+                return None;
+            }
+        };
+        self.driver.handle(now, input, &mut self.work);
+        None
+    }
+}

@@ -1,0 +1,85 @@
+//! Distributes the work of one turn, besides writes and messages, to the disk and the callers.
+
+use std::sync::Arc;
+
+use kontiki_core::{LogReader, RoleChange};
+use kontiki_driver::{Load, MembershipUpdate, StateMachine};
+
+use super::Replica;
+use crate::engine::callers::Caller;
+use crate::engine::completion::Completion;
+use crate::peers::Peers;
+use crate::sync::lock;
+
+impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+    /// Distributes the work of this turn. Take its writes and messages first.
+    pub(crate) fn dispatch(&mut self) {
+        let work = &mut self.work;
+        for load in work.loads.drain(..) {
+            let (reader, completions) = (self.reader.clone(), Arc::clone(&self.worker.completions));
+            self.facilities.blocking.spawn(move || _ = completions.send(read(&reader, load)));
+        }
+        for members in work.members.drain(..) {
+            match members {
+                MembershipUpdate::InForce(index, membership) => {
+                    tracing::info!(%index, members = %membership, "membership changed");
+                    self.transport.on_membership_changed(&membership);
+                }
+                MembershipUpdate::Committed(index, membership) => {
+                    self.transport.on_membership_committed(index, &membership);
+                }
+            }
+        }
+        for regression in work.regressions.drain(..) {
+            tracing::error!(peer = %regression.peer, acknowledged = %regression.acknowledged,
+                holds = %regression.holds, "a peer has lost entries that it acknowledged");
+        }
+        for change in work.role_changes.drain(..) {
+            log_role(&change);
+        }
+        if !work.snapshots.is_empty() {
+            self.do_snapshot_jobs();
+        }
+        self.refresh_views(); // First, so that callers see the leader that their result refers to.
+        for (caller, result) in self.work.ended.drain(..) {
+            self.proposals.on_answered(matches!(caller, Caller::Propose(_)).into());
+            self.reads.on_answered(matches!(caller, Caller::Read(_)).into());
+            caller.end(result, self.facilities.clock);
+        }
+        if self.proposals.is_released() || self.reads.is_released() {
+            self.requests.ring();
+        }
+    }
+
+    pub(super) fn refresh_views(&mut self) {
+        let views = &self.views;
+        let mut status = lock(&views.status);
+        status.refresh(self.driver.raft(), &self.transfers);
+        if *views.leadership.borrow() != status.leadership {
+            views.leadership.send_replace(status.leadership);
+        }
+        if views.members.borrow().index != status.members.index
+            || !Arc::ptr_eq(&views.members.borrow().membership, &status.members.membership)
+        {
+            views.members.send_replace(status.members.clone());
+        }
+        if *views.applied.borrow() != status.applied {
+            views.applied.send_replace(status.applied);
+        }
+    }
+}
+
+fn log_role(change: &RoleChange) {
+    let leader = change.leader.map(|leader| leader.to_string());
+    tracing::info!(term = %change.term, role = ?change.role,
+        leader = leader.as_deref().unwrap_or("none"), last = ?change.last, "role changed");
+}
+
+fn read<A>(reader: &impl LogReader, load: Load) -> Completion<A> {
+    let Load { peer, first, last, bytes_max } = load;
+    let mut entries = Vec::new();
+    match reader.read(first, last, bytes_max, &mut entries) {
+        Ok(()) => Completion::Loaded { peer, entries: entries.into() },
+        Err(error) => Completion::StorageFailed(error.to_string()),
+    }
+}

@@ -1,0 +1,214 @@
+//! Creates a replica, and the link through which callers reach it.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use kontiki_core::{Knowledge, LogReader, Raft, ReplicaId, Saved, SnapshotStore};
+use kontiki_driver::{Applier, Driver, DurableState, Settings, SnapshotPolicy, StateMachine};
+use tokio::sync::{Semaphore, oneshot, watch};
+
+use super::tasks::Worker;
+use super::{Batching, Replica, Views};
+use crate::clock::Clock;
+use crate::engine::commits::CommitTimer;
+use crate::engine::completion::Completion;
+use crate::engine::config::Config;
+use crate::engine::link::{Link, Shared};
+use crate::engine::mailbox::{Bell, Mailbox};
+use crate::engine::pacer::Pacer;
+use crate::engine::pool::{Blocking, Pool};
+use crate::engine::sources::Sources;
+use crate::error::{StartError, StopReason};
+use crate::handle::sessions::Session;
+use crate::peers::{Peers, Questions, ReportReceiver};
+use crate::status::transfers::Transfers;
+use crate::status::{Leadership, LeadershipWatch, Members, Status};
+
+/// The maximum number of requests that wait for the engine. Further callers wait.
+const REQUESTS_MAX: usize = 4096;
+/// The maximum number of reads of files and of other blocking jobs at once.
+const BLOCKING_MAX: usize = 8;
+/// The maximum number of snapshots that are written at once.
+const BUILDING_MAX: usize = 2;
+/// The time between the checks of different groups, and the longest delay of one. A check costs as
+/// much as dozens of commands, however small its group is.
+const CHECK_SPACING: Duration = Duration::from_millis(10);
+const CHECK_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// The threads and budgets of replicas. The root has its own, and all other groups share one set.
+pub(crate) struct Facilities {
+    pub(crate) config: Config,
+    pub(crate) clock: Clock,
+    pub(crate) bell: Arc<Bell>,
+    pub(crate) pool: Pool,
+    /// The maximum number of tasks of one replica in the pool. Only a single thread keeps several in
+    /// order.
+    pub(super) queued_max: usize,
+    pub(crate) blocking: Blocking,
+    pub(super) building: Blocking,
+    /// A permit for each snapshot that may still be sent at the same time.
+    pub(super) transfers: Arc<Semaphore>,
+    pub(super) room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
+    checks: Pacer,
+}
+
+/// The durable state of a replica, and its connections.
+pub(crate) struct Seed<S, L, T> {
+    pub(crate) raft: kontiki_core::Config,
+    pub(crate) saved: Saved,
+    pub(crate) knowledge: Knowledge,
+    pub(crate) reader: L,
+    pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) transport: Arc<T>,
+    pub(crate) machine: S,
+    /// The replica and the session of its host's root, unless it is the root.
+    pub(crate) hosted: Option<(ReplicaId, Session)>,
+}
+
+/// A replica, its link, and the sender of the reason why it has stopped.
+pub(crate) type Created<S, L, T> =
+    (Replica<S, L, T>, Link<<S as StateMachine>::Response>, watch::Sender<Option<StopReason>>);
+
+impl Facilities {
+    /// Starts the threads. They end when the facilities are dropped.
+    pub(crate) fn start(
+        config: Config,
+        clock: Clock,
+        bell: Arc<Bell>,
+        (threads, transfers): (usize, usize),
+    ) -> Result<(Arc<Self>, Vec<JoinHandle<()>>), StartError> {
+        let (pool, handles) = Pool::start(threads).map_err(StartError::Thread)?;
+        let permits = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
+        let facilities = Self {
+            clock,
+            bell,
+            pool,
+            queued_max: if threads == 1 { usize::MAX } else { 1 },
+            blocking: Blocking::new(BLOCKING_MAX),
+            building: Blocking::new(BUILDING_MAX),
+            transfers: permits(transfers),
+            room: permits(REQUESTS_MAX),
+            budget: permits(config.proposing_bytes_max),
+            checks: Pacer::new(CHECK_SPACING, CHECK_DELAY_MAX),
+            config,
+        };
+        Ok((Arc::new(facilities), handles))
+    }
+}
+
+impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+    /// Restores a replica. This reads from its log and its snapshots.
+    pub(crate) fn new(
+        facilities: &Arc<Facilities>,
+        seed: Seed<S, L, T>,
+    ) -> Result<Created<S, L, T>, StartError> {
+        let Seed { raft, saved, knowledge, reader, snapshots, transport, mut machine, hosted } =
+            seed;
+        let Facilities { config, clock, bell, .. } = &**facilities;
+        kontiki_driver::preview(&mut machine, &reader, &saved);
+        let (applied, base) = (saved.applied, saved.log.base().index);
+        let durable_state = DurableState::at_start(&saved, machine.durable(), &*snapshots);
+        let durable_state =
+            durable_state.map_err(|reason| StartError::Snapshot { applied, base, reason })?;
+        let raft = Raft::restore(raft, saved, rand::random(), clock.now())?;
+        let raft = match hosted {
+            Some(_) => raft.with_knowledge_on_host(knowledge),
+            None => raft.with_knowledge(knowledge),
+        };
+        let driver = driver(config, raft, durable_state)?;
+        let raft = driver.raft();
+        transport.on_membership_changed(raft.membership());
+
+        let (owner, root) = hosted.unzip();
+        let (requests, completions) = (Mailbox::new(bell, owner), Mailbox::new(bell, owner));
+        let (leadership, leadership_seen) = watch::channel(Leadership::of(raft));
+        let (members, members_seen) = watch::channel(Members::of(raft));
+        let (applied, applied_seen) = watch::channel(raft.applied_index());
+        let (is_removed, is_removed_seen) = watch::channel(false);
+        let (stopped, stopped_seen) = watch::channel(None);
+        let status = Arc::new(Mutex::new(Status::of(raft, &Transfers::default())));
+        let queue = Arc::clone(&completions);
+        let reports =
+            ReportReceiver::new(move |report| _ = queue.send(Completion::Question(report)));
+        let leader = LeadershipWatch(leadership_seen.clone());
+        let commits = CommitTimer::new(raft.last().index);
+        let link = Link::new(Shared {
+            requests: Arc::clone(&requests),
+            room: Arc::clone(&facilities.room),
+            budget: Arc::clone(&facilities.budget),
+            blocking: facilities.blocking.clone(),
+            checks: facilities.checks.clone(),
+            entry_bytes_max: config.raft.entry_bytes_max,
+            call_timeout: config.call_timeout,
+            leadership: leadership_seen,
+            members: members_seen,
+            applied: applied_seen,
+            is_removed: is_removed_seen,
+            stopped: stopped_seen,
+            clock: *clock,
+            status: Arc::clone(&status),
+            questions: Questions::start(
+                raft.id(),
+                &transport,
+                leader,
+                config.call_timeout,
+                reports,
+            ),
+            snapshots: Arc::clone(&snapshots),
+            metrics: Sources::new(&commits),
+            root,
+            starts: Default::default(),
+            format: Default::default(),
+            down: Mutex::default(),
+        });
+        let (_alive, jobs_ended) = oneshot::channel();
+        let worker = Arc::new(Worker {
+            applier: Applier::new(machine, reader.clone(), Arc::clone(&snapshots)),
+            completions,
+            has_failed: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            _alive,
+        });
+        let replica = Self {
+            driver,
+            work: Default::default(),
+            facilities: Arc::clone(facilities),
+            requests,
+            transport,
+            reader,
+            worker,
+            jobs_ended: Some(jobs_ended),
+            has_room: true,
+            queued: 0,
+            proposals: Batching::new(),
+            forwarded: Default::default(),
+            proposed_bytes: 0,
+            reads: Batching::new(),
+            snapshots,
+            transfers: Transfers::default(),
+            shutting_down: None,
+            views: Views { leadership, members, applied, is_removed, status },
+            commits,
+        };
+        Ok((replica, link, stopped))
+    }
+}
+
+fn driver<W>(
+    config: &Config,
+    raft: Raft,
+    durable_state: DurableState,
+) -> Result<Driver<W>, StartError> {
+    if let Some(contradiction) = raft.contradiction() {
+        return Err(StartError::Contradiction(contradiction));
+    }
+    let election_timeout = config.raft.election_timeout;
+    let policy = SnapshotPolicy { entries: config.snapshot_entries, bytes: config.snapshot_bytes };
+    // Keep the last election timeout for the leader's answer.
+    let retry_timeout = config.call_timeout.saturating_sub(election_timeout);
+    let driver = Driver::new(raft, Settings { election_timeout, policy, durable_state });
+    Ok(driver.with_retry_timeout(retry_timeout).with_reports(config.raft.heartbeat_interval))
+}

@@ -1,0 +1,72 @@
+//! Runs the tasks of a state machine: quick ones on the engine's thread, others on the pool.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kontiki_core::{Instant, LogReader};
+use kontiki_driver::{Applier, StateMachine, Task};
+use tokio::sync::oneshot;
+
+use super::{AnswerOf, CallerOf, Facilities, Replica};
+use crate::engine::completion::{Completion, Completions};
+use crate::error::StopReason;
+use crate::peers::Peers;
+
+/// The part of a replica that its jobs on other threads share.
+pub(super) struct Worker<S: StateMachine, L> {
+    pub(super) applier: Applier<S, L>,
+    pub(super) completions: Completions<AnswerOf<S>>,
+    pub(super) has_failed: AtomicBool,
+    pub(super) is_stopping: AtomicBool,
+    /// Closes when the last job has ended, and the state machine is dropped.
+    pub(super) _alive: oneshot::Sender<Infallible>,
+}
+
+impl<S: StateMachine, L: LogReader> Worker<S, L> {
+    pub(super) fn is_given_up(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    fn perform(&self, task: Task<CallerOf<S>>) {
+        if !self.has_failed.load(Ordering::Relaxed) {
+            let done = self.applier.perform(task);
+            self.has_failed.store(done.is_err(), Ordering::Relaxed);
+            self.completions.send(Completion::Task(done));
+        }
+    }
+}
+
+impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+    /// Performs or hands over the tasks, in order. Returns the reason if the replica must stop.
+    pub(crate) fn perform_tasks(&mut self, now: Instant) -> Option<StopReason> {
+        while !self.work.tasks.is_empty() {
+            let mut tasks = VecDeque::from(std::mem::take(&mut self.work.tasks));
+            while let Some(task) = tasks.pop_front_if(|_| self.queued < self.facilities.queued_max)
+            {
+                let applier = &self.worker.applier;
+                let done =
+                    if self.queued == 0 { applier.try_perform_inline(task) } else { Err(task) };
+                match done {
+                    Ok(done) => {
+                        if let Some(reason) = self.complete(now, Completion::Task(done)) {
+                            return Some(reason);
+                        }
+                    }
+                    Err(task) => {
+                        self.queued += 1;
+                        let worker = Arc::clone(&self.worker);
+                        let Facilities { pool, clock, .. } = &*self.facilities;
+                        pool.run(clock.hold(), move || worker.perform(task));
+                    }
+                }
+            }
+            if !tasks.is_empty() {
+                self.work.tasks.splice(..0, tasks);
+                break;
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,28 @@
+//! The figures that the engine keeps for the metrics.
+
+use std::sync::{Arc, OnceLock};
+
+use kontiki_core::GroupId;
+
+use super::commits::{CommitTimer, Commits};
+
+/// The sources of the metrics that the status does not contain.
+pub(crate) struct Sources {
+    pub(crate) commits: Arc<Commits>,
+    /// Set for a group of a host, except the root.
+    pub(crate) group: OnceLock<GroupId>,
+    /// Set if the node runs on the log and the transport of this crate.
+    #[cfg(all(feature = "wal", feature = "grpc"))]
+    pub(crate) meters: OnceLock<crate::engine::meters::Meters>,
+}
+
+impl Sources {
+    pub(crate) fn new(commits: &CommitTimer) -> Self {
+        Self {
+            commits: commits.histogram(),
+            group: OnceLock::new(),
+            #[cfg(all(feature = "wal", feature = "grpc"))]
+            meters: OnceLock::new(),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Backups of a running node. [`Builder::restore`](crate::Builder::restore) founds a group from one.
+
+#[cfg(feature = "wal")]
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki_core::{Index, SnapshotSource};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::engine::link::{Link, Request};
+use crate::engine::reads::Consistency;
+use crate::error::{ReadError, SnapshotError, error_from};
+
+/// The pause after the first failed snapshot. It doubles after each further one.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+
+/// The reason why no backup was written. An earlier file at its path is unchanged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// The node cannot confirm that it has all acknowledged commands.
+    #[error("cannot take a backup: {0}")]
+    Read(ReadError),
+    /// The node cannot take a snapshot.
+    #[error("cannot take a backup: {0}")]
+    Snapshot(SnapshotError),
+    /// The file cannot be written.
+    #[cfg(feature = "wal")]
+    #[error(transparent)]
+    File(kontiki_storage::BackupError),
+}
+
+error_from!(BackupError);
+
+#[cfg(feature = "wal")]
+impl<R: Send + 'static> crate::handle::Handle<R> {
+    /// Writes a backup with every command that was acknowledged, on any node, before this call.
+    /// Any node accepts the call. [`Builder::restore`](crate::Builder::restore) founds a new group
+    /// from the file.
+    ///
+    /// The file is durable when the call returns. It replaces an earlier file at `path` atomically,
+    /// and its directory must exist. The node first takes a snapshot, so its data directory needs
+    /// room for one. Writing has no timeout, and continues if the future is dropped.
+    ///
+    /// # Errors
+    /// See [`BackupError`]. The call needs a majority of the group.
+    pub async fn backup(
+        &self,
+        path: impl AsRef<Path>,
+    ) -> Result<kontiki_storage::Backup, BackupError> {
+        let path = path.as_ref().to_owned();
+        let source = self.link().backup_source().await?;
+        let saved = spawn_blocking(move || kontiki_storage::Backup::save(&*source, &path)).await;
+        saved.map_err(|_| BackupError::Snapshot(SnapshotError::Stopped))?.map_err(BackupError::File)
+    }
+}
+
+#[cfg_attr(not(feature = "wal"), allow(dead_code))]
+impl<R: Send + 'static> Link<R> {
+    /// Returns a snapshot with every command that was acknowledged before this call. It stays
+    /// readable after a newer snapshot has replaced it.
+    pub(crate) async fn backup_source(&self) -> Result<Arc<dyn SnapshotSource>, BackupError> {
+        self.read(Consistency::Linearizable).await.map_err(BackupError::Read)?;
+        self.fresh_snapshot().await.map_err(|error| BackupError::Snapshot(self.explain(error)))
+    }
+
+    /// Returns a snapshot with everything that this node has applied. Retries until the call
+    /// timeout, because a state machine may refuse snapshots for a moment.
+    pub(crate) async fn fresh_snapshot(&self) -> Result<Arc<dyn SnapshotSource>, SnapshotError> {
+        let deadline = self.deadline();
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let opened = match self.build_snapshot_file().await {
+                Ok(index) => self.open_snapshot(index).await,
+                Err(error) => Err(error),
+            };
+            match opened {
+                Err(SnapshotError::Failed | SnapshotError::Busy)
+                    if Instant::now() + pause < deadline => {}
+                opened => return opened,
+            }
+            sleep(pause).await;
+            pause *= 2;
+        }
+    }
+
+    async fn build_snapshot_file(&self) -> Result<Index, SnapshotError> {
+        let (answer, answered) = oneshot::channel();
+        self.send(Request::SnapshotFile(answer)).await;
+        answered.await.unwrap_or(Err(SnapshotError::Stopped))
+    }
+
+    /// Opens the newest snapshot. Fails if the one up to `index` was removed in the meantime.
+    async fn open_snapshot(&self, index: Index) -> Result<Arc<dyn SnapshotSource>, SnapshotError> {
+        let store = Arc::clone(&self.snapshots);
+        let newest = spawn_blocking(move || store.newest()).await;
+        let newest = newest.map_err(|_| SnapshotError::Stopped)?.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot open the snapshot for a backup");
+            None
+        });
+        newest.filter(|source| source.snapshot().last.index >= index).ok_or(SnapshotError::Failed)
+    }
+}

@@ -1,0 +1,112 @@
+//! Starts the threads of a node and the task that runs its driver.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use kontiki_core::{Incarnation, LogStore, Saved, SnapshotStore};
+use kontiki_driver::StateMachine;
+use kontiki_driver::trace::{Recorder, Run};
+use tokio::sync::oneshot;
+
+use crate::clock::Clock;
+use crate::engine::config::Config;
+use crate::engine::persist::{self, Persist};
+use crate::engine::replica::{Facilities, Replica, Seed};
+use crate::engine::{Engine, Groups};
+use crate::error::{StartError, StopReason};
+use crate::handle::Handle;
+use crate::peers::{Inbox, Peers};
+
+/// The components of a node.
+pub struct Parts<L, T, S> {
+    /// The log.
+    pub store: L,
+    /// The snapshots.
+    pub snapshots: Arc<dyn SnapshotStore>,
+    /// The connections to the other nodes.
+    pub transport: Arc<T>,
+    /// The messages from the other nodes.
+    pub inbox: Inbox,
+    /// The state machine.
+    pub machine: S,
+}
+
+/// Starts a node on any log store, transport and state machine. `saved` is the state that the store
+/// has recovered. [`Builder`](crate::Builder) does all this with the store and the transport of
+/// this crate.
+///
+/// # Errors
+/// Returns an error if the settings or the recovered state are invalid; see [`StartError`].
+///
+/// # Panics
+/// Panics outside of a tokio runtime.
+pub fn start<L, T, S>(
+    config: Config,
+    saved: Saved,
+    parts: Parts<L, T, S>,
+) -> Result<Handle<S::Response>, StartError>
+where
+    L: LogStore,
+    T: Peers,
+    S: StateMachine,
+{
+    let persist: Persist<L> = |store, writes, _| store.persist(writes);
+    start_with(config, saved, parts, persist, |_| Ok(None), async {})
+}
+
+/// Starts an engine. `groups` gets the facilities of the root. The node counts as stopped only after
+/// `close` has completed.
+pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
+    config: Config,
+    saved: Saved,
+    parts: Parts<L, T, S>,
+    persist: Persist<L>,
+    groups: impl FnOnce(&Facilities) -> Result<Option<Box<dyn Groups>>, StartError>,
+    close: impl Future<Output = ()> + Send + 'static,
+) -> Result<Handle<S::Response>, StartError> {
+    let clock = Clock::start();
+    config.validate()?;
+    let Parts { store, snapshots, transport, inbox, machine } = parts;
+    let (raft, knowledge, reader) = (config.raft.clone(), store.knowledge(), store.reader());
+    let (id, disk) = (raft.id, raft.incarnation.map(Incarnation::get));
+    let recorder = config.trace.clone().map(|sink| Recorder::new(run(clock, disk), sink));
+    let (facilities, mut threads) =
+        Facilities::start(config, clock, Arc::default(), (1, usize::MAX))?;
+    let seed = Seed { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
+    let (mut root, link, stopped) = Replica::new(&facilities, seed)?;
+    if let Some(voters) = root.driver.raft().awaited_voters() {
+        tracing::warn!(voters = ?voters.collect::<Vec<_>>(), "this node was restored from a copy; it \
+            takes no part until these voters have reported");
+    }
+    let groups = groups(&facilities)?;
+    let storage = persist::start(store, persist, Arc::clone(root.completions()), clock);
+    let (writes, storage_thread) = storage.map_err(StartError::Thread)?;
+    threads.extend(storage_thread);
+    if let Some(mut recorder) = recorder.clone() {
+        recorder.start(clock.now(), root.driver.raft());
+        root.driver.observe(Box::new(recorder));
+    }
+    let (running, handles) = oneshot::channel();
+    let engine = Engine { root, groups, handles, inbox, writes };
+    tokio::spawn(async move {
+        let reason = engine.run(threads).await;
+        if let Some(recorder) = recorder {
+            recorder.stop(clock.now(), id);
+        }
+        close.await;
+        match &reason {
+            StopReason::Shutdown => tracing::info!("stopped"),
+            failed => tracing::error!("stopped: {failed}"),
+        }
+        // Ignore the error: no handle is left.
+        let _ = stopped.send(Some(reason));
+    });
+    Ok(Handle::new(link, running))
+}
+
+/// Returns the identity of this run for the trace: the time of day at its start.
+fn run(clock: Clock, disk: Option<u64>) -> Run {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX);
+    Run { number: now / 1000, disk, epoch_nanos: now.saturating_sub(clock.now().0) }
+}

@@ -1,0 +1,76 @@
+//! The metrics of the log and the transport of this crate.
+
+use kontiki_grpc::{LaneStats, PeerStats};
+use kontiki_storage::WriteCounts;
+use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
+
+use super::family::{counted, counter, distribution, family, gauged, pair};
+use super::{certificates, flag};
+use crate::engine::meters::Meters;
+
+pub(super) fn families(meters: &Meters) -> impl Iterator<Item = MetricFamily> {
+    let expiries = meters.transport.upgrade().map(|it| it.expiries()).unwrap_or_default();
+    let certificates = certificates::families("peer", expiries);
+    log(&meters.log()).into_iter().chain(peers(meters)).chain(certificates)
+}
+
+fn log(counts: &WriteCounts) -> [MetricFamily; 2] {
+    let syncs = distribution(&counts.within, counts.syncs, counts.sync_time, Vec::new());
+    [
+        family(
+            "kontiki_log_sync_duration_seconds",
+            "The time that a sync of the log takes.",
+            MetricType::HISTOGRAM,
+            vec![syncs],
+        ),
+        counter(
+            "kontiki_log_written_bytes_total",
+            "The number of bytes written to the log.",
+            counts.written_bytes as f64,
+        ),
+    ]
+}
+
+fn peers(meters: &Meters) -> [MetricFamily; 5] {
+    let mut peers = meters.peers();
+    peers.retain(|_, stats| !stats.guest);
+    let each = |metric: &dyn Fn(&PeerStats, Vec<LabelPair>) -> Metric| {
+        peers.iter().map(|(id, stats)| metric(stats, vec![pair("peer", &id.to_string())])).collect()
+    };
+    let both_lanes = |name, help, count: fn(&LaneStats) -> u64| {
+        let sum = |stats: &PeerStats| count(&stats.control) + count(&stats.bulk);
+        let metrics = each(&|stats, labels| counted(sum(stats) as f64, labels));
+        family(name, help, MetricType::COUNTER, metrics)
+    };
+    [
+        family(
+            "kontiki_peer_connected",
+            "Whether the connection to a peer is open.",
+            MetricType::GAUGE,
+            each(&|stats, labels| gauged(flag(stats.connected), labels)),
+        ),
+        family(
+            "kontiki_peer_round_trip_seconds",
+            "The round-trip time to a peer.",
+            MetricType::HISTOGRAM,
+            each(&|PeerStats { round_trips: times, .. }, labels| {
+                distribution(&times.within(), times.count(), times.total, labels)
+            }),
+        ),
+        both_lanes(
+            "kontiki_peer_sent_bytes_total",
+            "The number of bytes sent to a peer.",
+            |lane| lane.sent_bytes,
+        ),
+        both_lanes(
+            "kontiki_peer_received_bytes_total",
+            "The number of bytes received from a peer.",
+            |lane| lane.received_bytes,
+        ),
+        both_lanes(
+            "kontiki_peer_dropped_messages_total",
+            "The number of messages to a peer that were dropped.",
+            |lane| lane.dropped_messages + lane.too_large_messages,
+        ),
+    ]
+}

@@ -1,0 +1,210 @@
+//! Exactly-once execution for your own [`StateMachine`](crate::machine::StateMachine).
+//!
+//! The state machine embeds a [`Sessions`] table, which recognises repeated commands, and stores
+//! the changes of the table together with the effects of the commands. Callers use a [`Session`]
+//! instead of [`Handle::propose`](crate::machine::Handle::propose).
+//!
+//! ```
+//! use kontiki::machine::{Entry, StateMachine};
+//! use kontiki::sessions::{Answer, Sessions};
+//! # use std::io::Read;
+//! # use bytes::Bytes;
+//! # use kontiki::{Context, Index};
+//! # type Error = std::io::Error;
+//! # struct Database;
+//! # struct Transaction;
+//! # impl Database {
+//! #     fn begin(&mut self) -> Result<Transaction, Error> { Ok(Transaction) }
+//! # }
+//! # impl Transaction {
+//! #     fn execute(&mut self, _: &Context, _: &Bytes) -> Result<Bytes, Error> { Ok(Bytes::new()) }
+//! #     fn put_session(&mut self, _: Vec<u8>, _: Vec<u8>) -> Result<(), Error> { Ok(()) }
+//! #     fn delete_session(&mut self, _: Vec<u8>) -> Result<(), Error> { Ok(()) }
+//! #     fn put_applied(&mut self, _: Index) -> Result<(), Error> { Ok(()) }
+//! #     fn commit(self) -> Result<(), Error> { Ok(()) }
+//! # }
+//!
+//! struct Machine {
+//!     database: Database,
+//!     /// Loaded with `Sessions::from_records` when the database is opened.
+//!     sessions: Sessions,
+//!     applied: Index,
+//! }
+//!
+//! impl StateMachine for Machine {
+//!     type Response = Answer;
+//!     type Error = Error;
+//!
+//!     fn apply(&mut self, entries: &[Entry], answers: &mut Vec<Answer>) -> Result<(), Error> {
+//!         let mut transaction = self.database.begin()?;
+//!         for entry in entries {
+//!             let answer = self.sessions.apply(entry, |context, command| {
+//!                 transaction.execute(context, command) // your commands; returns the response
+//!             })?;
+//!             answers.extend(answer);
+//!             self.applied = entry.index;
+//!         }
+//!         for (key, value) in self.sessions.take_changes() {
+//!             match value {
+//!                 Some(value) => transaction.put_session(key, value)?,
+//!                 None => transaction.delete_session(key)?,
+//!             }
+//!         }
+//!         transaction.put_applied(self.applied)?;
+//!         transaction.commit()
+//!     }
+//!     // ...
+//! #   fn applied(&self) -> Index { self.applied }
+//! #   fn snapshot(&self) -> Result<Box<dyn Read + Send>, Error> { Ok(Box::new(std::io::empty())) }
+//! #   fn restore(&mut self, _: Index, _: &mut dyn Read) -> Result<(), Error> { Ok(()) }
+//! }
+//! ```
+
+mod calls;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use kontiki_driver::protocol::Format;
+use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
+pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
+use tokio::time::{self, Instant};
+
+use crate::engine::link::Link;
+use crate::error::{ExecuteError, NotExecuted};
+use crate::handle::Handle;
+use calls::no_answer;
+pub(crate) use calls::{Calls, Route};
+
+/// Executes commands exactly once on a node whose state machine embeds a
+/// [`Sessions`] table.
+///
+/// A [`Node`](crate::Node) has one built in. Those who implement
+/// [`StateMachine`](crate::machine::StateMachine) create one for each node when it has started: it
+/// also keeps the replicated clock. Clones share it. It does not keep the node running.
+#[derive(Clone)]
+pub struct Session(Arc<Shared>);
+
+struct Shared {
+    link: Link<Answer>,
+    calls: Calls,
+}
+
+impl Session {
+    /// Creates the session of this node. The first command opens it in the replicated state.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn new(node: &Handle<Answer>) -> Self {
+        let session = Self::idle(node.link());
+        let (keeper, stopped) = (session.clone(), node.stopped());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = keeper.keep_time() => {}
+                _ = stopped => {}
+            }
+        });
+        session
+    }
+
+    /// Creates a session that proposes nothing by itself. Its owner must [keep the
+    /// time](Self::keep_time).
+    pub(crate) fn idle(link: Link<Answer>) -> Self {
+        Self(Arc::new(Shared { link, calls: Calls::new() }))
+    }
+
+    pub(crate) fn link(&self) -> &Link<Answer> {
+        &self.0.link
+    }
+
+    /// Returns the format of the `App` behind this session, from format 2 on.
+    pub(crate) fn format(&self) -> Format {
+        Format::shared_with(self.0.link.format.load(Relaxed))
+    }
+
+    /// Executes a command exactly once, and returns the response of the state machine. The command
+    /// is proposed again until there is a response or the call times out. While 1024 commands are
+    /// in flight, the call waits.
+    ///
+    /// Commands of concurrent calls may be executed in any order. Dropping the future leaves open
+    /// whether the command is executed.
+    ///
+    /// # Errors
+    /// See [`ExecuteError`].
+    pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
+        match self.run(Call::of_command(&[], command.into()), self.0.link.deadline()).await? {
+            Outcome::Executed(response) => Ok(response),
+            _ => Err(ExecuteError::Unknown),
+        }
+    }
+
+    /// Proposes an entry until there is an answer. The state machine must tolerate duplicates.
+    pub(crate) async fn propose(
+        &self,
+        entry: Bytes,
+        deadline: Instant,
+    ) -> Result<Outcome, ExecuteError> {
+        // Boxed, because every replica keeps a task that has many of these calls.
+        Box::pin(self.run(Call::of_entry(entry), deadline)).await
+    }
+
+    pub(crate) async fn run(&self, call: Call, deadline: Instant) -> Result<Outcome, ExecuteError> {
+        let Shared { link, calls } = &*self.0;
+        calls.run(link, call, deadline).await.map_err(|error| link.explain(error))
+    }
+
+    pub(crate) fn delay(&self) -> NotExecuted {
+        self.0.link.delay()
+    }
+
+    /// Returns an estimate of the replicated clock, which is never ahead of it.
+    pub(crate) fn clock_ms(&self) -> u64 {
+        let link = &self.0.link;
+        self.0.calls.client(link).clock_ms(link.now())
+    }
+
+    /// Proposes the [ticks](Client::tick) of the replicated clock. Returns at once for the groups
+    /// of a host, which take the time from its root and could not sleep otherwise.
+    pub(crate) async fn keep_time(&self) {
+        let link = &self.0.link;
+        while link.root.is_none() {
+            let tick = self.0.calls.client(link).tick(link.now(), link.fencing_token().is_some());
+            if let Some(tick) = tick {
+                // Ignore the error: the clock is advanced later.
+                let _ = Box::pin(self.run(tick, link.deadline())).await;
+            }
+            time::sleep(Client::TICK / 10).await;
+        }
+    }
+}
+
+impl Route for Link<Answer> {
+    fn now(&self) -> kontiki_core::Instant {
+        self.clock.now()
+    }
+
+    fn root_clock_ms(&self) -> Option<u64> {
+        self.root.as_ref().map(Session::clock_ms)
+    }
+
+    /// Calls also pile up while there is no leader, and that is not overload.
+    fn delay(&self) -> NotExecuted {
+        match self.leadership().current().leader {
+            Some(_) => NotExecuted::Overloaded,
+            None => NotExecuted::Unavailable,
+        }
+    }
+
+    async fn propose(&self, entry: Bytes, deadline: Instant) -> Result<Answer, NoAnswer> {
+        let applied = self.propose_until(entry, deadline).await;
+        applied.map(|applied| applied.response).map_err(|error| no_answer(&error))
+    }
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,215 @@
+//! The interface to a transport, and the questions that members ask each other through it.
+
+mod questions;
+mod reports;
+
+use std::fmt;
+use std::future::ready;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kontiki_core::{
+    Envelope, Incarnation, Index, LogPosition, Membership, NodeId, Snapshot, SnapshotSource, Term,
+    Transport,
+};
+use tokio::sync::mpsc;
+
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) use questions::FOR_HOST;
+pub(crate) use questions::{AnswerFn, Questions};
+pub use questions::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
+pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};
+
+/// A transport that follows membership changes, sends snapshots and carries questions. The default
+/// methods do none of this, which suffices for a group that needs none of it.
+pub trait Peers: Transport {
+    /// Called when a configuration comes into force. Connects to members that have no connection
+    /// yet. Keeps all other connections, because the change may still be undone.
+    fn on_membership_changed(&self, membership: &Membership) {
+        let _ = membership;
+    }
+
+    /// Called when the configuration at `index` is committed. Disconnects from nodes that are not
+    /// members, and tells removed nodes of their removal.
+    fn on_membership_committed(&self, index: Index, membership: &Arc<Membership>) {
+        let _ = (index, membership);
+    }
+
+    /// Sends a snapshot, and cancels any other transfer to the same peer. Must not block.
+    fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
+        outgoing.end(None);
+    }
+
+    /// Cancels all snapshot transfers.
+    fn cancel_snapshots(&self) {}
+
+    /// Sends a question to `peer` at most once, and returns the reply of its [`Answerer`]. Must not
+    /// block. The node drops the future at its call timeout.
+    ///
+    /// The nodes also ask each other about their logs. Without questions, a node that was restored
+    /// from an old copy is protected only by a leader's heartbeats.
+    ///
+    /// # Errors
+    /// Fails with [`AskError::Unsupported`] or [`AskError::Unreachable`].
+    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
+        let _ = question;
+        Box::pin(ready(Err(AskError::Unsupported(peer))))
+    }
+
+    /// Called once, when the node starts. The transport passes the questions of members to
+    /// `answerer`.
+    fn answer_with(&self, answerer: Answerer) {
+        let _ = answerer;
+    }
+}
+
+/// The channels into which a transport puts the messages that it receives.
+#[derive(Debug)]
+pub struct Inbox {
+    /// Elections, heartbeats and read rounds.
+    pub control: mpsc::Receiver<Vec<Envelope>>,
+    /// Entries, and messages that must stay in order with them.
+    pub bulk: mpsc::Receiver<Vec<Envelope>>,
+    /// Events of the transport and of the disk.
+    pub notices: mpsc::Receiver<Notice>,
+}
+
+/// A snapshot to be sent. Dropping it reports a failed transfer.
+pub struct OutgoingSnapshot {
+    /// The receiver.
+    pub peer: NodeId,
+    /// The term in which this node leads.
+    pub term: Term,
+    /// The snapshot.
+    pub source: Arc<dyn SnapshotSource>,
+    /// Receives the result. `None` once it was called.
+    ended: Option<Ended>,
+}
+
+type Ended = Box<dyn FnOnce(Option<LogPosition>) + Send>;
+
+impl OutgoingSnapshot {
+    /// Creates a transfer. `ended` is called once, with the last entry of the snapshot that the
+    /// peer now has, or with `None` if the transfer failed.
+    pub fn new(
+        peer: NodeId,
+        term: Term,
+        source: Arc<dyn SnapshotSource>,
+        ended: impl FnOnce(Option<LogPosition>) + Send + 'static,
+    ) -> Self {
+        Self { peer, term, source, ended: Some(Box::new(ended)) }
+    }
+
+    /// Reports the end of the transfer. `last` is the last entry of the snapshot that the peer now
+    /// has durably, or `None` if the transfer failed.
+    pub fn end(mut self, last: Option<LogPosition>) {
+        self.tell(last);
+    }
+
+    fn tell(&mut self, last: Option<LogPosition>) {
+        if let Some(ended) = self.ended.take() {
+            ended(last);
+        }
+    }
+}
+
+impl Drop for OutgoingSnapshot {
+    fn drop(&mut self) {
+        self.tell(None);
+    }
+}
+
+impl fmt::Debug for OutgoingSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let last = self.source.snapshot().last;
+        write!(f, "OutgoingSnapshot({last:?} to {}, {:?})", self.peer, self.term)
+    }
+}
+
+/// An event that the transport or the scrubber reports to the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// A peer has identified its disk.
+    Identified {
+        /// The node.
+        peer: NodeId,
+        /// The incarnation of its disk.
+        incarnation: Incarnation,
+    },
+    /// The process of this peer has ended: its connections closed, and its address refuses new ones.
+    /// If it was the leader, the next election starts at once.
+    PeerGone(NodeId),
+    /// A snapshot was received completely and is durable.
+    SnapshotReceived {
+        /// The sender.
+        from: NodeId,
+        /// The term in which the sender leads.
+        term: Term,
+        /// The description of the snapshot.
+        snapshot: Snapshot,
+    },
+    /// The group has removed this node permanently. The node stops.
+    Removed,
+    /// The group knows this member with another disk, so this node lacks the member's vote and log.
+    /// The node stops with this message.
+    WrongDisk(String),
+    /// The newest snapshot is damaged. The node takes another one.
+    SnapshotDamaged,
+    /// The log is damaged; the text names the position and the cause. The node transfers its
+    /// leadership and stops.
+    Damaged(String),
+}
+
+#[cfg(feature = "grpc")]
+impl Peers for kontiki_grpc::GrpcTransport {
+    fn on_membership_changed(&self, membership: &Membership) {
+        for member in membership.members() {
+            if !member.address.is_empty()
+                && let Err(error) = self.set_peer(member.id, &member.address)
+            {
+                tracing::warn!(%error, "a member has an invalid address; correct it");
+            }
+            if let Some(incarnation) = member.incarnation {
+                self.expect_incarnation(member.id, incarnation);
+            }
+        }
+    }
+
+    fn on_membership_committed(&self, index: Index, membership: &Arc<Membership>) {
+        self.follow(membership);
+        self.publish_membership(index, Arc::clone(membership));
+    }
+
+    fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
+        let (peer, source) = (outgoing.peer, Arc::clone(&outgoing.source));
+        let sending = Self::send_snapshot(self, peer, outgoing.term, source);
+        tokio::spawn(async move {
+            let sent = sending.await;
+            if let Err(error) = &sent {
+                tracing::warn!(%peer, %error, "a snapshot transfer failed");
+            }
+            outgoing.end(sent.ok());
+        });
+    }
+
+    fn cancel_snapshots(&self) {
+        Self::cancel_snapshots(self);
+    }
+
+    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
+        let asking = Self::ask(self, peer, question);
+        Box::pin(async move {
+            asking.await.map_err(|error| match error {
+                kontiki_grpc::QuestionError::Unsupported => AskError::Unsupported(peer),
+                failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
+            })
+        })
+    }
+
+    fn answer_with(&self, answerer: Answerer) {
+        Self::answer_with(self, move |from, question| {
+            let answerer = answerer.clone();
+            async move { answerer.answer(from, question).await }
+        });
+    }
+}

@@ -1,0 +1,423 @@
+//! Questions to the leader: requests that need its memory or its clock, but no entry in the log.
+//!
+//! ```text
+//!   ask_leader ─▶ Peers::ask ══ peer port ══▶ Answerer::answer ─▶ function of answer_questions
+//!        └────────── if this node leads ──────────▲
+//! ```
+//! The limits and the errors are the same for every transport, which only carries bytes. The first
+//! byte of a question is [`FOR_LEADER`], or [`REPORT`], [`FOR_REPLICA`] or [`FOR_HOST`] for the
+//! engine's own questions. The first byte of a reply to any but a report is [`ANSWERED`], or a [`Refusal`].
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::NodeId;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::Peers;
+use super::reports::{REPORT, ReportReceiver};
+use crate::status::LeadershipWatch;
+use crate::sync::lock;
+
+/// The maximum size of a question, and of an answer: 1 MiB.
+pub const QUESTION_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of questions that a node has in flight. Further callers wait.
+const ASKING_MAX: usize = 32;
+/// The maximum number of questions that a node answers concurrently. Further ones are refused.
+const ANSWERING_MAX: usize = 256;
+
+/// The first byte of a question of `ask_leader`.
+const FOR_LEADER: u8 = 0;
+/// The first byte of a question to the replica of an `App`, on any member.
+const FOR_REPLICA: u8 = 2;
+/// The first byte of a question to a host, which applies limits of its own.
+pub(crate) const FOR_HOST: u8 = 3;
+/// The first byte of a reply that contains an answer.
+const ANSWERED: u8 = 0;
+
+/// The reason why a question to the leader has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AskError {
+    /// The question or its answer exceeds [`QUESTION_BYTES_MAX`].
+    #[error("the question or its answer exceeds {QUESTION_BYTES_MAX} bytes; ask in smaller parts")]
+    TooLarge,
+    /// No leader was known within the call timeout. The question was not sent.
+    #[error("no leader is known; check that a majority of the voters runs and is reachable")]
+    NoLeader,
+    /// The leader runs a release without questions, or the transport does not carry them. The
+    /// question was not delivered.
+    #[error("node {0} takes no questions; upgrade it, or use a transport that carries them")]
+    Unsupported(NodeId),
+    /// The leader has no function that answers questions, for example because it is starting.
+    #[error("node {0} does not answer questions; call answer_questions on every node")]
+    NotAnswering(NodeId),
+    /// The leader is answering too many questions, and has refused this one.
+    #[error("node {0} is answering {ANSWERING_MAX} questions already; retry later")]
+    Busy(NodeId),
+    /// The connection to the leader failed. The question may have been delivered.
+    #[error("cannot ask node {leader}: {reason}; check that its peer address is reachable")]
+    Unreachable {
+        /// The leader.
+        leader: NodeId,
+        /// The error of the transport.
+        reason: String,
+    },
+    /// The leader has stepped down. The question may have been delivered.
+    #[error("the leader changed before it answered; retry")]
+    LeaderChanged,
+    /// No answer arrived within the call timeout. The question may have been delivered.
+    #[error("node {0} did not answer within the call timeout; retry")]
+    TimedOut(NodeId),
+    /// This node has stopped.
+    #[error("the node has stopped")]
+    Stopped,
+}
+
+/// The reply to a question that [`Peers::ask`] has sent.
+pub type Asking = Pin<Box<dyn Future<Output = Result<Bytes, AskError>> + Send>>;
+
+/// Answers the questions that a transport receives. Clones are cheap, and do not keep the node
+/// running.
+#[derive(Clone)]
+pub struct Answerer(Arc<Answering>);
+
+struct Answering {
+    leadership: LeadershipWatch,
+    call_timeout: Duration,
+    /// The function of the user. It is weak, because it may own a handle of the node.
+    function: Mutex<Option<Weak<AnswerFn>>>,
+    /// The function of the replica of an `App`.
+    replica: Mutex<Option<Weak<AnswerFn>>>,
+    /// The function of the host whose root this node is.
+    host: Mutex<Option<Weak<AnswerFn>>>,
+    permits: Semaphore,
+    reports: ReportReceiver,
+}
+
+pub(crate) type AnswerFn =
+    dyn Fn(NodeId, Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> + Send + Sync;
+
+/// The reason for a reply without an answer. The numbers are part of the peer protocol.
+#[derive(Clone, Copy)]
+enum Refusal {
+    NotLeader = 1,
+    NotAnswering = 2,
+    Busy = 3,
+    TooLarge = 4,
+    TimedOut = 5,
+}
+
+impl Answerer {
+    /// Returns the reply to a question of the member `from`, within the call timeout. The transport
+    /// passes the reply unchanged to the caller of [`Peers::ask`]. It has at most one byte more than
+    /// [`QUESTION_BYTES_MAX`].
+    pub async fn answer(&self, from: NodeId, question: Bytes) -> Bytes {
+        let answer = match question.split_first() {
+            Some((&REPORT, report)) => {
+                return self.0.reports.answer(from, report).await.unwrap_or_default();
+            }
+            Some((&FOR_LEADER, _)) if !self.0.leadership.current().is_leader() => {
+                Err(Refusal::NotLeader)
+            }
+            Some((&FOR_LEADER, _)) => self.call(&self.0.function, from, question.slice(1..)).await,
+            Some((&FOR_REPLICA, _)) => self.call(&self.0.replica, from, question.slice(1..)).await,
+            Some((&FOR_HOST, _)) => {
+                let host = lock(&self.0.host).as_ref().and_then(Weak::upgrade);
+                match host.map(|host| host(from, question.slice(1..))) {
+                    Some(reply) => return reply.await,
+                    None => Err(Refusal::NotAnswering),
+                }
+            }
+            Some(_) | None => Err(Refusal::NotAnswering),
+        };
+        match answer {
+            Ok(answer) => [&[ANSWERED], &answer[..]].concat().into(),
+            Err(refusal) => vec![refusal as u8].into(),
+        }
+    }
+
+    async fn call(
+        &self,
+        function: &Mutex<Option<Weak<AnswerFn>>>,
+        from: NodeId,
+        question: Bytes,
+    ) -> Result<Bytes, Refusal> {
+        let Answering { call_timeout, permits, .. } = &*self.0;
+        let limited = |bytes: Bytes| match bytes.len() {
+            ..=QUESTION_BYTES_MAX => Ok(bytes),
+            _ => Err(Refusal::TooLarge),
+        };
+        let question = limited(question)?;
+        let function = lock(function).as_ref().and_then(Weak::upgrade);
+        let function = function.ok_or(Refusal::NotAnswering)?;
+        let _permit = permits.try_acquire().map_err(|_| Refusal::Busy)?;
+        let answering = function(from, question);
+        drop(function);
+        limited(timeout(*call_timeout, answering).await.map_err(|_| Refusal::TimedOut)?)
+    }
+}
+
+impl fmt::Debug for Answerer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Answerer").finish_non_exhaustive()
+    }
+}
+
+/// Asks and answers the questions of one node.
+pub(crate) struct Questions {
+    id: NodeId,
+    /// Weak, because a transport closes its connections when it is dropped.
+    transport: Weak<dyn Peers>,
+    answerer: Answerer,
+    permits: Semaphore,
+}
+
+impl Questions {
+    /// Connects the transport to a new answerer.
+    pub(crate) fn start<T: Peers>(
+        id: NodeId,
+        transport: &Arc<T>,
+        leadership: LeadershipWatch,
+        call_timeout: Duration,
+        reports: ReportReceiver,
+    ) -> Self {
+        let answerer = Answerer(Arc::new(Answering {
+            leadership,
+            call_timeout,
+            function: Mutex::default(),
+            replica: Mutex::default(),
+            host: Mutex::default(),
+            permits: Semaphore::new(ANSWERING_MAX),
+            reports,
+        }));
+        transport.answer_with(answerer.clone());
+        let transport = Arc::downgrade(transport);
+        Self { id, transport, answerer, permits: Semaphore::new(ASKING_MAX) }
+    }
+
+    /// Answers questions with `function` until it is dropped or replaced.
+    pub(crate) fn answer_with(&self, function: &Arc<AnswerFn>) {
+        *lock(&self.answerer.0.function) = Some(Arc::downgrade(function));
+    }
+
+    /// Answers the questions of [`ask_replica`](Self::ask_replica) until `function` is dropped.
+    pub(crate) fn answer_for_replica(&self, function: &Arc<AnswerFn>) {
+        *lock(&self.answerer.0.replica) = Some(Arc::downgrade(function));
+    }
+
+    /// Answers the questions of other hosts until `function` is dropped.
+    #[cfg(all(feature = "wal", feature = "grpc"))]
+    pub(crate) fn answer_for_host(&self, function: &Arc<AnswerFn>) {
+        *lock(&self.answerer.0.host) = Some(Arc::downgrade(function));
+    }
+
+    #[cfg(all(feature = "wal", feature = "grpc"))]
+    pub(crate) fn answerer(&self) -> &Answerer {
+        &self.answerer
+    }
+
+    pub(crate) async fn ask_replica(
+        &self,
+        peer: NodeId,
+        question: &[u8],
+    ) -> Result<Bytes, AskError> {
+        if question.len() > QUESTION_BYTES_MAX {
+            return Err(AskError::TooLarge);
+        }
+        let reply = timeout(self.answerer.0.call_timeout, self.send(peer, FOR_REPLICA, question));
+        decode(peer, &reply.await.map_err(|_| AskError::TimedOut(peer))??)
+    }
+
+    pub(crate) async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {
+        if question.len() > QUESTION_BYTES_MAX {
+            return Err(AskError::TooLarge);
+        }
+        let mut leadership = self.answerer.0.leadership.clone();
+        let mut asked = None;
+        let asking = async {
+            let known = leadership.wait_for(|now| now.leader.is_some()).await;
+            let leader = known.and_then(|known| known.leader).ok_or(AskError::Stopped)?;
+            asked = Some(leader);
+            tokio::select! {
+                biased;
+                changed = leadership.wait_for(|now| now.leader != Some(leader)) => {
+                    Err(changed.map_or(AskError::Stopped, |_| AskError::LeaderChanged))
+                }
+                reply = self.send(leader, FOR_LEADER, &question) => decode(leader, &reply?),
+            }
+        };
+        let answer = timeout(self.answerer.0.call_timeout, asking).await;
+        answer.unwrap_or_else(|_| Err(asked.map_or(AskError::NoLeader, AskError::TimedOut)))
+    }
+
+    async fn send(&self, peer: NodeId, kind: u8, question: &[u8]) -> Result<Bytes, AskError> {
+        let _permit = self.permits.acquire().await;
+        let question = [&[kind], question].concat().into();
+        if peer == self.id {
+            return Ok(self.answerer.answer(self.id, question).await);
+        }
+        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, question);
+        asking.await
+    }
+}
+
+/// Returns the answer in a reply of `leader`.
+fn decode(leader: NodeId, reply: &Bytes) -> Result<Bytes, AskError> {
+    let is = |refusal: Refusal| reply.first() == Some(&(refusal as u8));
+    match reply.first() {
+        Some(&ANSWERED) if reply.len() - 1 <= QUESTION_BYTES_MAX => Ok(reply.slice(1..)),
+        Some(&ANSWERED) => Err(AskError::TooLarge),
+        _ if is(Refusal::NotLeader) => Err(AskError::LeaderChanged),
+        _ if is(Refusal::NotAnswering) => Err(AskError::NotAnswering(leader)),
+        _ if is(Refusal::Busy) => Err(AskError::Busy(leader)),
+        _ if is(Refusal::TooLarge) => Err(AskError::TooLarge),
+        _ if is(Refusal::TimedOut) => Err(AskError::TimedOut(leader)),
+        kind => {
+            let reason = format!("its reply is of an unknown kind ({kind:?})");
+            Err(AskError::Unreachable { leader, reason })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, poll_fn};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::Poll;
+
+    use kontiki_core::{Envelope, RoleKind, Term, Transport};
+
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::status::Leadership;
+
+    const LONG: Duration = Duration::from_secs(600);
+
+    const EMPTY_QUESTION: Bytes = Bytes::from_static(&[FOR_LEADER]);
+
+    /// A transport with the default methods.
+    struct Plain;
+
+    impl Transport for Plain {
+        fn send(&self, _: &mut Vec<Envelope>) {}
+    }
+
+    impl Peers for Plain {}
+
+    fn id(number: u64) -> NodeId {
+        NodeId::new(number).expect("not zero")
+    }
+
+    fn led_by(leader: u64) -> Leadership {
+        let role = if leader == 1 { RoleKind::Leader } else { RoleKind::Follower };
+        Leadership { term: Term(1), role, leader: NodeId::new(leader) }
+    }
+
+    /// Node 1, whose function counts the questions and never answers.
+    struct Node {
+        questions: Questions,
+        leadership: watch::Sender<Leadership>,
+        delivered: Arc<AtomicUsize>,
+        kept: (Arc<Plain>, Arc<AnswerFn>),
+    }
+
+    fn node(leader: u64, call_timeout: Duration) -> Node {
+        let (leadership, seen) = watch::channel(led_by(leader));
+        let transport = Arc::new(Plain);
+        let (seen, reports) = (LeadershipWatch(seen), ReportReceiver::new(drop));
+        let questions = Questions::start(id(1), &transport, seen, call_timeout, reports);
+        let delivered = Arc::new(AtomicUsize::new(0));
+        let count = Arc::clone(&delivered);
+        let function: Arc<AnswerFn> = Arc::new(move |_, _| {
+            count.fetch_add(1, Ordering::Relaxed);
+            Box::pin(pending())
+        });
+        questions.answer_with(&function);
+        Node { questions, leadership, delivered, kept: (transport, function) }
+    }
+
+    /// Polls a future once, and checks that it has to wait.
+    async fn begin<F: Future>(future: F) -> Pin<Box<F>> {
+        let mut future = Box::pin(future);
+        tokio::task::yield_now().await;
+        assert!(poll_fn(|context| Poll::Ready(future.as_mut().poll(context).is_pending())).await);
+        future
+    }
+
+    #[tokio::test]
+    async fn every_question_ends_within_the_call_timeout() {
+        let brief = Duration::from_millis(1);
+        let answer = node(0, brief).questions.ask_leader(Bytes::new()).await;
+        assert_eq!(answer, Err(AskError::NoLeader));
+        let leader = node(1, brief);
+        let answer = leader.questions.ask_leader(Bytes::new()).await;
+        assert_eq!(answer, Err(AskError::TimedOut(id(1))));
+        let reply = leader.questions.answerer.answer(id(2), EMPTY_QUESTION).await;
+        assert_eq!(decode(id(1), &reply), Err(AskError::TimedOut(id(1))));
+    }
+
+    #[tokio::test]
+    async fn a_question_ends_when_the_leader_changes_or_the_node_stops() {
+        let Node { questions, leadership, kept: _kept, .. } = node(1, LONG);
+        let asking = begin(questions.ask_leader(Bytes::new())).await;
+        leadership.send_replace(led_by(0));
+        assert_eq!(asking.await, Err(AskError::LeaderChanged));
+        let reply = questions.answerer.answer(id(2), EMPTY_QUESTION).await;
+        assert_eq!(decode(id(1), &reply), Err(AskError::LeaderChanged));
+        let asking = begin(questions.ask_leader(Bytes::new())).await;
+        drop(leadership);
+        assert_eq!(asking.await, Err(AskError::Stopped));
+    }
+
+    #[tokio::test]
+    async fn answering_ends_when_the_function_is_dropped() {
+        let Node { questions, leadership: _leadership, kept, .. } = node(1, LONG);
+        drop(kept);
+        assert_eq!(questions.ask_leader(Bytes::new()).await, Err(AskError::NotAnswering(id(1))));
+    }
+
+    #[tokio::test]
+    async fn a_transport_need_not_carry_questions() {
+        let follower = node(2, LONG);
+        let answer = follower.questions.ask_leader(Bytes::new()).await;
+        assert_eq!(answer, Err(AskError::Unsupported(id(2))));
+    }
+
+    #[tokio::test]
+    async fn limits_the_questions_in_flight() {
+        let leader = node(1, LONG);
+        let mut own = Vec::new();
+        for _ in 0..=ASKING_MAX {
+            own.push(begin(leader.questions.ask_leader(Bytes::new())).await);
+        }
+        assert_eq!(leader.delivered.load(Ordering::Relaxed), ASKING_MAX);
+        let receive = || leader.questions.answerer.answer(id(2), EMPTY_QUESTION);
+        let mut received = Vec::new();
+        for _ in ASKING_MAX..ANSWERING_MAX {
+            received.push(begin(receive()).await);
+        }
+        assert_eq!(decode(id(1), &receive().await), Err(AskError::Busy(id(1))));
+        received.pop();
+        drop(begin(receive()).await);
+    }
+
+    #[tokio::test]
+    async fn rejects_invalid_questions_and_replies_of_peers() {
+        let large = Bytes::from(vec![ANSWERED; QUESTION_BYTES_MAX + 2]);
+        let reply = node(1, LONG).questions.answerer.answer(id(2), large.clone()).await;
+        for reply in [reply, large] {
+            assert_eq!(decode(id(1), &reply), Err(AskError::TooLarge));
+        }
+        let answerer = node(1, LONG).questions.answerer;
+        assert_eq!(answerer.answer(id(2), Bytes::from_static(&[REPORT, 1])).await, Bytes::new());
+        for reply in [Bytes::new(), Bytes::from_static(&[99])] {
+            assert!(matches!(decode(id(1), &reply), Err(AskError::Unreachable { .. })));
+        }
+    }
+}

@@ -1,0 +1,409 @@
+//! Configures and starts a node on the write-ahead log and the gRPC transport of this project.
+
+pub mod admin;
+mod disaster;
+mod host;
+mod join;
+mod lost_state;
+mod open;
+mod opened;
+mod rejoin;
+mod scrub;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use kontiki_core::Lease;
+use kontiki_driver::trace::Sink;
+use kontiki_driver::{App, StateMachine};
+use kontiki_grpc::PeerTls;
+
+use crate::app::{Node, OldEntries};
+use crate::engine::config::Config;
+use crate::error::StartError;
+use crate::handle::Handle;
+use crate::host::HostLimits;
+
+pub use opened::Opened;
+
+/// The delay of commit indexes for followers that do not wait for them. Under load, the next append
+/// carries them earlier.
+const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(1);
+
+/// The settings of a node; [`Node::builder`] creates them. Most nodes need
+/// [`members`](Self::members) and [`data_dir`](Self::data_dir) only: the defaults are safe, and
+/// suit a group within one region.
+///
+/// ```no_run
+/// # async fn example(app: impl kontiki::App) -> Result<(), kontiki::StartError> {
+/// let node = kontiki::Node::builder(1)
+///     .members([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "10.0.0.3:7000")])
+///     .data_dir("/var/lib/my-service/raft")
+///     .start(app)
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Builder {
+    id: u64,
+    cluster_id: Option<u64>,
+    founders: Vec<(u64, String)>,
+    metadata: Vec<(u64, String)>,
+    join: Vec<String>,
+    may_found: bool,
+    rejoins: bool,
+    data_dir: PathBuf,
+    is_restored: bool,
+    backup: Option<PathBuf>,
+    recovery: Option<disaster::Recovery>,
+    listen: Vec<String>,
+    tls: Option<PeerTls>,
+    has_open_admin: bool,
+    config: Settings,
+    segment_bytes: Option<u64>,
+    snapshot_bytes_per_second: Option<u64>,
+    host_limits: HostLimits,
+}
+
+/// The settings of the engine. `None` selects the default.
+#[derive(Clone, Debug, Default)]
+struct Settings {
+    heartbeat_interval: Option<Duration>,
+    election_timeout: Option<Duration>,
+    entry_bytes_max: Option<usize>,
+    recent_bytes_max: Option<usize>,
+    snapshot_entries: Option<u64>,
+    snapshot_bytes: Option<u64>,
+    log_retention: Option<Duration>,
+    log_retention_bytes: Option<u64>,
+    call_timeout: Option<Duration>,
+    disk_stall_timeout: Option<Duration>,
+    lease: Option<Lease>,
+    trace: Option<Sink>,
+}
+
+impl Node<()> {
+    /// Returns the settings of the node `id`, to start it with. Zero is not an id. Never give an id
+    /// to a second node of the group, not even that of a removed one.
+    pub fn builder(id: u64) -> Builder {
+        Builder::new(id)
+    }
+}
+
+/// The group, and this node's place in it.
+impl Builder {
+    pub(crate) fn new(id: u64) -> Self {
+        Self {
+            id,
+            cluster_id: None,
+            founders: Vec::new(),
+            metadata: Vec::new(),
+            join: Vec::new(),
+            may_found: true,
+            rejoins: false,
+            data_dir: PathBuf::from("raft"),
+            is_restored: false,
+            backup: None,
+            recovery: None,
+            listen: Vec::new(),
+            tls: None,
+            has_open_admin: false,
+            config: Settings::default(),
+            segment_bytes: None,
+            snapshot_bytes_per_second: None,
+            host_limits: HostLimits::default(),
+        }
+    }
+
+    /// Sets the number of the group. Nodes of groups with different numbers refuse to talk, so that
+    /// a wrong address does no harm. A new group has number 0 by default. A node that joins a group
+    /// or restarts takes its number, and refuses to start with another one. A group that was
+    /// [restored](Self::restore) or [recovered](Self::recover) has a number derived from this one,
+    /// which is accepted too.
+    #[must_use]
+    pub fn cluster_id(mut self, cluster_id: u64) -> Self {
+        self.cluster_id = Some(cluster_id);
+        self
+    }
+
+    /// Creates a group with these voters. Each has an id and the address (`host:port`) at which the
+    /// other members reach it. Use the same list on all of them; it includes this node. Without a
+    /// list, the node creates a group of its own.
+    ///
+    /// The list is used only at the first start. Later the node reads the members from its log;
+    /// change them with [`Handle::change_membership`].
+    #[must_use]
+    pub fn members<A: Into<String>>(mut self, members: impl IntoIterator<Item = (u64, A)>) -> Self {
+        self.founders.extend(members.into_iter().map(|(id, address)| (id, address.into())));
+        self
+    }
+
+    /// Sets the [metadata](kontiki_core::Member::metadata) of an initial member: text of the
+    /// application, such as an HTTP address or a zone, of at most 1024 bytes. Use the same values
+    /// on all initial members. Every node reads them with [`Handle::membership`];
+    /// [`Handle::change_membership`] changes them.
+    #[must_use]
+    pub fn metadata(mut self, id: u64, metadata: impl Into<String>) -> Self {
+        self.metadata.push((id, metadata.into()));
+        self
+    }
+
+    /// Joins the group that has members at these addresses, instead of creating one. First add this
+    /// node to the group with [`Handle::change_membership`] on any member.
+    ///
+    /// Keep the addresses for later starts. The node needs them if it stopped before it received
+    /// the list of members, or if all members that it knows were replaced.
+    #[must_use]
+    pub fn join<A: Into<String>>(mut self, addresses: impl IntoIterator<Item = A>) -> Self {
+        self.join.extend(addresses.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets the directory of the log and the snapshots, which belongs to this node alone. It is
+    /// created if it does not exist. `raft` by default.
+    #[must_use]
+    pub fn data_dir(mut self, data_dir: impl Into<PathBuf>) -> Self {
+        self.data_dir = data_dir.into();
+        self
+    }
+
+    /// Tells the node that its directory was put back from a copy, such as a disk image, so that it
+    /// has forgotten its latest votes and entries. Use this for the first start afterwards only.
+    ///
+    /// The node neither votes nor acknowledges entries until all other voters have reported their
+    /// state, also if it restarts meanwhile. [`Status::awaited_voters`](crate::status::Status) names
+    /// them. Remove a voter that is gone for good. On a host, the only voter of a group waits for all
+    /// other hosts, because the group may have spread to them since the copy.
+    #[must_use]
+    pub fn restored(mut self) -> Self {
+        self.is_restored = true;
+        self
+    }
+
+    /// Adds an address to listen on. By default the node listens on its address among the members.
+    #[must_use]
+    pub fn listen(mut self, address: impl Into<String>) -> Self {
+        self.listen.push(address.into());
+        self
+    }
+
+    /// Encrypts the connections to other nodes, and accepts only nodes with a certificate of the
+    /// given authority. The certificate names the node by its id, or by the host in its address.
+    /// Files are read again when they change.
+    ///
+    /// ```no_run
+    /// # async fn example(app: impl kontiki::App) -> Result<(), kontiki::StartError> {
+    /// use kontiki::{Node, PeerTls};
+    ///
+    /// // kontiki cert ca
+    /// // kontiki cert node --id=1 node1=https://10.0.0.1:7000
+    /// let node = Node::builder(1)
+    ///     .members([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "10.0.0.3:7000")])
+    ///     .tls(PeerTls::files("ca.crt", "node1.crt", "node1.key"))
+    ///     .start(app)
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// To introduce certificates without an interruption, first restart every node with `tls` while
+    /// all addresses begin with `http://`, which stays unencrypted. Then change one address after
+    /// the other to `https://`, and restart that node.
+    #[must_use]
+    pub fn tls(mut self, tls: PeerTls) -> Self {
+        self.tls = Some(tls);
+        self
+    }
+
+    /// Lets `kontiki status`, `member` and `snapshot` reach this node at a peer address without
+    /// [TLS](Self::tls). Anyone who can connect to it may then change the members and read the
+    /// state. With TLS, these commands always work, and need a certificate of the authority.
+    #[must_use]
+    pub fn admin_without_tls(mut self) -> Self {
+        self.has_open_admin = true;
+        self
+    }
+}
+
+/// Timeouts and limits.
+impl Builder {
+    /// Sets how often the leader sends heartbeats. 100 ms by default.
+    #[must_use]
+    pub fn heartbeat_interval(mut self, interval: Duration) -> Self {
+        self.config.heartbeat_interval = Some(interval);
+        self
+    }
+
+    /// Sets the time scale of elections. Followers replace a silent leader after half of it, or
+    /// after all of it if long pauses are usual. A node without a leader campaigns after one to two
+    /// times as long, at random. A leader that does not hear from a majority for this long steps
+    /// down. 1 s by default; at least five heartbeats.
+    #[must_use]
+    pub fn election_timeout(mut self, timeout: Duration) -> Self {
+        self.config.election_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the longest time that a call may take. A call waits for a leader until one election
+    /// timeout before its end, so make it longer than an election. 7 s by default.
+    #[must_use]
+    pub fn call_timeout(mut self, timeout: Duration) -> Self {
+        self.config.call_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the size of the largest command, in bytes. 8 MiB by default.
+    #[must_use]
+    pub fn entry_bytes_max(mut self, bytes: usize) -> Self {
+        self.config.entry_bytes_max = Some(bytes);
+        self
+    }
+
+    /// Sets how many bytes of recent entries are kept in memory. 32 MiB by default.
+    #[must_use]
+    pub fn recent_bytes_max(mut self, bytes: usize) -> Self {
+        self.config.recent_bytes_max = Some(bytes);
+        self
+    }
+
+    /// Sets the size of a file of the log, in bytes. 64 MiB by default.
+    #[must_use]
+    pub fn segment_bytes(mut self, bytes: u64) -> Self {
+        self.segment_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets after how many entries another snapshot is taken. 100 000 by default.
+    #[must_use]
+    pub fn snapshot_entries(mut self, entries: u64) -> Self {
+        self.config.snapshot_entries = Some(entries);
+        self
+    }
+
+    /// Sets after how many bytes of the log another snapshot is taken. 64 MiB by default.
+    #[must_use]
+    pub fn snapshot_bytes(mut self, bytes: u64) -> Self {
+        self.config.snapshot_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets how long entries stay in the log after they were written, even if a snapshot covers
+    /// them. A follower that was away for less receives entries instead of a snapshot. 60 s by
+    /// default.
+    #[must_use]
+    pub fn log_retention(mut self, time: Duration) -> Self {
+        self.config.log_retention = Some(time);
+        self
+    }
+
+    /// Sets the most bytes of entries that [`log_retention`](Self::log_retention) keeps. On disk,
+    /// the log also contains the entries since the last snapshot. 512 MiB by default.
+    #[must_use]
+    pub fn log_retention_bytes(mut self, bytes: u64) -> Self {
+        self.config.log_retention_bytes = Some(bytes);
+        self
+    }
+
+    /// Limits the bytes of snapshots that this node sends per second, to all others together. No
+    /// limit by default.
+    #[must_use]
+    pub fn snapshot_bytes_per_second(mut self, bytes: u64) -> Self {
+        self.snapshot_bytes_per_second = Some(bytes);
+        self
+    }
+
+    /// Sets how long a write to the log may take before the disk counts as stalled. A leader
+    /// then transfers its leadership. 3 s by default.
+    #[must_use]
+    pub fn disk_stall_timeout(mut self, timeout: Duration) -> Self {
+        self.config.disk_stall_timeout = Some(timeout);
+        self
+    }
+
+    /// Allows reads under a [lease](crate::Consistency::Lease), which need no message to other
+    /// nodes. They are linearizable only while the clocks of all nodes gain or lose less than
+    /// `clock_error_ppm` parts per million; `margin` shortens the lease in addition. Give the same
+    /// values on all nodes. Off by default.
+    #[must_use]
+    pub fn lease_reads(mut self, clock_error_ppm: u32, margin: Duration) -> Self {
+        self.config.lease = Some(Lease { clock_error_ppm, margin });
+        self
+    }
+
+    /// Records every event and effect of the consensus core, for `kontiki-testkit` to check and
+    /// draw. The node waits for the sink, so it must be quick.
+    #[must_use]
+    pub fn trace(mut self, sink: Sink) -> Self {
+        self.config.trace = Some(sink);
+        self
+    }
+
+    /// Starts the node: opens or creates its log, listens, and joins the group. `app` is the state
+    /// of a new group, and should be the same on all founders: the first leader replicates its own.
+    /// An existing group ignores `app`.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub async fn start<A: App>(self, app: A) -> Result<Node<A>, StartError> {
+        let opened = self.open().await?;
+        Node::launch(app, OldEntries::Removed, |machine| opened.start(machine))
+    }
+
+    /// Starts the node with a state machine that you have implemented yourself.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub async fn start_machine<S: StateMachine>(
+        self,
+        machine: S,
+    ) -> Result<Handle<S::Response>, StartError> {
+        self.open().await?.start(machine)
+    }
+
+    /// Binds the node's address and opens or creates its log, but does not join the group yet. Use
+    /// this for a state machine with files of its own: open them afterwards, when no other process
+    /// can run this node.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
+    pub async fn open(self) -> Result<Opened, StartError> {
+        open::open(self).await
+    }
+}
+
+impl Settings {
+    /// Returns the validated configuration of the engine and of the core.
+    fn config(&self, id: kontiki_core::NodeId) -> Result<Config, StartError> {
+        let mut raft = kontiki_core::Config::new(id);
+        set(&mut raft.heartbeat_interval, self.heartbeat_interval);
+        set(&mut raft.election_timeout, self.election_timeout);
+        raft.commit_notice_delay = COMMIT_NOTICE_DELAY;
+        set(&mut raft.entry_bytes_max, self.entry_bytes_max);
+        set(&mut raft.recent_bytes_max, self.recent_bytes_max);
+        set(&mut raft.log_retention, self.log_retention);
+        set(&mut raft.log_retention_bytes, self.log_retention_bytes);
+        set(&mut raft.disk_stall_timeout, self.disk_stall_timeout);
+        raft.lease = self.lease;
+        raft.validate()?;
+        let mut config = Config::new(raft);
+        set(&mut config.call_timeout, self.call_timeout);
+        set(&mut config.snapshot_entries, self.snapshot_entries);
+        set(&mut config.snapshot_bytes, self.snapshot_bytes);
+        config.trace = self.trace.clone();
+        config.validate()?;
+        Ok(config)
+    }
+}
+
+fn set<T>(setting: &mut T, given: Option<T>) {
+    if let Some(given) = given {
+        *setting = given;
+    }
+}

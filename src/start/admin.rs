@@ -1,0 +1,190 @@
+//! Executes the calls that the command line sends to the peer port.
+//!
+//! The store describes its nodes with the same function. This module is public only for that
+//! purpose, and is not part of the stable API.
+
+mod groups;
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use kontiki_core::{
+    AfterLeaving, ChangeError, ChangeSet, Index, Member, MemberState, NodeId, SnapshotSource,
+};
+use kontiki_grpc::operator::{
+    AppState, Failure, MemberView, NodeState, Operated, Replication, async_trait,
+};
+use tokio::time::timeout_at;
+
+use crate::engine::reads::Consistency;
+use crate::error::{ChangeMembershipError, TransferLeadershipError};
+use crate::handle::{Handle, WeakHandle};
+use crate::host::Shared;
+use crate::status::{AppStatus, PeerStatus, Status};
+
+/// The node behind the admin service. It does not keep the node running.
+pub(crate) struct Admin<R> {
+    cluster: u64,
+    /// Set when the node has started, which is after its peer port has opened.
+    node: OnceLock<WeakHandle<R>>,
+    /// Empty unless the node is the root of a host.
+    host: Weak<Shared>,
+}
+
+impl<R: Send + 'static> Admin<R> {
+    pub(crate) fn new(cluster: u64, host: Weak<Shared>) -> Self {
+        Self { cluster, node: OnceLock::new(), host }
+    }
+
+    pub(crate) fn on_started(&self, node: &Handle<R>) {
+        self.node.get_or_init(|| WeakHandle::of(node));
+    }
+
+    fn node(&self) -> Result<Handle<R>, Failure> {
+        let node = self.node.get().and_then(WeakHandle::upgrade);
+        node.ok_or_else(|| Failure::Unavailable("the node is starting or stopping".to_owned()))
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> Operated for Admin<R> {
+    async fn inspect(&self) -> Result<NodeState, Failure> {
+        let node = self.node()?;
+        let mut state = describe(self.cluster, &node.status());
+        if let Some(host) = self.host.upgrade() {
+            let groups = host.groups().await;
+            let groups = groups.map_err(|error| Failure::Unavailable(error.to_string()))?;
+            state.host = Some(groups::describe(groups, host.lost_groups().await));
+        }
+        Ok(state)
+    }
+
+    async fn change_members(&self, set: ChangeSet) -> Result<Index, Failure> {
+        let node = self.node()?;
+        let deadline = node.link().deadline();
+        let mut members = node.membership();
+        let index = match node.change_membership(set).await {
+            Ok(index) => index,
+            // An earlier call, whose response was lost, has made the change.
+            Err(ChangeMembershipError::Refused(ChangeError::NothingChanges)) => {
+                members.current().index
+            }
+            Err(error) => return Err(change_failure(error)),
+        };
+        // The change is made in any case. Waiting lets the operator's next call see it here.
+        drop(timeout_at(deadline, members.0.wait_for(|members| members.index >= index)).await);
+        Ok(index)
+    }
+
+    async fn replace_member(&self, id: NodeId) -> Result<NodeId, Failure> {
+        self.node()?.replace_member(id).await.map_err(change_failure)
+    }
+
+    async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, Failure> {
+        use TransferLeadershipError as E;
+        self.node()?.transfer_leadership(to).await.map_err(|error| match error {
+            E::NotLeader { leader: None } => no_leader(),
+            E::TimedOut | E::Stopped => Failure::Unavailable(error.to_string()),
+            _ => Failure::Refused(error.to_string()),
+        })
+    }
+
+    async fn catch_up(&self) -> Result<(), Failure> {
+        let read = self.node()?.read(Consistency::Linearizable).await;
+        read.map(drop).map_err(|error| Failure::Unavailable(error.to_string()))
+    }
+
+    async fn snapshot(&self) -> Result<Arc<dyn SnapshotSource>, Failure> {
+        let link = self.node()?.link();
+        link.backup_source().await.map_err(|error| Failure::Unavailable(error.to_string()))
+    }
+}
+
+fn change_failure(error: ChangeMembershipError) -> Failure {
+    use ChangeMembershipError as E;
+    match error {
+        E::NotLeader { leader: None } => no_leader(),
+        E::Refused(ChangeError::Replacing) => {
+            Failure::Refused(format!("{error} with kontiki member cancel"))
+        }
+        E::Unknown => Failure::Unavailable(error.to_string()),
+        _ => Failure::Refused(error.to_string()),
+    }
+}
+
+fn no_leader() -> Failure {
+    Failure::Refused(
+        "the group has no leader; start a majority of the voters, or run kontiki recover if they \
+         are lost"
+            .to_owned(),
+    )
+}
+
+/// Returns the state of a node as operators see it.
+pub fn describe(cluster: u64, status: &Status) -> NodeState {
+    let members = status.members.membership.members().iter();
+    let peer = |id| status.peers.iter().find(|peer| peer.id == id);
+    NodeState {
+        cluster,
+        node: status.id.get(),
+        role: status.role_name().to_owned(),
+        term: status.leadership.term.0,
+        leader: status.leadership.leader.map_or(0, NodeId::get),
+        base: status.base.0,
+        last: status.last.0,
+        durable: status.durable.0,
+        committed: status.committed.0,
+        applied: status.applied.0,
+        snapshot: status.snapshot.0,
+        repair_target: status.repair_target.map(|target| target.last.index.0),
+        is_storage_stalled: status.is_storage_stalled,
+        transferring_to: status.transferring_to.map_or(0, NodeId::get),
+        membership_index: status.members.index.0,
+        members: members.map(|member| member_view(member, peer(member.id))).collect(),
+        release: env!("CARGO_PKG_VERSION").to_owned(),
+        awaited_voters: status.awaited_voters.iter().flatten().map(|id| id.get()).collect(),
+        app: status.app.as_ref().map(app_state),
+        host: None,
+    }
+}
+
+fn member_view(member: &Member, peer: Option<&PeerStatus>) -> MemberView {
+    MemberView {
+        id: member.id.get(),
+        address: member.address.clone(),
+        state: state_name(member.state).to_owned(),
+        priority: member.priority.into(),
+        incarnation: member.incarnation.map_or(0, |disk| disk.get()),
+        replication: peer.map(|peer| Replication {
+            matched: peer.matched.0,
+            is_live: peer.is_live,
+            has_caught_up: peer.keeps_up,
+            needs_snapshot: peer.needs_snapshot,
+            snapshot_sent_bytes: peer.snapshot.map_or(0, |snapshot| snapshot.sent_bytes),
+            snapshot_len_bytes: peer.snapshot.map_or(0, |snapshot| snapshot.len_bytes),
+        }),
+    }
+}
+
+fn app_state(app: &AppStatus) -> AppState {
+    AppState {
+        version: app.version,
+        active_version: app.active_version,
+        divergence: app.divergence.clone(),
+        repairs: app.repairs,
+        rejected_commands: app.rejected_commands,
+        state_bytes: app.state_bytes,
+    }
+}
+
+fn state_name(state: MemberState) -> &'static str {
+    match state {
+        MemberState::Learner { promote: false } => "learner",
+        MemberState::Learner { promote: true } => "learner, to vote",
+        MemberState::Voter { retiring: None } => "voter",
+        MemberState::Voter { retiring: Some(AfterLeaving::Removed) } => "voter, to be removed",
+        MemberState::Voter { retiring: Some(AfterLeaving::Learner) } => "voter, to be learner",
+        MemberState::Joining => "joining",
+        MemberState::Leaving(AfterLeaving::Removed) => "leaving",
+        MemberState::Leaving(AfterLeaving::Learner) => "leaving, to be learner",
+    }
+}

@@ -1,0 +1,332 @@
+//! A node that has opened its log and bound its address, but does not take part in the group yet.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki_core::{Incarnation, LogStore, NodeId, SnapshotStore};
+use kontiki_driver::StateMachine;
+use kontiki_grpc::operator::Access;
+use kontiki_grpc::{
+    ClusterId, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerTls, Refused,
+};
+use kontiki_storage::{Options, Recovered, Wal};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::lost_state::usable_groups;
+use crate::engine::Groups;
+use crate::engine::config::Config;
+use crate::engine::meters::Meters;
+use crate::engine::replica::Facilities;
+use crate::error::StartError;
+use crate::handle::Handle;
+use crate::handle::launch::{self, Parts};
+use crate::host::{Factory, HostGroups, HostLimits, Setup, Shared};
+use crate::peers::{Inbox, Notice};
+use crate::start::admin::Admin;
+use crate::start::scrub;
+
+/// The maximum numbers of received messages that wait for the driver, on each lane.
+const CONTROL_MESSAGES_MAX: usize = 256;
+const BULK_MESSAGES_MAX: usize = 64;
+/// The longest wait for peers to close their connections when the node stops.
+const CLOSING_MAX: Duration = Duration::from_millis(500);
+/// The maximum number of waiting notices. The transport repeats notices that do not fit.
+const EVENTS_MAX: usize = 256;
+/// The capacity of the channels for other groups than the root. Pulses wait behind these batches.
+const GROUP_BATCHES_MAX: usize = 16;
+
+/// A node, its meters, and the state of its host.
+type Running<S> = (Handle<<S as StateMachine>::Response>, Meters, Option<Arc<Shared>>);
+
+/// A node that has opened its log and bound its address, but does not take part in the group yet.
+#[derive(Debug)]
+pub struct Opened {
+    pub(super) config: Config,
+    pub(super) incarnation: Incarnation,
+    pub(super) listeners: Vec<PeerListener>,
+    /// The addresses of the members, if the node has just joined the group.
+    pub(super) others: BTreeMap<NodeId, String>,
+    /// The addresses given to [`Builder::join`](super::Builder::join), separated by commas.
+    pub(super) seeds: String,
+    pub(super) tls: Option<PeerTls>,
+    pub(super) has_open_admin: bool,
+    pub(super) rejoins: bool,
+    pub(super) limit: Option<u64>,
+    pub(super) dir: PathBuf,
+    pub(super) options: Options,
+    pub(super) log: Wal,
+    pub(super) recovered: Recovered,
+}
+
+/// A bound address for other nodes.
+#[derive(Debug)]
+pub(super) struct PeerListener {
+    pub(super) listener: TcpListener,
+    pub(super) is_encrypted: bool,
+}
+
+impl Opened {
+    /// Returns the id of the group.
+    pub fn cluster_id(&self) -> u64 {
+        self.recovered.identity.cluster_id
+    }
+
+    /// Returns what was recovered from the log, including repairs.
+    pub fn recovered(&self) -> &Recovered {
+        &self.recovered
+    }
+
+    /// Starts the node with this state machine.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn start<S: StateMachine>(self, machine: S) -> Result<Handle<S::Response>, StartError> {
+        self.start_metered(machine).map(|(node, _)| node)
+    }
+
+    /// Starts the node with this state machine, and returns counters of its disk and connections.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn start_metered<S: StateMachine>(
+        self,
+        machine: S,
+    ) -> Result<(Handle<S::Response>, Meters), StartError> {
+        let access = self.access();
+        self.start_for(machine, Some(access), None, None).map(|(node, meters, _)| (node, meters))
+    }
+
+    /// Starts the node like [`start`](Self::start), but without the admin service on its peer port,
+    /// so that `kontiki status`, `member` and `snapshot` cannot reach it there. Use this for a
+    /// service that has users of its own, if their certificates are from the nodes' authority.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn start_without_admin<S: StateMachine>(
+        self,
+        machine: S,
+    ) -> Result<Handle<S::Response>, StartError> {
+        self.start_for(machine, None, None, None).map(|(node, ..)| node)
+    }
+
+    /// Returns the snapshot files beside the log.
+    pub fn snapshots(&self) -> Arc<dyn SnapshotStore> {
+        Arc::new(self.log.snapshots())
+    }
+
+    /// Starts the node like [`start_without_admin`](Self::start_without_admin), but builds, sends and
+    /// receives snapshots through `snapshots`. A [durable](StateMachine::durable) state machine can
+    /// thus keep them in its own files, instead of writing a copy.
+    ///
+    /// The start checks only the [files beside the log](Self::snapshots). So if the log begins after
+    /// another snapshot, the state machine must have restored that one before this call.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn start_with_snapshots<S: StateMachine>(
+        self,
+        machine: S,
+        snapshots: Arc<dyn SnapshotStore>,
+    ) -> Result<Handle<S::Response>, StartError> {
+        self.start_for(machine, None, None, Some(snapshots)).map(|(node, ..)| node)
+    }
+
+    /// Starts the node, with an admin service for these operators.
+    pub(super) fn start_host<S: StateMachine>(
+        self,
+        machine: S,
+        factory: Arc<Factory>,
+        limits: HostLimits,
+    ) -> Result<(Handle<S::Response>, Arc<Shared>), StartError> {
+        let access = self.access();
+        let host = Some((factory, limits));
+        let (root, _, shared) = self.start_for(machine, Some(access), host, None)?;
+        Ok((root, shared.expect("a host was requested")))
+    }
+
+    fn access(&self) -> Access {
+        if self.has_open_admin { Access::Anyone } else { Access::Certified }
+    }
+
+    fn start_for<S: StateMachine>(
+        self,
+        machine: S,
+        operators: Option<Access>,
+        host: Option<(Arc<Factory>, HostLimits)>,
+        snapshots: Option<Arc<dyn SnapshotStore>>,
+    ) -> Result<Running<S>, StartError> {
+        if host.is_none() && self.log.has_groups() {
+            return Err(StartError::Settings(format!(
+                "{} belongs to a host with other groups; start it with start_host",
+                self.dir.display()
+            )));
+        }
+        let opened = self.with_snapshot_for(machine.applied(), machine.durable())?;
+        let snapshots = snapshots.unwrap_or_else(|| opened.snapshots());
+        let Self { config, incarnation, listeners, others, seeds, tls, .. } = opened;
+        let Self { limit, mut log, recovered, .. } = opened;
+        let raft = &config.raft;
+        let cluster = ClusterId(recovered.identity.cluster_id);
+        let identity = Identity { cluster, node: raft.id, incarnation };
+        let mut settings =
+            kontiki_grpc::Config::for_timing(raft.heartbeat_interval, raft.election_timeout);
+        // Leave room for the largest entry and its envelope.
+        settings.message_bytes_max = settings.message_bytes_max.max(raft.entry_bytes_max * 2);
+        settings.snapshot_bytes_per_second = limit;
+        settings.seeds = seeds;
+        settings.tls = tls;
+
+        let (control, urgent) = mpsc::channel(CONTROL_MESSAGES_MAX);
+        let (bulk, bulky) = mpsc::channel(BULK_MESSAGES_MAX);
+        let (events, happened) = mpsc::channel(EVENTS_MAX);
+        let (notices, told) = mpsc::channel(EVENTS_MAX);
+        let inbound = Inbound { control, bulk, events, snapshots: Some(snapshots.clone()) };
+        let (groups_control, control) = mpsc::channel(GROUP_BATCHES_MAX);
+        let (groups_bulk, bulk) = mpsc::channel(GROUP_BATCHES_MAX);
+        let transport = match host {
+            Some(_) => {
+                let groups = HostInbound::new(groups_control, groups_bulk);
+                GrpcTransport::start_host(identity, settings, &others, inbound, groups)
+            }
+            None => GrpcTransport::start(identity, settings, &others, inbound),
+        };
+        let transport = Arc::new(transport.map_err(transport_error)?);
+        let meters = Meters { log: log.meter(), transport: Arc::downgrade(&transport) };
+        let setup = host.map(|(factory, limits)| {
+            let (timeout, meters) = (raft.election_timeout, meters.clone());
+            let (shared, calls) =
+                Shared::new(cluster.0, raft.id, timeout, limit, meters, log.groups());
+            let (saved, is_restored) = (usable_groups(&mut log), log.knowledge().is_restored);
+            Setup { shared, calls, factory, limits, saved, is_restored, control, bulk }
+        });
+        let shared = setup.as_ref().map(|setup| Arc::clone(&setup.shared));
+        let weak_host = shared.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let scrubbing = scrub::start(log.scrubber(), notices.downgrade(), weak_host.clone());
+        let scrubbing = scrubbing.map_err(StartError::Thread)?;
+        let saved = recovered.into_saved(machine.applied());
+        let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
+        let parts =
+            Parts { store: log, snapshots, transport: Arc::clone(&transport), inbox, machine };
+        let admin = Arc::new(Admin::new(cluster.0, weak_host));
+        if let Some(access) = operators {
+            transport.serve_operators(access, admin.clone());
+        }
+        let servers = Servers::start(&transport, listeners);
+        let groups = |root: &Facilities| {
+            let groups = setup.map(|setup| HostGroups::start(setup, root)).transpose()?;
+            Ok(groups.map(|groups| Box::new(groups) as Box<dyn Groups>))
+        };
+        let node =
+            launch::start_with(config, saved, parts, Wal::persist_groups, groups, servers.close())?;
+        node.link().metrics.meters.get_or_init(|| meters.clone());
+        admin.on_started(&node);
+        if opened.rejoins {
+            super::rejoin::watch_disks(&node, meters.clone());
+        }
+        let stopped = node.stopped();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = pass_on(happened, notices) => {}
+                _ = stopped => {}
+            }
+            drop(scrubbing);
+        });
+        Ok((node, meters, shared))
+    }
+}
+
+/// The servers for the peers, one task for each address.
+struct Servers {
+    closing: watch::Sender<bool>,
+    tasks: JoinSet<()>,
+}
+
+impl Servers {
+    fn start(transport: &GrpcTransport, listeners: Vec<PeerListener>) -> Self {
+        let (closing, seen) = watch::channel(false);
+        let mut tasks = JoinSet::new();
+        for PeerListener { listener, is_encrypted } in listeners {
+            let mut closing = seen.clone();
+            let closed = async move { drop(closing.wait_for(|closing| *closing).await) };
+            match is_encrypted {
+                true => tasks.spawn(log_error(transport.serve(listener, closed))),
+                false => tasks.spawn(log_error(transport.serve_unencrypted(listener, closed))),
+            };
+        }
+        Self { closing, tasks }
+    }
+
+    /// Closes the connections, by force after [`CLOSING_MAX`], and frees the addresses.
+    async fn close(mut self) {
+        self.closing.send_replace(true);
+        let ended = async { while self.tasks.join_next().await.is_some() {} };
+        if timeout(CLOSING_MAX, ended).await.is_err() {
+            tracing::debug!("connections of peers are still open");
+        }
+        self.tasks.shutdown().await;
+    }
+}
+
+async fn log_error(server: impl Future<Output = io::Result<()>>) {
+    if let Err(error) = server.await {
+        tracing::error!(%error, "no longer listening for peers");
+    }
+}
+
+/// Forwards the events that concern the node, and logs the others.
+async fn pass_on(mut events: mpsc::Receiver<PeerEvent>, notices: mpsc::Sender<Notice>) {
+    while let Some(event) = events.recv().await {
+        let notice = match event {
+            PeerEvent::Identified { peer, incarnation } => Notice::Identified { peer, incarnation },
+            PeerEvent::Gone { peer } => Notice::PeerGone(peer),
+            PeerEvent::SnapshotReceived { from, term, snapshot } => {
+                Notice::SnapshotReceived { from, term, snapshot }
+            }
+            PeerEvent::RefusedUs { reason: Refused::Removed, .. } => Notice::Removed,
+            PeerEvent::RefusedUs { reason: Refused::Incarnation { .. }, message, .. } => {
+                Notice::WrongDisk(message)
+            }
+            PeerEvent::RefusedUs { peer, message, .. } => {
+                tracing::warn!(%peer, message, "a peer refused this node");
+                continue;
+            }
+            PeerEvent::Unknown { node, address } => {
+                tracing::info!(%node, address, "admitted a member that this node does not know yet");
+                continue;
+            }
+            PeerEvent::Twins { peer } => {
+                tracing::error!(%peer, "two processes run as this member; stop one of them");
+                continue;
+            }
+            other => {
+                tracing::debug!(?other, "ignored a peer event");
+                continue;
+            }
+        };
+        if notices.send(notice).await.is_err() {
+            return;
+        }
+    }
+}
+
+fn transport_error(error: impl std::fmt::Display) -> StartError {
+    StartError::Transport(error.to_string())
+}

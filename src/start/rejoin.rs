@@ -1,0 +1,110 @@
+//! The two sides of [`Builder::rejoin`].
+//!
+//! A node that has lost its disk cannot ask for anything: the members refuse its handshakes. The
+//! refusal itself is the request. The node runs a transport without a log behind it, under its old
+//! id and with a new incarnation. The members confirm at its address that it is the caller, and
+//! record that they have refused its disk. The leader then replaces the member.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kontiki_core::{Incarnation, NodeId};
+use kontiki_grpc::{Config, Discovered, GrpcTransport, Identity, Inbound};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::Builder;
+use super::open::addresses;
+use crate::engine::link::Link;
+use crate::engine::meters::Meters;
+use crate::error::StartError;
+use crate::handle::Handle;
+use crate::handle::replace::{current_id, next_id};
+
+/// The time between two looks of a member at the disks that it has refused.
+const WATCH_PAUSE: Duration = Duration::from_millis(250);
+
+/// A transport that shows the members that a node has another disk. It drops all messages.
+pub(super) struct Knocking {
+    transport: GrpcTransport,
+    closing: watch::Sender<()>,
+    servers: JoinSet<std::io::Result<()>>,
+}
+
+impl Knocking {
+    pub(super) async fn begin(
+        builder: &Builder,
+        node: NodeId,
+        group: &Discovered,
+    ) -> Result<Self, StartError> {
+        // Fail before the member is replaced if its certificate names the old id.
+        next_id(node).map(|next| builder.tls_for(next)).transpose()?;
+        tracing::warn!(%node, "this member has lost its disk; waiting for the leader to replace it");
+        let listeners = builder.bind_as(node, &group.membership).await?;
+        let incarnation = Incarnation::new(rand::random::<u64>() | 1).expect("an odd number");
+        let identity = Identity { cluster: group.cluster, node, incarnation };
+        let tls = builder.tls_for(node)?;
+        let (control, bulk, events) = (mpsc::channel(1).0, mpsc::channel(1).0, mpsc::channel(1).0);
+        let inbound = Inbound { control, bulk, events, snapshots: None };
+        let settings = Config { tls, ..Config::default() };
+        let transport =
+            GrpcTransport::start(identity, settings, &addresses(&group.membership), inbound);
+        let transport = transport.map_err(|error| StartError::Transport(error.to_string()))?;
+        let (closing, seen) = watch::channel(());
+        let mut servers = JoinSet::new();
+        for it in listeners {
+            let mut seen = seen.clone();
+            let closed = async move { drop(seen.changed().await) };
+            match it.is_encrypted {
+                true => servers.spawn(transport.serve(it.listener, closed)),
+                false => servers.spawn(transport.serve_unencrypted(it.listener, closed)),
+            };
+        }
+        Ok(Self { transport, closing, servers })
+    }
+
+    /// Closes the connections and frees the addresses.
+    pub(super) async fn end(mut self) {
+        self.closing.send_replace(());
+        self.transport.shutdown();
+        self.servers.shutdown().await;
+    }
+}
+
+/// Replaces the members whose disks this node refuses, while it leads and until it stops.
+pub(super) fn watch_disks<R: Send + 'static>(node: &Handle<R>, meters: Meters) {
+    let (link, stopped) = (node.link(), node.stopped());
+    tokio::spawn(async move {
+        tokio::select! {
+            () = replace_refused(link, meters) => {}
+            _ = stopped => {}
+        }
+    });
+}
+
+async fn replace_refused<R: Send + 'static>(link: Link<R>, meters: Meters) {
+    // The refused disks of members that have come back with the right one since.
+    let mut outdated = BTreeMap::new();
+    loop {
+        sleep(WATCH_PAUSE).await;
+        let peers = meters.peers();
+        outdated.retain(|id, _| peers.contains_key(id));
+        for (id, peer) in peers {
+            let Some(refused) = peer.refused_incarnation else { continue };
+            if peer.connected {
+                outdated.insert(id, refused);
+            }
+            let group = link.members.borrow().membership.clone();
+            let is_lost = outdated.get(&id) != Some(&refused)
+                && group.member(id).is_some_and(|member| member.incarnation != Some(refused))
+                && current_id(&group, id) == id;
+            if is_lost && link.fencing_token().is_some() {
+                match link.replace_member(id).await {
+                    Ok(new) => tracing::warn!(%id, %new, "replacing a member that lost its disk"),
+                    Err(error) => tracing::debug!(%id, %error, "cannot replace a member yet"),
+                }
+            }
+        }
+    }
+}
