@@ -1,6 +1,7 @@
 //! A node that runs an [`App`].
 
 mod decode_test;
+mod home;
 mod host;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub(crate) mod identity;
@@ -26,7 +27,7 @@ use tracing::Instrument;
 
 use crate::error::{ExecuteError, NotExecuted, StartError, StopReason};
 use crate::handle::Handle;
-pub(crate) use maintenance::OldEntries;
+pub(crate) use home::{Home, OldEntries};
 pub use reading::Changes;
 #[cfg(all(feature = "wal", feature = "grpc"))]
 pub(crate) use registry::RootRegistry;
@@ -65,19 +66,19 @@ impl<A: App> Node<A> {
         app: A,
         start: impl FnOnce(Runner<A>) -> Result<Handle<Answer>, StartError>,
     ) -> Result<Self, StartError> {
-        Self::launch(app, OldEntries::Retained, start)
+        Self::launch(app, Home::Own(OldEntries::Retained), start)
     }
 
     pub(crate) fn launch(
         app: A,
-        old_entries: OldEntries,
+        home: Home,
         start: impl FnOnce(Runner<A>) -> Result<Handle<Answer>, StartError>,
     ) -> Result<Self, StartError> {
         let machine = Runner::new(app).map_err(StartError::State)?;
-        let connect = Service::prepare(&machine);
+        let connect = Service::prepare(&machine, home);
         let handle = start(machine)?;
         let service = Arc::new(connect(handle.link()));
-        tokio::spawn(maintenance::run(Arc::clone(&service), old_entries).in_current_span());
+        service.link.platform.spawn(maintenance::run(Arc::clone(&service)).in_current_span());
         Ok(Self { handle, service })
     }
 

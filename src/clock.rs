@@ -2,57 +2,36 @@
 //! expire during that time, because the other voters keep running.
 //!
 //! A node that starts while tokio's time is paused, which only a test can do, follows that time
-//! instead. Tokio advances it whenever the runtime is idle, so work on the node's own threads takes
-//! a [`Hold`].
+//! instead.
 
-use std::convert::Infallible;
-use std::sync::mpsc;
 use std::time::Duration;
 
 use kontiki_core::Instant;
+use kontiki_platform::{Platform, Simulated};
 use tokio::time;
 
 /// Measures the time since the start of the node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Clock {
     Boot { origin: Duration },
-    Paused { origin: time::Instant },
-}
-
-/// Keeps tokio's paused time from advancing until it is dropped. It does nothing in real time.
-pub(crate) struct Hold {
-    _release: Option<mpsc::Sender<Infallible>>,
+    Paused { origin: time::Instant, rate: f64 },
 }
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        // Tokio's time is paused if it stands still while the standard clock ticks.
-        let origin = time::Instant::now();
-        let real = std::time::Instant::now();
-        while real.elapsed().is_zero() {}
-        match time::Instant::now() == origin {
-            true => Self::Paused { origin },
-            false => Self::Boot { origin: since_boot() },
+        if !kontiki_platform::is_time_paused() {
+            return Self::Boot { origin: since_boot() };
         }
+        let rate = Platform::current().simulated().map_or(1.0, Simulated::clock_rate);
+        Self::Paused { origin: time::Instant::now(), rate }
     }
 
     pub(crate) fn now(&self) -> Instant {
         let elapsed = match self {
             Self::Boot { origin } => since_boot().saturating_sub(*origin),
-            Self::Paused { origin } => origin.elapsed(),
+            Self::Paused { origin, rate } => origin.elapsed().mul_f64(*rate),
         };
         Instant(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX))
-    }
-
-    /// Returns a hold for a job on another thread. Drop it after the job has reported its result.
-    pub(crate) fn hold(&self) -> Hold {
-        let release = matches!(self, Self::Paused { .. }).then(|| {
-            let (release, released) = mpsc::channel();
-            // Tokio does not advance the time while a blocking task runs.
-            tokio::task::spawn_blocking(move || released.recv());
-            release
-        });
-        Hold { _release: release }
     }
 
     /// Returns the tokio time that corresponds to `at`. Tokio's clock stops while the machine is
@@ -72,6 +51,7 @@ fn since_boot() -> Duration {
 /// Falls back to the standard monotonic clock, which may stop while the machine is suspended. Do
 /// not use lease reads on such a machine.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
+#[allow(clippy::disallowed_methods, reason = "a simulation uses paused time")]
 fn since_boot() -> Duration {
     static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
     ORIGIN.get_or_init(std::time::Instant::now).elapsed()

@@ -4,6 +4,7 @@
 //! it. The root comes first in every turn, and has its own threads and budgets, so that the other
 //! groups cannot starve it.
 
+pub(crate) mod blocking;
 pub(crate) mod callers;
 pub(crate) mod commits;
 pub(crate) mod completion;
@@ -14,7 +15,6 @@ pub(crate) mod mailbox;
 pub(crate) mod meters;
 mod pacer;
 pub(crate) mod persist;
-pub(crate) mod pool;
 pub(crate) mod reads;
 mod removal;
 pub(crate) mod replica;
@@ -25,11 +25,11 @@ use std::convert::Infallible;
 use std::future::{poll_fn, ready};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use kontiki_core::{Envelope, Instant, LogReader, NodeId, Raft};
 use kontiki_driver::StateMachine;
+use kontiki_platform::Threads;
 use tokio::sync::{mpsc, oneshot};
 use tokio::{task, time};
 
@@ -84,7 +84,7 @@ struct Drained {
 
 impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
     /// Runs until the root stops, then waits for the threads.
-    pub(crate) async fn run(mut self, threads: Vec<JoinHandle<()>>) -> StopReason {
+    pub(crate) async fn run(mut self, threads: [Threads; 2]) -> StopReason {
         let mut drained = Drained::default();
         let mut timer = pin!(time::sleep(Duration::ZERO));
         let reason = loop {
@@ -120,7 +120,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         drop(writes);
         jobs_ended.await;
         // The threads complete their queues. Panics were reported before.
-        drop(task::spawn_blocking(|| threads.into_iter().for_each(|it| drop(it.join()))).await);
+        for threads in threads {
+            threads.join().await;
+        }
         drop((transport, inbox));
         reason
     }

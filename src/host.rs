@@ -47,7 +47,7 @@ use std::sync::atomic::Ordering;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::App;
-use tokio::task::JoinSet;
+use kontiki_platform::JoinSet;
 use tokio::time::timeout_at;
 
 use crate::app::{Node, RootRegistry};
@@ -57,7 +57,6 @@ pub(crate) use factory::Factory;
 pub use factory::{Group, Started};
 pub(crate) use groups::{HostGroups, Setup};
 pub use kontiki_driver::host::HostLimits;
-pub(crate) use placement::check_placement;
 pub use remote::Remote;
 pub(crate) use shared::Shared;
 pub(crate) use status::Counts;

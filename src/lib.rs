@@ -151,6 +151,8 @@
 //! [`machine::StateMachine`]; [`sessions`] gives it commands that are executed
 //! exactly once. [`machine::start`] also takes a log store and a transport of your own.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod app;
 mod clock;
 mod engine;

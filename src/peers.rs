@@ -1,5 +1,7 @@
 //! The interface to a transport, and the questions that members ask each other through it.
 
+#[cfg(feature = "grpc")]
+mod grpc;
 mod questions;
 mod reports;
 
@@ -61,6 +63,13 @@ pub trait Peers: Transport {
     fn answer_with(&self, answerer: Answerer) {
         let _ = answerer;
     }
+}
+
+/// A transport that also carries the messages of the other groups of a host.
+#[cfg(all(feature = "wal", feature = "grpc"))]
+pub(crate) trait HostPeers: Peers {
+    /// Sends and removes the messages. Must not block.
+    fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>);
 }
 
 /// The channels into which a transport puts the messages that it receives.
@@ -158,58 +167,4 @@ pub enum Notice {
     /// The log is damaged; the text names the position and the cause. The node transfers its
     /// leadership and stops.
     Damaged(String),
-}
-
-#[cfg(feature = "grpc")]
-impl Peers for kontiki_grpc::GrpcTransport {
-    fn on_membership_changed(&self, membership: &Membership) {
-        for member in membership.members() {
-            if !member.address.is_empty()
-                && let Err(error) = self.set_peer(member.id, &member.address)
-            {
-                tracing::warn!(%error, "a member has an invalid address; correct it");
-            }
-            if let Some(incarnation) = member.incarnation {
-                self.expect_incarnation(member.id, incarnation);
-            }
-        }
-    }
-
-    fn on_membership_committed(&self, index: Index, membership: &Arc<Membership>) {
-        self.follow(membership);
-        self.publish_membership(index, Arc::clone(membership));
-    }
-
-    fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
-        let (peer, source) = (outgoing.peer, Arc::clone(&outgoing.source));
-        let sending = Self::send_snapshot(self, peer, outgoing.term, source);
-        tokio::spawn(async move {
-            let sent = sending.await;
-            if let Err(error) = &sent {
-                tracing::warn!(%peer, %error, "a snapshot transfer failed");
-            }
-            outgoing.end(sent.ok());
-        });
-    }
-
-    fn cancel_snapshots(&self) {
-        Self::cancel_snapshots(self);
-    }
-
-    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
-        let asking = Self::ask(self, peer, question);
-        Box::pin(async move {
-            asking.await.map_err(|error| match error {
-                kontiki_grpc::QuestionError::Unsupported => AskError::Unsupported(peer),
-                failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
-            })
-        })
-    }
-
-    fn answer_with(&self, answerer: Answerer) {
-        Self::answer_with(self, move |from, question| {
-            let answerer = answerer.clone();
-            async move { answerer.answer(from, question).await }
-        });
-    }
 }

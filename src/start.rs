@@ -9,6 +9,7 @@ mod open;
 mod opened;
 mod rejoin;
 mod scrub;
+mod servers;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,8 +18,9 @@ use kontiki_core::Lease;
 use kontiki_driver::trace::Sink;
 use kontiki_driver::{App, StateMachine};
 use kontiki_grpc::PeerTls;
+use kontiki_platform::Platform;
 
-use crate::app::{Node, OldEntries};
+use crate::app::{Home, Node, OldEntries};
 use crate::engine::config::Config;
 use crate::error::StartError;
 use crate::handle::Handle;
@@ -46,6 +48,7 @@ const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(1);
 /// ```
 #[derive(Clone, Debug)]
 pub struct Builder {
+    platform: Platform,
     id: u64,
     cluster_id: Option<u64>,
     founders: Vec<(u64, String)>,
@@ -95,6 +98,7 @@ impl Node<()> {
 impl Builder {
     pub(crate) fn new(id: u64) -> Self {
         Self {
+            platform: Platform::current(),
             id,
             cluster_id: None,
             founders: Vec::new(),
@@ -350,7 +354,7 @@ impl Builder {
     /// Outside of a tokio runtime.
     pub async fn start<A: App>(self, app: A) -> Result<Node<A>, StartError> {
         let opened = self.open().await?;
-        Node::launch(app, OldEntries::Removed, |machine| opened.start(machine))
+        Node::launch(app, Home::Own(OldEntries::Removed), |machine| opened.start(machine))
     }
 
     /// Starts the node with a state machine that you have implemented yourself.
@@ -374,7 +378,7 @@ impl Builder {
     /// # Errors
     /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
     pub async fn open(self) -> Result<Opened, StartError> {
-        open::open(self).await
+        self.platform.clone().scope(Box::pin(open::open(self))).await
     }
 }
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 pub use kontiki_core::RoleKind;
 use kontiki_core::{Index, Membership, NodeId, PeerView, Raft, RepairTarget, Term};
-use tokio::sync::watch;
 
 pub use crate::status::transfers::SnapshotProgress;
 use crate::status::transfers::Transfers;
+use crate::sync::watch;
 
 /// The leader and this node's role, as this node knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl LeadershipWatch {
         &mut self,
         mut holds: impl FnMut(Leadership) -> bool,
     ) -> Option<Leadership> {
-        self.0.wait_for(|leadership| holds(*leadership)).await.ok().map(|found| *found)
+        self.0.wait_for(|leadership| holds(*leadership)).await.ok()
     }
 }
 
@@ -119,7 +119,7 @@ impl AppliedWatch {
     /// Waits until the entry at `index` is applied, and returns the index of the last applied one.
     /// Returns `None` if the node stops first.
     pub async fn at_least(&mut self, index: Index) -> Option<Index> {
-        self.0.wait_for(|applied| *applied >= index).await.ok().map(|applied| *applied)
+        self.0.wait_for(|applied| *applied >= index).await.ok()
     }
 }
 

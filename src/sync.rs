@@ -1,5 +1,7 @@
 //! Shares values between tasks.
 
+pub(crate) mod watch;
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Locks a mutex whose data stays valid if a holder panics.

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use kontiki_platform::{Listener, Socket};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, Sleep, sleep};
@@ -88,17 +89,30 @@ impl Stream for Connections {
     type Item = io::Result<TcpStream>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_connection(context).map(|(connection, _)| Some(Ok(connection)))
+    }
+}
+
+impl Listener for Connections {
+    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<(Box<dyn Socket>, SocketAddr)> {
+        let (connection, remote) = ready!(self.poll_connection(context));
+        Poll::Ready((Box::new(connection), remote))
+    }
+}
+
+impl Connections {
+    fn poll_connection(&mut self, context: &mut Context<'_>) -> Poll<(TcpStream, SocketAddr)> {
         loop {
             if let Some(pause) = &mut self.pause {
                 ready!(pause.as_mut().poll(context));
             }
             match ready!(self.listener.poll_accept(context)) {
-                Ok((connection, _)) => {
+                Ok((connection, remote)) => {
                     self.pause = None;
                     // Disables Nagle's algorithm, which delays small messages. Ignore the error:
                     // the caller has closed the connection, which the server will notice.
                     let _ = connection.set_nodelay(true);
-                    return Poll::Ready(Some(Ok(connection)));
+                    return Poll::Ready((connection, remote));
                 }
                 // The caller has closed the connection.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
@@ -106,9 +120,7 @@ impl Stream for Connections {
             }
         }
     }
-}
 
-impl Connections {
     fn pause_after(&mut self, error: &io::Error) {
         if self.pause.is_none() {
             tracing::warn!(%error, "cannot accept connections");

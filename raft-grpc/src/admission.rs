@@ -53,7 +53,7 @@ impl PeerService {
         admitted.map_err(|error| {
             let reason = error.to_string();
             if self.shared.should_log(&reason) {
-                let remote = caller.and_then(|it| it.remote).map(|it| it.to_string());
+                let remote = caller.map(|it| it.remote.to_string());
                 if let HandshakeError::Twin { from, .. } = error {
                     tracing::error!(remote, reason, "handshake rejected");
                     report(&self.shared.events, PeerEvent::Twins { peer: from });

@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use kontiki_platform::Socket;
 use kontiki_tls::PeerCertificate;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
 use tonic::Request;
@@ -48,7 +48,7 @@ struct Waiting {
 
 #[derive(Debug)]
 struct WaitingConnection {
-    host: Option<IpAddr>,
+    host: IpAddr,
     /// Sending lifts the limits of the connection, dropping closes it.
     lift: oneshot::Sender<()>,
 }
@@ -75,10 +75,13 @@ impl Callers {
     }
 
     /// Applies the limits to a new connection.
-    pub(crate) fn receive(self: &Arc<Self>, stream: TcpStream) -> Connection {
+    pub(crate) fn receive(
+        self: &Arc<Self>,
+        stream: Box<dyn Socket>,
+        remote: SocketAddr,
+    ) -> Connection {
         let (lift, lifted) = oneshot::channel();
-        let remote = stream.peer_addr().ok();
-        let host = remote.map(|it| it.ip());
+        let host = remote.ip();
         let mut waiting = self.lock();
         let number = waiting.next;
         waiting.next += 1;
@@ -103,7 +106,7 @@ impl Callers {
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     number: u64,
-    pub(crate) remote: Option<SocketAddr>,
+    pub(crate) remote: SocketAddr,
     /// Set if the connection is encrypted and callers need a certificate.
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
     callers: Arc<Callers>,
@@ -112,7 +115,7 @@ pub(crate) struct Caller {
 impl Caller {
     /// Returns the caller of `request`, if it came through [`Callers::receive`].
     pub(crate) fn of<T>(request: &Request<T>) -> Option<&Self> {
-        request.extensions().get::<Option<Self>>()?.as_ref()
+        request.extensions().get()
     }
 
     /// Lifts the limits after an accepted handshake.
@@ -140,7 +143,7 @@ impl Caller {
 /// An incoming connection.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    stream: TcpStream,
+    stream: Box<dyn Socket>,
     pub(crate) caller: Caller,
     /// `None` after an accepted handshake.
     limits: Option<Limits>,
@@ -239,7 +242,7 @@ impl AsyncWrite for Connection {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
     use tokio::time::timeout;
 
     use super::*;
@@ -249,8 +252,8 @@ mod tests {
     async fn connect(listener: &TcpListener, callers: &Arc<Callers>) -> (TcpStream, Connection) {
         let address = listener.local_addr().expect("bound");
         let calling = TcpStream::connect(address).await.expect("the listener is open");
-        let (called, _) = listener.accept().await.expect("a connection");
-        (calling, callers.receive(called))
+        let (called, remote) = listener.accept().await.expect("a connection");
+        (calling, callers.receive(Box::new(called), remote))
     }
 
     async fn read(connection: &mut Connection, count: usize) -> io::Result<usize> {

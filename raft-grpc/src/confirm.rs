@@ -24,7 +24,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use kontiki_core::NodeId;
-use tokio::task::JoinSet;
+use kontiki_platform::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Uri;
 
@@ -78,6 +78,7 @@ impl Shared {
         let mut has_asked_others = false;
         loop {
             let answer = tokio::select! {
+                biased;
                 answer = search.next() => answer,
                 () = &mut ask_others_at, if !has_asked_others => None,
             };
@@ -154,13 +155,10 @@ impl<'a> Search<'a> {
         let (shared, question) = (Arc::clone(self.shared), self.question);
         // Another member may have been replaced at its address, so any node there may answer.
         let node = NodeId::new(question.from).filter(|_| role == Role::Caller);
-        self.answers.spawn_on(
-            async move {
-                let answer = ask(&shared, node, &address, question).await;
-                (role, address, answer)
-            },
-            &self.shared.runtime,
-        );
+        self.answers.spawn(async move {
+            let answer = ask(&shared, node, &address, question).await;
+            (role, address, answer)
+        });
     }
 
     /// Asks every member but `from`, and the addresses in [`Config::seeds`](crate::Config::seeds).
@@ -189,7 +187,8 @@ async fn ask(
     address: &Uri,
     question: proto::ConfirmRequest,
 ) -> Result<Option<Answer>, Failure> {
-    let channel = connect(&shared.config, shared.tls.as_ref(), node, address).await?;
+    let channel =
+        connect(&shared.runtime, &shared.config, shared.tls.as_ref(), node, address).await?;
     let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     let max_wait = shared.config.handshake_timeout * PATIENCE;
     let Ok(answer) = timeout(max_wait, client.confirm(question)).await else {

@@ -17,6 +17,7 @@ use crate::hello::VERSION;
 use crate::link::{Failure, connect};
 use crate::proto::{self, discovery_client::DiscoveryClient, discovery_server::Discovery};
 use crate::shared::Shared;
+use crate::sockets::Runtime;
 use crate::tls::Tls;
 
 /// The size limit of an answer.
@@ -83,7 +84,7 @@ pub async fn discover(addresses: &str, config: &Config) -> Result<Discovered, Di
 }
 
 async fn ask(address: &Uri, config: &Config, tls: Option<&Tls>) -> Result<Discovered, Failure> {
-    let channel = connect(config, tls, None, address).await?;
+    let channel = connect(&Runtime::current(), config, tls, None, address).await?;
     let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     let asked = client.introduce(Request::new(proto::IntroduceRequest {}));
     match timeout(config.handshake_timeout, asked).await {

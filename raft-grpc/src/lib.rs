@@ -75,6 +75,8 @@
 //! The payloads of entries in [`Inbound`] share their receive buffer. Copy a payload to keep it for
 //! long.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod accept;
 mod address;
 mod admin;
@@ -90,7 +92,6 @@ mod event;
 mod hello;
 mod host;
 mod inbound_streams;
-mod incoming;
 mod link;
 mod log_limit;
 #[doc(hidden)]
@@ -100,9 +101,11 @@ mod questions;
 mod queue;
 mod reason;
 mod refusal;
+mod server;
 mod service;
 mod shared;
 mod snapshot;
+mod sockets;
 mod split;
 mod stats;
 mod stream;
@@ -129,6 +132,8 @@ pub use questions::QuestionError;
 pub use refusal::Refused;
 pub use service::Inbound;
 pub use snapshot::{SnapshotSendError, SnapshotSending};
+#[doc(hidden)]
+pub use sockets::listen_on_platform;
 pub use stats::{LaneStats, PeerStats, RoundTrips, TransferStats};
 pub use tls::{AllowedNames, PeerTls, node_uri};
 pub use transport::GrpcTransport;

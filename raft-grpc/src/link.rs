@@ -12,11 +12,11 @@
 //! megabytes of entries in HTTP/2's flow-control window, in the socket's send buffer, or after a
 //! lost TCP segment. Stream priorities do not help once the bytes are in the kernel.
 
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper_util::rt::TokioIo;
 use kontiki_core::{Lane, NodeId};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep, timeout};
@@ -24,6 +24,7 @@ use tonic::codegen::http::uri::Scheme;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status, Streaming};
 
+use crate::address;
 use crate::config::Config;
 use crate::hello::StreamKind;
 use crate::peer::Peer;
@@ -31,6 +32,8 @@ use crate::proto::{self, peer_client::PeerClient};
 use crate::queue::Outgoing;
 use crate::refusal::{HandshakeError, Refused};
 use crate::shared::Shared;
+use crate::sockets::Runtime;
+use crate::stream::Stream;
 use crate::tls::Tls;
 
 /// The size limit of a message from the server. Servers only send probes and receipts.
@@ -136,7 +139,8 @@ pub(crate) async fn call(
     peer: NodeId,
     address: &Uri,
 ) -> Result<PeerClient<Channel>, Failure> {
-    let channel = connect(&shared.config, shared.tls.as_ref(), Some(peer), address).await?;
+    let channel =
+        connect(&shared.runtime, &shared.config, shared.tls.as_ref(), Some(peer), address).await?;
     Ok(PeerClient::new(channel)
         .max_encoding_message_size(shared.config.message_bytes_max)
         .max_decoding_message_size(REPLY_BYTES_MAX))
@@ -144,6 +148,7 @@ pub(crate) async fn call(
 
 /// Connects to `node` at `address`. Without an id, accepts any node there.
 pub(crate) async fn connect(
+    runtime: &Runtime,
     config: &Config,
     tls: Option<&Tls>,
     node: Option<NodeId>,
@@ -156,17 +161,29 @@ pub(crate) async fn connect(
     let unencrypted = Uri::from_parts(unencrypted).map_err(|error| error.to_string())?;
     let endpoint = Endpoint::from(unencrypted)
         .origin(address.clone())
-        .connect_timeout(config.connect_timeout)
-        .tcp_nodelay(true)
+        .executor(runtime.clone())
         .http2_keep_alive_interval(config.keepalive_interval)
         .keep_alive_timeout(config.keepalive_timeout)
         .keep_alive_while_idle(true);
     // An address with https was accepted only because this node has certificates.
-    let connected = match tls.filter(|_| address.scheme_str() == Some("https")) {
-        Some(tls) => endpoint.connect_with_connector(tls.connector(node)).await,
-        None => endpoint.connect().await,
-    };
-    connected.map_err(|error| Failure {
+    let tls = tls.filter(|_| address.scheme_str() == Some("https")).cloned();
+    let runtime = runtime.clone();
+    let patience = config.connect_timeout;
+    let connector = tower::service_fn(move |address: Uri| {
+        let runtime = runtime.clone();
+        let tls = tls.clone();
+        async move {
+            let socket = runtime.connect(&address, patience).await?;
+            let stream = match tls {
+                Some(tls) => {
+                    timeout(patience, tls.connect(node, address::host(&address), socket)).await??
+                }
+                None => Stream::new(socket, None),
+            };
+            Ok::<_, tower::BoxError>(TokioIo::new(stream))
+        }
+    });
+    endpoint.connect_with_connector(connector).await.map_err(|error| Failure {
         is_unused: is_refused_connection(&error),
         ..root_cause(&error).into()
     })
@@ -186,6 +203,7 @@ async fn run_until_closed(mut probes: Streaming<proto::Probe>, peer: &Peer, lane
     let mut measurements = interval(ROUND_TRIP_INTERVAL);
     loop {
         let probe = tokio::select! {
+            biased;
             probe = probes.message() => probe,
             _ = measurements.tick(), if lane == Lane::Control => {
                 peer.inbound.measure_round_trip();
@@ -239,14 +257,12 @@ pub(crate) struct Backoff {
     min: Duration,
     max: Duration,
     next: Duration,
-    random: RandomState,
-    attempt: u64,
 }
 
 impl Backoff {
     pub(crate) fn new(config: &Config) -> Self {
         let (min, max) = (config.backoff_min, config.backoff_max);
-        Self { min, max, next: min, random: RandomState::new(), attempt: 0 }
+        Self { min, max, next: min }
     }
 
     pub(crate) fn reset(&mut self) {
@@ -260,10 +276,9 @@ impl Backoff {
     }
 
     pub(crate) fn pause(&mut self) -> Duration {
-        self.attempt += 1;
         let pause = self.next;
         self.next = (pause * 2).min(self.max);
-        let part = self.random.hash_one(self.attempt) % 512;
+        let part = kontiki_platform::random() % 512;
         pause * (512 + part as u32) / 1024
     }
 }

@@ -1,6 +1,8 @@
 //! Limits repeated log messages: a connection that keeps failing logs each error once a minute.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 const REMEMBERED_MAX: usize = 32;

@@ -231,7 +231,7 @@ impl Operator for OperatorService {
 /// Logs the origin of a call that changes the group or reads its state.
 fn log<T>(request: &Request<T>, call: &str) {
     let caller = Caller::of(request);
-    let remote = caller.and_then(|it| it.remote).map(|it| it.to_string());
+    let remote = caller.map(|it| it.remote.to_string());
     let name = caller.and_then(|it| it.certificate.as_ref()?.common_name());
     tracing::info!(call, remote, name, "admin call");
 }

@@ -1,11 +1,11 @@
 //! The state of one other node: its queues, its streams and its identity.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use kontiki_core::{Incarnation, Lane, NodeId};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 use tonic::transport::Uri;
 
 use crate::address;
@@ -136,7 +136,7 @@ impl Peer {
         };
         Self {
             id,
-            session: rand::random(),
+            session: kontiki_platform::random(),
             confirming: Arc::new(Semaphore::new(CONFIRMING_MAX)),
             queues,
             inbound: InboundStreams::default(),

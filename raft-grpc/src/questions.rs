@@ -110,7 +110,9 @@ async fn client(shared: &Shared, peer: &Peer) -> Result<QuestionsClient<Channel>
     if let Some((_, client)) = connection.as_ref().filter(|(made_in, _)| *made_in == stream) {
         return Ok(client.clone());
     }
-    let channel = connect(&shared.config, shared.tls.as_ref(), Some(peer.id), &address).await?;
+    let channel =
+        connect(&shared.runtime, &shared.config, shared.tls.as_ref(), Some(peer.id), &address)
+            .await?;
     let client = QuestionsClient::new(channel)
         .max_encoding_message_size(shared.config.message_bytes_max)
         .max_decoding_message_size(shared.config.message_bytes_max);

@@ -16,9 +16,10 @@ use std::ops::Add;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kontiki_core::{Envelope, HostMessage, Lane};
+use tokio::time::Instant;
 use tokio_stream::Stream;
 
 use crate::host::{self, HostQueue};

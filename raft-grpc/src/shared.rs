@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
-use std::time::Instant;
 
 use kontiki_core::{Index, Lane, Membership, NodeId};
-use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
+use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Uri;
 
@@ -24,6 +23,7 @@ use crate::questions::Answerer;
 use crate::queue::Pusher;
 use crate::refusal::HandshakeError;
 use crate::snapshot::{Incoming, RateLimit};
+use crate::sockets::Runtime;
 use crate::tls::Tls;
 
 /// The state shared by the transport, its tasks and its services.
@@ -37,7 +37,7 @@ pub(crate) struct Shared {
     pub(crate) seeds: Vec<Uri>,
     /// Limits how many handshakes of unknown nodes are confirmed at the same time.
     pub(crate) confirming: Arc<Semaphore>,
-    pub(crate) runtime: Handle,
+    pub(crate) runtime: Runtime,
     pub(crate) events: mpsc::Sender<PeerEvent>,
     /// `None`: this node is not a host.
     pub(crate) groups: Option<HostInbound>,
@@ -90,7 +90,7 @@ impl Shared {
             confirming: Arc::new(Semaphore::new(CONFIRMING_MAX)),
             // Half of it for the TLS handshake.
             callers: Callers::new(config.handshake_timeout * 2),
-            runtime: Handle::current(),
+            runtime: Runtime::current(),
             events,
             groups,
             peers: Mutex::default(),

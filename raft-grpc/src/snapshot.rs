@@ -17,10 +17,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Instant;
 
 use kontiki_core::{LogPosition, Membership, NodeId, Snapshot, SnapshotOffer};
-use tokio::task::spawn_blocking;
+use kontiki_platform::spawn_blocking;
+use tokio::time::Instant;
 use tonic::Status;
 
 use crate::decode::{DecodeError, index, number, position, term};

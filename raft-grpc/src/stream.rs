@@ -6,9 +6,6 @@ use std::task::{Context, Poll};
 
 use kontiki_tls::RevocationCheck;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tonic::transport::server::Connected;
-
-use crate::caller::Caller;
 
 trait Duplex: AsyncRead + AsyncWrite + Send {}
 
@@ -18,25 +15,14 @@ impl<S: AsyncRead + AsyncWrite + Send> Duplex for S {}
 pub(crate) struct Stream {
     connection: Pin<Box<dyn Duplex>>,
     revocation: Option<RevocationCheck>,
-    /// `None` if this node has opened the connection.
-    caller: Option<Caller>,
 }
 
 impl Stream {
     pub(crate) fn new(
         connection: impl AsyncRead + AsyncWrite + Send + 'static,
         revocation: Option<RevocationCheck>,
-        caller: Option<Caller>,
     ) -> Self {
-        Self { connection: Box::pin(connection), revocation, caller }
-    }
-}
-
-impl Connected for Stream {
-    type ConnectInfo = Option<Caller>;
-
-    fn connect_info(&self) -> Option<Caller> {
-        self.caller.clone()
+        Self { connection: Box::pin(connection), revocation }
     }
 }
 

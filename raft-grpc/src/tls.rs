@@ -15,8 +15,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use hyper_util::rt::TokioIo;
 use kontiki_core::NodeId;
+use kontiki_platform::Socket;
 use kontiki_tls::rustls::{Error, InvalidMessage};
 use kontiki_tls::tokio_rustls::server::TlsStream;
 use kontiki_tls::{
@@ -24,11 +24,7 @@ use kontiki_tls::{
     ServerTls, TlsError,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tonic::codegen::Service;
-use tonic::transport::Uri;
 
-use crate::address;
 use crate::refusal::HandshakeError;
 use crate::stream::Stream;
 
@@ -167,11 +163,11 @@ impl Tls {
     }
 
     /// Connects to `node` at `host`. Without an id, the certificate must name the host.
-    async fn connect(
+    pub(crate) async fn connect(
         &self,
         node: Option<NodeId>,
         host: &str,
-        stream: TcpStream,
+        stream: Box<dyn Socket>,
     ) -> io::Result<Stream> {
         let check = |certificate: &PeerCertificate| {
             self.check_allowed(certificate)?;
@@ -199,26 +195,7 @@ impl Tls {
         })?;
         let certificate = PeerCertificate::of(connected.get_ref().1);
         let revocation = certificate.map(|it| self.connector.revocation_check(it));
-        Ok(Stream::new(connected, revocation, None))
-    }
-
-    /// Returns the service with which a gRPC client connects to `node`.
-    pub(crate) fn connector(
-        &self,
-        node: Option<NodeId>,
-    ) -> impl Service<Uri, Response = TokioIo<Stream>, Error = io::Error, Future: Send> + Send + 'static
-    {
-        let tls = self.clone();
-        tower::service_fn(move |address: Uri| {
-            let tls = tls.clone();
-            async move {
-                let host = address::host(&address);
-                let port = address.port_u16().unwrap_or_default();
-                let stream = TcpStream::connect((host, port)).await?;
-                stream.set_nodelay(true)?;
-                tls.connect(node, host, stream).await.map(TokioIo::new)
-            }
-        })
+        Ok(Stream::new(connected, revocation))
     }
 
     fn check_allowed(&self, certificate: &PeerCertificate) -> Result<(), String> {

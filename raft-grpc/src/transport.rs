@@ -8,43 +8,23 @@ use kontiki_core::{
     Envelope, Incarnation, Index, Membership, Message, NodeId, Refusal, Requests, SnapshotSource,
     Term, Transport,
 };
+use kontiki_platform::{JoinSet, Listener};
 use kontiki_tls::{Expiry, warn_before_expiry};
 use tokio::net::TcpListener;
-use tokio::task::JoinSet;
-use tonic::transport::Server;
-use tonic::transport::server::Router;
 
+use crate::accept::Connections;
 use crate::address;
 use crate::config::{Config, ConfigError, Identity};
-use crate::discovery::DiscoveryService;
 use crate::hello::ADMIN_REVISION;
 use crate::host::HostInbound;
-use crate::incoming::Incoming;
 use crate::link;
-use crate::operator::{self, OperatorService};
 use crate::peer::{Kind, Peer};
-use crate::proto::discovery_server::DiscoveryServer;
-use crate::proto::operator_server::OperatorServer;
-use crate::proto::peer_server::PeerServer;
-use crate::proto::questions_server::QuestionsServer;
+use crate::server::Server;
 use crate::service::{Inbound, PeerService};
 use crate::shared::Shared;
 use crate::snapshot::{self, SnapshotSending};
 use crate::stats::{PeerStats, TransferStats};
 use crate::tls::Tls;
-
-/// The largest HTTP/2 frame that is accepted. Larger than the default, so that a full batch takes a
-/// few frames instead of dozens.
-const FRAME_BYTES: u32 = 128 << 10;
-/// The most streams on one connection. Peers open one, or one for each question.
-const STREAMS_MAX: u32 = 32;
-/// The most streams on one connection that are reset before this node has seen them. A peer cancels
-/// its questions if this node is paused. More resets close the connection.
-const RESETS_MAX: usize = 4 * STREAMS_MAX as usize;
-/// The size limit of a request's headers. Those of a peer take a few hundred bytes.
-const HEADER_BYTES_MAX: u32 = 8 << 10;
-/// The size limit of a request to the discovery service.
-const DISCOVERY_REQUEST_BYTES_MAX: usize = 1 << 10;
 
 /// The transport of one node. Dropping it closes all streams.
 #[derive(Debug)]
@@ -207,31 +187,6 @@ impl GrpcTransport {
 
 /// Server and statistics.
 impl GrpcTransport {
-    /// Returns the services for other nodes, with the limits and certificates of this transport.
-    fn router(&self) -> Router {
-        let config = &self.shared.config;
-        let mut server = Server::builder()
-            .tcp_nodelay(true)
-            .http2_keepalive_interval(Some(config.keepalive_interval))
-            .http2_keepalive_timeout(Some(config.keepalive_timeout))
-            .initial_stream_window_size(config.window_bytes)
-            .initial_connection_window_size(config.window_bytes)
-            .max_frame_size(FRAME_BYTES)
-            .max_concurrent_streams(STREAMS_MAX)
-            .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
-            .http2_max_header_list_size(HEADER_BYTES_MAX);
-        let (shared, inbound) = (Arc::clone(&self.shared), self.inbound.clone());
-        let discovery = DiscoveryServer::new(DiscoveryService { shared: Arc::clone(&shared) })
-            .max_decoding_message_size(DISCOVERY_REQUEST_BYTES_MAX);
-        let operator = OperatorServer::new(OperatorService { shared: Arc::clone(&shared) })
-            .max_decoding_message_size(operator::REQUEST_BYTES_MAX);
-        let service = PeerService { shared, inbound };
-        let questions = QuestionsServer::new(service.clone())
-            .max_decoding_message_size(config.message_bytes_max);
-        let peer = PeerServer::new(service).max_decoding_message_size(config.message_bytes_max);
-        server.add_service(peer).add_service(questions).add_service(discovery).add_service(operator)
-    }
-
     /// Serves other nodes on `listener` until `shutdown` resolves, with TLS if this node has
     /// certificates. Connections without an accepted handshake are limited in number, time and
     /// bytes.
@@ -243,7 +198,7 @@ impl GrpcTransport {
         listener: TcpListener,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        self.serve_with(self.shared.tls.clone(), listener, shutdown)
+        self.serve_on_platform(Box::new(Connections::from(listener)), true, shutdown)
     }
 
     /// Does the same as [`serve`](Self::serve), but without TLS, for addresses with the scheme
@@ -256,26 +211,23 @@ impl GrpcTransport {
         listener: TcpListener,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        self.serve_with(None, listener, shutdown)
+        self.serve_on_platform(Box::new(Connections::from(listener)), false, shutdown)
     }
 
-    fn serve_with(
+    /// Serves other nodes on a listener of any platform.
+    #[doc(hidden)]
+    pub fn serve_on_platform(
         &self,
-        tls: Option<Tls>,
-        listener: TcpListener,
+        listener: Box<dyn Listener>,
+        is_encrypted: bool,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        let router = self.router();
-        let shared = Arc::clone(&self.shared);
+        let service =
+            PeerService { shared: Arc::clone(&self.shared), inbound: self.inbound.clone() };
+        let server = Server::new(service, self.shared.tls.clone().filter(|_| is_encrypted));
         async move {
-            let incoming = Incoming::new(Arc::clone(&shared), listener, tls);
-            // Peers keep their streams open, so a graceful shutdown has to close them.
-            let shutdown = async move {
-                shutdown.await;
-                shared.close_inbound_streams();
-            };
-            let served = router.serve_with_incoming_shutdown(incoming, shutdown).await;
-            served.map_err(io::Error::other)
+            server.run(listener, shutdown).await;
+            Ok(())
         }
     }
 

@@ -109,7 +109,13 @@ impl Backup {
     /// # Errors
     /// Returns an error if the file is not an intact backup, or cannot be read.
     pub fn verify(path: &Path) -> Result<Self, BackupError> {
-        open_verified(&RealDisk, path).map(|file| Self::of(&file))
+        Self::verify_on(&RealDisk, path)
+    }
+
+    /// Verifies a backup on the given disk.
+    #[doc(hidden)]
+    pub fn verify_on(disk: &dyn Disk, path: &Path) -> Result<Self, BackupError> {
+        open_verified(disk, path).map(|file| Self::of(&file))
     }
 
     /// Writes a snapshot as a backup, and replaces the file at `path` if there is one.
@@ -117,7 +123,17 @@ impl Backup {
     /// # Errors
     /// Returns an error if the snapshot cannot be read or the file cannot be written.
     pub fn save(source: &dyn SnapshotSource, path: &Path) -> Result<Self, BackupError> {
-        let mut writer = BackupWriter::create(path, source.snapshot())?;
+        Self::save_on(Arc::new(RealDisk), source, path)
+    }
+
+    /// Writes a backup to the given disk.
+    #[doc(hidden)]
+    pub fn save_on(
+        disk: Arc<dyn Disk>,
+        source: &dyn SnapshotSource,
+        path: &Path,
+    ) -> Result<Self, BackupError> {
+        let mut writer = BackupWriter::create_on(disk, path, source.snapshot())?;
         writer.copy(source)?;
         writer.finish_checked(source.len_bytes(), source.check())
     }
@@ -154,13 +170,23 @@ impl BackupWriter {
     /// # Errors
     /// Returns an error if a temporary file cannot be written next to `path`.
     pub fn create(path: &Path, snapshot: &Snapshot) -> Result<Self, BackupError> {
+        Self::create_on(Arc::new(RealDisk), path, snapshot)
+    }
+
+    /// Begins a backup on the given disk.
+    #[doc(hidden)]
+    pub fn create_on(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        snapshot: &Snapshot,
+    ) -> Result<Self, BackupError> {
         // Concurrent backups to one path must not share a file.
         static WRITERS: AtomicU64 = AtomicU64::new(0);
         let number = WRITERS.fetch_add(1, Ordering::Relaxed);
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(format!(".{}-{number}.tmp", std::process::id()));
         let header = Header { first_cluster_id: 0, snapshot: snapshot.clone() };
-        Self::begin(Arc::new(RealDisk), path, temporary.into(), header)
+        Self::begin(disk, path, temporary.into(), header)
     }
 
     fn begin(

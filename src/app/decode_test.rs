@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_driver::App;
 use kontiki_driver::protocol::{Prepared, decode_command};
-use tokio::task::JoinSet;
+use kontiki_platform::JoinSet;
 use tokio::time::timeout;
 
 use super::service::Service;

@@ -4,9 +4,9 @@
 //! the lock wakes the registered tasks and gives them a moment, so that a busy state machine cannot
 //! starve them. No task holds anything while it sleeps, so one that is not polled delays nobody.
 
+use std::io;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{io, thread};
 
 use kontiki_driver::View;
 use kontiki_driver::protocol::{Host, Replica};
@@ -118,7 +118,7 @@ impl Host for TokioHost {
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        thread::Builder::new().name("kontiki-encode".into()).spawn(job).map(drop)
+        kontiki_platform::spawn_pipe_thread(job).map(drop)
     }
 
     fn now(&self) -> Duration {

@@ -14,10 +14,11 @@ use kontiki_core::Index;
 use kontiki_driver::App;
 use kontiki_driver::protocol::{Control, Format, Overview, Phase, Response, Standing};
 use kontiki_driver::sessions::Outcome;
-use tokio::task::JoinSet;
+use kontiki_platform::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::decode_test::{self, DECODE_TEST};
+use super::home::{Home, OldEntries};
 use super::service::{Facts, Service};
 use super::versions::{self, VERSION};
 use crate::engine::reads::Consistency;
@@ -34,43 +35,36 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const PART_BYTES_MAX: usize = 1 << 20;
 const PART_OVERHEAD_BYTES: usize = 48;
 
-/// The treatment of the entries before a change of the format or the version.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OldEntries {
-    /// The entries are removed at once. Every node must then start from a snapshot, at which a release
-    /// of Kontiki without versions stops; it would skip the entries that it does not know.
-    Removed,
-    /// The entries stay as usual, because the transport may not be able to send snapshots.
-    Retained,
-}
-
 /// Performs all duties until the node stops.
-pub(super) async fn run<A: App>(service: Arc<Service<A>>, old_entries: OldEntries) {
+pub(super) async fn run<A: App>(service: Arc<Service<A>>) {
     let source = Arc::new(Source::default());
     let answer = answerer(&service, &source);
     service.link.questions.answer_for_replica(&answer);
     let duties = async {
         let id = service.id.get();
-        if service.link.root.is_none() {
+        if let Home::Own(_) = service.home {
             // Ignore the error: the runtime is shutting down.
             let _ = service.blocking(move |view| view.change(|replica| replica.identify(id))).await;
-            return Box::pin(service.perform_duties(old_entries)).await;
+            return Box::pin(service.perform_duties()).await;
         }
         loop {
             tokio::select! {
-                () = service.until(|facts| service.has_duties(facts, old_entries).then_some(())) => {}
+                biased;
+                () = service.until(|facts| service.has_duties(facts).then_some(())) => {}
                 () = service.must_found() => {}
             }
             Box::pin(async {
                 tokio::select! {
-                    () = service.perform_duties(old_entries) => {}
-                    () = service.idle(old_entries) => {}
+                    biased;
+                    () = service.perform_duties() => {}
+                    () = service.idle() => {}
                 }
             })
             .await;
         }
     };
     tokio::select! {
+        biased;
         _ = async { tokio::join!(service.follow(), source.expire(), duties) } => {}
         _ = service.link.stopped() => {}
     }
@@ -99,7 +93,7 @@ fn check_interval(digest_time: Duration) -> Duration {
 }
 
 impl<A: App> Service<A> {
-    async fn perform_duties(self: &Arc<Self>, old_entries: OldEntries) {
+    async fn perform_duties(self: &Arc<Self>) {
         let duties = async {
             let has_joined = self.facts.borrow().has_joined;
             let caught_up = if has_joined { None } else { Some(self.catch_up().await) };
@@ -116,7 +110,7 @@ impl<A: App> Service<A> {
                 self.convert(),
                 self.decide_panics(),
                 self.fire_timers(),
-                self.compact(old_entries),
+                self.compact(),
                 self.repair(),
             );
         };
@@ -136,7 +130,7 @@ impl<A: App> Service<A> {
     }
 
     /// Returns whether any duty has work, or a memory that it needs later.
-    fn has_duties(&self, facts: &Facts, old_entries: OldEntries) -> bool {
+    fn has_duties(&self, facts: &Facts) -> bool {
         let it = &facts.overview;
         // After a rollback, the group must not activate the version that this node ran before.
         let is_misreported =
@@ -149,12 +143,12 @@ impl<A: App> Service<A> {
             || !it.next_timers_ms.is_empty()
             || it.standing != Standing::Sound
             || it.repairs > 0
-            || self.uncompacted(it, old_entries).is_some()
+            || self.uncompacted(it).is_some()
     }
 
     /// Waits until this node has joined, and has had no duties for longer than between two checks.
-    async fn idle(&self, old_entries: OldEntries) {
-        let is_busy = |facts: &Facts| !facts.has_joined || self.has_duties(facts, old_entries);
+    async fn idle(&self) {
+        let is_busy = |facts: &Facts| !facts.has_joined || self.has_duties(facts);
         loop {
             self.until(|facts| (!is_busy(facts)).then_some(())).await;
             let busy = self.until(|facts| is_busy(facts).then_some(()));
@@ -224,7 +218,7 @@ impl<A: App> Service<A> {
     async fn found(&self) -> Result<(), String> {
         let version = Box::pin(self.first_version()).await.ok_or("the host has stopped")?;
         let format = Box::pin(self.first_format()).await;
-        let attempt = rand::random();
+        let attempt = kontiki_platform::random();
         let founding =
             self.blocking(move |view| view.look(|it| it.founding(attempt, format))).await?;
         let mut founding = founding.map_err(|error| error.to_string())?.with_version(version);
@@ -390,16 +384,16 @@ impl<A: App> Service<A> {
 
     /// Takes a snapshot after each repair, and each change of the format or the version, so that
     /// the next start need not execute the entries before it.
-    async fn compact(&self, old_entries: OldEntries) {
+    async fn compact(&self) {
         let mut pause = RETRY_AFTER;
         loop {
             let changed_at = self
                 .until(|facts| {
                     facts.serving()?.ok()?;
-                    self.uncompacted(&facts.overview, old_entries)
+                    self.uncompacted(&facts.overview)
                 })
                 .await;
-            if old_entries == OldEntries::Removed {
+            if let Home::Own(OldEntries::Removed) = self.home {
                 self.link.release_log(changed_at).await;
             }
             // Ignore the error: it is logged, and the entries are still not covered then.
@@ -410,13 +404,15 @@ impl<A: App> Service<A> {
     }
 
     /// Returns the index of the last such change, unless a snapshot has replaced its entry.
-    fn uncompacted(&self, overview: &Overview, old_entries: OldEntries) -> Option<Index> {
+    fn uncompacted(&self, overview: &Overview) -> Option<Index> {
         let Overview { changed_at, founded_at, .. } = *overview;
         let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
-        let covered =
-            if old_entries == OldEntries::Removed { status.base } else { status.snapshot };
-        // No release without versions can open a host, so a new group needs no file.
-        let is_new_group = self.link.root.is_some() && changed_at == founded_at;
-        (changed_at > covered && !is_new_group).then_some(changed_at)
+        let covered = match self.home {
+            Home::Own(OldEntries::Removed) => status.base,
+            Home::Own(OldEntries::Retained) => status.snapshot,
+            // No release without versions can open a host, so a new group needs no file.
+            Home::Hosted { .. } => status.snapshot.max(founded_at),
+        };
+        (changed_at > covered).then_some(changed_at)
     }
 }

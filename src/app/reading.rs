@@ -191,6 +191,7 @@ impl<A: App> Service<A> {
                 }
                 let mut facts = facts.expect("set unless there is a result");
                 tokio::select! {
+                    biased;
                     _ = facts.changed() => {}
                     _ = self.link.stopped() => return Err(self.link.explain(ReadError::Stopped)),
                 }

@@ -1,16 +1,19 @@
 //! Reads and changes the registry in the root of a host, whatever its `App` is.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Control, Phase, Registration, Registry};
+use kontiki_driver::protocol::{Control, Format, Phase, Registration, Registry};
+use kontiki_driver::sessions::Answer;
+use kontiki_platform::Boxed;
 use tokio::time::sleep;
 
 use super::Node;
-use super::service::Service;
+use super::service::{Facts, Service};
+use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
+use crate::sync::watch;
 
 /// The pause before a registration is proposed again.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -19,18 +22,11 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 pub(crate) struct RootRegistry(Arc<dyn Root>);
 
-/// The kind of a group on a host, and the registry that has the version of that kind.
-pub(super) struct Kind {
-    pub(super) name: Box<str>,
-    pub(super) registry: RootRegistry,
-}
-
-type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
 trait Root: Send + Sync {
     fn visit<'a>(&'a self, visit: &'a mut (dyn FnMut(&Registry) + Send)) -> Boxed<'a, ()>;
     fn register(&self, registration: Registration) -> Boxed<'_, Result<bool, ExecuteError>>;
-    fn is_unconverted(&self) -> bool;
+    fn facts(&self) -> &watch::Sender<Facts>;
+    fn link(&self) -> &Link<Answer>;
 }
 
 #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
@@ -39,9 +35,18 @@ impl RootRegistry {
         Self(root.service.clone())
     }
 
-    /// Lets a replica of this root's host take its first version from the registry.
-    pub(crate) fn adopt<A: App>(&self, replica: &Node<A>, kind: &str) {
-        replica.service.kind.get_or_init(|| Kind { name: kind.into(), registry: self.clone() });
+    /// Returns the format of the root, from format 2 on. All hosts can read it.
+    pub(crate) fn format(&self) -> Format {
+        self.0.facts().borrow().overview.format.max(Format::Two)
+    }
+
+    /// Returns the number of starts of hosts that the root has seen.
+    pub(super) fn starts(&self) -> u64 {
+        self.0.facts().borrow().overview.starts
+    }
+
+    pub(super) fn link(&self) -> &Link<Answer> {
+        self.0.link()
     }
 
     /// Looks at this host's copy, which may be behind.
@@ -72,7 +77,7 @@ impl RootRegistry {
 
     /// Returns true while members of the root may run a release that has no registry.
     pub(crate) fn is_unconverted(&self) -> bool {
-        self.0.is_unconverted()
+        self.0.facts().borrow().overview.phase == Phase::Unconverted
     }
 }
 
@@ -92,7 +97,11 @@ impl<R: App> Root for Service<R> {
         })
     }
 
-    fn is_unconverted(&self) -> bool {
-        self.facts.borrow().overview.phase == Phase::Unconverted
+    fn facts(&self) -> &watch::Sender<Facts> {
+        &self.facts
+    }
+
+    fn link(&self) -> &Link<Answer> {
+        &self.link
     }
 }

@@ -1,24 +1,22 @@
 //! The state that the calls of a node share with its maintenance task, and the rule for when a node serves.
 
 use std::mem;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, PoisonError};
 
 use kontiki_core::NodeId;
 use kontiki_driver::protocol::{Control, Format, Overview, Replica, Roster, Standing};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Runner, View};
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::decode_test::DecodeTests;
+use super::home::Home;
 use super::host::TokioHost;
-use super::registry::Kind;
 use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Session;
 use crate::status::AppStatus;
+use crate::sync::watch;
 
 /// A replica and its connection to the group. It does not keep the node running.
 pub(super) struct Service<A> {
@@ -29,8 +27,7 @@ pub(super) struct Service<A> {
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
     pub(super) decode_tests: DecodeTests,
-    /// Set for a group of a host, except the root.
-    pub(super) kind: OnceLock<Kind>,
+    pub(super) home: Home,
 }
 
 /// The state of the replica, shortly after it has changed.
@@ -75,7 +72,10 @@ impl Facts {
 
 impl<A: App> Service<A> {
     /// Prepares a state machine for its start. Returns the function that completes the service.
-    pub(super) fn prepare(machine: &Runner<A>) -> impl FnOnce(Link<Answer>) -> Self + use<A> {
+    pub(super) fn prepare(
+        machine: &Runner<A>,
+        home: Home,
+    ) -> impl FnOnce(Link<Answer>) -> Self + use<A> {
         let (view, host) = (machine.view(), Arc::new(TokioHost::new()));
         view.change(|replica| replica.set_host(host.clone()));
         move |link| {
@@ -83,7 +83,7 @@ impl<A: App> Service<A> {
             status.app = Some(AppStatus { version: A::VERSION, ..AppStatus::default() });
             let id = status.id;
             drop(status);
-            if link.root.is_some() {
+            if let Home::Hosted { .. } = home {
                 view.change(|replica| replica.identify(id.get())); // Its host does not run it yet.
             }
             let session = Session::idle(link.clone());
@@ -96,7 +96,7 @@ impl<A: App> Service<A> {
                 host,
                 facts,
                 decode_tests: DecodeTests::default(),
-                kind: OnceLock::new(),
+                home,
             }
         }
     }
@@ -120,8 +120,6 @@ impl<A: App> Service<A> {
         self.look(|replica| {
             self.facts.send_modify(|facts| {
                 facts.overview = replica.overview();
-                self.link.starts.store(facts.overview.starts, Relaxed);
-                self.link.format.store(facts.overview.format as u8, Relaxed);
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;
                 let app = AppStatus {
@@ -160,16 +158,20 @@ impl<A: App> Service<A> {
                 .map_err(|error| self.link.explain(error))?,
         };
         let mut serving = serving.map_err(NotExecuted::Diverged)?;
-        // The replicas of a host announce their starts late, but its root does at once.
-        serving.starts +=
-            self.link.root.as_ref().map_or(0, |root| root.link().starts.load(Relaxed));
-        serving.format = serving.format.max(self.root_format().unwrap_or(Format::One));
+        if let Home::Hosted { root, .. } = &self.home {
+            // The replicas of a host announce their starts late, but its root does at once.
+            serving.starts += root.starts();
+            serving.format = serving.format.max(root.format());
+        }
         Ok(serving)
     }
 
     /// Returns the format of the host's root, which all hosts can read.
     pub(super) fn root_format(&self) -> Option<Format> {
-        Some(self.link.root.as_ref()?.format())
+        match &self.home {
+            Home::Own(_) => None,
+            Home::Hosted { root, .. } => Some(root.format()),
+        }
     }
 
     async fn wait_for_serving(
@@ -178,6 +180,7 @@ impl<A: App> Service<A> {
     ) -> Result<Result<Serving, String>, NotExecuted> {
         self.facts.send_if_modified(|facts| !mem::replace(&mut facts.is_wanted, true));
         tokio::select! {
+            biased;
             _ = self.link.stopped() => Err(NotExecuted::Stopped),
             serving = timeout_at(deadline, self.until(Facts::serving)) => serving.map_err(|_| {
                 self.facts.borrow().doubt().map_or_else(|| self.session.delay(), NotExecuted::Diverged)
@@ -200,7 +203,7 @@ impl<A: App> Service<A> {
 
     /// Asks all members to compare their states.
     pub(super) async fn check(&self, is_start: bool) -> Result<bool, ExecuteError> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = self.link.platform.unix_time();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let check = Control::Check { roster: self.roster(), unix_ms, is_start };
         self.propose(&check, self.link.deadline()).await

@@ -6,11 +6,11 @@ use bytes::{Buf, Bytes};
 use kontiki_core::NodeId;
 use kontiki_driver::App;
 use kontiki_driver::protocol::{Control, Format, Overview, Phase, Registration, Registry};
-use tokio::task::JoinSet;
+use kontiki_platform::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Node;
-use super::registry::Kind;
+use super::home::Home;
 use super::service::Service;
 use crate::engine::reads::Consistency;
 use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
@@ -84,14 +84,15 @@ impl<A: App> Service<A> {
     /// a rolling upgrade, so there it is at most the version of the group's kind, and of each member
     /// that answers. Returns `None` if the host stops.
     pub(super) async fn first_version(&self) -> Option<u32> {
-        let Some(Kind { name, registry }) = self.kind.get() else { return Some(A::VERSION) };
+        let Home::Hosted { kind: name, root: registry } = &self.home else {
+            return Some(A::VERSION);
+        };
         let version = if A::VERSION == 1 { 1 } else { self.oldest_release().await.0 };
         let of_kind = |registry: &Registry| registry.version(name);
         if registry.look(of_kind).await.is_some_and(|known| known < version) {
             // An activation on another host may have just returned. Without a majority of the root,
             // the earlier version is the safe one.
-            let root = self.link.root.as_ref()?.link();
-            drop(timeout(REPORTS_MAX, root.read(Consistency::Linearizable)).await);
+            drop(timeout(REPORTS_MAX, registry.link().read(Consistency::Linearizable)).await);
         }
         let first = Registration::Kind { kind: name.to_string(), version };
         Some(version.min(registry.register(first, of_kind).await?))
@@ -135,7 +136,7 @@ impl<A: App> Service<A> {
 
     /// Lets new groups of this group's kind start with a version that this group has activated.
     async fn raise_kind(&self, version: u32, deadline: Instant) -> Result<(), ActivateError> {
-        let Some(Kind { name, registry }) = self.kind.get() else { return Ok(()) };
+        let Home::Hosted { kind: name, root: registry } = &self.home else { return Ok(()) };
         let activated = Registration::Activated { kind: name.to_string(), version };
         let raised = |registry: &Registry| registry.version(name).filter(|it| *it >= version);
         match timeout_at(deadline, registry.register(activated, raised)).await {

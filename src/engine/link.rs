@@ -2,22 +2,20 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicU8, AtomicU64};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{ChangeSet, Index, NodeId, SnapshotStore};
 use kontiki_driver::{Applied, ReadKind};
-use tokio::sync::{
-    OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError, oneshot, watch,
-};
+use kontiki_platform::{Boxed, Platform};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
+use crate::engine::blocking::Blocking;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::pacer::Pacer;
-use crate::engine::pool::Blocking;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::engine::removal;
 use crate::engine::sources::Sources;
@@ -25,10 +23,10 @@ use crate::error::{
     ChangeMembershipError, ProposeError, ReadError, Refused, ReplicaDown, SnapshotError,
     StopReason, Symptom, TransferLeadershipError,
 };
-use crate::handle::sessions::Session;
 use crate::peers::Questions;
 use crate::status::{FencingToken, Leadership, LeadershipWatch, Members, Status};
 use crate::sync::lock;
+use crate::sync::watch;
 
 /// Sends requests to the driver of a node. Clones share the connection.
 pub(crate) struct Link<R>(Arc<Shared<R>>);
@@ -57,14 +55,20 @@ pub(crate) struct Shared<R> {
     pub(crate) questions: Questions,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) metrics: Sources,
-    /// The session of the host's root, unless this replica is the root.
-    pub(crate) root: Option<Session>,
-    /// The number of starts of members that the replica of an `App` has seen.
-    pub(crate) starts: AtomicU64,
-    /// The number of the format in which the replica of an `App` writes.
-    pub(crate) format: AtomicU8,
+    pub(crate) platform: Platform,
+    /// Set for the replicas of a host, including its root.
+    pub(crate) host: OnceLock<Box<dyn HostRules>>,
     /// Set by a host before the callers of a replica that is down get their errors.
     pub(crate) down: Mutex<Option<Box<ReplicaDown>>>,
+}
+
+/// The rules that a host adds to the calls of one of its replicas.
+pub(crate) trait HostRules: Send + Sync {
+    /// Returns the replicated clock that the group follows, or `None` if it keeps its own.
+    fn clock_ms(&self) -> Option<u64>;
+
+    /// Checks a membership change, and returns the request to propose.
+    fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>>;
 }
 
 /// A request to the driver.
@@ -179,7 +183,7 @@ impl<R: Send + 'static> Link<R> {
 
     async fn read_stale(&self, at_least: Index) -> Result<ReadPermit, ReadError> {
         let mut applied = self.applied.clone();
-        let index = applied.wait_for(|applied| *applied >= at_least).await.map(|index| *index);
+        let index = applied.wait_for(|applied| *applied >= at_least).await;
         match (index, &*self.stopped.borrow()) {
             (Ok(index), None) => Ok(ReadPermit::new(index, None, self.clock)),
             (Ok(_), Some(_)) | (Err(_), _) => Err(self.explain(ReadError::Stopped)),
@@ -190,8 +194,10 @@ impl<R: Send + 'static> Link<R> {
         &self,
         set: ChangeSet,
     ) -> Result<Index, ChangeMembershipError> {
-        #[cfg(all(feature = "wal", feature = "grpc"))]
-        let set = crate::host::check_placement(self, set).await?;
+        let set = match self.host.get() {
+            Some(host) => host.check_change(set).await?,
+            None => set,
+        };
         let deadline = self.deadline();
         let answer = self.ask(|answer| Request::Change(set.clone(), answer), deadline).await;
         let result = answer.unwrap_or_else(|reason| match reason {
@@ -257,7 +263,7 @@ impl<R: Send + 'static> Link<R> {
         async move {
             let reason = stopped.wait_for(Option::is_some).await;
             // The sender is dropped without a reason when the runtime shuts down.
-            reason.ok().and_then(|reason| reason.clone()).unwrap_or(StopReason::Shutdown)
+            reason.ok().flatten().unwrap_or(StopReason::Shutdown)
         }
     }
 

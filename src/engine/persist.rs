@@ -1,19 +1,30 @@
 //! The storage thread. All writes that arrive during one sync are made durable by the next.
 
-use std::cell::RefCell;
-use std::sync::mpsc;
-use std::thread;
+use std::mem;
+use std::sync::{Arc, Mutex};
 
 use kontiki_core::{GroupWrite, Knowledge, LogStore, Write};
+use kontiki_platform::{Pool, Threads, Work};
 
-use crate::clock::{Clock, Hold};
 use crate::engine::completion::{Completion, Completions};
+use crate::sync::lock;
 
 /// The way to the log.
-pub(crate) enum Writes {
-    Queue(mpsc::Sender<(Job, Hold)>, Clock),
+pub(crate) struct Writes {
+    log: Arc<dyn Log>,
     /// A [quick](LogStore::is_quick) log needs no thread.
-    Inline(Box<dyn Fn(Job) + Send>),
+    thread: Option<Pool>,
+}
+
+/// A log of any type, and the jobs that wait for it.
+trait Log: Send + Sync {
+    /// Adds a job. Returns true if no other one waits.
+    fn push(&self, job: Job) -> bool;
+
+    /// Makes all waiting jobs durable with one sync, and reports the result.
+    fn flush(&self);
+
+    fn close(&self);
 }
 
 /// Makes the writes of the root and of the other groups durable with one sync.
@@ -29,58 +40,58 @@ pub(crate) enum Job {
     Groups(Vec<GroupWrite>, Box<dyn FnOnce() + Send>),
 }
 
-/// A log, which is closed when it is dropped.
 struct Writer<S: LogStore, A> {
+    jobs: Mutex<Vec<Job>>,
     /// `None` after the first error.
-    store: Option<S>,
+    store: Mutex<Option<S>>,
     persist: Persist<S>,
     root: Completions<A>,
 }
 
 impl Writes {
+    /// Starts the thread, if the log needs one. Dropping the result closes the log, and ends it.
+    pub(crate) fn start<S: LogStore, A: Send + 'static>(
+        store: S,
+        persist: Persist<S>,
+        root: Completions<A>,
+    ) -> std::io::Result<(Self, Threads)> {
+        let started = (!store.is_quick()).then(|| Pool::start(Work::Log, 1));
+        let (thread, threads) = started.transpose()?.unzip();
+        let writer =
+            Writer { jobs: Mutex::default(), store: Mutex::new(Some(store)), persist, root };
+        Ok((Self { log: Arc::new(writer), thread }, threads.unwrap_or_default()))
+    }
+
     pub(crate) fn send(&self, job: Job) {
-        match self {
-            // Ignore the error: the storage thread has reported why it ended.
-            Self::Queue(queue, clock) => drop(queue.send((job, clock.hold()))),
-            Self::Inline(perform) => perform(job),
+        if self.log.push(job) {
+            self.run(|log| log.flush());
         }
+    }
+
+    fn run(&self, step: fn(&dyn Log)) {
+        let Some(thread) = &self.thread else { return step(&*self.log) };
+        let log = Arc::clone(&self.log);
+        thread.run(move || step(&*log));
     }
 }
 
-/// Starts the thread, if the log needs one. It ends when the queue is dropped, or at the first error.
-pub(crate) fn start<S: LogStore, A: Send + 'static>(
-    store: S,
-    persist: Persist<S>,
-    root: Completions<A>,
-    clock: Clock,
-) -> std::io::Result<(Writes, Option<thread::JoinHandle<()>>)> {
-    let is_quick = store.is_quick();
-    let mut writer = Writer { store: Some(store), persist, root };
-    if is_quick {
-        let writer = RefCell::new(writer);
-        return Ok((Writes::Inline(Box::new(move |job| writer.borrow_mut().perform([job]))), None));
+impl Drop for Writes {
+    fn drop(&mut self) {
+        self.run(|log| log.close());
     }
-    let (sender, receiver) = mpsc::channel();
-    let thread = thread::Builder::new().name("kontiki-log".into()).spawn(move || {
-        let mut holds = Vec::new();
-        while writer.store.is_some()
-            && let Ok(first) = receiver.recv()
-        {
-            writer.perform([first].into_iter().chain(receiver.try_iter()).map(|(job, hold)| {
-                holds.push(hold);
-                job
-            }));
-            holds.clear();
-        }
-    })?;
-    Ok((Writes::Queue(sender, clock), Some(thread)))
 }
 
-impl<S: LogStore, A> Writer<S, A> {
-    /// Makes the jobs durable with one sync, and reports the result.
-    fn perform(&mut self, jobs: impl IntoIterator<Item = Job>) {
+impl<S: LogStore, A: Send> Log for Writer<S, A> {
+    fn push(&self, job: Job) -> bool {
+        let mut jobs = lock(&self.jobs);
+        jobs.push(job);
+        jobs.len() == 1
+    }
+
+    fn flush(&self) {
+        let jobs = mem::take(&mut *lock(&self.jobs));
         // Taken, so that a log that fails or panics is not closed as if it were intact.
-        let Some(mut store) = self.store.take() else { return };
+        let Some(mut store) = lock(&self.store).take() else { return };
         let (mut writes, mut groups, mut knowledge, mut tell_groups) = (vec![], vec![], None, None);
         for job in jobs {
             match job {
@@ -101,17 +112,15 @@ impl<S: LogStore, A> Writer<S, A> {
             self.root.send(Completion::StorageFailed(error.to_string()));
             return;
         }
-        self.store = Some(store);
+        *lock(&self.store) = Some(store);
         if let Some(newest) = writes.last() {
             self.root.send(Completion::Persisted(newest.ticket));
         }
         tell_groups.into_iter().for_each(|tell| tell());
     }
-}
 
-impl<S: LogStore, A> Drop for Writer<S, A> {
-    fn drop(&mut self) {
-        if let Some(Err(error)) = self.store.take().map(S::close) {
+    fn close(&self) {
+        if let Some(Err(error)) = lock(&self.store).take().map(S::close) {
             tracing::error!(%error, "the log was not closed cleanly");
         }
     }

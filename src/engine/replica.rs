@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use kontiki_core::{Index, Instant, LogReader, RoleKind, SnapshotStore};
 use kontiki_driver::{Answer, Driver, Input, RequestResult, StateMachine, Work};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use crate::engine::callers::Caller;
 use crate::engine::commits::CommitTimer;
@@ -33,6 +33,7 @@ use crate::peers::Peers;
 use crate::status::transfers::Transfers;
 use crate::status::{Leadership, Members, Status};
 use crate::sync::lock;
+use crate::sync::watch;
 use batching::Batching;
 use forwarded::Forwarded;
 pub(crate) use start::{Facilities, Seed};

@@ -68,7 +68,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         for peer in to {
             let asking = timeout(patience, ask_for_report(&*self.root.transport, peer, &report));
             let completions = Arc::clone(self.root.completions());
-            tokio::spawn(async move {
+            kontiki_platform::spawn(async move {
                 if let Ok(Some(report)) = asking.await {
                     completions.send(Completion::Answer { round, report });
                 }

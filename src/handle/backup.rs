@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use kontiki_core::{Index, SnapshotSource};
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::engine::link::{Link, Request};
@@ -52,8 +51,11 @@ impl<R: Send + 'static> crate::handle::Handle<R> {
         path: impl AsRef<Path>,
     ) -> Result<kontiki_storage::Backup, BackupError> {
         let path = path.as_ref().to_owned();
-        let source = self.link().backup_source().await?;
-        let saved = spawn_blocking(move || kontiki_storage::Backup::save(&*source, &path)).await;
+        let link = self.link();
+        let source = link.backup_source().await?;
+        let disk = link.platform.log_options().disk;
+        let save = move || kontiki_storage::Backup::save_on(disk, &*source, &path);
+        let saved = link.platform.spawn_blocking(save).await;
         saved.map_err(|_| BackupError::Snapshot(SnapshotError::Stopped))?.map_err(BackupError::File)
     }
 }
@@ -96,7 +98,7 @@ impl<R: Send + 'static> Link<R> {
     /// Opens the newest snapshot. Fails if the one up to `index` was removed in the meantime.
     async fn open_snapshot(&self, index: Index) -> Result<Arc<dyn SnapshotSource>, SnapshotError> {
         let store = Arc::clone(&self.snapshots);
-        let newest = spawn_blocking(move || store.newest()).await;
+        let newest = self.platform.spawn_blocking(move || store.newest()).await;
         let newest = newest.map_err(|_| SnapshotError::Stopped)?.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot open the snapshot for a backup");
             None

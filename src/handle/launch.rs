@@ -1,16 +1,16 @@
 //! Starts the threads of a node and the task that runs its driver.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use kontiki_core::{Incarnation, LogStore, Saved, SnapshotStore};
 use kontiki_driver::StateMachine;
 use kontiki_driver::trace::{Recorder, Run};
+use kontiki_platform::Platform;
 use tokio::sync::oneshot;
 
 use crate::clock::Clock;
 use crate::engine::config::Config;
-use crate::engine::persist::{self, Persist};
+use crate::engine::persist::{Persist, Writes};
 use crate::engine::replica::{Facilities, Replica, Seed};
 use crate::engine::{Engine, Groups};
 use crate::error::{StartError, StopReason};
@@ -70,7 +70,7 @@ pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
     let (raft, knowledge, reader) = (config.raft.clone(), store.knowledge(), store.reader());
     let (id, disk) = (raft.id, raft.incarnation.map(Incarnation::get));
     let recorder = config.trace.clone().map(|sink| Recorder::new(run(clock, disk), sink));
-    let (facilities, mut threads) =
+    let (facilities, apply_threads) =
         Facilities::start(config, clock, Arc::default(), (1, usize::MAX))?;
     let seed = Seed { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
     let (mut root, link, stopped) = Replica::new(&facilities, seed)?;
@@ -79,17 +79,16 @@ pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
             takes no part until these voters have reported");
     }
     let groups = groups(&facilities)?;
-    let storage = persist::start(store, persist, Arc::clone(root.completions()), clock);
+    let storage = Writes::start(store, persist, Arc::clone(root.completions()));
     let (writes, storage_thread) = storage.map_err(StartError::Thread)?;
-    threads.extend(storage_thread);
     if let Some(mut recorder) = recorder.clone() {
         recorder.start(clock.now(), root.driver.raft());
         root.driver.observe(Box::new(recorder));
     }
     let (running, handles) = oneshot::channel();
     let engine = Engine { root, groups, handles, inbox, writes };
-    tokio::spawn(async move {
-        let reason = engine.run(threads).await;
+    kontiki_platform::spawn(async move {
+        let reason = engine.run([apply_threads, storage_thread]).await;
         if let Some(recorder) = recorder {
             recorder.stop(clock.now(), id);
         }
@@ -98,15 +97,14 @@ pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
             StopReason::Shutdown => tracing::info!("stopped"),
             failed => tracing::error!("stopped: {failed}"),
         }
-        // Ignore the error: no handle is left.
-        let _ = stopped.send(Some(reason));
+        stopped.send_replace(Some(reason));
     });
     Ok(Handle::new(link, running))
 }
 
 /// Returns the identity of this run for the trace: the time of day at its start.
 fn run(clock: Clock, disk: Option<u64>) -> Run {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since_1970 = Platform::current().unix_time();
     let now = u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX);
     Run { number: now / 1000, disk, epoch_nanos: now.saturating_sub(clock.now().0) }
 }

@@ -64,10 +64,8 @@ mod calls;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use kontiki_driver::protocol::Format;
 use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
 pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
 use tokio::time::{self, Instant};
@@ -100,8 +98,9 @@ impl Session {
     pub fn new(node: &Handle<Answer>) -> Self {
         let session = Self::idle(node.link());
         let (keeper, stopped) = (session.clone(), node.stopped());
-        tokio::spawn(async move {
+        node.link().platform.spawn(async move {
             tokio::select! {
+                biased;
                 () = keeper.keep_time() => {}
                 _ = stopped => {}
             }
@@ -115,13 +114,9 @@ impl Session {
         Self(Arc::new(Shared { link, calls: Calls::new() }))
     }
 
+    #[cfg(all(feature = "wal", feature = "grpc"))]
     pub(crate) fn link(&self) -> &Link<Answer> {
         &self.0.link
-    }
-
-    /// Returns the format of the `App` behind this session, from format 2 on.
-    pub(crate) fn format(&self) -> Format {
-        Format::shared_with(self.0.link.format.load(Relaxed))
     }
 
     /// Executes a command exactly once, and returns the response of the state machine. The command
@@ -169,7 +164,7 @@ impl Session {
     /// of a host, which take the time from its root and could not sleep otherwise.
     pub(crate) async fn keep_time(&self) {
         let link = &self.0.link;
-        while link.root.is_none() {
+        while link.root_clock_ms().is_none() {
             let tick = self.0.calls.client(link).tick(link.now(), link.fencing_token().is_some());
             if let Some(tick) = tick {
                 // Ignore the error: the clock is advanced later.
@@ -186,7 +181,7 @@ impl Route for Link<Answer> {
     }
 
     fn root_clock_ms(&self) -> Option<u64> {
-        self.root.as_ref().map(Session::clock_ms)
+        self.host.get()?.clock_ms()
     }
 
     /// Calls also pile up while there is no leader, and that is not overload.

@@ -10,8 +10,8 @@ use std::time::Duration;
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::CreateRefused;
 use kontiki_driver::protocol::{Registered, Registration, Registry};
+use kontiki_platform::JoinSet;
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::HostError;

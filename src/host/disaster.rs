@@ -7,7 +7,6 @@ use std::error::Error;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use kontiki_core::{
     Founding, GroupId, Index, LogPosition, LogReader, Membership, ReplicaId, Saved, Snapshot,
@@ -15,8 +14,8 @@ use kontiki_core::{
 };
 use kontiki_driver::protocol::{Phase, Replica};
 use kontiki_driver::{App, Applier, Batch, Runner, Task, TaskError, TaskOutput, preview};
+use kontiki_platform::Platform;
 use kontiki_storage::{Backup, BackupWriter, GroupReader, Restore, SnapshotFile};
-use tokio::task::spawn_blocking;
 
 use super::creating::{Presence, Reserved, check, presence};
 use super::factory::Trial;
@@ -55,12 +54,15 @@ impl<R: App> Host<R> {
         if !founding.founders().contains(&shared.id) {
             return Err(HostError::NotAmongHosts { group, host: shared.id.get() });
         }
-        let (file, term) = blocking(group, move || {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            let term = Restore::new(&path, now).first_term(&Backup::verify(&path)?)?;
-            Ok((Arc::new(SnapshotFile::open(&path)?), term))
-        })
-        .await?;
+        let (file, term) = self
+            .blocking(group, move || {
+                let now = Platform::current().unix_time();
+                let disk = Platform::current().log_options().disk;
+                let term =
+                    Restore::new(&path, now).first_term(&Backup::verify_on(&*disk, &path)?)?;
+                Ok((Arc::new(SnapshotFile::open_on(&*disk, &path)?), term))
+            })
+            .await?;
         self.try_backup(group, kind, &file).await?;
         let founding = founding.with_backup(checksum(&file));
         let reserved = self.in_time(group, shared.reserve(group, &founding)).await?;
@@ -71,7 +73,7 @@ impl<R: App> Host<R> {
             let store = shared.files.snapshots(ReplicaId { group, member: shared.id });
             let snapshot = first_snapshot(group, &founding, &file);
             let (copied, created) = (snapshot.clone(), founding.clone());
-            blocking(group, move || copy(&file, &*store, &copied)).await?;
+            self.blocking(group, move || copy(&file, &*store, &copied)).await?;
             let restore = shared.change(move |host| {
                 presence(&created, host.restore(group, &created, snapshot, term))
             });
@@ -106,7 +108,7 @@ impl<R: App> Host<R> {
         let state = StateReader { file: Arc::clone(file), offset: 0 };
         let state = Box::new(BufReader::with_capacity(CHUNK_BYTES, state));
         let trial = Trial { group, kind: kind.into(), index: file.snapshot().last.index, state };
-        let verdict = blocking(group, move || Ok(trial.call(&*factory)?)).await?;
+        let verdict = self.blocking(group, move || Ok(trial.call(&*factory)?)).await?;
         verdict.map_err(|error| HostError::UnfitBackup { group, reason: error.to_string() })
     }
 
@@ -130,7 +132,7 @@ impl<R: App> Host<R> {
         let replica = ReplicaId { group, member: status.id };
         let (files, path) = (self.shared.files.clone(), path.as_ref().to_owned());
         let (host, membership) = (self.id().get(), Arc::clone(&status.members.membership));
-        let replayed = blocking(group, move || {
+        let replayed = self.blocking(group, move || {
             Ok(replay(app, &status, files.reader(replica), files.snapshots(replica)))
         });
         let (last, state) = replayed.await?.map_err(|error| HostError::Unsalvageable {
@@ -139,7 +141,17 @@ impl<R: App> Host<R> {
             reason: error.to_string(),
         })?;
         let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
-        blocking(group, move || save(&snapshot, state, path)).await
+        self.blocking(group, move || save(&snapshot, state, path)).await
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        group: GroupId,
+        job: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, HostError> {
+        let done = self.root.link().platform.spawn_blocking(job).await;
+        let done = done.unwrap_or_else(|error| Err(error.into()));
+        done.map_err(|error| HostError::Backup { group, reason: error.to_string() })
     }
 }
 
@@ -227,19 +239,13 @@ fn replay<A: App>(
 }
 
 fn save(snapshot: &Snapshot, mut state: impl Read, path: PathBuf) -> Result<Backup, Failure> {
-    let (mut writer, mut chunk) = (BackupWriter::create(&path, snapshot)?, vec![0; CHUNK_BYTES]);
+    let disk = Platform::current().log_options().disk;
+    let mut writer = BackupWriter::create_on(disk, &path, snapshot)?;
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match state.read(&mut chunk)? {
             0 => return Ok(writer.finish()?),
             count => writer.write(&chunk[..count])?,
         }
     }
-}
-
-async fn blocking<T: Send + 'static>(
-    group: GroupId,
-    job: impl FnOnce() -> Result<T, Failure> + Send + 'static,
-) -> Result<T, HostError> {
-    let done = spawn_blocking(job).await.unwrap_or_else(|error| Err(error.into()));
-    done.map_err(|error| HostError::Backup { group, reason: error.to_string() })
 }

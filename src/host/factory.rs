@@ -11,15 +11,17 @@ use kontiki_driver::codec::CodecError;
 use kontiki_driver::host::{self, ReplicaState};
 use kontiki_driver::{App, Runner, StateMachine, describe};
 use kontiki_storage::GroupReader;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use super::peers::GroupPeers;
+use super::placement::GroupRules;
 use super::shared::{Running, Shared};
-use crate::app::{Node, OldEntries};
+use crate::app::{Home, Node};
 use crate::engine::completion::Completion;
 use crate::engine::replica::{Facilities, Replica, Seed};
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
+use crate::sync::watch;
 
 const OTHER_GROUP: &str = "the function of start_host returned another group";
 
@@ -148,7 +150,8 @@ impl Launch {
         let Self { saved, config, facilities, shared } = self;
         let SavedReplica { id, founding, saved, knowledge, .. } = saved;
         let mut created = None;
-        let node = Node::launch(app, OldEntries::Retained, |machine| {
+        let home = Home::Hosted { kind: founding.kind().into(), root: shared.registry().clone() };
+        let node = Node::launch(app, home, |machine| {
             let seed = Seed {
                 raft: config,
                 saved,
@@ -157,21 +160,22 @@ impl Launch {
                 snapshots: shared.files.snapshots(id),
                 transport: Arc::new(GroupPeers::new(&shared, id, &founding)),
                 machine,
-                hosted: Some((id, shared.root().clone())),
+                hosted: Some(id),
             };
             let (replica, link, stopped) = Replica::new(&facilities, seed)?;
             link.metrics.group.get_or_init(|| id.group);
+            link.host.get_or_init(|| Box::new(GroupRules::new(&shared, id.group)));
             created = Some((replica, stopped));
             // The host keeps the replica running, not its handles.
             Ok(Handle::new(link, oneshot::channel().0))
         })?;
-        shared.registry().adopt(&node, founding.kind());
         let (replica, stopped) = created.expect("the node has started");
         let completions = Arc::clone(replica.completions());
         if replica.driver.raft().needs_witnesses() {
             let (completions, stopped) = (Arc::clone(&completions), node.stopped());
-            tokio::spawn(async move {
+            kontiki_platform::spawn(async move {
                 let members = tokio::select! {
+                    biased;
                     members = shared.awaited_members(id.group) => members,
                     _ = stopped => return,
                 };

@@ -6,15 +6,14 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::thread::{JoinHandle, available_parallelism};
 
 use kontiki_core::{
     GroupId, HostMessage, Instant, Membership, NodeId, Raft, ReplicaId, SavedReplica,
 };
 use kontiki_driver::host::{Host, HostLimits, ReplicaChange, ReplicaState};
+use kontiki_platform::{JoinSet, Platform, Threads};
 use kontiki_storage::SavedGroups;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::sync::{mpsc, oneshot};
 
 use super::factory::{Factory, Hosted, Launch, Launched, span};
 use super::shared::{CALLS_MAX, Call, Shared};
@@ -26,6 +25,7 @@ use crate::engine::persist::{Job, Writes};
 use crate::engine::replica::Facilities;
 use crate::engine::{Groups, drain};
 use crate::error::{StartError, StopReason};
+use crate::sync::watch;
 
 /// The maximum number of batches that are taken from each channel in one turn.
 const DRAIN_MAX: usize = 64;
@@ -51,7 +51,7 @@ pub(crate) struct HostGroups {
     shared: Arc<Shared>,
     pub(super) factory: Arc<Factory>,
     facilities: Arc<Facilities>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Threads,
     log_bytes_max: u64,
     shed_at: Instant,
     /// False until the root has committed the identity of this disk. Until then, the host knows no
@@ -96,7 +96,7 @@ enum Event {
 impl HostGroups {
     pub(crate) fn start(setup: Setup, root: &Facilities) -> Result<Self, StartError> {
         let Setup { shared, calls, factory, limits, saved, is_restored, control, bulk } = setup;
-        let threads = available_parallelism().map_or(0, usize::from).clamp(THREADS.0, THREADS.1);
+        let threads = Platform::current().cores().clamp(THREADS.0, THREADS.1);
         let (config, bell) = (root.config.clone(), Arc::clone(&root.bell));
         let (facilities, threads) =
             Facilities::start(config, root.clock, bell, (threads, TRANSFERS_MAX))?;
@@ -105,7 +105,12 @@ impl HostGroups {
                 from their other members");
         }
         let is_open = !saved.replicas.is_empty();
-        let host = Host::new(root.config.raft.clone(), limits, rand::random(), root.clock.now());
+        let host = Host::new(
+            root.config.raft.clone(),
+            limits,
+            kontiki_platform::random(),
+            root.clock.now(),
+        );
         Ok(Self {
             host: host.with_saved(saved.replicas, &saved.tombstones, is_restored),
             shared,
@@ -232,7 +237,7 @@ impl HostGroups {
         };
         let (factory, events) = (Arc::clone(&self.factory), Arc::clone(&self.events));
         let runtime = tokio::runtime::Handle::current();
-        self.facilities.pool.run(self.facilities.clock.hold(), move || {
+        self.facilities.pool.run(move || {
             let _runtime = runtime.enter();
             let _span = span(id.group).entered();
             let started = launch.call(&*factory);
@@ -373,8 +378,7 @@ impl Groups for HostGroups {
         Box::pin(async move {
             // Not `join_all`, which panics if the runtime cancels the tasks.
             while stopping.join_next().await.is_some() {}
-            let join = || threads.into_iter().for_each(|thread| drop(thread.join()));
-            drop(tokio::task::spawn_blocking(join).await);
+            threads.join().await;
         })
     }
 }

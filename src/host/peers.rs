@@ -46,7 +46,7 @@ impl Peers for GroupPeers {
         let (shared, address) = (Arc::clone(&self.shared), self.address(outgoing.peer));
         let cancellations = Arc::clone(&self.cancellations);
         let before = cancellations.load(Ordering::Relaxed);
-        tokio::spawn(async move {
+        kontiki_platform::spawn(async move {
             let is_cancelled = || cancellations.load(Ordering::Relaxed) != before;
             let sent =
                 shared.send_snapshot(address, outgoing.term, &outgoing.source, is_cancelled).await;

@@ -1,29 +1,77 @@
 //! Changes the members of a group in terms of hosts.
 
+use std::sync::{Arc, Weak};
+
 use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, Member, Membership, NodeId};
+use kontiki_platform::Boxed;
 
 use super::HostError;
-use super::question::{Question, Reply, ask_own_host};
+use super::question::Reply;
 use super::shared::Shared;
-use crate::engine::link::Link;
+use crate::engine::link::{HostRules, Link};
 use crate::error::ChangeMembershipError;
+use crate::handle::sessions::{Answer, Session};
 use crate::status::Members;
 
+/// The rules for the root of a host.
+pub(super) struct RootRules(pub(super) Weak<Shared>);
+
+/// The rules for any other group.
+pub(super) struct GroupRules {
+    shared: Weak<Shared>,
+    root: Session,
+    group: GroupId,
+}
+
+impl HostRules for RootRules {
+    fn clock_ms(&self) -> Option<u64> {
+        None
+    }
+
+    fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
+        Box::pin(async move {
+            let shared = self.0.upgrade().ok_or(ChangeMembershipError::Stopped)?;
+            check_departures(&shared, &set.changes).await.map(|()| set)
+        })
+    }
+}
+
+impl GroupRules {
+    pub(super) fn new(shared: &Arc<Shared>, group: GroupId) -> Self {
+        Self { shared: Arc::downgrade(shared), root: shared.root().clone(), group }
+    }
+}
+
+impl HostRules for GroupRules {
+    fn clock_ms(&self) -> Option<u64> {
+        Some(self.root.clock_ms())
+    }
+
+    fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
+        Box::pin(async move {
+            match self.shared.upgrade().and_then(|it| it.replica(self.group)?.ok()) {
+                Some(replica) => check_placement(&self.root, &replica.link, set).await,
+                None => Ok(set), // The replica has stopped, and refuses the request itself.
+            }
+        })
+    }
+}
+
 /// Refuses to add a member on an unknown host, or a second one on any host. The result is refused in
-/// turn if the members change before it is executed. In the root, refuses to remove a host in use.
-pub(crate) async fn check_placement<R: Send + 'static>(
-    link: &Link<R>,
+/// turn if the members change before it is executed.
+async fn check_placement(
+    root: &Session,
+    link: &Link<Answer>,
     mut set: ChangeSet,
 ) -> Result<ChangeSet, ChangeMembershipError> {
-    if link.root.is_none() {
-        return check_departures(link, &set.changes).await.map(|()| set);
-    }
     let added = set.changes.iter().filter_map(|change| match change {
         Change::AddVoter(member) | Change::AddLearner(member) => Some(member.id),
         _ => None,
     });
     let added: Vec<NodeId> = added.collect();
-    let Some(root) = link.root.as_ref().filter(|_| !added.is_empty()) else { return Ok(set) };
+    if added.is_empty() {
+        return Ok(set);
+    }
     let is_host = |hosts: &Members, id: NodeId| hosts.membership.member(id.host()).is_some();
     let mut hosts = root.link().members.borrow().clone();
     if !added.iter().all(|id| is_host(&hosts, *id)) {
@@ -46,14 +94,13 @@ pub(crate) async fn check_placement<R: Send + 'static>(
 
 /// Refuses to remove a host that answers and has replicas, because it would stop for good. One that
 /// has lost its disk does not answer under its old id.
-async fn check_departures<R: Send + 'static>(
-    root: &Link<R>,
+async fn check_departures(
+    shared: &Shared,
     changes: &[Change],
 ) -> Result<(), ChangeMembershipError> {
     for change in changes {
         if let Change::Remove(host) = *change
-            && let Some(Reply::Replicas(Some((replicas, first)))) =
-                ask_own_host(root, Question::ReplicasOn(host)).await
+            && let Reply::Replicas(Some((replicas, first))) = shared.lasting_replicas(host).await
         {
             return Err(ChangeMembershipError::HostInUse { host: host.get(), replicas, first });
         }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Founding, GroupId, NodeId, ReplicaId, Transport};
+use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
 use kontiki_driver::codec::{decode, encode};
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +16,7 @@ use super::shared::Shared;
 use super::transfer::Offer;
 use crate::app::identity::AppId;
 use crate::app::relay::Attempt;
-use crate::engine::link::Link;
-use crate::peers::{AnswerFn, FOR_HOST};
+use crate::peers::{AnswerFn, AskError, FOR_HOST};
 
 /// The first byte of a reply. Earlier releases refuse the question with another one.
 const REPLY: u8 = 0;
@@ -52,7 +51,7 @@ pub(super) enum Question {
     },
     /// Asks for the replicas of the host.
     Replicas,
-    /// Asks for the replicas that another host keeps. Only the host's own root asks this.
+    /// Unused. It keeps the numbers of the later variants.
     ReplicasOn(NodeId),
     /// Asks of which of these groups the host has no replica.
     Lacking(Vec<GroupId>),
@@ -87,16 +86,6 @@ pub(super) struct Address {
     pub(super) to: NodeId,
 }
 
-/// Asks the host whose root has this link. `None` if the node is not the root of a host.
-pub(super) async fn ask_own_host<R: Send + 'static>(
-    link: &Link<R>,
-    question: Question,
-) -> Option<Reply> {
-    let question = encode(&(FOR_HOST, question)).ok()?;
-    let reply = link.questions.answerer().answer(link.current_status().id, question).await;
-    decode(reply.strip_prefix(&[REPLY])?).ok()
-}
-
 impl Shared {
     pub(super) fn is_reachable(&self, host: NodeId) -> bool {
         host == self.id || self.transport().upgrade().is_some_and(|it| it.is_reachable(host))
@@ -116,9 +105,10 @@ impl Shared {
             Ok(reply) if reply.first() == Some(&REPLY) => {
                 decode(&reply[1..]).map_err(|it| it.to_string())
             }
-            Ok(_) | Err(kontiki_grpc::QuestionError::Unsupported) => {
+            Ok(_) | Err(AskError::Unsupported(_)) => {
                 Ok(Reply::Refused(format!("node {host} is not a host; start it with start_host")))
             }
+            Err(AskError::Unreachable { reason, .. }) => Err(reason),
             Err(error) => Err(error.to_string()),
         }
     }
@@ -168,7 +158,6 @@ impl Shared {
                     self.receiving.on_chunk(from, transfer, offset, bytes).await?
                 }
                 Question::Replicas => self.own_replicas().await,
-                Question::ReplicasOn(host) if from == self.id => self.lasting_replicas(host).await,
                 Question::ReplicasOn(_) => return Err("ask that host itself".to_owned()),
                 Question::Lacking(groups) => self.lacking(groups).await?,
                 Question::Member(group) => {

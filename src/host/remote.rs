@@ -73,7 +73,7 @@ impl<A: App> Remote<A> {
         let caller = &self.caller;
         let deadline = caller.shared.root().link().deadline();
         // This host may lag behind the format of the root. A replica refuses what its group cannot read.
-        let prepared = Prepared::new::<A>(&command, caller.shared.root().format())
+        let prepared = Prepared::new::<A>(&command, caller.shared.registry().format())
             .or_else(|_| Prepared::new::<A>(&command, Format::NEWEST))
             .map_err(NotExecuted::Encode)?;
         let mut prepared = prepared.map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))?;

@@ -8,22 +8,21 @@ use std::time::Duration;
 use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{Applied, host};
-use kontiki_grpc::GrpcTransport;
 use kontiki_storage::GroupFiles;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::HostError;
 use super::groups::HostGroups;
+use super::placement::RootRules;
 use super::transfer::Receiving;
 use crate::app::RootRegistry;
 use crate::app::relay::Relay;
 use crate::engine::callers::Caller;
 use crate::engine::completion::{Completion, Completions};
 use crate::engine::link::Link;
-use crate::engine::meters::Meters;
 use crate::error::{ReplicaDown, StopReason};
 use crate::handle::sessions::Session;
-use crate::peers::{AnswerFn, Answerer, Notice};
+use crate::peers::{AnswerFn, Answerer, HostPeers, Notice};
 use crate::sync::lock;
 
 /// The maximum number of calls that wait for the engine. Further callers wait.
@@ -38,7 +37,7 @@ pub(crate) struct Shared {
     pub(super) id: NodeId,
     pub(super) election_timeout: Duration,
     pub(super) snapshot_bytes_per_second: Option<u64>,
-    meters: Meters,
+    transport: Weak<dyn HostPeers>,
     pub(super) files: GroupFiles,
     /// Set at the start.
     root: OnceLock<Root>,
@@ -82,7 +81,7 @@ impl Shared {
         id: NodeId,
         election_timeout: Duration,
         snapshot_bytes_per_second: Option<u64>,
-        meters: Meters,
+        transport: Weak<dyn HostPeers>,
         files: GroupFiles,
     ) -> (Arc<Self>, mpsc::Receiver<Call>) {
         let (calls, called) = mpsc::channel(CALLS_MAX);
@@ -91,7 +90,7 @@ impl Shared {
             id,
             election_timeout,
             snapshot_bytes_per_second,
-            meters,
+            transport,
             files,
             root: OnceLock::new(),
             calls,
@@ -108,6 +107,7 @@ impl Shared {
         let answer = self.answer_fn();
         self.root.get_or_init(|| Root { session, registry, _answer: Arc::clone(&answer) });
         self.root().link().questions.answer_for_host(&answer);
+        self.root().link().host.get_or_init(|| Box::new(RootRules(Arc::downgrade(self))));
         // Replicas wait for the root, so cause a turn. If there is no room, one is due anyway.
         let _ = self.calls.try_send(Box::new(|_| {}));
     }
@@ -128,8 +128,8 @@ impl Shared {
         self.root.get().expect("neither callers nor replicas exist before the root")
     }
 
-    pub(super) fn transport(&self) -> &Weak<GrpcTransport> {
-        &self.meters.transport
+    pub(super) fn transport(&self) -> &Weak<dyn HostPeers> {
+        &self.transport
     }
 
     /// Returns the id of a member of the root.

@@ -11,8 +11,8 @@ use kontiki_core::{
     Index, LogPosition, Membership, NodeId, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource,
     Term,
 };
+use kontiki_platform::spawn_blocking;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::question::{Address, Question, Reply};
@@ -62,7 +62,7 @@ impl Shared {
         is_cancelled: impl Fn() -> bool,
     ) -> Result<(), String> {
         let Snapshot { last, ref membership, membership_index } = *source.snapshot();
-        let (transfer, len_bytes) = (rand::random(), source.len_bytes());
+        let (transfer, len_bytes) = (kontiki_platform::random(), source.len_bytes());
         let (membership, check) = (membership.encode(), source.check());
         let offer = Offer { transfer, term, last, membership, membership_index, len_bytes, check };
         let mut offset = None;

@@ -292,10 +292,9 @@ mod tests {
 
     use kontiki_core::{Envelope, RoleKind, Term, Transport};
 
-    use tokio::sync::watch;
-
     use super::*;
     use crate::status::Leadership;
+    use crate::sync::watch;
 
     const LONG: Duration = Duration::from_secs(600);
 

@@ -1,13 +1,13 @@
 //! Starts a new group after the loss of an old one: from a backup, or from one surviving directory.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use kontiki_core::{Membership, NodeId};
+use kontiki_platform::{Platform, spawn_blocking};
 use kontiki_storage::{
     BackupError, Identity, Options, Owner, Recovered, Restore, Wal, recover_once,
 };
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::Builder;
@@ -124,5 +124,5 @@ impl Builder {
 /// Returns the time since 1970, from which the first term of a new group is derived.
 async fn time_for_term() -> Duration {
     sleep(CLOCK_PAUSE).await;
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    Platform::current().unix_time()
 }

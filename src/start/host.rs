@@ -6,7 +6,7 @@ use kontiki_core::NodeId;
 use kontiki_driver::App;
 
 use super::Builder;
-use crate::app::{Node, OldEntries};
+use crate::app::{Home, Node, OldEntries};
 use crate::error::StartError;
 use crate::host::{Group, Host, HostLimits, Started};
 
@@ -45,7 +45,7 @@ impl Builder {
         let limits = self.host_limits;
         let opened = self.open().await?;
         let mut shared = None;
-        let root = Node::launch(root, OldEntries::Removed, |machine| {
+        let root = Node::launch(root, Home::Own(OldEntries::Removed), |machine| {
             let (root, host) = opened.start_host(machine, Arc::new(start_group), limits)?;
             shared = Some(host);
             Ok(root)

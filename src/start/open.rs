@@ -11,7 +11,7 @@ use kontiki_storage::{
 };
 
 use super::join::Disk;
-use super::opened::PeerListener;
+use super::servers::PeerListener;
 use super::{Builder, Opened};
 use crate::error::{StartError, advice};
 
@@ -22,7 +22,7 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
     let id = node_id(builder.id)?;
     let mut config = builder.config.config(id)?;
     builder.tls_for(id)?;
-    let mut options = Options::default();
+    let mut options = builder.platform.log_options();
     options.segment_bytes = builder.segment_bytes.unwrap_or(options.segment_bytes);
     // `Opened` checks later whether the state machine needs the snapshot.
     options.state_kept = StateKept::Elsewhere;
@@ -73,6 +73,7 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
         rejoins: builder.rejoins,
         limit: builder.snapshot_bytes_per_second,
         dir: builder.data_dir,
+        platform: builder.platform,
         options,
         log,
         recovered,
@@ -268,7 +269,7 @@ impl Builder {
 
 /// Returns the identity of a new disk.
 fn new_identity(node_id: NodeId, cluster_id: u64) -> Identity {
-    Identity { cluster_id, node_id, incarnation: rand::random_range(1..=u64::MAX) }
+    Identity { cluster_id, node_id, incarnation: kontiki_platform::random().max(1) }
 }
 
 /// Returns the address of each member that has one.
@@ -325,7 +326,7 @@ async fn bind(addresses: &[String], has_tls: bool) -> Result<Vec<PeerListener>, 
             let reason = format!("cannot listen on {address}: https needs certificates; call tls");
             return Err(StartError::Settings(reason));
         }
-        let bound = kontiki_grpc::listen(authority).await.map_err(|error| {
+        let bound = kontiki_grpc::listen_on_platform(authority).await.map_err(|error| {
             let hint = match error.kind() {
                 ErrorKind::AddrInUse => advice::ADDRESS_IN_USE,
                 _ => "choose an address of this machine",

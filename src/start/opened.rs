@@ -1,10 +1,8 @@
 //! A node that has opened its log and bound its address, but does not take part in the group yet.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kontiki_core::{Incarnation, LogStore, NodeId, SnapshotStore};
 use kontiki_driver::StateMachine;
@@ -12,13 +10,12 @@ use kontiki_grpc::operator::Access;
 use kontiki_grpc::{
     ClusterId, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerTls, Refused,
 };
+use kontiki_platform::Platform;
 use kontiki_storage::{Options, Recovered, Wal};
-use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::sync::mpsc;
 
 use super::lost_state::usable_groups;
+use super::servers::{PeerListener, Servers};
 use crate::engine::Groups;
 use crate::engine::config::Config;
 use crate::engine::meters::Meters;
@@ -34,8 +31,7 @@ use crate::start::scrub;
 /// The maximum numbers of received messages that wait for the driver, on each lane.
 const CONTROL_MESSAGES_MAX: usize = 256;
 const BULK_MESSAGES_MAX: usize = 64;
-/// The longest wait for peers to close their connections when the node stops.
-const CLOSING_MAX: Duration = Duration::from_millis(500);
+
 /// The maximum number of waiting notices. The transport repeats notices that do not fit.
 const EVENTS_MAX: usize = 256;
 /// The capacity of the channels for other groups than the root. Pulses wait behind these batches.
@@ -47,6 +43,7 @@ type Running<S> = (Handle<<S as StateMachine>::Response>, Meters, Option<Arc<Sha
 /// A node that has opened its log and bound its address, but does not take part in the group yet.
 #[derive(Debug)]
 pub struct Opened {
+    pub(super) platform: Platform,
     pub(super) config: Config,
     pub(super) incarnation: Incarnation,
     pub(super) listeners: Vec<PeerListener>,
@@ -62,13 +59,6 @@ pub struct Opened {
     pub(super) options: Options,
     pub(super) log: Wal,
     pub(super) recovered: Recovered,
-}
-
-/// A bound address for other nodes.
-#[derive(Debug)]
-pub(super) struct PeerListener {
-    pub(super) listener: TcpListener,
-    pub(super) is_encrypted: bool,
 }
 
 impl Opened {
@@ -173,6 +163,16 @@ impl Opened {
         host: Option<(Arc<Factory>, HostLimits)>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<S>, StartError> {
+        self.platform.clone().enter(|| self.launch(machine, operators, host, snapshots))
+    }
+
+    fn launch<S: StateMachine>(
+        self,
+        machine: S,
+        operators: Option<Access>,
+        host: Option<(Arc<Factory>, HostLimits)>,
+        snapshots: Option<Arc<dyn SnapshotStore>>,
+    ) -> Result<Running<S>, StartError> {
         if host.is_none() && self.log.has_groups() {
             return Err(StartError::Settings(format!(
                 "{} belongs to a host with other groups; start it with start_host",
@@ -211,16 +211,21 @@ impl Opened {
         let transport = Arc::new(transport.map_err(transport_error)?);
         let meters = Meters { log: log.meter(), transport: Arc::downgrade(&transport) };
         let setup = host.map(|(factory, limits)| {
-            let (timeout, meters) = (raft.election_timeout, meters.clone());
-            let (shared, calls) =
-                Shared::new(cluster.0, raft.id, timeout, limit, meters, log.groups());
+            let transport = Arc::downgrade(&transport);
+            let (shared, calls) = Shared::new(
+                cluster.0,
+                raft.id,
+                raft.election_timeout,
+                limit,
+                transport,
+                log.groups(),
+            );
             let (saved, is_restored) = (usable_groups(&mut log), log.knowledge().is_restored);
             Setup { shared, calls, factory, limits, saved, is_restored, control, bulk }
         });
         let shared = setup.as_ref().map(|setup| Arc::clone(&setup.shared));
         let weak_host = shared.as_ref().map(Arc::downgrade).unwrap_or_default();
-        let scrubbing = scrub::start(log.scrubber(), notices.downgrade(), weak_host.clone());
-        let scrubbing = scrubbing.map_err(StartError::Thread)?;
+        let scrubbing = scrub::run(log.scrubber(), notices.downgrade(), weak_host.clone());
         let saved = recovered.into_saved(machine.applied());
         let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
         let parts =
@@ -242,52 +247,14 @@ impl Opened {
             super::rejoin::watch_disks(&node, meters.clone());
         }
         let stopped = node.stopped();
-        tokio::spawn(async move {
+        kontiki_platform::spawn(async move {
             tokio::select! {
-                () = pass_on(happened, notices) => {}
+                biased;
+                _ = async { tokio::join!(pass_on(happened, notices), scrubbing) } => {}
                 _ = stopped => {}
             }
-            drop(scrubbing);
         });
         Ok((node, meters, shared))
-    }
-}
-
-/// The servers for the peers, one task for each address.
-struct Servers {
-    closing: watch::Sender<bool>,
-    tasks: JoinSet<()>,
-}
-
-impl Servers {
-    fn start(transport: &GrpcTransport, listeners: Vec<PeerListener>) -> Self {
-        let (closing, seen) = watch::channel(false);
-        let mut tasks = JoinSet::new();
-        for PeerListener { listener, is_encrypted } in listeners {
-            let mut closing = seen.clone();
-            let closed = async move { drop(closing.wait_for(|closing| *closing).await) };
-            match is_encrypted {
-                true => tasks.spawn(log_error(transport.serve(listener, closed))),
-                false => tasks.spawn(log_error(transport.serve_unencrypted(listener, closed))),
-            };
-        }
-        Self { closing, tasks }
-    }
-
-    /// Closes the connections, by force after [`CLOSING_MAX`], and frees the addresses.
-    async fn close(mut self) {
-        self.closing.send_replace(true);
-        let ended = async { while self.tasks.join_next().await.is_some() {} };
-        if timeout(CLOSING_MAX, ended).await.is_err() {
-            tracing::debug!("connections of peers are still open");
-        }
-        self.tasks.shutdown().await;
-    }
-}
-
-async fn log_error(server: impl Future<Output = io::Result<()>>) {
-    if let Err(error) = server.await {
-        tracing::error!(%error, "no longer listening for peers");
     }
 }
 

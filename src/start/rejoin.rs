@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use kontiki_core::{Incarnation, NodeId};
 use kontiki_grpc::{Config, Discovered, GrpcTransport, Identity, Inbound};
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::Builder;
 use super::open::addresses;
+use super::servers::Servers;
 use crate::engine::link::Link;
 use crate::engine::meters::Meters;
 use crate::error::StartError;
@@ -28,8 +28,7 @@ const WATCH_PAUSE: Duration = Duration::from_millis(250);
 /// A transport that shows the members that a node has another disk. It drops all messages.
 pub(super) struct Knocking {
     transport: GrpcTransport,
-    closing: watch::Sender<()>,
-    servers: JoinSet<std::io::Result<()>>,
+    servers: Servers,
 }
 
 impl Knocking {
@@ -42,7 +41,7 @@ impl Knocking {
         next_id(node).map(|next| builder.tls_for(next)).transpose()?;
         tracing::warn!(%node, "this member has lost its disk; waiting for the leader to replace it");
         let listeners = builder.bind_as(node, &group.membership).await?;
-        let incarnation = Incarnation::new(rand::random::<u64>() | 1).expect("an odd number");
+        let incarnation = Incarnation::new(kontiki_platform::random() | 1).expect("an odd number");
         let identity = Identity { cluster: group.cluster, node, incarnation };
         let tls = builder.tls_for(node)?;
         let (control, bulk, events) = (mpsc::channel(1).0, mpsc::channel(1).0, mpsc::channel(1).0);
@@ -51,32 +50,23 @@ impl Knocking {
         let transport =
             GrpcTransport::start(identity, settings, &addresses(&group.membership), inbound);
         let transport = transport.map_err(|error| StartError::Transport(error.to_string()))?;
-        let (closing, seen) = watch::channel(());
-        let mut servers = JoinSet::new();
-        for it in listeners {
-            let mut seen = seen.clone();
-            let closed = async move { drop(seen.changed().await) };
-            match it.is_encrypted {
-                true => servers.spawn(transport.serve(it.listener, closed)),
-                false => servers.spawn(transport.serve_unencrypted(it.listener, closed)),
-            };
-        }
-        Ok(Self { transport, closing, servers })
+        let servers = Servers::start(&transport, listeners);
+        Ok(Self { transport, servers })
     }
 
     /// Closes the connections and frees the addresses.
-    pub(super) async fn end(mut self) {
-        self.closing.send_replace(());
+    pub(super) async fn end(self) {
         self.transport.shutdown();
-        self.servers.shutdown().await;
+        self.servers.close().await;
     }
 }
 
 /// Replaces the members whose disks this node refuses, while it leads and until it stops.
 pub(super) fn watch_disks<R: Send + 'static>(node: &Handle<R>, meters: Meters) {
     let (link, stopped) = (node.link(), node.stopped());
-    tokio::spawn(async move {
+    kontiki_platform::spawn(async move {
         tokio::select! {
+            biased;
             () = replace_refused(link, meters) => {}
             _ = stopped => {}
         }

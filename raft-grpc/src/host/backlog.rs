@@ -3,10 +3,10 @@
 
 use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use kontiki_core::{HostMessage, Lane, NodeId};
 use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 
 use super::{HostInbound, HostQueue};
 use crate::Config;

@@ -2,9 +2,10 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kontiki_core::{GroupId, HostMessage};
+use tokio::time::Instant;
 
 use super::encoding::{GROUP_BYTES, size_bytes};
 use crate::queue::{Counts, Limits, Waiting};

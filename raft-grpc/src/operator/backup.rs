@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{NodeId, SnapshotOffer, SnapshotSource};
+use kontiki_platform::spawn_blocking;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -46,8 +46,9 @@ pub(super) fn send(
 ) -> Parts {
     let (parts, receiver) = mpsc::channel(1);
     let transfer = Transfer { parts, stall_timeout };
-    tokio::spawn(async move {
+    kontiki_platform::spawn(async move {
         let result = tokio::select! {
+            biased;
             () = transfer.parts.closed() => Ok(()),
             result = transfer.run(id, &*node) => result,
         };

@@ -123,7 +123,7 @@ pub(crate) fn receive(
     let (receipts, stream) = mpsc::channel(RECEIPTS_MAX);
     let receiver = Receiver { shared, store, events: inbound.events.clone(), parts, receipts };
     // A separate task completes the current write even if the connection is lost.
-    tokio::spawn(receiver.run(from));
+    kontiki_platform::spawn(receiver.run(from));
     Ok(ReceiverStream::new(stream))
 }
 

@@ -1,6 +1,5 @@
 //! Sends snapshots: one transfer to each peer, retried until it succeeds or fails for good.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -131,7 +130,7 @@ pub(crate) fn send(
     let offer = SnapshotOffer {
         from: shared.identity.node,
         term,
-        transfer: fresh_transfer(),
+        transfer: kontiki_platform::random(),
         snapshot: source.snapshot().clone(),
         len_bytes: source.len_bytes(),
         check: source.check(),
@@ -156,10 +155,6 @@ pub(crate) fn send(
         let _ = done.send(ended); // Ignore the error: the caller dropped the future.
     });
     SnapshotSending(result)
-}
-
-fn fresh_transfer() -> u64 {
-    RandomState::new().hash_one(Instant::now())
 }
 
 struct Transfer {
@@ -207,7 +202,7 @@ impl Transfer {
                             return Err(SnapshotSendError::PublishFailed(reason));
                         }
                         // With the same id, the receiver would resume the failed transfer.
-                        self.offer.transfer = fresh_transfer();
+                        self.offer.transfer = kontiki_platform::random();
                         last_error = reason;
                     }
                 }

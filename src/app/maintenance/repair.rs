@@ -8,14 +8,14 @@
 //! ```
 
 use std::io::{self, Read};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::App;
 use kontiki_driver::protocol::{Image, Remedy, Standing};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::app::service::{Facts, Service};
@@ -88,24 +88,29 @@ impl<A: App> Service<A> {
         };
         let at_least = self.blocking(|view| view.change(|replica| replica.begin_repair())).await?;
         let index = ask(BEGIN, at_least.0).await?.try_get_u64_le().map_err(|it| it.to_string())?;
-        let (sender, parts) = mpsc::channel(2);
-        let install = self.blocking(move |view| {
-            let image = Image::read(&mut Parts { parts, current: Bytes::new() })?;
-            view.change(|replica| replica.finish_repair(Index(index), image))
-        });
+        let (sender, parts) = mpsc::sync_channel(2);
+        let decode = move || Image::read(&mut Parts { parts, current: Bytes::new() });
+        let decoder = kontiki_platform::spawn_pipe_thread(decode).map_err(|it| it.to_string())?;
         let download = async move {
             let mut offset = 0;
             loop {
                 let part = ask(NEXT, offset).await?;
                 offset += part.len() as u64;
-                if part.is_empty() || sender.send(part).await.is_err() {
+                if part.is_empty() {
                     return Ok::<_, String>(());
                 }
+                // Ignore the error: the decoder has ended, and its result says why.
+                let sender = sender.clone();
+                self.blocking(move |_| drop(sender.send(part))).await?;
             }
         };
-        // A snapshot that is cut short cannot be decoded, so only `install` decides.
-        let (installed, downloaded) = tokio::join!(install, download);
-        installed?.map_err(|error| downloaded.err().unwrap_or_else(|| error.to_string()))
+        // A snapshot that is cut short cannot be decoded, so only the decoder decides.
+        let downloaded = download.await;
+        let install = self.blocking(move |view| {
+            let image = decoder.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            view.change(|replica| replica.finish_repair(Index(index), image))
+        });
+        install.await?.map_err(|error| downloaded.err().unwrap_or_else(|| error.to_string()))
     }
 }
 
@@ -125,7 +130,7 @@ struct Parts {
 impl Read for Parts {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.current.is_empty() {
-            self.current = self.parts.blocking_recv().unwrap_or_default();
+            self.current = self.parts.recv().unwrap_or_default();
         }
         (&mut self.current).reader().read(into)
     }

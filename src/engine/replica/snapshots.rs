@@ -57,7 +57,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let places = Arc::clone(&self.facilities.transfers);
         let blocking = self.facilities.blocking.clone();
         let completions = Arc::clone(&self.worker.completions);
-        tokio::spawn(async move {
+        kontiki_platform::spawn(async move {
             let place = places.acquire_owned().await.ok();
             blocking.spawn(move || {
                 let newest = store.newest().map_err(|error| error.to_string());

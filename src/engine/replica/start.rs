@@ -2,29 +2,29 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use kontiki_core::{Knowledge, LogReader, Raft, ReplicaId, Saved, SnapshotStore};
 use kontiki_driver::{Applier, Driver, DurableState, Settings, SnapshotPolicy, StateMachine};
-use tokio::sync::{Semaphore, oneshot, watch};
+use kontiki_platform::{Platform, Pool, Threads, Work};
+use tokio::sync::{Semaphore, oneshot};
 
 use super::tasks::Worker;
 use super::{Batching, Replica, Views};
 use crate::clock::Clock;
+use crate::engine::blocking::Blocking;
 use crate::engine::commits::CommitTimer;
 use crate::engine::completion::Completion;
 use crate::engine::config::Config;
 use crate::engine::link::{Link, Shared};
 use crate::engine::mailbox::{Bell, Mailbox};
 use crate::engine::pacer::Pacer;
-use crate::engine::pool::{Blocking, Pool};
 use crate::engine::sources::Sources;
 use crate::error::{StartError, StopReason};
-use crate::handle::sessions::Session;
 use crate::peers::{Peers, Questions, ReportReceiver};
 use crate::status::transfers::Transfers;
 use crate::status::{Leadership, LeadershipWatch, Members, Status};
+use crate::sync::watch;
 
 /// The maximum number of requests that wait for the engine. Further callers wait.
 const REQUESTS_MAX: usize = 4096;
@@ -64,8 +64,8 @@ pub(crate) struct Seed<S, L, T> {
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) transport: Arc<T>,
     pub(crate) machine: S,
-    /// The replica and the session of its host's root, unless it is the root.
-    pub(crate) hosted: Option<(ReplicaId, Session)>,
+    /// The id of the replica on its host, unless it is the root.
+    pub(crate) hosted: Option<ReplicaId>,
 }
 
 /// A replica, its link, and the sender of the reason why it has stopped.
@@ -79,8 +79,8 @@ impl Facilities {
         clock: Clock,
         bell: Arc<Bell>,
         (threads, transfers): (usize, usize),
-    ) -> Result<(Arc<Self>, Vec<JoinHandle<()>>), StartError> {
-        let (pool, handles) = Pool::start(threads).map_err(StartError::Thread)?;
+    ) -> Result<(Arc<Self>, Threads), StartError> {
+        let (pool, handles) = Pool::start(Work::Apply, threads).map_err(StartError::Thread)?;
         let permits = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
         let facilities = Self {
             clock,
@@ -113,7 +113,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let durable_state = DurableState::at_start(&saved, machine.durable(), &*snapshots);
         let durable_state =
             durable_state.map_err(|reason| StartError::Snapshot { applied, base, reason })?;
-        let raft = Raft::restore(raft, saved, rand::random(), clock.now())?;
+        let raft = Raft::restore(raft, saved, kontiki_platform::random(), clock.now())?;
         let raft = match hosted {
             Some(_) => raft.with_knowledge_on_host(knowledge),
             None => raft.with_knowledge(knowledge),
@@ -122,8 +122,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let raft = driver.raft();
         transport.on_membership_changed(raft.membership());
 
-        let (owner, root) = hosted.unzip();
-        let (requests, completions) = (Mailbox::new(bell, owner), Mailbox::new(bell, owner));
+        let requests = Mailbox::new(bell, hosted);
+        let completions = Mailbox::new(bell, hosted);
         let (leadership, leadership_seen) = watch::channel(Leadership::of(raft));
         let (members, members_seen) = watch::channel(Members::of(raft));
         let (applied, applied_seen) = watch::channel(raft.applied_index());
@@ -159,9 +159,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             ),
             snapshots: Arc::clone(&snapshots),
             metrics: Sources::new(&commits),
-            root,
-            starts: Default::default(),
-            format: Default::default(),
+            platform: Platform::current(),
+            host: Default::default(),
             down: Mutex::default(),
         });
         let (_alive, jobs_ended) = oneshot::channel();

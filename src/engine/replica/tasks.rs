@@ -9,7 +9,7 @@ use kontiki_core::{Instant, LogReader};
 use kontiki_driver::{Applier, StateMachine, Task};
 use tokio::sync::oneshot;
 
-use super::{AnswerOf, CallerOf, Facilities, Replica};
+use super::{AnswerOf, CallerOf, Replica};
 use crate::engine::completion::{Completion, Completions};
 use crate::error::StopReason;
 use crate::peers::Peers;
@@ -57,8 +57,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                     Err(task) => {
                         self.queued += 1;
                         let worker = Arc::clone(&self.worker);
-                        let Facilities { pool, clock, .. } = &*self.facilities;
-                        pool.run(clock.hold(), move || worker.perform(task));
+                        let span = tracing::Span::current(); // Names the group.
+                        self.facilities.pool.run(move || span.in_scope(|| worker.perform(task)));
                     }
                 }
             }

@@ -1,8 +1,9 @@
 //! The metrics of certificates and revocation lists.
 
-use std::time::SystemTime;
+use std::time::UNIX_EPOCH;
 
 use kontiki_grpc::kontiki_tls::Expiry;
+use kontiki_platform::Platform;
 use prometheus::proto::{MetricFamily, MetricType};
 
 use super::family::{family, gauged, pair};
@@ -39,7 +40,7 @@ pub fn families(port: &str, mut expiries: Vec<Expiry>) -> [MetricFamily; 2] {
 }
 
 fn seconds_left(expiry: &Expiry) -> f64 {
-    match expiry.not_after.duration_since(SystemTime::now()) {
+    match expiry.not_after.duration_since(UNIX_EPOCH + Platform::current().unix_time()) {
         Ok(left) => left.as_secs_f64().floor(),
         Err(passed) => -passed.duration().as_secs_f64().ceil(),
     }

@@ -1,0 +1,123 @@
+//! Spawns tasks that belong to a platform.
+
+use std::future::poll_fn;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+use std::{io, thread};
+
+use tokio::task::JoinHandle;
+
+use crate::{Boxed, Platform, Simulated, Work};
+
+impl Platform {
+    /// Spawns a task on this platform, like [`tokio::spawn`].
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        let Some(process) = &self.0 else { return tokio::spawn(future) };
+        let task = tokio::spawn(run_in(Arc::clone(process), Box::pin(future)));
+        process.on_spawned(task.abort_handle());
+        task
+    }
+
+    /// Runs a job that may block, like [`tokio::task::spawn_blocking`]. The job must not wait for a
+    /// task or another job, because a simulation has only one thread.
+    pub fn spawn_blocking<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> JoinHandle<T> {
+        let job: Box<dyn FnOnce() -> T + Send> = Box::new(job);
+        self.spawn_job(job)
+    }
+
+    /// Takes the job in a box, so that tokio's code is compiled once for each type of result.
+    fn spawn_job<T: Send + 'static>(&self, job: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
+        let Some(process) = self.0.clone() else { return tokio::task::spawn_blocking(job) };
+        self.spawn(async move {
+            process.work(Work::Background).await;
+            job()
+        })
+    }
+}
+
+/// Spawns a task on the current platform.
+pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    Platform::current().spawn(future)
+}
+
+/// Runs a job that may block on the current platform.
+pub fn spawn_blocking<T: Send + 'static>(
+    job: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    Platform::current().spawn_blocking(job)
+}
+
+/// Starts a real thread on any platform, for an encoder or a decoder at one end of a pipe. The job
+/// must share nothing but that pipe, whose other end blocks, so that its timing has no effect.
+///
+/// # Errors
+/// The operating system cannot create a thread.
+pub fn spawn_pipe_thread<T: Send + 'static>(
+    job: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<thread::JoinHandle<T>> {
+    thread::Builder::new().name("kontiki-codec".into()).spawn(job)
+}
+
+/// A [`tokio::task::JoinSet`] that spawns on the current platform.
+#[derive(Debug)]
+pub struct JoinSet<T>(tokio::task::JoinSet<T>);
+
+impl<T: Send + 'static> JoinSet<T> {
+    /// Creates an empty set.
+    pub fn new() -> Self {
+        Self(tokio::task::JoinSet::new())
+    }
+
+    /// Spawns a task, which ends when the set is dropped.
+    pub fn spawn(&mut self, future: impl Future<Output = T> + Send + 'static) {
+        let Some(process) = Platform::current().0 else { return drop(self.0.spawn(future)) };
+        process.on_spawned(self.0.spawn(run_in(Arc::clone(&process), Box::pin(future))));
+    }
+}
+
+impl<T: Send + 'static> Default for JoinSet<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<T: Send + 'static, F: Future<Output = T> + Send + 'static> FromIterator<F> for JoinSet<T> {
+    fn from_iter<I: IntoIterator<Item = F>>(futures: I) -> Self {
+        let mut set = Self::new();
+        futures.into_iter().for_each(|future| set.spawn(future));
+        set
+    }
+}
+
+impl<T> Deref for JoinSet<T> {
+    type Target = tokio::task::JoinSet<T>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<T> DerefMut for JoinSet<T> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+/// Runs a future as a task of a simulated process.
+async fn run_in<T>(process: Arc<dyn Simulated>, mut future: Boxed<'static, T>) -> T {
+    let platform = Platform::of(Arc::clone(&process));
+    let mut output = None;
+    poll_fn(|context| {
+        process.poll_task(context, &mut |context| {
+            platform.enter(|| future.as_mut().poll(context)).map(|it| output = Some(it))
+        })
+    })
+    .await;
+    output.expect("the future has completed")
+}

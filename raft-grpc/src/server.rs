@@ -1,0 +1,162 @@
+//! Serves the connections of other nodes, each in a task of its own.
+//!
+//! This module uses hyper directly, because tonic's server spawns its tasks past the platform, and
+//! chooses between events at random.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use kontiki_platform::{JoinSet, Listener};
+use tokio::sync::Semaphore;
+use tonic::service::Routes;
+use tower::ServiceExt;
+
+use crate::caller::{Caller, Connection};
+use crate::discovery::DiscoveryService;
+use crate::operator::{self, OperatorService};
+use crate::proto::discovery_server::DiscoveryServer;
+use crate::proto::operator_server::OperatorServer;
+use crate::proto::peer_server::PeerServer;
+use crate::proto::questions_server::QuestionsServer;
+use crate::service::PeerService;
+use crate::shared::Shared;
+use crate::sockets::Runtime;
+use crate::stream::Stream;
+use crate::tls::Tls;
+
+/// The largest HTTP/2 frame that is accepted. Larger than the default, so that a full batch takes a
+/// few frames instead of dozens.
+const FRAME_BYTES: u32 = 128 << 10;
+/// The most streams on one connection. Peers open one, or one for each question.
+const STREAMS_MAX: u32 = 32;
+/// The most streams on one connection that are reset before this node has seen them. A peer cancels
+/// its questions if this node is paused. More resets close the connection.
+const RESETS_MAX: usize = 4 * STREAMS_MAX as usize;
+/// The size limit of a request's headers. Those of a peer take a few hundred bytes.
+const HEADER_BYTES_MAX: u32 = 8 << 10;
+/// The size limit of a request to the discovery service.
+const DISCOVERY_REQUEST_BYTES_MAX: usize = 1 << 10;
+
+/// The server behind one listener.
+pub(crate) struct Server {
+    shared: Arc<Shared>,
+    routes: Routes,
+    /// `None`: connections are not encrypted.
+    tls: Option<Tls>,
+    /// Has no permits, and is closed when the shutdown begins.
+    closing: Semaphore,
+}
+
+impl Server {
+    pub(crate) fn new(service: PeerService, tls: Option<Tls>) -> Arc<Self> {
+        let shared = Arc::clone(&service.shared);
+        let bytes_max = shared.config.message_bytes_max;
+        let discovery = DiscoveryServer::new(DiscoveryService { shared: Arc::clone(&shared) })
+            .max_decoding_message_size(DISCOVERY_REQUEST_BYTES_MAX);
+        let operator = OperatorServer::new(OperatorService { shared: Arc::clone(&shared) })
+            .max_decoding_message_size(operator::REQUEST_BYTES_MAX);
+        let questions = QuestionsServer::new(service.clone()).max_decoding_message_size(bytes_max);
+        let peer = PeerServer::new(service).max_decoding_message_size(bytes_max);
+        let routes =
+            Routes::new(peer).add_service(questions).add_service(discovery).add_service(operator);
+        Arc::new(Self { shared, routes: routes.prepare(), tls, closing: Semaphore::new(0) })
+    }
+
+    /// Accepts connections until `shutdown` resolves, then waits for their open requests. Dropping
+    /// the future closes the listener and the connections.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        mut listener: Box<dyn Listener>,
+        shutdown: impl Future<Output = ()>,
+    ) {
+        let mut shutdown = pin!(shutdown);
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut shutdown => break,
+                Some(_) = connections.join_next() => {}
+                (socket, remote) = poll_fn(|context| listener.poll_accept(context)) => {
+                    let connection = self.shared.callers.receive(socket, remote);
+                    connections.spawn(Arc::clone(&self).serve(connection));
+                }
+            }
+        }
+        drop(listener);
+        // Peers keep their streams open, so a graceful shutdown has to close them.
+        self.shared.close_inbound_streams();
+        self.closing.close();
+        while connections.join_next().await.is_some() {}
+    }
+
+    async fn serve(self: Arc<Self>, connection: Connection) {
+        let accepted = tokio::select! {
+            biased;
+            _ = self.closing.acquire() => None,
+            accepted = self.encrypt(connection) => accepted,
+        };
+        let Some((stream, caller)) = accepted else { return };
+        let service = self.routes.clone().map_request(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(caller.clone());
+            request
+        });
+        let service = TowerToHyperService::new(service);
+        let mut serving = pin!(self.http2().serve_connection(TokioIo::new(stream), service));
+        let served = tokio::select! {
+            biased;
+            served = &mut serving => served,
+            _ = self.closing.acquire() => {
+                serving.as_mut().graceful_shutdown();
+                serving.await
+            }
+        };
+        if let Err(error) = served {
+            tracing::debug!(%error, "a connection of a peer failed");
+        }
+    }
+
+    /// Performs the TLS handshake, if there is one. Each reason for a failure is logged once a minute.
+    async fn encrypt(&self, connection: Connection) -> Option<(Stream, Caller)> {
+        let mut caller = connection.caller.clone();
+        let Some(tls) = &self.tls else { return Some((Stream::new(connection, None), caller)) };
+        match tls.accept(connection).await {
+            Ok((stream, certificate)) => {
+                let revocation = certificate.clone().map(|it| tls.acceptor.revocation_check(it));
+                caller.certificate = certificate.map(Arc::new);
+                Some((Stream::new(stream, revocation), caller))
+            }
+            Err(error) => {
+                if self.shared.should_log(&error.to_string()) {
+                    let remote = caller.remote.to_string();
+                    tracing::warn!(remote, %error, "TLS handshake of a peer failed");
+                }
+                None
+            }
+        }
+    }
+
+    fn http2(&self) -> http2::Builder<Runtime> {
+        let config = &self.shared.config;
+        let mut http2 = http2::Builder::new(Runtime::current());
+        http2
+            .timer(TokioTimer::new())
+            .auto_date_header(false)
+            .keep_alive_interval(config.keepalive_interval)
+            .keep_alive_timeout(config.keepalive_timeout)
+            .initial_stream_window_size(config.window_bytes)
+            .initial_connection_window_size(config.window_bytes)
+            .max_frame_size(FRAME_BYTES)
+            .max_concurrent_streams(STREAMS_MAX)
+            .max_pending_accept_reset_streams(RESETS_MAX)
+            // Late frames of cancelled questions must not add up to the end of a connection.
+            .max_local_error_reset_streams(None)
+            .max_header_list_size(HEADER_BYTES_MAX);
+        http2
+    }
+}

@@ -1,0 +1,66 @@
+//! The sockets and tasks of the transport, on a real or a simulated machine.
+
+use std::io;
+use std::time::Duration;
+
+use hyper_util::client::legacy::connect::HttpConnector;
+use kontiki_platform::{Listener, Platform, Socket};
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tonic::transport::Uri;
+use tower::{BoxError, ServiceExt};
+
+use crate::accept::{Connections, listen};
+use crate::address;
+
+/// Listens on `host:port` of the current platform; see [`listen`].
+pub async fn listen_on_platform(address: &str) -> io::Result<Box<dyn Listener>> {
+    match Platform::current().simulated() {
+        Some(process) => process.listen(address),
+        None => Ok(Box::new(Connections::from(listen(address).await?))),
+    }
+}
+
+/// The runtime and the platform on which a transport was started. Any thread may use them.
+#[derive(Clone, Debug)]
+pub(crate) struct Runtime {
+    tokio: Handle,
+    platform: Platform,
+}
+
+impl Runtime {
+    pub(crate) fn current() -> Self {
+        Self { tokio: Handle::current(), platform: Platform::current() }
+    }
+
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        let _entered = self.tokio.enter();
+        self.platform.spawn(future)
+    }
+
+    /// Opens a connection. The time for resolving a real name does not count towards `patience`.
+    pub(crate) async fn connect(
+        &self,
+        address: &Uri,
+        patience: Duration,
+    ) -> Result<Box<dyn Socket>, BoxError> {
+        if let Some(process) = self.platform.simulated() {
+            let port = address.port_u16().unwrap_or_default();
+            return Ok(timeout(patience, process.connect(address::host(address), port)).await??);
+        }
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(Some(patience));
+        Ok(Box::new(connector.oneshot(address.clone()).await?.into_inner()))
+    }
+}
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Runtime {
+    fn execute(&self, future: F) {
+        self.spawn(future);
+    }
+}

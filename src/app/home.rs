@@ -1,0 +1,24 @@
+//! The differences between the replica of a node and that of a group on a host.
+
+use super::registry::RootRegistry;
+
+/// The surroundings of a replica of an `App`.
+#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+pub(crate) enum Home {
+    /// The replica is a node, or the root of a host.
+    Own(OldEntries),
+    /// The replica shares a host. It sleeps while it is idle, and follows the root's format, and
+    /// the root's version of its kind.
+    Hosted { kind: Box<str>, root: RootRegistry },
+}
+
+/// The treatment of the entries before a change of the format or the version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+pub(crate) enum OldEntries {
+    /// The entries are removed at once. Every node must then start from a snapshot, at which a release
+    /// of Kontiki without versions stops; it would skip the entries that it does not know.
+    Removed,
+    /// The entries stay as usual, because the transport may not be able to send snapshots.
+    Retained,
+}

@@ -1,0 +1,40 @@
+//! Limits the jobs that read files or call the application, besides those of state machines.
+
+use std::sync::Arc;
+
+use kontiki_platform::Platform;
+use tokio::sync::Semaphore;
+use tokio::task::JoinError;
+
+/// Runs at most a fixed number of jobs at once on tokio's blocking threads. Tokio alone would start
+/// a thread for each group.
+#[derive(Clone)]
+pub(crate) struct Blocking {
+    platform: Platform,
+    places: Arc<Semaphore>,
+}
+
+impl Blocking {
+    pub(crate) fn new(jobs_max: usize) -> Self {
+        Self { platform: Platform::current(), places: Arc::new(Semaphore::new(jobs_max)) }
+    }
+
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let permit = Arc::clone(&self.places).acquire_owned().await;
+        self.platform
+            .spawn_blocking(move || {
+                let _permit = permit;
+                job()
+            })
+            .await
+    }
+
+    /// Runs a job that reports its own result.
+    pub(crate) fn spawn(&self, job: impl FnOnce() + Send + 'static) {
+        let this = self.clone();
+        self.platform.spawn(async move { this.run(job).await });
+    }
+}

@@ -1,0 +1,68 @@
+//! Connects the transport that ships to the engine.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kontiki_core::{Index, Membership, NodeId};
+
+use super::{Answerer, AskError, Asking, OutgoingSnapshot, Peers};
+
+impl Peers for kontiki_grpc::GrpcTransport {
+    fn on_membership_changed(&self, membership: &Membership) {
+        for member in membership.members() {
+            if !member.address.is_empty()
+                && let Err(error) = self.set_peer(member.id, &member.address)
+            {
+                tracing::warn!(%error, "a member has an invalid address; correct it");
+            }
+            if let Some(incarnation) = member.incarnation {
+                self.expect_incarnation(member.id, incarnation);
+            }
+        }
+    }
+
+    fn on_membership_committed(&self, index: Index, membership: &Arc<Membership>) {
+        self.follow(membership);
+        self.publish_membership(index, Arc::clone(membership));
+    }
+
+    fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
+        let (peer, source) = (outgoing.peer, Arc::clone(&outgoing.source));
+        let sending = Self::send_snapshot(self, peer, outgoing.term, source);
+        kontiki_platform::spawn(async move {
+            let sent = sending.await;
+            if let Err(error) = &sent {
+                tracing::warn!(%peer, %error, "a snapshot transfer failed");
+            }
+            outgoing.end(sent.ok());
+        });
+    }
+
+    fn cancel_snapshots(&self) {
+        Self::cancel_snapshots(self);
+    }
+
+    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
+        let asking = Self::ask(self, peer, question);
+        Box::pin(async move {
+            asking.await.map_err(|error| match error {
+                kontiki_grpc::QuestionError::Unsupported => AskError::Unsupported(peer),
+                failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
+            })
+        })
+    }
+
+    fn answer_with(&self, answerer: Answerer) {
+        Self::answer_with(self, move |from, question| {
+            let answerer = answerer.clone();
+            async move { answerer.answer(from, question).await }
+        });
+    }
+}
+
+#[cfg(feature = "wal")]
+impl super::HostPeers for kontiki_grpc::GrpcTransport {
+    fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>) {
+        Self::send_to_hosts(self, messages);
+    }
+}
