@@ -3,6 +3,8 @@
 pub(crate) mod check;
 pub(crate) mod cuts;
 pub(crate) mod diagram;
+#[cfg(feature = "world")]
+pub(crate) mod engine;
 pub(crate) mod model;
 pub(crate) mod mutations;
 pub(crate) mod replay;

@@ -8,6 +8,7 @@
 //! | run the simulator on a plan of faults, with clients of your own | [`sim`] |
 //! | drive bare Raft cores, message by message | [`cores`] |
 //! | test code that uses a `Node`, on real nodes in memory | [`nodes`] |
+//! | run real nodes, hosts and your async code on simulated machines | [`world`] |
 //! | check your own log, snapshot store or transport | [`conformance`] |
 //! | check that the calls of clients are linearizable | [`history`] |
 //! | check or draw the trace of a cluster | [`trace`] |
@@ -23,10 +24,14 @@ mod invariants;
 #[cfg(feature = "nodes")]
 pub mod nodes;
 mod panics;
+#[cfg(feature = "nodes")]
+mod seeded;
 pub mod sim;
 pub mod simulation;
 pub mod trace;
 mod verify;
+#[cfg(feature = "world")]
+pub mod world;
 
 pub use dice::Dice;
 use verify::oracles;

@@ -20,6 +20,8 @@ enum Command {
     Check(commands::check::Arguments),
     Cuts(commands::cuts::Arguments),
     Diagram(commands::diagram::Arguments),
+    #[cfg(feature = "world")]
+    Engine(commands::engine::Arguments),
     Model(commands::model::Arguments),
     Mutations(commands::mutations::Arguments),
     Replay(commands::replay::Arguments),
@@ -33,6 +35,8 @@ fn main() -> ExitCode {
         Command::Check(arguments) => (commands::check::run(&arguments), 2),
         Command::Cuts(arguments) => return commands::cuts::run(&arguments),
         Command::Diagram(arguments) => (commands::diagram::run(&arguments), 1),
+        #[cfg(feature = "world")]
+        Command::Engine(arguments) => (commands::engine::run(&arguments), 1),
         Command::Model(arguments) => (commands::model::run(&arguments), 2),
         Command::Mutations(arguments) => (commands::mutations::run(&arguments), 1),
         Command::Replay(arguments) => (commands::replay::run(&arguments), 2),

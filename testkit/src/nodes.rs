@@ -5,8 +5,9 @@
 //!
 //! Under `#[tokio::test(start_paused = true)]`, the nodes use tokio's virtual time. It advances only
 //! while all nodes are idle, so elections and timers take almost no real time, and a busy machine
-//! causes no timeouts. The order of threads and the winner of an election still vary between runs;
-//! [`sim`](crate::sim) repeats a run exactly.
+//! causes no timeouts. The nodes then have no threads of their own, and a
+//! [seed](NodesBuilder::seed) repeats the run. So a state machine or a disk that blocks until the
+//! test releases it needs real time.
 
 mod builder;
 mod network;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use kontiki::machine::Handle;
 use kontiki::membership::{Change, ChangeMembershipError, Membership, NewMember};
 use kontiki::{App, Node, NodeId, StartError, StopReason};
+use kontiki_platform::Platform;
 use tokio::time::{sleep, timeout};
 
 use crate::disk::SimDisk;
@@ -43,6 +45,7 @@ pub struct Nodes<N> {
     network: Arc<Network>,
     settings: NodesBuilder,
     launch: Launch<N>,
+    platform: Platform,
 }
 
 impl Nodes<()> {
@@ -75,9 +78,9 @@ impl<A: App> Nodes<Node<A>> {
         self,
         app: impl Fn() -> B + Send + Sync + 'static,
     ) -> Result<Nodes<Node<B>>, StartError> {
-        let Self { nodes, disks, network, settings, .. } = self;
+        let Self { nodes, disks, network, settings, platform, .. } = self;
         let launch = builder::launch_app(app);
-        let mut next = Nodes { nodes: BTreeMap::new(), disks, network, settings, launch };
+        let mut next = Nodes { nodes: BTreeMap::new(), disks, network, settings, launch, platform };
         for (id, node) in nodes {
             if next.network.is_running(id) {
                 node.shutdown().await;
@@ -224,7 +227,7 @@ impl<N: Running> Nodes<N> {
     fn start_node(&mut self, id: NodeId, founders: &Membership) -> Result<(), StartError> {
         let config = self.settings.config(id);
         let startup = Startup::open(config, &self.disks[&id], founders, &self.network)?;
-        self.nodes.insert(id, (self.launch)(startup)?);
+        self.nodes.insert(id, self.platform.enter(|| (self.launch)(startup))?);
         Ok(())
     }
 }

@@ -9,19 +9,19 @@ use std::time::Duration;
 use kontiki::machine::{self, Config, Handle, Parts, StateMachine};
 use kontiki::membership::Membership;
 use kontiki::{App, Node, NodeId, StartError};
-use kontiki_storage::{Identity, Options, Preparation, Recovered, StateKept, Wal};
+use kontiki_platform::Platform;
+use kontiki_storage::{Identity, Options, Recovered, StateKept, Wal};
 
 use super::network::Network;
 use super::{Nodes, Running};
 use crate::disk::SimDisk;
-
-/// The size of a file of the log. It is small, because the simulated disk keeps it in memory.
-const SEGMENT_BYTES: u64 = 64 << 10;
+use crate::seeded::{Seeded, log_options};
 
 /// The settings of a group in memory; [`Nodes::builder`] creates them.
 #[must_use]
 pub struct NodesBuilder {
     count: u64,
+    seed: u64,
     changes: Vec<Box<Change>>,
 }
 
@@ -31,7 +31,13 @@ impl NodesBuilder {
     #[track_caller]
     pub(super) fn new(count: u64) -> Self {
         assert!(count > 0, "cannot start 0 nodes; a group needs at least one");
-        Self { count, changes: Vec::new() }
+        Self { count, seed: 0, changes: Vec::new() }
+    }
+
+    /// Sets the seed that decides the elections under paused time. Zero by default.
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.seed = seed;
+        self
     }
 
     /// Changes the settings of each node, at each of its starts. `config.raft.id` names the node.
@@ -81,7 +87,12 @@ impl NodesBuilder {
         let numbers = 1..=self.count;
         let founders = Membership::new(numbers.clone().filter_map(NodeId::new));
         let founders = founders.expect("the count is not zero");
+        let platform = match kontiki_platform::is_time_paused() {
+            true => Platform::of(Arc::new(Seeded::new(self.seed))),
+            false => Platform::default(),
+        };
         let mut nodes = Nodes {
+            platform,
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
             network: Arc::default(),
@@ -136,12 +147,9 @@ impl Startup {
     ) -> Result<Self, StartError> {
         let dir = Path::new("/raft");
         let options = Options {
-            disk: Arc::new(disk.clone()),
-            segment_bytes: SEGMENT_BYTES,
-            preparation: Preparation::Inline,
             // The engine checks whether the state machine needs the snapshot.
             state_kept: StateKept::Elsewhere,
-            ..Options::default()
+            ..log_options(disk)
         };
         let identity = Identity { cluster_id: 0, node_id: config.raft.id, incarnation: 1 };
         let (log, recovered) = match Wal::identity_in(dir, &options).map_err(storage_error)? {

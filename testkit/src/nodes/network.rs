@@ -1,13 +1,15 @@
 //! A network of channels. It delivers messages, snapshots and questions at once, or not at all.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use kontiki::machine::Inbox;
 use kontiki::transport::{Answerer, AskError, Asking, Notice, OutgoingSnapshot, Peers, Transport};
 use kontiki_core::{Envelope, Index, Lane, Membership, NodeId, SnapshotOffer, SnapshotStore};
 use tokio::sync::mpsc;
+
+use crate::seeded::lock;
 
 /// The capacity of each channel of a node. A full channel drops messages, as any transport may.
 const MESSAGES_MAX: usize = 4096;
@@ -177,7 +179,7 @@ impl Peers for Link {
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
         let network = Arc::clone(&self.network);
         let id = self.id;
-        tokio::task::spawn_blocking(move || {
+        kontiki_platform::spawn_blocking(move || {
             let last = network.transfer(id, &outgoing).map(|()| outgoing.source.snapshot().last);
             outgoing.end(last);
         });
@@ -203,8 +205,4 @@ impl Peers for Link {
     fn answer_with(&self, answerer: Answerer) {
         self.own.answerer.get_or_init(|| answerer);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

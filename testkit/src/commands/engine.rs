@@ -1,0 +1,111 @@
+//! The command `engine` searches the whole engine for faults, in a [`World`].
+//!
+//! A run has several *episodes*. In each, callers and operators work at random while faults occur.
+//! Then the world heals, an operator follows the runbook, and everything must serve and sleep again.
+//!
+//! | Part | File |
+//! |---|---|
+//! | The replicated service, in two releases | `engine/service.rs` |
+//! | The machines, and what was promised about each group | `engine/site.rs` |
+//! | Commands and reads, with their history | `engine/callers.rs` |
+//! | The operations on nodes and groups | `engine/operator.rs` |
+//! | The kinds of episodes | `engine/episodes.rs` |
+//! | The repairs after an episode, and the checks | `engine/runbook.rs` |
+
+mod callers;
+mod episodes;
+mod operator;
+mod runbook;
+mod service;
+mod site;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+use kontiki_testkit::history::{self, History, ListAppend};
+use kontiki_testkit::world::{Failure, Run, World};
+
+use site::Site;
+
+const EPISODES: usize = 4;
+
+/// Runs real nodes and hosts on simulated machines, under random faults and operations.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Number of seeds. With one, a failure prints its whole timeline.
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u64).range(1..))]
+    seeds: u64,
+    /// First seed.
+    #[arg(long, default_value_t = 0)]
+    first: u64,
+    /// Run each seed twice, and fail if the runs differ.
+    #[arg(long)]
+    twice: bool,
+    /// Continue after a failure, and print only its reason.
+    #[arg(long)]
+    keep_going: bool,
+    /// Write the history of each run into this directory, for Porcupine.
+    #[arg(long, value_name = "DIR")]
+    histories: Option<PathBuf>,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
+    let mut calls = 0;
+    let mut failures = 0;
+    let mut elapsed = Duration::ZERO;
+    for seed in arguments.first..arguments.first.saturating_add(arguments.seeds) {
+        let run = match run_seed(seed) {
+            Ok(run) => run,
+            Err(failure) if arguments.keep_going => {
+                println!("seed {seed} failed: {}", failure.reason);
+                failures += 1;
+                continue;
+            }
+            Err(failure) if arguments.seeds == 1 => return Err(format!("{failure:#}")),
+            Err(failure) => {
+                return Err(format!(
+                    "{failure}\nreplay it with: cargo run --release -p kontiki-testkit -- engine \
+                     --first {seed} --seeds 1"
+                ));
+            }
+        };
+        if arguments.twice && !run_seed(seed).is_ok_and(|it| it.fingerprint == run.fingerprint) {
+            return Err(format!(
+                "seed {seed} does not repeat; find the code that bypasses the platform"
+            ));
+        }
+        //HISTORIES
+        calls += run.output.len();
+        elapsed += run.elapsed;
+    }
+    let passed = arguments.seeds - failures;
+    println!("{passed} runs passed: {calls} calls in {} s of virtual time", elapsed.as_secs());
+    Ok(if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+pub(super) fn run_seed(seed: u64) -> Result<Run<History<ListAppend>>, Failure> {
+    World::try_run(seed, async |world| {
+        let site = Site::found(world).await;
+        for _ in 0..EPISODES {
+            episodes::play(&site).await;
+            runbook::recover(&site).await;
+            history::check(&site.facts().history).unwrap_or_else(|failure| panic!("{failure}"));
+        }
+        std::mem::take(&mut site.facts().history)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_passes_and_repeats_exactly() {
+        let fingerprint = |seed| run_seed(seed).expect("it passes").fingerprint;
+        let first = [0, 1].map(fingerprint);
+        assert_eq!([0, 1].map(fingerprint), first);
+        assert_ne!(first[0], first[1]);
+    }
+}

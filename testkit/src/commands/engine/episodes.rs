@@ -1,0 +1,204 @@
+//! The kinds of episodes. At most one disk is harmed in each, so a group of three must lose nothing.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki::membership::{Change, ChangeSet, NewMember};
+use kontiki::{ExecuteError, GroupId, NodeId};
+use kontiki_platform::JoinSet;
+use kontiki_testkit::Dice;
+use kontiki_testkit::world::{Fault, Machine};
+use tokio::time::{Instant, sleep};
+
+use super::operator::{report, text};
+use super::service::{Command, GLITCH, on};
+use super::site::{Site, pick, pick_some, root};
+use super::{callers, operator, runbook};
+
+/// The time in which the others notice that a machine is gone, and elect new leaders.
+const FAILOVER: Duration = Duration::from_secs(6);
+
+pub(super) async fn play(site: &Arc<Site>) {
+    let dice = &mut site.world.dice();
+    let count = dice.pick(&[0, 1, 2, 4, Fault::ALL.len()]);
+    let faults = &pick_some(dice, Fault::ALL.iter().copied(), count);
+    let machine = &site.any_machine(dice);
+    match dice.below(20) {
+        0..3 => restore(site, machine, faults, dice).await,
+        3..6 => damage(site, machine, faults, dice).await,
+        6 => lose_disk(site, machine, faults, dice).await,
+        7..10 => replace(site, machine, dice).await,
+        10 => upgrade(site, faults, dice).await,
+        11 => glitch(site, machine, dice).await,
+        12 | 13 if site.has_hosts => outage(site, machine, dice).await,
+        14 if site.call_timeout.as_secs() >= 30 => slow_disks(site, machine, dice).await,
+        15 if site.has_hosts => runbook::copy_group(site, dice).await,
+        _ => work(site, faults, dice).await,
+    }
+}
+
+/// Lets callers and operators work for some seconds.
+async fn work(site: &Arc<Site>, faults: &[Fault], dice: &mut Dice) {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(callers::run(Arc::clone(site)));
+    tasks.spawn(operator::run(Arc::clone(site)));
+    site.world.faults(faults, Duration::from_millis(2000 + dice.below(6000))).await;
+}
+
+/// Puts an image of a disk back, after its machine has worked for a while.
+async fn restore(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mut Dice) {
+    let Some(id) = root(machine).map(|it| it.status().id) else { return };
+    site.world.note(format_args!("copy the disk of machine {}", machine.id()));
+    let image = machine.disk().image();
+    work(site, faults, dice).await;
+    site.facts().casualty = Some(machine.id());
+    machine.restore_disk(image);
+    site.checker().expect_restore(id.get());
+    drop(machine.start());
+    work(site, faults, dice).await;
+}
+
+/// Flips a bit in some files of a running machine, and sometimes restarts it.
+async fn damage(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mut Dice) {
+    site.facts().casualty = Some(machine.id());
+    let disk = machine.disk();
+    let (extension, count) = dice.pick(&[("snap", 9), ("snap", 9), ("wal", 1)]);
+    let files = disk
+        .files()
+        .into_iter()
+        .filter(|(path, _)| path.extension().is_some_and(|it| it == extension));
+    for (path, bytes) in pick_some(dice, files, count) {
+        let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+        let offset = dice.below(used as u64);
+        site.world.note(format_args!("damage {path:?} of machine {} at {offset}", machine.id()));
+        disk.corrupt(&path, offset, |byte| byte ^ 1);
+    }
+    if dice.chance(500) {
+        work(site, faults, dice).await;
+        runbook::recover(site).await;
+    }
+    // A restart finds all damage, so none is left for a later episode.
+    site.facts().casualty = Some(machine.id());
+    operator::restart(site, machine).await;
+    work(site, faults, dice).await;
+}
+
+async fn lose_disk(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mut Dice) {
+    site.facts().casualty = Some(machine.id());
+    machine.lose_disk();
+    drop(machine.start());
+    work(site, faults, dice).await;
+}
+
+/// Removes a healthy machine from the root, or replaces it by one that starts later.
+async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
+    let Some(old_id) = root(old).map(|it| it.status().id) else { return };
+    site.facts().leaving = Some(old.id());
+    if dice.chance(600) {
+        runbook::evacuate(site, |host| host == old_id.get()).await;
+    }
+    let new = site.world.machine(site.facts().releases.len() as u64 + 1);
+    let new_id = NodeId::new(new.id()).expect("not zero");
+    let mut changes = vec![Change::Remove(old_id)];
+    if site.world.machines().len() < 4 || dice.chance(600) {
+        changes.push(Change::AddVoter(NewMember { id: new_id, address: new.address() }));
+    }
+    let caller = site.any_machine(dice);
+    match dice.below(3) {
+        0 => operator::restart(site, &caller).await,
+        1 => site.world.network().cut(caller.id(), old.id()),
+        _ => {}
+    }
+    let action = format!("requests {changes:?}");
+    let set = ChangeSet { changes, ..ChangeSet::default() };
+    let changed = on!(caller, |it| it.root.change_membership(set).await);
+    report(site, &caller, action, changed.and_then(text));
+    work(site, &[], dice).await;
+    site.world.heal().await;
+    if runbook::committed_hosts(site).await.member(new_id).is_some() {
+        site.install(new.id(), 2);
+    }
+}
+
+/// Upgrades one machine after the other.
+async fn upgrade(site: &Arc<Site>, faults: &[Fault], dice: &mut Dice) {
+    let upgrading = Arc::clone(site);
+    let rollout = site.world.spawn(async move {
+        for machine in upgrading.world.machines() {
+            operator::upgrade(&upgrading, &machine).await;
+            sleep(Duration::from_millis(500)).await;
+        }
+    });
+    site.facts().operations.push(rollout);
+    work(site, faults, dice).await;
+}
+
+/// Lets one replica diverge. A second one would have to wait ten minutes for its repair.
+async fn glitch(site: &Arc<Site>, machine: &Machine, dice: &mut Dice) {
+    let group = site.any_group(dice);
+    let has_peers = site.facts().groups[&group].founders.len() > 1;
+    if has_peers && !mem::replace(&mut site.facts().has_glitched, true) {
+        site.world.note(format_args!("a replica of group {group} diverges"));
+        GLITCH.set(true);
+        callers::execute(site, machine, group, Command::Glitch).await.expect("there is no fault");
+        sleep(Duration::from_secs(5)).await;
+    }
+}
+
+/// Stops two machines while a crowd calls one group. Groups with a majority must stay quick, and an
+/// operation that needs the root must change nothing without it.
+async fn outage(site: &Arc<Site>, caller: &Machine, dice: &mut Dice) {
+    let others = site.world.machines().into_iter().filter(|it| it.id() != caller.id());
+    pick_some(dice, others, 2).iter().for_each(Machine::cut_power);
+    sleep(FAILOVER).await;
+    let mut healthy = Vec::new();
+    let mut unavailable = Vec::new();
+    for group in site.groups().into_iter().skip(1) {
+        let is_led = |(_, it): &(_, kontiki::host::GroupStatus)| {
+            it.status.as_ref().is_some_and(|it| it.leadership.is_leader())
+        };
+        match site.replicas_of(group).await.iter().any(is_led) {
+            true => healthy.push(group),
+            false => unavailable.push(group),
+        }
+    }
+    if let Some(group) = pick(dice, unavailable) {
+        on!(caller, |it| {
+            for remote in
+                vec![it.remote(group); 5].into_iter().chain((0..25).map(|_| it.remote(group)))
+            {
+                kontiki_platform::spawn(async move { remote.execute(Command::Read(0)).await });
+            }
+        });
+        sleep(Duration::from_millis(100)).await;
+    }
+    for group in healthy {
+        let began = Instant::now();
+        let result = call_remotely(caller, group).await;
+        let took = began.elapsed();
+        assert!(
+            result.is_ok() && took.as_millis() < 500,
+            "the healthy group {group} answers {result:?} after {took:?}"
+        );
+    }
+    if let Some((machine, replica)) = pick(dice, site.replicas().await).filter(|_| dice.chance(300))
+    {
+        let is_removed = operator::remove(site, &machine, replica.id).await == Some(Ok(()));
+        let is_left =
+            site.replicas_of(replica.id).await.iter().any(|(it, _)| it.id() == machine.id());
+        assert_ne!(is_removed, is_left, "the result of a removal contradicts its effect");
+    }
+}
+
+/// Makes all disks slow. A call must succeed if its timeout allows that.
+async fn slow_disks(site: &Arc<Site>, caller: &Machine, dice: &mut Dice) {
+    let Some(group) = pick(dice, site.groups().into_iter().skip(1)) else { return };
+    site.world.machines().iter().for_each(|it| it.delay_disk(Duration::from_millis(2200)));
+    let result = call_remotely(caller, group).await;
+    assert!(result.is_ok(), "the slow group {group} answers {result:?}");
+}
+
+async fn call_remotely(caller: &Machine, group: GroupId) -> Result<Vec<u64>, ExecuteError> {
+    on!(caller, |it| it.remote(group).execute(Command::Read(0)).await).expect("the caller runs")
+}

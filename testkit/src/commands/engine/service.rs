@@ -1,0 +1,147 @@
+//! The service that all groups of the search run: lists of numbers, in the releases 1 and 2.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kontiki::host::HostError;
+use kontiki::{App, Context, GroupId, Host, Node, Timers};
+use kontiki_testkit::world::Machine;
+use serde::{Deserialize, Serialize};
+
+thread_local! {
+    /// Makes the next replica that executes [`Command::Glitch`] diverge, like a flipped bit.
+    pub(super) static GLITCH: Cell<bool> = const { Cell::new(false) };
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Lists<const RELEASE: u32> {
+    pub(super) contents: Contents,
+    timers: Timers<Command>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Contents {
+    pub(super) lists: BTreeMap<u8, Vec<u64>>,
+    pub(super) pending_timers: i64,
+    /// Differs between replicas only after a mistake.
+    mark: u64,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Command {
+    /// Responds with the new length of the list.
+    Append(u8, u64),
+    Read(u8),
+    /// Appends a number that must never be seen, and panics.
+    Panic(u8),
+    Schedule,
+    Fire,
+    /// Belongs to version 2. Release 1 would execute it differently.
+    Novelty,
+    Glitch,
+}
+
+impl<const RELEASE: u32> App for Lists<RELEASE> {
+    const VERSION: u32 = RELEASE;
+    const IS_QUICK: bool = RELEASE == 2;
+
+    type Command = Command;
+    type Response = Vec<u64>;
+
+    fn apply(&mut self, context: &Context, command: Command) -> Vec<u64> {
+        let Contents { lists, pending_timers, mark } = &mut self.contents;
+        match command {
+            Command::Append(key, number) => {
+                let list = lists.entry(key).or_default();
+                list.push(number);
+                return vec![list.len() as u64];
+            }
+            Command::Read(key) => return self.list(key),
+            Command::Panic(key) => {
+                lists.entry(key).or_default().push(0);
+                panic!("as requested");
+            }
+            Command::Schedule => {
+                *pending_timers += 1;
+                self.timers.schedule(context.time + Duration::from_secs(1), Command::Fire);
+            }
+            Command::Fire => *pending_timers -= 1,
+            Command::Novelty => *mark += u64::from(RELEASE),
+            Command::Glitch => *mark += u64::from(GLITCH.take()),
+        }
+        Vec::new()
+    }
+
+    fn version_of(command: &Command) -> u32 {
+        if let Command::Novelty = command { 2 } else { 1 }
+    }
+
+    fn cheap_copy(&self) -> Option<Self> {
+        (RELEASE == 2).then(|| self.clone())
+    }
+
+    fn timers(&mut self) -> Option<&mut Timers<Command>> {
+        Some(&mut self.timers)
+    }
+}
+
+impl<const RELEASE: u32> Lists<RELEASE> {
+    pub(super) fn list(&self, key: u8) -> Vec<u64> {
+        self.contents.lists.get(&key).cloned().unwrap_or_default()
+    }
+}
+
+/// A running node or host of one release.
+pub(super) struct Server<A> {
+    pub(super) root: Node<A>,
+    host: Option<Host<A>>,
+}
+
+impl<A: App + Default> Server<A> {
+    pub(super) fn on(machine: &Machine) -> Option<Self> {
+        let host: Option<Host<A>> = machine.service();
+        let root = host.as_ref().map(|it| it.root().clone()).or_else(|| machine.service())?;
+        Some(Self { root, host })
+    }
+
+    pub(super) fn host(&self) -> &Host<A> {
+        self.host.as_ref().expect("only hosts have other groups")
+    }
+
+    pub(super) async fn open(&self, group: GroupId) -> Result<Node<A>, HostError> {
+        match group {
+            GroupId::ROOT => Ok(self.root.clone()),
+            _ => self.host().open(group).await,
+        }
+    }
+
+    pub(super) async fn salvage(&self, group: GroupId, file: &str) -> Result<(), HostError> {
+        self.host().salvage(group, A::default(), file).await.map(drop)
+    }
+
+    pub(super) fn remote(&self, group: GroupId) -> kontiki::host::Remote<A> {
+        self.host().remote(group, [])
+    }
+}
+
+/// Evaluates an expression in the process of a machine, whichever release it runs. The result is
+/// `None` if the machine does not serve, or if its process ends meanwhile.
+macro_rules! on {
+    ($machine:expr, |$server:ident| $body:expr) => {{
+        use $crate::commands::engine::service::{Lists, Server};
+        let machine = &$machine;
+        let task: Option<kontiki_platform::Boxed<'static, _>> =
+            match (Server::<Lists<1>>::on(machine), Server::<Lists<2>>::on(machine)) {
+                (Some($server), _) => Some(Box::pin(async move { $body })),
+                (_, Some($server)) => Some(Box::pin(async move { $body })),
+                (None, None) => None,
+            };
+        match task {
+            Some(task) => machine.spawn(task).await.ok(),
+            None => None,
+        }
+    }};
+}
+
+pub(super) use on;

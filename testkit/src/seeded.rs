@@ -1,0 +1,56 @@
+//! The simplest simulated machine: a seed and a time of day, without faults or a network.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use kontiki_platform::Simulated;
+use kontiki_storage::{Options, Preparation};
+use tokio::time::Instant;
+
+use crate::Dice;
+use crate::disk::SimDisk;
+
+/// The time since 1970 at which each run begins: the start of 2030.
+const BEGINNING: Duration = Duration::from_secs(1_893_456_000);
+/// The size of a file of the log. It is small, because the simulated disk keeps it in memory.
+const SEGMENT_BYTES: u64 = 64 << 10;
+
+#[derive(Debug)]
+pub(crate) struct Seeded {
+    dice: Mutex<Dice>,
+    origin: Instant,
+}
+
+impl Seeded {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { dice: Mutex::new(Dice::new(seed)), origin: Instant::now() }
+    }
+}
+
+impl Simulated for Seeded {
+    fn random(&self) -> u64 {
+        lock(&self.dice).any()
+    }
+
+    fn unix_time(&self) -> Duration {
+        BEGINNING + self.origin.elapsed()
+    }
+
+    /// Returns the real disk, which receives the backups of nodes in memory.
+    fn log_options(&self) -> Options {
+        Options::default()
+    }
+}
+
+/// Returns the settings of a log on a simulated disk.
+pub(crate) fn log_options(disk: &SimDisk) -> Options {
+    Options {
+        segment_bytes: SEGMENT_BYTES,
+        preparation: Preparation::Inline,
+        ..Options::on(Arc::new(disk.clone()))
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,328 @@
+//! A simulated machine: a disk, a program, and at most one process.
+
+use std::any::Any;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use std::{fmt, mem};
+
+use kontiki::{Builder, Node, StartError, StopReason};
+use kontiki_platform::{Boxed, Platform};
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use super::network::NAME_PREFIX;
+use super::process::{Process, Shared};
+use super::service::{Goal, Service, Supervised};
+use crate::disk::{Image, SimDisk};
+use crate::seeded::lock;
+
+type Program =
+    dyn Fn(Builder) -> Boxed<'static, Result<Arc<dyn Supervised>, StartError>> + Send + Sync;
+
+/// A machine of a [`World`](super::World). Clones are cheap and share it.
+#[derive(Clone)]
+pub struct Machine {
+    id: u64,
+    world: Arc<Shared>,
+    state: Arc<Mutex<State>>,
+    phase_changed: Arc<Notify>,
+}
+
+/// The reason why the program of a machine does not run.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum End {
+    /// The program was never started, was killed, or has lost its power.
+    Killed,
+    /// The start has failed.
+    Refused(Arc<StartError>),
+    /// The service has stopped.
+    Stopped(StopReason),
+}
+
+struct State {
+    disk: SimDisk,
+    /// True from a restore of the disk until a start succeeds.
+    is_restored: bool,
+    clock_rate: f64,
+    program: Option<Arc<Program>>,
+    process: Option<Arc<Process>>,
+    phase: Phase,
+}
+
+#[derive(Clone)]
+enum Phase {
+    Starting,
+    Running(Arc<dyn Supervised>),
+    Ended(End),
+}
+
+/// The program.
+impl Machine {
+    /// Returns the id of this machine.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns an address at which other machines reach this one, such as `machine3:7000`.
+    pub fn address(&self) -> String {
+        format!("{NAME_PREFIX}{}:7000", self.id)
+    }
+
+    /// Sets the program of later starts, which gets a [`builder`](Self::builder) with the id of this
+    /// machine. To upgrade a machine, install the next release and restart it.
+    pub fn install<S, F>(&self, program: impl Fn(Builder) -> F + Send + Sync + 'static)
+    where
+        S: Service,
+        F: Future<Output = Result<S, StartError>> + Send + 'static,
+    {
+        self.state().program = Some(Arc::new(move |builder| {
+            let starting = program(builder);
+            Box::pin(async { Ok(Arc::new(starting.await?) as Arc<dyn Supervised>) })
+        }));
+    }
+
+    /// Kills the program and removes it, so that the world no longer starts or checks it.
+    pub fn uninstall(&self) {
+        self.kill();
+        let _program = self.state().program.take();
+    }
+
+    /// Starts the program, unless it runs. The start proceeds even if the future is dropped.
+    ///
+    /// # Errors
+    /// The program has ended before it served.
+    ///
+    /// # Panics
+    /// Panics if no program is installed.
+    #[track_caller]
+    pub fn start(&self) -> impl Future<Output = Result<(), End>> + Send + use<> {
+        let program = self.state().program.clone().expect("install a program first");
+        if self.end().is_some() {
+            self.note("starts");
+            self.set_phase(Phase::Starting);
+            self.spawn(self.clone().supervise(program));
+        }
+        let this = self.clone();
+        async move {
+            this.wait_while(|phase| matches!(phase, Phase::Starting)).await;
+            this.end().map_or(Ok(()), Err)
+        }
+    }
+
+    /// Shuts the service down, and waits for its end. A program that is still starting is killed.
+    pub async fn stop(&self) {
+        let Phase::Running(service) = self.phase() else { return self.kill() };
+        self.note("shuts down");
+        let stopping = Arc::clone(&service);
+        self.spawn(async move { stopping.stop().await });
+        self.wait_while(|phase| matches!(phase, Phase::Running(it) if Arc::ptr_eq(it, &service)))
+            .await;
+    }
+
+    /// Returns the running service, if it has this type.
+    pub fn service<S: Service>(&self) -> Option<S> {
+        let Phase::Running(service) = self.phase() else { return None };
+        (&*service as &dyn Any).downcast_ref().cloned()
+    }
+
+    /// Returns the reason why the program does not run. `None` while it starts or runs.
+    pub fn end(&self) -> Option<End> {
+        if let Phase::Ended(end) = self.phase() { Some(end) } else { None }
+    }
+
+    /// Spawns a task in the process of this machine. It freezes and ends with that process, and its
+    /// panic fails the run.
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        Platform::of(self.process()).spawn(task)
+    }
+
+    /// Returns the settings of the node `id` in the process of this machine, with the data directory
+    /// `/raft`. The world does not restart or check a node that the test starts with them.
+    pub fn builder(&self, id: u64) -> Builder {
+        let builder = Platform::of(self.process()).enter(|| Node::builder(id)).data_dir("/raft");
+        if self.state().is_restored { builder.restored() } else { builder }
+    }
+}
+
+/// Faults.
+impl Machine {
+    /// Kills the process. Its connections close, and its disk keeps all writes.
+    pub fn kill(&self) {
+        self.end_process(End::Killed);
+    }
+
+    /// Cuts the power. The machine falls silent, and its disk may lose unsynced writes.
+    pub fn cut_power(&self) {
+        self.note("loses its power");
+        self.world.network.power_off(self.id);
+        self.kill();
+        let disk = self.disk().power_cut(kontiki_platform::random());
+        self.state().disk = disk;
+    }
+
+    /// Suspends the process until the machine is healed. Its connections stay open.
+    pub fn freeze(&self) {
+        self.note("freezes");
+        self.process().freeze();
+    }
+
+    /// Delays each job on the disk, until the machine is healed or its process ends.
+    pub fn delay_disk(&self, delay: Duration) {
+        self.note(format_args!("has a disk that takes {delay:?}"));
+        self.process().delay_disk(delay);
+    }
+
+    /// Lets the clock of the next process gain this many parts per million, or lose them.
+    pub fn set_clock_error(&self, ppm: i16) {
+        self.note(format_args!("gets a clock error of {ppm} ppm"));
+        self.state().clock_rate = 1.0 + f64::from(ppm) / 1e6;
+    }
+
+    /// Ends a freeze, and the delays and the injected faults of the disk.
+    pub fn heal(&self) {
+        let State { disk, process, .. } = &*self.state();
+        disk.forget_faults();
+        disk.limit_growth(None);
+        if let Some(process) = process {
+            process.thaw();
+            process.delay_disk(Duration::ZERO);
+        }
+    }
+
+    /// Returns the disk, to inject faults or to copy files. It is valid until the process ends.
+    pub fn disk(&self) -> SimDisk {
+        self.state().disk.clone()
+    }
+
+    /// Kills the process, and puts an earlier [image](SimDisk::image) of the disk back. The program
+    /// starts as [restored](Builder::restored) until a start succeeds.
+    pub fn restore_disk(&self, image: Image) {
+        self.kill();
+        self.note("gets an earlier image of its disk");
+        self.state().disk = SimDisk::from_image(image);
+        self.state().is_restored = true;
+    }
+
+    /// Kills the process, and replaces the disk by an empty one.
+    pub fn lose_disk(&self) {
+        self.kill();
+        self.note("loses its disk");
+        self.state().disk = SimDisk::new();
+        self.state().is_restored = false;
+    }
+}
+
+impl Machine {
+    pub(super) fn new(world: &Arc<Shared>, id: u64) -> Self {
+        world.network.power_on(id);
+        let state = State {
+            disk: SimDisk::new(),
+            is_restored: false,
+            clock_rate: 1.0,
+            program: None,
+            process: None,
+            phase: Phase::Ended(End::Killed),
+        };
+        Self {
+            id,
+            world: Arc::clone(world),
+            state: Arc::new(Mutex::new(state)),
+            phase_changed: Arc::default(),
+        }
+    }
+
+    pub(super) fn is_in_service(&self) -> bool {
+        let is_removed = matches!(self.end(), Some(End::Stopped(StopReason::Removed)));
+        !is_removed && self.state().program.is_some()
+    }
+
+    /// Fails with the obstacle unless the service has reached the goal. Like a supervisor, it first
+    /// restarts a program that has ended.
+    pub(super) async fn check(&self, goal: Goal) -> Result<(), String> {
+        if let Phase::Running(service) = self.phase() {
+            return service.check(goal).await;
+        }
+        let obstacle = self.end().map_or("is starting".to_owned(), |end| end.to_string());
+        drop(self.start());
+        Err(obstacle)
+    }
+
+    pub(super) fn note(&self, event: impl fmt::Display) {
+        self.world.timeline.note(format_args!("machine {} {event}", self.id));
+    }
+
+    /// Runs the program, and ends the process after it.
+    async fn supervise(self, program: Arc<Program>) {
+        let end = match program(self.builder(self.id)).await {
+            Ok(service) => {
+                let end = service.end();
+                self.state().is_restored = false;
+                self.set_phase(Phase::Running(service));
+                End::Stopped(end.await)
+            }
+            Err(error) => End::Refused(Arc::new(error)),
+        };
+        self.end_process(end);
+    }
+
+    /// Returns the process, and begins one if there is none.
+    fn process(&self) -> Arc<Process> {
+        let State { process, disk, clock_rate, .. } = &mut *self.state();
+        let start = || Process::start(&self.world, self.id, disk.clone(), *clock_rate);
+        Arc::clone(process.get_or_insert_with(start))
+    }
+
+    fn end_process(&self, end: End) {
+        let Some(process) = self.state().process.take() else { return };
+        self.note(&end);
+        // Cut the disk and the network first, so that no destructor can reach them.
+        let disk = self.disk().kill();
+        self.state().disk = disk;
+        self.world.network.close_all(self.id);
+        process.end();
+        if self.end().is_none() {
+            self.set_phase(Phase::Ended(end));
+        }
+    }
+
+    fn phase(&self) -> Phase {
+        self.state().phase.clone()
+    }
+
+    fn set_phase(&self, phase: Phase) {
+        let _earlier = mem::replace(&mut self.state().phase, phase);
+        self.phase_changed.notify_waiters();
+    }
+
+    async fn wait_while(&self, holds: impl Fn(&Phase) -> bool) {
+        while holds(&self.phase()) {
+            self.phase_changed.notified().await;
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Killed => f.write_str("was killed"),
+            Self::Refused(error) => write!(f, "cannot start: {error}"),
+            Self::Stopped(reason) => write!(f, "has stopped: {reason}"),
+        }
+    }
+}
+
+impl std::error::Error for End {}
+
+impl fmt::Debug for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Machine").field("id", &self.id).field("end", &self.end()).finish()
+    }
+}

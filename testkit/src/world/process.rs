@@ -1,0 +1,214 @@
+//! One run of a program on a simulated machine: the platform that the engine sees.
+
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+use std::{fmt, io, mem};
+
+use kontiki_platform::{Boxed, Listener, Simulated, Socket, Work};
+use kontiki_storage::Options;
+use tokio::sync::{Notify, SetOnce};
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
+
+use super::network::Network;
+use super::timeline::Timeline;
+use crate::disk::SimDisk;
+use crate::panics;
+use crate::seeded::{self, Seeded, lock};
+
+/// The number of polls without a step of the clock at which a task counts as spinning.
+const POLLS_MAX: u64 = 2_000_000;
+
+/// The parts of a world that all of its processes use.
+pub(super) struct Shared {
+    pub(super) timeline: Arc<Timeline>,
+    pub(super) network: Network,
+    pub(super) time_limit: Mutex<Duration>,
+    seeded: Seeded,
+    failure: SetOnce<String>,
+    /// The time of the last poll, and the number of polls at that time.
+    polls: Mutex<(Duration, u64)>,
+}
+
+pub(super) struct Process {
+    world: Arc<Shared>,
+    machine: u64,
+    disk: SimDisk,
+    clock_rate: f64,
+    state: Mutex<State>,
+    delay_changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    tasks: Vec<AbortHandle>,
+    has_ended: bool,
+    /// Set while the process is frozen, with the tasks that want to run.
+    frozen: Option<Vec<Waker>>,
+    disk_delay: Duration,
+}
+
+impl Shared {
+    pub(super) fn new(seed: u64) -> Self {
+        let timeline = Timeline::new();
+        Self {
+            network: Network::new(&timeline),
+            timeline,
+            time_limit: Mutex::new(Duration::from_secs(3600)),
+            seeded: Seeded::new(seed),
+            failure: SetOnce::new(),
+            polls: Mutex::default(),
+        }
+    }
+
+    /// Waits for the first panic of a task.
+    pub(super) async fn failure(&self) -> String {
+        self.failure.wait().await.clone()
+    }
+
+    /// Panics if tasks keep running without waiting, because the virtual time then stands still.
+    fn count_poll(&self) {
+        let now = self.timeline.elapsed();
+        let (at, count) = &mut *lock(&self.polls);
+        *count = if mem::replace(at, now) == now { *count + 1 } else { 0 };
+        assert!(*count < POLLS_MAX, "a task spins, so the time stands still; let it sleep");
+    }
+}
+
+impl Process {
+    pub(super) fn start(
+        world: &Arc<Shared>,
+        machine: u64,
+        disk: SimDisk,
+        clock_rate: f64,
+    ) -> Arc<Self> {
+        world.network.power_on(machine);
+        Arc::new(Self {
+            world: Arc::clone(world),
+            machine,
+            disk,
+            clock_rate,
+            state: Mutex::default(),
+            delay_changed: Notify::new(),
+        })
+    }
+
+    /// Ends all tasks. None of them runs again.
+    pub(super) fn end(&self) {
+        let ended =
+            mem::replace(&mut *lock(&self.state), State { has_ended: true, ..State::default() });
+        ended.tasks.iter().for_each(AbortHandle::abort);
+    }
+
+    pub(super) fn freeze(&self) {
+        lock(&self.state).frozen.get_or_insert_default();
+    }
+
+    pub(super) fn thaw(&self) {
+        let waiting = lock(&self.state).frozen.take();
+        waiting.into_iter().flatten().for_each(Waker::wake);
+    }
+
+    /// Sets the delay of later jobs on the disk, and ends that of the waiting ones.
+    pub(super) fn delay_disk(&self, delay: Duration) {
+        lock(&self.state).disk_delay = delay;
+        self.delay_changed.notify_waiters();
+    }
+
+    fn check_running(&self) -> io::Result<()> {
+        match lock(&self.state).has_ended {
+            true => Err(io::Error::other("the process has ended")),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Simulated for Process {
+    fn random(&self) -> u64 {
+        self.world.timeline.hash(self.machine);
+        self.world.seeded.random()
+    }
+
+    fn unix_time(&self) -> Duration {
+        self.world.seeded.unix_time()
+    }
+
+    fn log_options(&self) -> Options {
+        seeded::log_options(&self.disk)
+    }
+
+    fn clock_rate(&self) -> f64 {
+        self.clock_rate
+    }
+
+    fn on_spawned(&self, task: AbortHandle) {
+        let State { tasks, has_ended, .. } = &mut *lock(&self.state);
+        if *has_ended {
+            return task.abort();
+        }
+        if tasks.len() == tasks.capacity() {
+            tasks.retain(|task| !task.is_finished());
+            tasks.reserve(tasks.len());
+        }
+        tasks.push(task);
+    }
+
+    fn poll_task(
+        &self,
+        context: &mut Context<'_>,
+        poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<()> {
+        if let Some(waiting) = &mut lock(&self.state).frozen {
+            waiting.push(context.waker().clone());
+            return Poll::Pending;
+        }
+        self.world.timeline.set_machine(self.machine);
+        let polled = panics::catch(|| {
+            self.world.count_poll();
+            poll(context)
+        });
+        self.world.timeline.set_machine(0);
+        polled.unwrap_or_else(|reason| {
+            // Ignore the error: an earlier panic ends the run.
+            let _ = self.world.failure.set(panics::with_place(reason));
+            Poll::Pending
+        })
+    }
+
+    fn work(&self, kind: Work) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            let delay = lock(&self.state).disk_delay;
+            if kind != Work::Apply && !delay.is_zero() {
+                // Either outcome ends the delay.
+                let _ = timeout(delay, self.delay_changed.notified()).await;
+            }
+            // Tokio's timers count whole milliseconds.
+            let choices_ms = if kind == Work::Log { [1, 1, 2, 3] } else { [0, 0, 1, 2] };
+            match choices_ms[self.random() as usize % choices_ms.len()] {
+                0 => {}
+                ms => sleep(Duration::from_millis(ms)).await,
+            }
+        })
+    }
+
+    fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
+        self.check_running()?;
+        Ok(Box::new(self.world.network.listen(self.machine, address)?))
+    }
+
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Boxed<'a, io::Result<Box<dyn Socket>>> {
+        Box::pin(async move {
+            self.check_running()?;
+            let socket = self.world.network.connect(self.machine, host, port).await?;
+            self.check_running()?;
+            Ok(Box::new(socket) as Box<dyn Socket>)
+        })
+    }
+}
+
+impl fmt::Debug for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Process").field(&self.machine).finish()
+    }
+}

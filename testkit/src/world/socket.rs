@@ -1,0 +1,194 @@
+//! Simulated TCP connections.
+
+use core::net::{Ipv6Addr, SocketAddr};
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::Bytes;
+use kontiki_platform::{Listener, Socket};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::network::{Network, State};
+
+/// The most bytes of one direction that are written but not read. A writer waits for room.
+const BUFFER_BYTES: usize = 256 << 10;
+/// The most bytes that arrive together.
+const PACKET_BYTES: usize = 16 << 10;
+
+/// A bound port, with the connections that wait to be accepted.
+#[derive(Debug)]
+pub(super) struct Port(pub(super) UnboundedReceiver<Stream>);
+
+/// A program's handle of an [`Endpoint`].
+#[derive(Debug)]
+pub(super) struct Stream {
+    network: Network,
+    number: u64,
+    peer: u64,
+    arrival: Pin<Box<Sleep>>,
+}
+
+/// One end of a connection, as its machine's operating system knows it.
+#[derive(Default)]
+pub(super) struct Endpoint {
+    pub(super) machine: u64,
+    peer: u64,
+    /// True if the other end is gone, and this one will never hear of it.
+    pub(super) is_half_open: bool,
+    incoming: VecDeque<(Instant, Packet)>,
+    /// The number of bytes that this end has written, and the other one has not read.
+    unread: usize,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+}
+
+enum Packet {
+    Data(Bytes),
+    Close,
+    Reset,
+}
+
+impl Endpoint {
+    pub(super) fn new(machine: u64, peer: u64) -> Self {
+        Self { machine, peer, ..Self::default() }
+    }
+
+    pub(super) fn joins(&self, machine: u64, peer: u64) -> bool {
+        self.machine == machine && self.peer == peer
+    }
+
+    pub(super) fn wake(&mut self) {
+        self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
+    }
+
+    fn receive(&mut self, at: Instant, packet: Packet) {
+        if self.incoming.is_empty() {
+            self.wake();
+        }
+        self.incoming.push_back((at, packet));
+    }
+}
+
+impl State {
+    pub(super) fn close(&mut self, number: u64) {
+        self.send(number, Packet::Close);
+        if let Some(mut endpoint) = self.endpoints.remove(&number) {
+            endpoint.wake();
+        }
+    }
+
+    fn send(&mut self, number: u64, packet: Packet) {
+        let Some(&Endpoint { machine, peer, is_half_open, .. }) = self.endpoints.get(&number)
+        else {
+            return;
+        };
+        let bytes = if let Packet::Data(data) = &packet { data.len() } else { 0 };
+        let at = self.transmit(machine, peer, bytes);
+        if let Some(other) = self.endpoints.get_mut(&(number ^ 1)) {
+            other.receive(at, packet);
+        } else if self.answers(machine, peer) && !is_half_open {
+            let at = Instant::now() + self.round_trip(machine, peer);
+            self.endpoints.entry(number).and_modify(|own| own.receive(at, Packet::Reset));
+        }
+    }
+
+    fn endpoint(&mut self, number: u64) -> io::Result<&mut Endpoint> {
+        self.endpoints.get_mut(&number).ok_or_else(|| ErrorKind::ConnectionReset.into())
+    }
+}
+
+impl Stream {
+    pub(super) fn new(network: &Network, number: u64, peer: u64) -> Self {
+        Self {
+            network: network.clone(),
+            number,
+            peer,
+            arrival: Box::pin(sleep_until(Instant::now())),
+        }
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { network, number, peer, arrival } = &mut *self;
+        let mut state = network.state();
+        let machine = state.endpoint(*number)?.machine;
+        let is_cut = state.is_cut(*peer, machine);
+        let own = state.endpoint(*number)?;
+        own.reader = Some(context.waker().clone());
+        let Some((at, packet)) = own.incoming.front_mut().filter(|_| !is_cut) else {
+            return Poll::Pending;
+        };
+        if *at > Instant::now() {
+            arrival.as_mut().reset(*at);
+            ready!(arrival.as_mut().poll(context));
+        }
+        let data = match packet {
+            Packet::Data(data) => data,
+            Packet::Close => return Poll::Ready(Ok(())),
+            Packet::Reset => return Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
+        };
+        let part = data.split_to(data.len().min(buffer.remaining()));
+        if data.is_empty() {
+            own.incoming.pop_front();
+        }
+        buffer.put_slice(&part);
+        if let Ok(other) = state.endpoint(*number ^ 1) {
+            other.unread -= part.len();
+            other.writer.take().into_iter().for_each(Waker::wake);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let mut state = self.network.state();
+        let own = state.endpoint(self.number)?;
+        if own.unread == BUFFER_BYTES {
+            own.writer = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        let count = bytes.len().min(BUFFER_BYTES - own.unread);
+        own.unread += count;
+        for part in bytes[..count].chunks(PACKET_BYTES) {
+            state.send(self.number, Packet::Data(Bytes::copy_from_slice(part)));
+        }
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.network.state().send(self.number, Packet::Close);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.network.state().close(self.number);
+    }
+}
+
+impl Listener for Port {
+    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<(Box<dyn Socket>, SocketAddr)> {
+        let Some(stream) = ready!(self.0.poll_recv(context)) else { return Poll::Pending };
+        let remote = SocketAddr::from((Ipv6Addr::from(u128::from(stream.peer)), 0));
+        Poll::Ready((Box::new(stream), remote))
+    }
+}
