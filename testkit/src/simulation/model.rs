@@ -75,8 +75,9 @@ struct Reference {
     instance: Option<Box<dyn Instance>>,
     checks: Checks,
     base: Base,
-    /// The state and the response after each entry with a command.
-    records: BTreeMap<Index, (Fingerprint, Reply)>,
+    /// The state and the response after each entry that has a command or changes the state. Every
+    /// entry changes a state that contains its applied index.
+    records: BTreeMap<Index, (Fingerprint, Option<Reply>)>,
     values: VecDeque<(Index, Vec<u8>)>,
     values_bytes: usize,
 }
@@ -146,7 +147,7 @@ impl Model {
             return Err(self.not_linearizable(index, "precedes a call that had ended before it"));
         }
         let expected = self.reference(release).and_then(|it| it.records.get(&index));
-        match expected.and_then(|(_, expected)| (release.differ)(reply, expected)) {
+        match expected.and_then(|(_, expected)| (release.differ)(reply, expected.as_ref()?)) {
             Some([is, should]) => {
                 Err(self.not_linearizable(index, &format!("is answered {is}, and not {should}")))
             }
@@ -194,16 +195,15 @@ impl Model {
             Ok(Err(reason)) => return Ok(Err(reason)),
             Err(_) => return Err(self.panicked(FindingKind::Panic, "`apply`", index)),
         };
-        if let Some(reply) = reply {
+        if let Some(reply) = &reply {
             let kind = self.references[number].release.kind;
-            let response = executed(&reply).ok().filter(|_| kind == Kind::App);
+            let response = executed(reply).ok().filter(|_| kind == Kind::App);
             if response.is_some_and(|response| Response::panicked_at(response).is_some()) {
                 return Err(self.panicked(FindingKind::Panic, "`apply`", index));
             }
-            let command = self.first_execution(kind, entry, &reply)?;
+            let command = self.first_execution(kind, entry, reply)?;
             let checks = &mut self.references[number].checks;
-            if panics::catch(|| checks(&*instance, command.as_ref().map(|it| (it, &reply))))
-                .is_err()
+            if panics::catch(|| checks(&*instance, command.as_ref().map(|it| (it, reply)))).is_err()
             {
                 return Err(self.panicked(
                     FindingKind::Invariant,
@@ -214,12 +214,14 @@ impl Model {
             // The snapshots of state machines may have another format in each release.
             for earlier in self.references[..number].iter().filter(|_| kind == Kind::App) {
                 let subject = Subject::Release(&self.references[number].release);
-                self.compare(earlier, &subject, &*instance, [(index, &reply)])?;
+                self.compare(earlier, &subject, &*instance, [(index, reply)])?;
             }
-            if let Err(reason) = self.references[number].record(index, &*instance, reply) {
-                let text = format!("cannot encode the state after {}: {reason}", self.name(index));
-                return Err(Finding::new(FindingKind::Stop, text));
-            }
+        }
+        if instance.is_founded()
+            && let Err(reason) = self.references[number].record(index, &*instance, reply)
+        {
+            let text = format!("cannot encode the state after {}: {reason}", self.name(index));
+            return Err(Finding::new(FindingKind::Stop, text));
         }
         self.references[number].instance = Some(instance);
         Ok(Ok(()))
@@ -289,7 +291,9 @@ impl Model {
         let differ = subject.release().unwrap_or(&reference.release).differ;
         for (index, reply) in replies {
             let expected = reference.records.get(&index);
-            if let Some(responses) = expected.and_then(|(_, expected)| differ(reply, expected)) {
+            if let Some(responses) =
+                expected.and_then(|(_, expected)| differ(reply, expected.as_ref()?))
+            {
                 return Err(self.other_response(reference, subject, index, responses));
             }
         }
@@ -319,9 +323,14 @@ impl Reference {
         &mut self,
         index: Index,
         instance: &dyn Instance,
-        reply: Reply,
+        reply: Option<Reply>,
     ) -> Result<(), String> {
         let seen = instance.see(Detail::Value)?;
+        let last = self.records.values().next_back();
+        if reply.is_none() && last.is_some_and(|(it, _)| seen.fingerprint.difference(it).is_none())
+        {
+            return Ok(());
+        }
         self.records.insert(index, (seen.fingerprint, reply));
         self.values_bytes += seen.value.len();
         self.values.push_back((index, seen.value));

@@ -98,6 +98,49 @@ impl StateMachine for Once {
     }
 }
 
+/// Keeps its applied index in its snapshots, as a database does.
+#[derive(Default)]
+struct Indexed {
+    count: u64,
+    applied: Index,
+    /// The bug: a restored state has lost its count.
+    forgets_count: bool,
+}
+
+impl StateMachine for Indexed {
+    type Response = ();
+    type Error = Failure;
+
+    fn applied(&self) -> Index {
+        self.applied
+    }
+
+    fn apply(&mut self, entries: &[Entry], responses: &mut Vec<()>) -> Result<(), Failure> {
+        for entry in entries {
+            self.applied = entry.index;
+            if let Payload::Command(_) = entry.payload {
+                self.count += 1;
+                responses.push(());
+            }
+        }
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Read + Send>, Failure> {
+        Ok(Box::new(Cursor::new(codec::encode(&(self.count, self.applied))?)))
+    }
+
+    fn restore(&mut self, _: Index, state: &mut dyn Read) -> Result<(), Failure> {
+        let mut bytes = Vec::new();
+        state.read_to_end(&mut bytes)?;
+        (self.count, self.applied) = codec::decode(&bytes)?;
+        if self.forgets_count {
+            self.count = 0;
+        }
+        Ok(())
+    }
+}
+
 fn counts() -> Simulation<Machine<Counts>> {
     Simulation::of_machine(Counts::default).compare_by(|machine| machine.counts.clone())
 }
@@ -131,6 +174,27 @@ fn both_kinds_are_scripted() {
 fn correct_machines_pass() {
     assert!(Search::new(counts, letters).seeds(5..=12).run().commands > 100);
     assert!(Search::new(once, letters).seeds(5..=12).run().commands > 100);
+}
+
+#[test]
+fn a_snapshot_may_contain_its_applied_index() {
+    let search = Search::new(|| Simulation::of_machine(Indexed::default), letters);
+    assert!(search.seeds(5..=8).run().commands > 50);
+}
+
+#[test]
+fn a_state_is_compared_after_an_entry_without_a_command() {
+    let make = || Indexed { forgets_count: true, ..Indexed::default() };
+    let failure = panic_of(|| {
+        let mut group = Simulation::of_machine(make).start();
+        assert_eq!(group.execute(1, "a".into()), Executed(()));
+        group.elect(2);
+        group.assert_converged();
+        assert_eq!(group.snapshot(3), Executed(()));
+        group.restart(3);
+        group.assert_converged();
+    });
+    assert_contains(&failure, &["in the snapshot of entry", "restored from a snapshot that lacks"]);
 }
 
 #[test]

@@ -137,8 +137,10 @@ impl Model {
         let release = subject.release().unwrap_or(&reference.release);
         let replays: Vec<_> =
             (0..REPLAYS).filter_map(|_| self.replay_until(reference, release, index)).collect();
-        let differs = |state: &_, reply: &Reply, (seen, other): &(Seen, Reply)| {
-            seen.fingerprint.difference(state).is_some() || (release.differ)(other, reply).is_some()
+        let differs = |state: &_, reply: &Option<Reply>, (seen, other): &(Seen, Option<Reply>)| {
+            let replies = other.as_ref().zip(reply.as_ref());
+            seen.fingerprint.difference(state).is_some()
+                || replies.is_some_and(|(other, reply)| (release.differ)(other, reply).is_some())
         };
         let Some(first) = replays.first() else { return Cause::Surroundings };
         if replays.iter().any(|other| differs(&first.0.fingerprint, &first.1, other)) {
@@ -161,12 +163,12 @@ impl Model {
         reference: &Reference,
         release: &Release,
         last: Index,
-    ) -> Option<(Seen, Reply)> {
+    ) -> Option<(Seen, Option<Reply>)> {
         let mut instance = start(release, &reference.base).ok()?;
         let mut reply = None;
         for entry in self.entries_after(&reference.base).iter().take_while(|it| it.index <= last) {
             reply = instance.apply_one(entry).ok()?;
         }
-        instance.see(Detail::Fingerprint).ok().zip(reply)
+        Some((instance.see(Detail::Fingerprint).ok()?, reply))
     }
 }
