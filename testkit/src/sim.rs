@@ -77,6 +77,7 @@ mod action;
 mod app;
 mod callers;
 mod complete;
+mod disk_action;
 mod dispatch;
 pub(crate) mod hosts;
 mod machine;
@@ -106,6 +107,7 @@ use kontiki_core::{Config, Envelope, Instant, Lease, Membership, NodeId};
 use kontiki_driver::{SnapshotPolicy, StateMachine};
 
 pub use action::{Action, NetworkFaults};
+pub use disk_action::DiskAction;
 pub use machine::Lists;
 pub(crate) use manual::{Ended, Submission};
 pub use marks::{Mark, Marks};

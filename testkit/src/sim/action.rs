@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use kontiki_core::{Change, NewMember, NodeId};
 
-use super::rewind::Rewind;
+use super::DiskAction;
 use crate::cluster::Link;
 use crate::disk::Operation;
 
@@ -66,9 +66,8 @@ pub enum Action {
     Fill(NodeId, u64),
     /// Flips a bit of the log. The number selects which.
     Rot(NodeId, u64),
-    /// Overwrites a sector of the log with the contents of another. The number selects which. The
-    /// three largest numbers stand for `copy`, `restore` and `restore-secretly`; parse these from
-    /// their text, such as `"copy N1"`.
+    /// Stores a [`DiskAction`].
+    #[deprecated(note = "create it with `Action::disk`, and inspect it with `Action::as_disk`")]
     Misdirect(NodeId, u64),
     /// Replaces the disk by an empty one and restarts the node as if it were new.
     Wipe(NodeId),
@@ -121,9 +120,12 @@ impl fmt::Display for Action {
             Self::Fail(id, what, nth) => write!(f, "fail {id:?} {} {nth}", operation(*what)),
             Self::Fill(id, bytes) => write!(f, "fill {id:?} {bytes}"),
             Self::Rot(id, seed) => write!(f, "rot {id:?} {seed}"),
-            Self::Misdirect(id, seed) => match Rewind::numbered(*seed) {
-                Some(step) => write!(f, "{} {id:?}", step.word()),
-                None => write!(f, "misdirect {id:?} {seed}"),
+            #[allow(deprecated)]
+            Self::Misdirect(id, stored) => match DiskAction::decode(*stored) {
+                DiskAction::Misdirect(seed) => write!(f, "misdirect {id:?} {seed}"),
+                DiskAction::Copy => write!(f, "copy {id:?}"),
+                DiskAction::Restore => write!(f, "restore {id:?}"),
+                DiskAction::RestoreSecretly => write!(f, "restore-secretly {id:?}"),
             },
             Self::Wipe(id) => write!(f, "wipe {id:?}"),
             Self::Skip(id, ms) => write!(f, "skip {id:?} {ms}ms"),
@@ -184,7 +186,10 @@ impl FromStr for Action {
             }
             "fill" => Self::Fill(who()?, count(1)?),
             "rot" => Self::Rot(who()?, count(1)?),
-            "misdirect" => Self::Misdirect(who()?, count(1)?),
+            "misdirect" => Self::disk(who()?, DiskAction::decode(count(1)?)),
+            "copy" => Self::disk(who()?, DiskAction::Copy),
+            "restore" => Self::disk(who()?, DiskAction::Restore),
+            "restore-secretly" => Self::disk(who()?, DiskAction::RestoreSecretly),
             "wipe" => Self::Wipe(who()?),
             "skip" => Self::Skip(who()?, millis(word(1)?)?),
             "campaign" => Self::Campaign(who()?),
@@ -197,7 +202,7 @@ impl FromStr for Action {
             }
             "transfer" if words.is_empty() => Self::Transfer(None),
             "transfer" => Self::Transfer(Some(who()?)),
-            _ => Rewind::named(verb).ok_or(format!("unknown action `{verb}`"))?.action(who()?),
+            _ => return Err(format!("unknown action `{verb}`")),
         })
     }
 }

@@ -7,8 +7,7 @@ use kontiki_core::{AdminRequest, ChangeSet, Membership, NodeId};
 use kontiki_driver::StateMachine;
 
 use super::node::dir;
-use super::rewind::Rewind;
-use super::{Action, Cluster, Mark, NodeEvent};
+use super::{Action, Cluster, DiskAction, Mark, NodeEvent};
 use crate::cluster::{Image, Link, Store};
 use crate::disk::{Fault, SimDisk};
 use crate::oracles::NodeView as _;
@@ -80,9 +79,10 @@ impl<S: StateMachine> Cluster<S> {
             }
             Action::Fill(_, bytes) => self.nodes[&id].disk.limit_growth(Some(bytes)),
             Action::Rot(_, seed) => self.rot(id, seed),
-            Action::Misdirect(_, seed) => match Rewind::numbered(seed) {
-                Some(step) => self.rewind(id, step),
-                None => self.misdirect(id, seed),
+            #[allow(deprecated)]
+            Action::Misdirect(_, stored) => match DiskAction::decode(stored) {
+                DiskAction::Misdirect(seed) => self.misdirect(id, seed),
+                step => self.rewind(id, step),
             },
             Action::Wipe(_) => self.wipe(id),
             Action::Skip(_, ms) => self.skip(id, Duration::from_millis(ms)),
@@ -324,11 +324,12 @@ pub(crate) fn subject(action: &Action) -> Option<NodeId> {
         | Action::Fail(id, ..)
         | Action::Fill(id, _)
         | Action::Rot(id, _)
-        | Action::Misdirect(id, _)
         | Action::Wipe(id)
         | Action::Skip(id, _)
         | Action::Campaign(id)
         | Action::New(id) => Some(*id),
+        #[allow(deprecated)]
+        Action::Misdirect(id, _) => Some(*id),
         Action::Cut(_)
         | Action::Hold(_)
         | Action::Split(..)

@@ -4,49 +4,10 @@ use kontiki_core::{LogPosition, NodeId};
 use kontiki_driver::StateMachine;
 
 use super::state_disk::State;
-use super::{Action, Cluster, Plan, minority};
+use super::{Action, Cluster, DiskAction, Plan, minority};
 use crate::cluster::{Dice, Store, node};
 use crate::disk::{Image, SimDisk};
 use crate::oracles::NodeView as _;
-
-/// A step of a restore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rewind {
-    /// Copies the disks of the node at one instant, whether it runs or not.
-    Copy,
-    /// Puts the copy back, and starts the node as restored.
-    Restore,
-    /// Puts the copy back, and starts the node without telling it. It first meets a node that knows
-    /// all its lost entries to be committed. If there is none, nothing is guaranteed, so the node
-    /// is told.
-    RestoreSecretly,
-}
-
-/// The steps with their words in a plan. [`Action`] cannot get more variants without breaking
-/// programs that match it, so the steps are the largest numbers of [`Action::Misdirect`].
-const STEPS: [(Rewind, &str, u64); 3] = [
-    (Rewind::Copy, "copy", u64::MAX),
-    (Rewind::Restore, "restore", u64::MAX - 1),
-    (Rewind::RestoreSecretly, "restore-secretly", u64::MAX - 2),
-];
-
-impl Rewind {
-    pub(super) fn action(self, id: NodeId) -> Action {
-        Action::Misdirect(id, STEPS[self as usize].2)
-    }
-
-    pub(super) fn word(self) -> &'static str {
-        STEPS[self as usize].1
-    }
-
-    pub(super) fn named(word: &str) -> Option<Self> {
-        STEPS.iter().find(|step| step.1 == word).map(|step| step.0)
-    }
-
-    pub(super) fn numbered(number: u64) -> Option<Self> {
-        STEPS.iter().find(|step| step.2 == number).map(|step| step.0)
-    }
-}
 
 /// A copy of the disks of a node.
 #[derive(Clone)]
@@ -71,10 +32,11 @@ pub(super) fn add_restores(plan: &mut Plan) {
         let restored_at = at + dice.pick(&[100, 700, 3000]);
         let alone_at = restored_at + dice.pick(&[0, 0, 30, 300]);
         let healed_at = alone_at + dice.pick(&[500, 3000, 3000]);
+        let restore = dice.pick(&[DiskAction::Restore, DiskAction::RestoreSecretly]);
         plan.actions.extend([
-            (at, Rewind::Copy.action(id)),
+            (at, Action::disk(id, DiskAction::Copy)),
             (at, Action::Split(with_restored(&informed), stale.clone())),
-            (restored_at, dice.pick(&[Rewind::Restore, Rewind::RestoreSecretly]).action(id)),
+            (restored_at, Action::disk(id, restore)),
             (alone_at, Action::Heal),
             (alone_at, Action::Split(with_restored(&stale), informed)),
             (healed_at, Action::Heal),
@@ -85,20 +47,20 @@ pub(super) fn add_restores(plan: &mut Plan) {
 }
 
 impl<S: StateMachine> Cluster<S> {
-    pub(super) fn rewind(&mut self, id: NodeId, step: Rewind) {
+    pub(super) fn rewind(&mut self, id: NodeId, step: DiskAction) {
         let node = &self.nodes[&id];
         // The group cannot be protected from a disk that it does not know yet; see `wipe`.
         if !self.minority.contains(&id) || node.rejected.is_some() || !self.is_known(id) {
             return;
         }
-        if step == Rewind::Copy {
+        if step == DiskAction::Copy {
             let state = node.state_disk.as_ref().map(|disk| disk.newest());
             let shadow = self.monitor.lock().shadow(id).store.clone();
             self.node_mut(id).copy = Some(DiskCopy { log: node.disk.image(), state, shadow });
             return;
         }
         let Some(copy) = node.copy.clone() else { return };
-        let witness = self.witness_of(id).filter(|_| step == Rewind::RestoreSecretly);
+        let witness = self.witness_of(id).filter(|_| step == DiskAction::RestoreSecretly);
         self.crash(id, false);
         let told = if witness.is_some() { "unknowingly" } else { "and knows it" };
         self.log_event(|| format!("{id:?} is restored from a copy {told}"));

@@ -14,8 +14,9 @@ use crate::sim::perform::used_byte;
 
 /// Returns whether hosts can perform the action. The others concern the root, or a single group.
 pub(crate) fn is_supported(action: &Action) -> bool {
-    use Action::{Campaign, Change, Misdirect, New, Transfer, Wipe};
-    !matches!(action, Misdirect(..) | Wipe(_) | Campaign(_) | New(_) | Change(_) | Transfer(_))
+    use Action::{Campaign, Change, New, Transfer, Wipe};
+    action.as_disk().is_none()
+        && !matches!(action, Wipe(_) | Campaign(_) | New(_) | Change(_) | Transfer(_))
 }
 
 impl<S: StateMachine> HostCluster<S> {

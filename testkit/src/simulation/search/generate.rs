@@ -139,11 +139,8 @@ impl Run<'_> {
     /// Performs an action of the plan. Only a minority of the founders may lose data.
     fn fault(&mut self, action: Action, expendable: &BTreeSet<NodeId>) -> Result<(), Finding> {
         match action {
-            Action::Rot(id, _) | Action::Misdirect(id, _) | Action::Wipe(id)
-                if !expendable.contains(&id) =>
-            {
-                Ok(())
-            }
+            _ if action.as_disk().is_some_and(|(id, _)| !expendable.contains(&id)) => Ok(()),
+            Action::Rot(id, _) | Action::Wipe(id) if !expendable.contains(&id) => Ok(()),
             Action::Restart(id) if self.world.cluster.process(id).is_some() => Ok(()),
             Action::Calm => self.step(Step::Repair),
             action => self.step(Step::Perform(action)),
