@@ -34,6 +34,7 @@ mod explain;
 pub mod list;
 mod picture;
 pub mod register;
+mod save;
 mod search;
 
 use std::collections::BTreeMap;

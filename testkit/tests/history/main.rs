@@ -5,4 +5,5 @@ mod lists;
 mod long;
 mod property;
 mod registers;
+mod saved;
 mod script;

@@ -68,6 +68,8 @@ pub(crate) struct Options {
     pub(crate) snapshot_count: u64,
     /// The directory for data and logs of the nodes. Empty at first.
     pub(crate) dir: PathBuf,
+    /// The directory that gets the history of each epoch.
+    pub(crate) histories: Option<PathBuf>,
 }
 
 /// Calls `attempt` until it returns a value.

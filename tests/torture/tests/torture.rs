@@ -45,8 +45,12 @@ fn restored_directories_and_damaged_stores_lose_nothing() {
 }
 
 #[test]
-fn cycles_of_kills_are_counted() {
-    let report = json(&["--seed=1", "--cycles=3"]);
+fn cycles_of_kills_are_counted_and_their_history_is_saved() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let report =
+        json(&["--seed=1", "--cycles=3", &format!("--histories={}", dir.path().display())]);
+    let saved = std::fs::read_to_string(dir.path().join("torture-1-0.json")).expect("it is saved");
+    assert!(saved.contains(r#""kind":"done""#), "{saved}");
     assert_eq!(report["faults"]["kill"]["times"], 3, "{report:#}");
     assert_eq!(report["faults"].as_object().map(serde_json::Map::len), Some(1), "{report:#}");
     assert_eq!(report["found"], Value::Array(Vec::new()), "{report:#}");

@@ -46,6 +46,9 @@ pub(crate) struct TortureArgs {
     /// Directory for the data of the nodes; must be new or empty [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Save the requests and responses in this directory as JSON, for another checker
+    #[arg(long, value_name = "DIR")]
+    histories: Option<PathBuf>,
     /// Keep data and logs even if no violation is found
     #[arg(long)]
     keep: bool,
@@ -58,6 +61,13 @@ pub(crate) fn run(args: TortureArgs) -> Result<ExitCode, Failure> {
     let kinds = kinds(&args)?;
     let (json, keep) = (args.json, args.keep);
     let dir = Dir::make(args.dir)?;
+    if let Some(path) = &args.histories {
+        let refuse = |reason| Failure::usage(format!("--histories: {}: {reason}", path.display()));
+        if !keep && std::path::absolute(path).is_ok_and(|it| it.starts_with(&dir.path)) {
+            return Err(refuse("it would be deleted with --dir; pass --keep".to_owned()));
+        }
+        std::fs::create_dir_all(path).map_err(|error| refuse(error.to_string()))?;
+    }
     let options = Options {
         seed: args.seed.unwrap_or_else(|| rand::random_range(0..1_000_000)),
         length: match args.cycles {
@@ -69,6 +79,7 @@ pub(crate) fn run(args: TortureArgs) -> Result<ExitCode, Failure> {
         kinds,
         snapshot_count: args.snapshot_count,
         dir: dir.path.clone(),
+        histories: args.histories,
     };
     let outcome = block_on(torture(&options))?;
     let has_passed = outcome.as_ref().is_ok_and(|report| report.has_passed());

@@ -35,6 +35,8 @@ pub(crate) struct Record {
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
     pub(crate) checked: Checked,
+    /// The history that was checked, with the final reads.
+    pub(crate) history: History<Register<Value>>,
     pub(crate) once: usize,
     pub(crate) found: Vec<String>,
 }
@@ -71,6 +73,7 @@ impl Record {
             Ok(checked) => audit.checked = checked,
             Err(violation) => audit.found.push(violation.to_string()),
         }
+        audit.history = self.history;
         audit.found.extend(self.once.iter().filter_map(|once| lost_or_doubled(once, held)));
         permitted
             .extend(self.once.into_iter().map(|once| (once.key, vec![Some(vec![once.value])])));

@@ -235,6 +235,7 @@ mod tests {
             kinds: vec![Kind::Kill, Kind::Partition],
             snapshot_count: 100,
             dir: "/nowhere".into(),
+            histories: None,
         };
         let mut report = Report::new(&options);
         report.count(Kind::Kill, &[("processes", 2), ("a majority at once", 1)]);

@@ -1,6 +1,7 @@
 //! The main loop: one step of the schedule after the other, an audit after each epoch, and a final
 //! one.
 
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use super::cluster::Cluster;
 use super::links::Links;
 use super::node::Common;
 use super::operations::{REVISIONS_KEPT, TIMEOUTS};
-use super::record::{PermittedValues, changed_since};
+use super::record::{Audit, PermittedValues, changed_since};
 use super::report::Report;
 use super::schedule::{Kind, Schedule, Step};
 use super::traces::Traces;
@@ -70,6 +71,8 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
         epoch: 0,
         permitted: PermittedValues::new(),
         length,
+        seed: options.seed,
+        histories: options.histories.clone(),
         has_stopped_tracing: false,
     };
     let outcome = run.torture(stop_signal).await;
@@ -136,6 +139,8 @@ struct Run {
     /// The permitted values of keys from earlier epochs.
     permitted: PermittedValues,
     length: Length,
+    seed: u64,
+    histories: Option<PathBuf>,
     has_stopped_tracing: bool,
 }
 
@@ -211,10 +216,18 @@ impl Run {
         // The check takes long, and must not delay this runtime.
         let checking = tokio::task::spawn_blocking(move || record.audit(&held, now));
         let (audit, permitted) = checking.await.map_err(Failure::new)?;
+        let saved = self.save_history(&audit);
         self.report.add(audit);
         self.report.replicas = Some((self.cluster.nodes.len(), revision, hash));
         self.permitted.extend(permitted);
-        Ok(())
+        saved
+    }
+
+    fn save_history(&self, audit: &Audit) -> Result<(), Failure> {
+        let Some(dir) = &self.histories else { return Ok(()) };
+        let path = dir.join(format!("torture-{}-{}.json", self.seed, self.epoch));
+        let saved = audit.history.save(&path);
+        saved.map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
     }
 
     /// Deletes the single writes of this epoch and old revisions. They are no longer needed.
