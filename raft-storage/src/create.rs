@@ -13,13 +13,14 @@ use crate::disk::{Access, Disk, DiskLock, list_or_empty, read_full};
 use crate::error::{CreateError, DiskError, OpenError};
 use crate::map::Map;
 use crate::meta::{Copies, Meta, NAMES, SyncMark};
-use crate::open::{CHUNK_BYTES, Recovered, WalParts, lock, newest_meta, preallocator, remove};
+use crate::open::{CHUNK_BYTES, Recovered, StoreParts, lock, newest_meta, preallocator, remove};
 use crate::options::{Identity, Options};
 use crate::sector::{SECTOR_BYTES, is_zero};
 use crate::segment::{Header, NEXT_NAME, header_bytes, publish};
 use crate::shared::{holds_catalog, remove_leftovers};
+use crate::single::SingleLog;
 use crate::state::State;
-use crate::wal::Wal;
+use crate::wal::{Format, Wal};
 
 const FIRST_SEGMENT: u64 = 1;
 
@@ -71,7 +72,7 @@ impl Wal {
 
     /// Returns true if nothing was written since the log was created: no term, vote or entry.
     pub fn is_unused(&self) -> bool {
-        self.state.batch == 0 && !self.meta.has_groups
+        matches!(&self.format, Format::Single(log) if log.state.batch == 0)
     }
 
     /// Removes an [unused](Self::is_unused) log, so that another one can be created in its
@@ -84,9 +85,12 @@ impl Wal {
             return Ok(());
         }
         for name in NAMES {
-            remove(&*self.disk, self.dir.join(name))?;
+            remove(&*self.store.disk, self.store.dir.join(name))?;
         }
-        self.disk.sync_dir(&self.dir).map_err(|error| DiskError::new("sync", &self.dir, 0, error))
+        self.store
+            .disk
+            .sync_dir(&self.store.dir)
+            .map_err(|error| DiskError::new("sync", &self.store.dir, 0, error))
     }
 }
 
@@ -150,7 +154,8 @@ impl<'a> Vacant<'a> {
         let mut map = Map::starting_after(header.before.log.last_index());
         map.add_segment(Arc::clone(&segment));
         let (state, end) = (header.before, segment.start);
-        let wal = WalParts { preallocator, meta, state, map, segment, end, lock }.wal(dir, options);
+        let store = StoreParts { preallocator, meta, segment, end, lock }.store(dir, options);
+        let wal = Wal::new(store, Format::Single(Box::new(SingleLog::new(state, map))));
         let recovered = Recovered::of(&wal, Vec::new());
         Ok((wal, recovered))
     }

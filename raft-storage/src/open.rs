@@ -12,11 +12,10 @@
 //! `repair.rs`). Afterwards everything is verified again.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::{HardState, Index, LogPosition, Membership, RepairTarget, Saved, TermRuns};
 
-use crate::batch::Batch;
 use crate::disk::{Access, Disk, DiskLock, read_full, write_full};
 use crate::error::{DiskError, OpenError, SnapshotError, WalError};
 use crate::map::Map;
@@ -28,10 +27,12 @@ use crate::repair::{self, DamagedLog};
 use crate::replay::{Failure, Replay, ReplayedSegment, Tail};
 use crate::sector::SECTOR_BYTES;
 use crate::segment::{NEXT_NAME, Segment, number_in};
-use crate::shared::{FORMAT_SHARED, GroupFiles, SharedLog, remove_leftovers};
+use crate::shared::{FORMAT_SHARED, GroupFiles, remove_leftovers};
+use crate::single::SingleLog;
 use crate::snapshots::Snapshots;
 use crate::state::State;
-use crate::wal::Wal;
+use crate::store::Store;
+use crate::wal::{Format, Wal};
 
 const LOCK_NAME: &str = "LOCK";
 /// The I/O size for verifying, rewriting and zeroing segments.
@@ -60,15 +61,15 @@ pub struct Recovered {
 
 impl Recovered {
     pub(crate) fn of(wal: &Wal, repairs: Vec<String>) -> Self {
-        let State { log, hard_state, snapshot, memberships, .. } = wal.state.clone();
+        let State { log, hard_state, snapshot, memberships, .. } = wal.root_state();
         Self {
-            identity: wal.meta.identity,
-            founders: (*wal.meta.founders).clone(),
+            identity: wal.store.meta.identity,
+            founders: (*wal.store.meta.founders).clone(),
             hard_state,
             log,
             memberships,
             snapshot,
-            repair_target: wal.meta.repair_target,
+            repair_target: wal.store.meta.repair_target,
             repairs,
         }
     }
@@ -81,22 +82,20 @@ impl Recovered {
     }
 }
 
-/// The parts of a [`Wal`] that opening and creating a log produce.
-pub(crate) struct WalParts {
+/// The parts of a [`Store`] that opening and creating a log produce.
+pub(crate) struct StoreParts {
     pub(crate) preallocator: Preallocator,
     pub(crate) meta: Meta,
-    pub(crate) state: State,
-    pub(crate) map: Map,
     pub(crate) segment: Arc<Segment>,
     pub(crate) end: u64,
     pub(crate) lock: Box<dyn DiskLock>,
 }
 
-impl WalParts {
-    pub(crate) fn wal(self, dir: &Path, options: &Options) -> Wal {
-        let Self { preallocator, meta, state, map, segment, end, lock } = self;
+impl StoreParts {
+    pub(crate) fn store(self, dir: &Path, options: &Options) -> Store {
+        let Self { preallocator, meta, segment, end, lock } = self;
         let disk = &options.disk;
-        let mut wal = Wal {
+        let mut store = Store {
             preallocator,
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
@@ -104,21 +103,14 @@ impl WalParts {
             next_bytes: options.segment_bytes,
             snapshots: Snapshots::new(Arc::clone(disk), dir, meta.first_cluster_id),
             files: GroupFiles::new(Arc::clone(disk), dir, meta.first_identity()),
-            shared: SharedLog::default(),
             meta,
-            next_state: state.clone(),
-            state,
-            map: Arc::new(Mutex::new(map)),
             segment,
             end,
-            batch: Batch::default(),
             meter: Arc::default(),
-            is_encoding: false,
-            poison: None,
             _lock: lock,
         };
-        wal.preallocate_next(wal.segment.bytes());
-        wal
+        store.preallocate_next(store.segment.bytes(), store.segment_bytes);
+        store
     }
 }
 
@@ -198,17 +190,18 @@ impl Wal {
 
         let (segment, end) = (Arc::clone(&last.segment), last.end);
         let preallocator = preallocator(dir, options)?;
-        let mut wal =
-            WalParts { preallocator, meta, state, map, segment, end, lock }.wal(dir, options);
-        wal.finish_opening()?;
-        wal.snapshots.keep_only(wal.state.snapshot)?;
+        let mut store = StoreParts { preallocator, meta, segment, end, lock }.store(dir, options);
+        let mut log = SingleLog::new(state, map);
+        log.finish_opening(&mut store)?;
+        store.snapshots.keep_only(log.state.snapshot)?;
+        let wal = Self::new(store, Format::Single(Box::new(log)));
         let recovered = wal.report_opened(repairs, found.len());
         Ok((wal, recovered))
     }
 
     /// Logs and returns the content of a log that was just opened.
     pub(crate) fn report_opened(&self, repairs: Vec<String>, segments: usize) -> Recovered {
-        let dir = &self.dir;
+        let dir = self.dir();
         for repair in &repairs {
             tracing::warn!(dir = %dir.display(), repair, "repaired the log");
         }
@@ -225,28 +218,30 @@ impl Wal {
         );
         recovered
     }
+}
 
+impl SingleLog {
     /// Completes a repair and updates the meta file.
-    fn finish_opening(&mut self) -> Result<(), OpenError> {
+    fn finish_opening(&mut self, store: &mut Store) -> Result<(), OpenError> {
         let mut stale = false;
-        if let Some(repair) = self.meta.repair.clone() {
-            self.persist_repair(&repair)?;
-            self.meta.repair = None;
+        if let Some(repair) = store.meta.repair.clone() {
+            self.persist_repair(store, &repair)?;
+            store.meta.repair = None;
             stale = true;
         }
-        if self
+        if store
             .meta
             .repair_target
             .is_some_and(|repair_target| self.state.log.last() >= repair_target.last)
         {
-            self.meta.repair_target = None;
+            store.meta.repair_target = None;
             stale = true;
         }
-        let synced = SyncMark { batch: self.state.batch, segment: self.segment.number };
-        if self.meta.synced != synced || stale {
-            self.mark_synced()?;
+        let synced = SyncMark { batch: self.state.batch, segment: store.segment.number };
+        if store.meta.synced != synced || stale {
+            store.mark_synced(self.state.batch)?;
         }
-        Ok(self.remove_compacted_segments()?)
+        Ok(self.remove_compacted_segments(store)?)
     }
 }
 

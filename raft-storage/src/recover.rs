@@ -109,7 +109,8 @@ pub fn recover_once(
         Err(RecoverError::Alone { .. }) if before.cluster_id == pending => None,
         forced => Some(forced?),
     };
-    let unique = [before.incarnation, survivor.wal.state.hard_state.term.0].map(u64::to_le_bytes);
+    let unique =
+        [before.incarnation, survivor.wal.root_state().hard_state.term.0].map(u64::to_le_bytes);
     let salt = crc(unique.as_flattened());
     let cluster_id = match successor_id(pending, salt) {
         id if id == lost.cluster_id => successor_id(pending, !salt),
@@ -191,8 +192,8 @@ impl Survivor {
     }
 
     fn set_cluster_id(&mut self, cluster_id: u64) -> Result<(), OpenError> {
-        self.wal.meta.identity.cluster_id = cluster_id;
-        *self.wal.meta.knowledge = Default::default(); // It describes the old cluster.
-        Ok(self.wal.write_meta()?)
+        self.wal.store.meta.identity.cluster_id = cluster_id;
+        *self.wal.store.meta.knowledge = Default::default(); // It describes the old cluster.
+        Ok(self.wal.store.write_meta()?)
     }
 }

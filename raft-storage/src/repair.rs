@@ -27,7 +27,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kontiki_core::{Entries, HardState, Index, LogPosition, LogStore, RepairTarget, SnapshotMark};
+use kontiki_core::{Entries, HardState, Index, LogPosition, RepairTarget, SnapshotMark};
 use kontiki_core::{SnapshotSource, TermRuns, Ticket, Write};
 
 use crate::disk::{Access, Disk, read_full, write_full};
@@ -40,9 +40,10 @@ use crate::reader::lock;
 use crate::replay::ReplayedSegment;
 use crate::sector::{SECTOR_BYTES, is_zero};
 use crate::segment::{Header, header_bytes, number_in, publish};
+use crate::single::SingleLog;
 use crate::snapshots::{SnapshotFile, Snapshots};
 use crate::state::{State, Step};
-use crate::wal::Wal;
+use crate::store::Store;
 
 /// The name of an incomplete copy of a damaged segment.
 pub(crate) const COPY_NAME: &str = "damaged.tmp";
@@ -289,10 +290,14 @@ fn restart(
     meta.write(&*options.disk, dir)
 }
 
-impl Wal {
+impl SingleLog {
     /// Writes the newest term and vote and the snapshot mark to the log, unless the intact part
     /// already contains them.
-    pub(crate) fn persist_repair(&mut self, repair: &Repair) -> Result<(), WalError> {
+    pub(crate) fn persist_repair(
+        &mut self,
+        store: &mut Store,
+        repair: &Repair,
+    ) -> Result<(), WalError> {
         let RepairKind::Truncate { keep, .. } = repair.kind else { return Ok(()) };
         let old = self.state.hard_state;
         // Keep the old commit index. A later one may refer to entries that this log does not have.
@@ -306,16 +311,19 @@ impl Wal {
         let mark = snapshot.map(|snapshot| SnapshotMark { snapshot, base });
         // The log may contain less than the plan assumed if its files were modified.
         if let Err(reason) = validate_repair(self.state.clone(), keep, mark.as_ref()) {
-            let (file, intact) = (self.segment.path.clone(), self.state.log.last());
+            let (file, intact) = (store.segment.path.clone(), self.state.log.last());
             return Err(Damage { file, offset: 0, reason, intact }.into());
         }
-        self.persist(&[Write {
-            ticket: Ticket(0),
-            truncate: Some(keep),
-            entries: Entries::EMPTY,
-            hard_state: (hard_state != old).then_some(hard_state),
-            snapshot: mark.map(Box::new),
-        }])
+        self.persist(
+            store,
+            &[Write {
+                ticket: Ticket(0),
+                truncate: Some(keep),
+                entries: Entries::EMPTY,
+                hard_state: (hard_state != old).then_some(hard_state),
+                snapshot: mark.map(Box::new),
+            }],
+        )
     }
 }
 

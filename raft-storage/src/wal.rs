@@ -1,29 +1,21 @@
-//! The writer of a log.
+//! The writer of a log, which has one of two formats: [`SingleLog`] or [`SharedLog`].
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
-use kontiki_core::{GroupWrite, Knowledge, LogPosition, LogStore, Membership, RepairTarget, Write};
+use kontiki_core::{GroupWrite, Index, Knowledge, LogStore, Membership, RepairTarget, Write};
 
-use crate::batch::Batch;
-use crate::disk::{Disk, DiskLock, write_full};
-use crate::error::{DiskError, WalError};
+use crate::error::WalError;
 use crate::map::Map;
-use crate::meta::{Meta, SyncMark};
 use crate::meter::WriteMeter;
-use crate::preallocate::Preallocator;
-use crate::reader::{WalReader, lock};
+use crate::reader::WalReader;
 use crate::scrub::Scrubber;
-use crate::sector::{DATA_BYTES, SECTOR_BYTES};
-use crate::segment::{Header, Segment, header_bytes, publish};
 use crate::shared::{GroupFiles, SharedLog};
+use crate::single::SingleLog;
 use crate::snapshots::Snapshots;
-use crate::state::{State, Step};
+use crate::state::State;
+use crate::store::Store;
 use crate::{Identity, Options};
-
-/// The growth factor from one segment to the next, until segments reach their full size.
-const GROWTH: u64 = 4;
 
 /// A write-ahead log in its own directory. The directory is locked until the `Wal` is dropped.
 ///
@@ -37,85 +29,70 @@ const GROWTH: u64 = 4;
 /// decreases the term, truncates before the start of the log, or changes the vote within a term.
 #[derive(Debug)]
 pub struct Wal {
-    // Fields are dropped in this order: the preallocator's thread must end before the lock is
-    // released.
-    pub(crate) preallocator: Preallocator,
-    pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) dir: PathBuf,
-    /// The size of a full-grown segment in bytes.
-    pub(crate) segment_bytes: u64,
-    /// The size of the next segment in bytes.
-    pub(crate) next_bytes: u64,
-    pub(crate) meta: Meta,
-    /// The state of the log on disk. `shared` replaces it once the log has groups, and `files`
-    /// replaces `map`.
-    pub(crate) state: State,
-    /// The state of the log after the batch that is being written. Equal to `state` between calls.
-    pub(crate) next_state: State,
-    pub(crate) map: Arc<Mutex<Map>>,
-    pub(crate) segment: Arc<Segment>,
-    /// The first sector of the next batch.
-    pub(crate) end: u64,
-    pub(crate) batch: Batch,
-    pub(crate) meter: Arc<WriteMeter>,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) shared: SharedLog,
-    pub(crate) files: GroupFiles,
-    /// Set while writes are being encoded. If encoding panics, `next_state` is invalid, and the log
-    /// refuses further writes.
-    pub(crate) is_encoding: bool,
+    pub(crate) format: Format,
+    pub(crate) store: Store,
+    /// Set during a write. If the write panics, the state is invalid, and the log refuses further
+    /// writes.
+    is_writing: bool,
     /// The first write error. All later writes fail with it.
-    pub(crate) poison: Option<WalError>,
-    pub(crate) _lock: Box<dyn DiskLock>,
+    poison: Option<WalError>,
+}
+
+/// The writer of the format that the log has.
+#[derive(Debug)]
+pub(crate) enum Format {
+    /// The log has only ever had the root.
+    Single(Box<SingleLog>),
+    Shared(Box<SharedLog>),
 }
 
 impl Wal {
     /// Returns the identity of the log.
     pub fn identity(&self) -> Identity {
-        self.meta.identity
+        self.store.meta.identity
     }
 
     /// Returns the initial members of the cluster; empty on a node that joined later.
     pub fn founders(&self) -> &Membership {
-        &self.meta.founders
+        &self.store.meta.founders
     }
 
     /// Returns the end of the log before it was damaged, or `None` once the log has reached it
     /// again.
     pub fn repair_target(&self) -> Option<RepairTarget> {
-        self.meta.repair_target
+        self.store.meta.repair_target
     }
 
     /// Returns the snapshots of this log, which are in the same directory.
     pub fn snapshots(&self) -> Snapshots {
-        self.snapshots.clone()
+        self.store.snapshots.clone()
     }
 
     /// Returns the write counters. They can be read from any thread, and remain valid after the log
     /// is closed.
     pub fn meter(&self) -> Arc<WriteMeter> {
-        Arc::clone(&self.meter)
+        Arc::clone(&self.store.meter)
     }
 
     /// Returns a scrubber, which looks for damage while the log is in use.
     pub fn scrubber(&self) -> Scrubber {
-        Scrubber::new(Arc::clone(&self.map), self.groups(), self.snapshots())
+        Scrubber::new(self.map(), self.groups(), self.snapshots())
     }
 
     /// Returns the directory of the log.
     pub fn dir(&self) -> &Path {
-        &self.dir
+        &self.store.dir
     }
 
     /// Returns true if the log has ever had another group than the root. Releases without groups
     /// refuse its directory.
     pub fn has_groups(&self) -> bool {
-        self.meta.has_groups
+        matches!(self.format, Format::Shared(_))
     }
 
     /// Returns the entries and snapshots of the other groups.
     pub fn groups(&self) -> GroupFiles {
-        self.files.clone()
+        self.store.files.clone()
     }
 
     /// Writes the writes of the root and those of the other groups, in order, as one batch with one
@@ -138,11 +115,9 @@ impl Wal {
         groups: &[GroupWrite],
     ) -> Result<(), WalError> {
         self.check_usable()?;
-        let written = if self.meta.has_groups || !groups.is_empty() {
-            self.persist_shared(root, groups)
-        } else {
-            self.persist_alone(root)
-        };
+        self.is_writing = true;
+        let written = self.write(root, groups);
+        self.is_writing = false;
         self.poison_on_error(written)
     }
 
@@ -157,16 +132,16 @@ impl Wal {
         if let Some(error) = self.poison.take() {
             return Err(error);
         }
-        if self.meta.has_groups {
-            self.close_catalog()?;
+        match &mut self.format {
+            Format::Single(log) => Ok(self.store.mark_synced(log.state.batch)?),
+            Format::Shared(log) => Ok(log.close(&mut self.store)?),
         }
-        Ok(self.mark_synced()?)
     }
 
     /// Returns the error of an earlier write.
     pub(crate) fn check_usable(&self) -> Result<(), WalError> {
         self.poison.clone().map_or(Ok(()), Err)?;
-        assert!(!self.is_encoding, "the log cannot be used after an earlier panic");
+        assert!(!self.is_writing, "the log cannot be used after an earlier panic");
         Ok(())
     }
 
@@ -182,142 +157,35 @@ impl Wal {
         })
     }
 
-    /// Returns the last entry of the root.
-    fn root_last(&self) -> LogPosition {
-        if self.meta.has_groups { self.shared.root_last() } else { self.state.log.last() }
+    pub(crate) fn new(store: Store, format: Format) -> Self {
+        Self { format, store, is_writing: false, poison: None }
     }
 
-    /// Returns the size of a full-grown segment. It is at least that of the catalog, which is written
-    /// once for each segment.
-    pub(crate) fn full_segment_bytes(&self) -> u64 {
-        self.segment_bytes.max(self.shared.catalog_bytes.next_multiple_of(SECTOR_BYTES as u64))
-    }
-
-    /// Records in the meta file that the log is durable up to here.
-    pub(crate) fn mark_synced(&mut self) -> Result<(), DiskError> {
-        let batch = if self.meta.has_groups { self.shared.last_batch() } else { self.state.batch };
-        self.write_mark(SyncMark { batch, segment: self.segment.number })
-    }
-
-    fn write_mark(&mut self, synced: SyncMark) -> Result<(), DiskError> {
-        self.meta.synced = synced;
-        self.write_meta()
-    }
-
-    pub(crate) fn write_meta(&mut self) -> Result<(), DiskError> {
-        self.meta.generation += 1;
-        self.meta.write(&*self.disk, &self.dir)
-    }
-
-    /// Writes a batch in format 1.
-    fn persist_alone(&mut self, writes: &[Write]) -> Result<(), WalError> {
-        self.is_encoding = true;
-        self.batch.encode(writes, &mut self.next_state);
-        self.is_encoding = false;
-        if self.batch.is_empty() { Ok(()) } else { self.append() }
-    }
-
-    /// Writes and syncs sealed sectors after the last batch.
-    pub(crate) fn write_batch(&self, bytes: &[u8]) -> Result<(), DiskError> {
-        let (segment, offset) = (&*self.segment, self.end * SECTOR_BYTES as u64);
-        write_full(&*segment.file, bytes, offset)
-            .map_err(|error| segment.error("write", offset, error))?;
-        self.meter.on_written(bytes.len());
-        let began = Instant::now();
-        segment.file.sync_data().map_err(|error| segment.error("sync", offset, error))?;
-        self.meter.on_synced(began.elapsed());
-        Ok(())
-    }
-
-    /// Removes the repair target of the root once its log has reached it.
-    pub(crate) fn end_reached_repair(&mut self) -> Result<(), DiskError> {
-        if self.meta.repair_target.is_some_and(|target| self.root_last() >= target.last) {
-            tracing::info!(last = ?self.root_last(), "the log has reached its repair target");
-            self.meta.repair_target = None;
-            self.write_meta()?;
-        }
-        Ok(())
-    }
-
-    /// Writes and syncs the encoded batch, then updates the state and the readers' map.
-    fn append(&mut self) -> Result<(), WalError> {
-        if self.end + self.batch.sectors() > self.segment.sectors {
-            self.rotate()?;
-        }
-        let segment = &*self.segment;
-        self.batch.seal(segment.salt, self.end, self.next_state.batch);
-        self.write_batch(self.batch.bytes())?;
-
-        let mut map = lock(&self.map);
-        let mut is_marked = false;
-        for steps in self.batch.steps().chunk_by(Step::is_same_term) {
-            self.state.apply_valid(steps);
-            for step in steps {
-                map.apply(step, segment.number, self.end * DATA_BYTES as u64, &self.state.log);
-                is_marked |= matches!(step, Step::Mark(_));
+    fn write(&mut self, root: &[Write], groups: &[GroupWrite]) -> Result<(), WalError> {
+        match &mut self.format {
+            Format::Shared(log) => log.persist(&mut self.store, root, groups),
+            Format::Single(log) if groups.is_empty() => log.persist(&mut self.store, root),
+            Format::Single(log) => {
+                self.format = Format::Shared(Box::new(SharedLog::convert(&mut self.store, log)?));
+                self.write(root, groups)
             }
         }
-        drop(map);
-        // The steps do not include the batch number and the chain.
-        (self.state.batch, self.state.chain) = (self.next_state.batch, self.next_state.chain);
-        debug_assert_eq!(
-            self.state, self.next_state,
-            "the state on disk is the state that was encoded"
-        );
-        self.end += self.batch.sectors();
-        self.preallocator.report_used(self.end, segment.sectors);
-        // An unfinished repair may have to be executed again, so keep its segments and its target.
-        if self.meta.repair.is_some() {
-            return Ok(());
+    }
+
+    /// Returns the durable state of the root.
+    pub(crate) fn root_state(&self) -> State {
+        match &self.format {
+            Format::Single(log) => log.state.clone(),
+            Format::Shared(log) => log.root_state(),
         }
-        self.end_reached_repair()?;
-        if is_marked { Ok(self.remove_compacted_segments()?) } else { Ok(()) }
     }
 
-    /// Removes the segments that contain no entry after the base.
-    ///
-    /// The meta file is updated first. It records where the log starts, so it does not matter how
-    /// many of the files are removed before a crash. It also records that the snapshot mark is
-    /// synced; without the mark, the log would start with entries that no longer exist.
-    pub(crate) fn remove_compacted_segments(&mut self) -> Result<(), DiskError> {
-        let unused = lock(&self.map).take_unused();
-        let Some(last) = unused.last() else { return Ok(()) };
-        self.meta.first_segment = last.number + 1;
-        self.mark_synced()?;
-        tracing::info!(segments = unused.len(), base = ?self.state.log.base(), "forgot old entries");
-        self.preallocator.remove(unused.iter().map(|segment| segment.path.clone()));
-        Ok(())
-    }
-
-    /// Starts a new segment that continues the log on disk.
-    fn rotate(&mut self) -> Result<(), DiskError> {
-        let before = self.state.clone();
-        let bytes_min = header_bytes(&before) + self.batch.sectors() * SECTOR_BYTES as u64;
-        let space = self.preallocator.take(bytes_min, self.next_bytes)?;
-        let number = self.segment.number + 1;
-        let (identity, batch) = (self.meta.first_identity(), before.batch);
-        let header = Header { identity, number, bytes: space.bytes, before };
-        let segment = Arc::new(publish(&*self.disk, &self.dir, space, &header)?);
-        tracing::info!(
-            segment = %segment.path.display(),
-            bytes = segment.bytes(),
-            after = ?self.state.log.last(),
-            "started a new segment"
-        );
-        lock(&self.map).add_segment(Arc::clone(&segment));
-        (self.end, self.segment) = (segment.start, segment);
-        self.write_mark(SyncMark { batch, segment: number })?;
-        // Use the intended size. The actual one may be smaller, because the writer can take a
-        // segment before it is completely filled.
-        self.preallocate_next(self.next_bytes);
-        Ok(())
-    }
-
-    /// Requests the preallocation of the segment after one of this size.
-    pub(crate) fn preallocate_next(&mut self, bytes: u64) {
-        self.next_bytes = bytes.saturating_mul(GROWTH).min(self.full_segment_bytes());
-        self.preallocator.report_used(self.end, self.segment.sectors);
-        self.preallocator.request(self.next_bytes);
+    /// Returns the map of the segments in format 1, of which a shared log has none.
+    fn map(&self) -> Arc<Mutex<Map>> {
+        match &self.format {
+            Format::Single(log) => Arc::clone(&log.map),
+            Format::Shared(_) => Arc::new(Mutex::new(Map::starting_after(Index::ZERO))),
+        }
     }
 }
 
@@ -336,18 +204,20 @@ impl LogStore for Wal {
         if let Some(error) = &self.poison {
             return Err(error.clone());
         }
-        *self.meta.knowledge = knowledge.clone();
-        let targets = [self.meta.repair_target, self.meta.knowledge.repair_target.take()];
+        *self.store.meta.knowledge = knowledge.clone();
+        let targets =
+            [self.store.meta.repair_target, self.store.meta.knowledge.repair_target.take()];
         let target = targets.into_iter().flatten().max_by_key(|target| target.last);
-        self.meta.repair_target = target.filter(|target| target.last > self.root_last());
-        let written = self.write_meta().map_err(WalError::from);
+        self.store.meta.repair_target =
+            target.filter(|target| target.last > self.root_state().log.last());
+        let written = self.store.write_meta().map_err(WalError::from);
         self.poison = written.clone().err();
         written
     }
 
     fn knowledge(&self) -> Knowledge {
-        let mut knowledge = Knowledge::clone(&self.meta.knowledge);
-        knowledge.repair_target = self.meta.repair_target;
+        let mut knowledge = Knowledge::clone(&self.store.meta.knowledge);
+        knowledge.repair_target = self.store.meta.repair_target;
         knowledge
     }
 
@@ -356,7 +226,7 @@ impl LogStore for Wal {
     }
 
     fn reader(&self) -> WalReader {
-        WalReader::new(Arc::clone(&self.map), self.groups())
+        WalReader::new(self.map(), self.groups())
     }
 }
 

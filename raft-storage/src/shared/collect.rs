@@ -8,45 +8,46 @@
 //! A segment is removed after the copies are synced. If it returns after a power cut, its entries
 //! are duplicates.
 
+use super::SharedLog;
 use super::index::{Space, Usage};
 use crate::error::WalError;
-use crate::wal::Wal;
+use crate::store::Store;
 
 /// The bytes that even the smallest batch may copy.
 const STEP_BYTES: u64 = 256 << 10;
 /// The bytes that a batch of its own copies.
 pub(super) const BATCH_BYTES: u64 = 4 << 20;
 
-impl Wal {
+impl SharedLog {
     /// Adds copies to a draft of `own_bytes`, if the log approaches its limit.
-    pub(super) fn add_copies(&mut self, own_bytes: u64) -> Result<(), WalError> {
-        let size = self.full_segment_bytes();
+    pub(super) fn add_copies(&mut self, store: &mut Store, own_bytes: u64) -> Result<(), WalError> {
+        let size = self.full_segment_bytes(store);
         // The newest segment counts once it is half used, so that the work is done when it is full.
-        let spared = if self.end < self.segment.sectors / 2 { self.segment.bytes() } else { 0 };
+        let spared = if store.end < store.segment.sectors / 2 { store.segment.bytes() } else { 0 };
         let limit = |live_bytes| live_bytes + live_bytes / 2 + size + spared;
         // Each copied byte frees at least half a byte, so this keeps pace with the writer.
         let budget = (2 * own_bytes).max(STEP_BYTES.min(size / 4));
         // A segment with a few huge entries may end in much free space, and so would its copy.
         let is_sparse = |it: &Usage| is_half_empty(it) || 3 * it.live_bytes < 2 * it.used_bytes;
-        self.copy(budget, limit, is_sparse).map(drop)
+        self.copy(store, budget, limit, is_sparse).map(drop)
     }
 
     /// Removes unused segments, and copies entries until the log is within its limit.
-    pub(super) fn collect(&mut self) -> Result<(), WalError> {
+    pub(super) fn collect(&mut self, store: &mut Store) -> Result<(), WalError> {
         // Segments that this call fills are not copied again, so that it always ends.
-        let newest = self.segment.number;
+        let newest = store.segment.number;
         let is_sparse = |usage: &Usage| usage.segment.number <= newest && is_half_empty(usage);
         loop {
-            let unused = self.files.index().space().take_unused();
+            let unused = store.files.index().space().take_unused();
             if !unused.is_empty() {
                 tracing::info!(segments = unused.len(), "forgot old entries");
-                self.preallocator.remove(unused.iter().map(|segment| segment.path.clone()));
+                store.preallocator.remove(unused.iter().map(|segment| segment.path.clone()));
             }
-            let spared = self.full_segment_bytes() + self.segment.bytes();
-            if !self.copy(BATCH_BYTES, |live_bytes| 2 * live_bytes + spared, is_sparse)? {
+            let spared = self.full_segment_bytes(store) + store.segment.bytes();
+            if !self.copy(store, BATCH_BYTES, |live_bytes| 2 * live_bytes + spared, is_sparse)? {
                 return Ok(());
             }
-            self.write_draft()?;
+            self.write_draft(store)?;
         }
     }
 
@@ -54,11 +55,12 @@ impl Wal {
     /// than it takes to shrink the log to `limit(live bytes)`. Returns true if it added any.
     pub(super) fn copy(
         &mut self,
+        store: &mut Store,
         mut budget: u64,
         limit: impl Fn(u64) -> u64,
         selected: impl Fn(&Usage) -> bool,
     ) -> Result<bool, WalError> {
-        let mut index = self.files.index();
+        let mut index = store.files.index();
         let Space { bytes, live_bytes, .. } = *index.space();
         let mut excess = bytes.saturating_sub(limit(live_bytes));
         if excess == 0 {
@@ -78,7 +80,7 @@ impl Wal {
         }
         drop(index);
         for run in &runs {
-            run.read(|replica, entry| self.shared.draft.entry(replica, &entry))?;
+            run.read(|replica, entry| self.draft.entry(replica, &entry))?;
         }
         Ok(runs.iter().any(|run| !run.entries.is_empty()))
     }

@@ -5,9 +5,11 @@
 //! segments are removed.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use kontiki_core::{GroupId, Index, Knowledge, LogReader, LogStore};
+use kontiki_core::{GroupId, Index, Knowledge, LogReader};
 
+use super::SharedLog;
 use super::collect::BATCH_BYTES;
 use super::slot::{Group, Replica, Slot};
 use super::{catalog_file, segments, snapshots};
@@ -15,45 +17,47 @@ use crate::disk::Disk;
 use crate::error::{DiskError, WalError};
 use crate::map::Map;
 use crate::open::remove;
-use crate::reader::lock;
-use crate::wal::Wal;
+use crate::reader::{WalReader, lock};
+use crate::single::SingleLog;
+use crate::store::Store;
 
-impl Wal {
-    pub(super) fn convert(&mut self) -> Result<(), WalError> {
-        let root = self.files.root();
-        let (base, last) = (self.state.log.base().index, self.state.log.last_index());
+impl SharedLog {
+    pub(crate) fn convert(store: &mut Store, single: &SingleLog) -> Result<Self, WalError> {
+        let mut log = Self::default();
+        let root = store.files.root();
+        let (base, last) = (single.state.log.base().index, single.state.log.last_index());
         let replica = Replica {
             member: root.member,
             founding: None,
-            state: self.state.clone(),
+            state: single.state.clone(),
             knowledge: Knowledge::default(),
         };
         let group = Group { tombstone: None, replica: Some(replica) };
-        self.shared.catalog.slots.insert(GroupId::ROOT, Slot::new(&group, 0));
-        self.shared.catalog.batch = self.state.batch;
-        self.files.index().create(root, base, base);
+        log.catalog.slots.insert(GroupId::ROOT, Slot::new(&group, 0));
+        log.catalog.batch = single.state.batch;
+        store.files.index().create(root, base, base);
         // The new segment is no larger than the one that it replaces.
-        self.next_bytes = self.next_bytes.min(self.segment.bytes());
-        self.add_segment(0)?;
+        store.next_bytes = store.next_bytes.min(store.segment.bytes());
+        log.add_segment(store, 0)?;
 
-        let reader = self.reader();
+        let reader = WalReader::new(Arc::clone(&single.map), store.files.clone());
         let mut next = base.next();
         while next <= last {
             let mut entries = Vec::new();
             reader.read(next, last, BATCH_BYTES as usize, &mut entries)?;
-            entries.iter().for_each(|entry| self.shared.draft.entry(root, entry));
-            self.write_draft()?;
+            entries.iter().for_each(|entry| log.draft.entry(root, entry));
+            log.write_draft(store)?;
             next = Index(next.0 + entries.len() as u64);
         }
-        self.write_catalog()?;
-        self.meta.has_groups = true;
-        self.mark_synced()?;
+        log.write_catalog(store)?;
+        store.meta.has_groups = true;
+        store.mark_synced(log.catalog.batch)?;
 
-        self.files.serve_root();
-        let old = std::mem::replace(&mut *lock(&self.map), Map::starting_after(Index::ZERO));
-        self.preallocator.remove(old.into_segments().map(|segment| segment.path.clone()));
-        tracing::info!(dir = %self.dir.display(), "converted the log for several groups");
-        Ok(())
+        store.files.serve_root();
+        let old = std::mem::replace(&mut *lock(&single.map), Map::starting_after(Index::ZERO));
+        store.preallocator.remove(old.into_segments().map(|segment| segment.path.clone()));
+        tracing::info!(dir = %store.dir.display(), "converted the log for several groups");
+        Ok(log)
     }
 }
 

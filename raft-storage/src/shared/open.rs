@@ -13,8 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Index, LogPosition, ReplicaId, SavedReplica};
+use kontiki_core::{GroupId, LogPosition, ReplicaId, SavedReplica};
 
+use super::SharedLog;
 use super::collect::BATCH_BYTES;
 use super::files::GroupFiles;
 use super::index::Usage;
@@ -23,15 +24,15 @@ use super::survey::Survey;
 use super::{catalog_file, segments, snapshots};
 use crate::disk::{Access, DiskLock};
 use crate::error::{Damage, DiskError, OpenError, WalError};
-use crate::map::Map;
 use crate::meta::Meta;
-use crate::open::{Recovered, WalParts, make_tail_durable, preallocator, remove};
+use crate::open::{Recovered, StoreParts, make_tail_durable, preallocator, remove};
 use crate::options::{OnDamage, Options, StateKept};
 use crate::repair::snapshot_damage;
 use crate::sector::SECTOR_BYTES;
 use crate::segment::{self, NEXT_NAME};
 use crate::state::State;
-use crate::wal::Wal;
+use crate::store::Store;
+use crate::wal::{Format, Wal};
 
 /// The groups of a log, without the root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,8 +50,9 @@ pub struct SavedGroups {
 impl Wal {
     /// Returns the durable state of the other groups. Takes time in proportion to their number.
     pub fn saved_groups(&self) -> SavedGroups {
-        let mut saved = SavedGroups { damaged: self.shared.damaged.clone(), ..Default::default() };
-        for (&group, slot) in &self.shared.catalog.slots {
+        let Format::Shared(log) = &self.format else { return SavedGroups::default() };
+        let mut saved = SavedGroups { damaged: log.damaged.clone(), ..Default::default() };
+        for (&group, slot) in &log.catalog.slots {
             saved.tombstones.extend(slot.tombstone.map(|member| ReplicaId { group, member }));
             saved.replicas.extend(slot.group().replica.and_then(|it| it.into_saved(group)));
         }
@@ -102,53 +104,56 @@ impl Wal {
                 (segment, 1)
             }
         };
-        let (state, map) = (survey.root(), Map::starting_after(Index::ZERO));
-        let mut wal =
-            WalParts { preallocator, meta, state, map, segment, end, lock }.wal(dir, options);
-        *wal.files.index() = survey.index;
-        wal.files.serve_root();
-        wal.shared.catalog = survey.catalog;
-        wal.shared.generation = survey.bookmark.generation;
-        wal.shared.damaged = damaged;
-        wal.write_catalog()?;
-        wal.mark_synced()?;
-        wal.end_reached_repair()?;
+        let mut store = StoreParts { preallocator, meta, segment, end, lock }.store(dir, options);
+        *store.files.index() = survey.index;
+        store.files.serve_root();
+        let generation = survey.bookmark.generation;
+        let mut log =
+            SharedLog { catalog: survey.catalog, generation, damaged, ..SharedLog::default() };
+        log.write_catalog(&store)?;
+        store.mark_synced(log.catalog.batch)?;
+        store.end_reached_repair(log.root_last())?;
         // The conversion may have been interrupted. It is durable now.
         let old = survey.names.iter().filter(|name| segment::number_in(name).is_some());
-        wal.preallocator.remove(old.map(|name| dir.join(name)));
-        wal.quarantine(&survey.damage.into_keys().collect())?;
-        wal.collect()?;
-        wal.remove_unmarked_snapshots()?;
+        store.preallocator.remove(old.map(|name| dir.join(name)));
+        log.quarantine(&mut store, &survey.damage.into_keys().collect())?;
+        log.collect(&mut store)?;
+        log.remove_unmarked_snapshots(&store)?;
+        let wal = Self::new(store, Format::Shared(Box::new(log)));
         let recovered = wal.report_opened(repairs, survey.found.len());
         Ok((wal, recovered))
     }
+}
 
+impl SharedLog {
     /// Copies the live entries of these segments, and renames them to `*.damaged`.
-    fn quarantine(&mut self, numbers: &BTreeSet<u64>) -> Result<(), WalError> {
+    fn quarantine(&mut self, store: &mut Store, numbers: &BTreeSet<u64>) -> Result<(), WalError> {
         let is_damaged = |usage: &Usage| numbers.contains(&usage.segment.number);
-        while self.copy(BATCH_BYTES, |_| 0, is_damaged)? {
-            self.write_draft()?;
+        while self.copy(store, BATCH_BYTES, |_| 0, is_damaged)? {
+            self.write_draft(store)?;
         }
-        let unused = self.files.index().space().take_unused();
+        let unused = store.files.index().space().take_unused();
         for segment in unused {
             if numbers.contains(&segment.number) {
                 let target = segment.path.with_extension("seg.damaged");
-                let renamed = self.disk.rename(&segment.path, &target);
+                let renamed = store.disk.rename(&segment.path, &target);
                 renamed.map_err(|error| segment.error("rename", 0, error))?;
-                let synced = self.disk.sync_dir(&self.dir);
-                synced.map_err(|error| DiskError::new("sync", &self.dir, 0, error))?;
+                let synced = store.disk.sync_dir(&store.dir);
+                synced.map_err(|error| DiskError::new("sync", &store.dir, 0, error))?;
             } else {
-                self.preallocator.remove([segment.path.clone()]);
+                store.preallocator.remove([segment.path.clone()]);
             }
         }
         Ok(())
     }
 
-    fn remove_unmarked_snapshots(&self) -> Result<(), DiskError> {
-        for id in self.files.with_snapshots()?.into_iter().chain([self.files.root()]) {
-            match self.shared.catalog.replica(id.group).filter(|it| it.member == id.member) {
-                Some(replica) => self.files.snapshots_of(id).keep_only(replica.state.snapshot)?,
-                None => snapshots::remove_snapshots(&*self.disk, &snapshots::dir_of(&self.dir, id)),
+    fn remove_unmarked_snapshots(&self, store: &Store) -> Result<(), DiskError> {
+        for id in store.files.with_snapshots()?.into_iter().chain([store.files.root()]) {
+            match self.catalog.replica(id.group).filter(|it| it.member == id.member) {
+                Some(replica) => store.files.snapshots_of(id).keep_only(replica.state.snapshot)?,
+                None => {
+                    snapshots::remove_snapshots(&*store.disk, &snapshots::dir_of(&store.dir, id))
+                }
             }
         }
         Ok(())

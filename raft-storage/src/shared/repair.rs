@@ -16,7 +16,7 @@ use super::files::GroupFiles;
 use super::slot::Replica;
 use crate::error::{DiskError, SnapshotError, WalError};
 use crate::state::{State, Step};
-use crate::wal::Wal;
+use crate::wal::{Format, Wal};
 
 impl Replica {
     /// Removes the `missing` entries, which ascend, and those that cannot stay without them.
@@ -93,14 +93,15 @@ impl Wal {
     /// Returns an error if the disk fails or the snapshot has a newer format.
     pub fn repair_snapshot(&mut self, id: ReplicaId) -> Result<Option<SavedReplica>, WalError> {
         self.check_usable()?;
-        let Some(mut replica) = self.shared.catalog.replica(id.group).filter(|it| {
+        let Self { format: Format::Shared(log), store, .. } = self else { return Ok(None) };
+        let Some(mut replica) = log.catalog.replica(id.group).filter(|it| {
             it.member == id.member
                 && it.founding.is_some()
                 && it.state.snapshot != LogPosition::ZERO
         }) else {
             return Ok(None);
         };
-        let snapshots = self.files.snapshots_of(id);
+        let snapshots = store.files.snapshots_of(id);
         match snapshots.verify(replica.state.snapshot) {
             Ok(()) => return Ok(None),
             Err(SnapshotError::Damaged(_)) => snapshots.set_aside(replica.state.snapshot)?,
@@ -108,9 +109,9 @@ impl Wal {
             Err(other) => return Err(other.into()),
         }
         tracing::warn!(group = id.group.0, "the snapshot of a group is damaged or missing");
-        replica.replace_snapshot(id, &self.files, &self.meta.founders)?;
-        self.shared.update_replica(id.group, |old| old.clone_from(&replica));
-        let written = self.write_draft().and_then(|()| self.collect());
+        replica.replace_snapshot(id, &store.files, &store.meta.founders)?;
+        log.update_replica(id.group, |old| old.clone_from(&replica));
+        let written = log.write_draft(store).and_then(|()| log.collect(store));
         self.poison_on_error(written)?;
         Ok(replica.into_saved(id.group))
     }

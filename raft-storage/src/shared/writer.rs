@@ -12,16 +12,17 @@ use super::slot::{Group, Replica, Slot};
 use super::{segments, snapshots};
 use crate::error::{DiskError, WalError};
 use crate::sector::{DATA_BYTES, SECTOR_BYTES, Sectors};
-use crate::wal::Wal;
+use crate::state::State;
+use crate::store::Store;
 
-/// The state of the writer. It is empty until the log has groups.
+/// The state of the writer.
 #[derive(Debug, Default)]
 pub(crate) struct SharedLog {
     pub(super) catalog: Catalog,
     /// The generation of the catalog files.
     pub(super) generation: u64,
     /// The size of one catalog file.
-    pub(crate) catalog_bytes: u64,
+    pub(super) catalog_bytes: u64,
     /// The groups that were repaired when the log was opened.
     pub(super) damaged: Vec<GroupId>,
     pub(super) draft: Draft,
@@ -73,11 +74,17 @@ impl Draft {
 }
 
 impl SharedLog {
-    pub(crate) fn last_batch(&self) -> u64 {
-        self.catalog.batch
+    pub(crate) fn root_state(&self) -> State {
+        self.catalog.replica(GroupId::ROOT).expect("the catalog has the root").state
     }
 
-    pub(crate) fn root_last(&self) -> LogPosition {
+    /// Returns the size of a full-grown segment. It is at least that of the catalog, which is written
+    /// once for each segment.
+    pub(super) fn full_segment_bytes(&self, store: &Store) -> u64 {
+        store.segment_bytes.max(self.catalog_bytes.next_multiple_of(SECTOR_BYTES as u64))
+    }
+
+    pub(super) fn root_last(&self) -> LogPosition {
         self.catalog.slots[&GroupId::ROOT].last
     }
 
@@ -155,63 +162,57 @@ impl SharedLog {
             }
         }
     }
-}
 
-impl Wal {
     /// Writes one batch to the shared log, and collects garbage.
-    pub(crate) fn persist_shared(
+    pub(crate) fn persist(
         &mut self,
+        store: &mut Store,
         root: &[Write],
         groups: &[GroupWrite],
     ) -> Result<(), WalError> {
-        if !self.meta.has_groups {
-            self.convert()?;
-        }
         // The copies come first, because the writes may replace or remove their entries.
         if !root.is_empty() || !groups.is_empty() {
-            self.add_copies(entry_bytes(root, groups))?;
+            self.add_copies(store, entry_bytes(root, groups))?;
         }
-        self.is_encoding = true;
-        root.iter().for_each(|write| self.shared.write(self.files.root(), write));
-        groups.iter().for_each(|write| self.shared.add(write));
-        self.is_encoding = false;
-        if self.shared.draft.changes.is_empty() && self.shared.draft.edits.is_empty() {
+        root.iter().for_each(|write| self.write(store.files.root(), write));
+        groups.iter().for_each(|write| self.add(write));
+        if self.draft.changes.is_empty() && self.draft.edits.is_empty() {
             return Ok(());
         }
-        self.write_draft()?;
-        self.end_reached_repair()?;
-        self.collect()
+        self.write_draft(store)?;
+        store.end_reached_repair(self.root_last())?;
+        self.collect(store)
     }
 
     /// Ends the draft with its rows, writes and syncs it, and applies it.
-    pub(super) fn write_draft(&mut self) -> Result<(), WalError> {
-        let mut draft = std::mem::take(&mut self.shared.draft);
-        let batch = self.shared.catalog.batch + 1;
+    pub(super) fn write_draft(&mut self, store: &mut Store) -> Result<(), WalError> {
+        let mut draft = std::mem::take(&mut self.draft);
+        let batch = self.catalog.batch + 1;
         let before_rows = draft.sectors.stream_offset() / DATA_BYTES as u64;
         let mut rows = Vec::new();
-        let first = self.shared.catalog.put_rows(&draft.changes, self.end + before_rows, &mut rows);
+        let first = self.catalog.put_rows(&draft.changes, store.end + before_rows, &mut rows);
         Record::put_rows(batch, first, &rows, &mut draft.sectors);
-        if self.end + draft.sectors.count() > self.segment.sectors {
-            self.add_segment(draft.sectors.count())?;
+        if store.end + draft.sectors.count() > store.segment.sectors {
+            self.add_segment(store, draft.sectors.count())?;
         }
-        let start = self.end;
-        draft.sectors.seal(self.segment.salt, start, batch);
-        self.write_batch(draft.sectors.bytes())?;
-        self.end += draft.sectors.count();
-        self.preallocator.report_used(self.end, self.segment.sectors);
+        let start = store.end;
+        draft.sectors.seal(store.segment.salt, start, batch);
+        store.write_batch(draft.sectors.bytes())?;
+        store.end += draft.sectors.count();
+        store.preallocator.report_used(store.end, store.segment.sectors);
 
         let changes = std::mem::take(&mut draft.changes);
-        self.shared.catalog.on_durable(changes, start + before_rows, self.end);
-        self.edit_index(&draft, start * DATA_BYTES as u64);
+        self.catalog.on_durable(changes, start + before_rows, store.end);
+        self.edit_index(store, &draft, start * DATA_BYTES as u64);
         draft.sectors.clear();
-        self.shared.draft.sectors = draft.sectors;
+        self.draft.sectors = draft.sectors;
         Ok(())
     }
 
-    fn edit_index(&self, draft: &Draft, start: u64) {
+    fn edit_index(&self, store: &Store, draft: &Draft, start: u64) {
         let mut places = &draft.places[..];
         let mut removed = Vec::new();
-        let mut index = self.files.index();
+        let mut index = store.files.index();
         for edit in &draft.edits {
             match *edit {
                 Edit::Create(replica) => index.create(replica, Index::ZERO, Index::ZERO),
@@ -229,55 +230,57 @@ impl Wal {
         }
         drop(index);
         for replica in removed {
-            self.files.open_snapshots().remove(&replica);
-            self.preallocator.remove_snapshots(snapshots::dir_of(&self.dir, replica));
+            store.files.open_snapshots().remove(&replica);
+            store.preallocator.remove_snapshots(snapshots::dir_of(&store.dir, replica));
         }
     }
 
     /// Starts a segment with room for this many sectors. The earlier segments hold no state from
     /// then on, because the catalog files are written before the next batch.
-    pub(super) fn add_segment(&mut self, sectors: u64) -> Result<(), DiskError> {
-        let space = self.preallocator.take((1 + sectors) * SECTOR_BYTES as u64, self.next_bytes)?;
-        let (identity, number) = (self.files.identity(), self.segment.number + 1);
-        self.segment =
-            Arc::new(segments::publish(&*self.disk, &self.dir, space, identity, number)?);
-        self.end = self.segment.start;
-        let (path, bytes) = (self.segment.path.display(), self.segment.bytes());
+    pub(super) fn add_segment(&mut self, store: &mut Store, sectors: u64) -> Result<(), DiskError> {
+        let space =
+            store.preallocator.take((1 + sectors) * SECTOR_BYTES as u64, store.next_bytes)?;
+        let (identity, number) = (store.files.identity(), store.segment.number + 1);
+        store.segment =
+            Arc::new(segments::publish(&*store.disk, &store.dir, space, identity, number)?);
+        store.end = store.segment.start;
+        let (path, bytes) = (store.segment.path.display(), store.segment.bytes());
         tracing::info!(segment = %path, bytes, "started a new segment");
-        self.files.index().space().add(Arc::clone(&self.segment));
+        store.files.index().space().add(Arc::clone(&store.segment));
         // During the conversion, the log in format 1 must remain valid.
-        if self.meta.has_groups {
-            self.write_catalog()?;
-            self.mark_synced()?;
+        if store.meta.has_groups {
+            self.write_catalog(store)?;
+            store.mark_synced(self.catalog.batch)?;
         }
-        self.preallocate_next(self.next_bytes);
+        store.preallocate_next(store.next_bytes, self.full_segment_bytes(store));
         Ok(())
     }
 
-    pub(super) fn write_catalog(&mut self) -> Result<(), DiskError> {
-        self.write_bookmark(self.next_bookmark())
+    pub(super) fn write_catalog(&mut self, store: &Store) -> Result<(), DiskError> {
+        self.write_bookmark(store, self.next_bookmark(store))
     }
 
     /// Writes the catalog files for the last time. No damage of a segment can lose a vote then.
-    pub(crate) fn close_catalog(&mut self) -> Result<(), DiskError> {
-        self.write_bookmark(Bookmark { is_closed: true, ..self.next_bookmark() })
+    pub(crate) fn close(&mut self, store: &mut Store) -> Result<(), DiskError> {
+        self.write_bookmark(store, Bookmark { is_closed: true, ..self.next_bookmark(store) })?;
+        store.mark_synced(self.catalog.batch)
     }
 
-    fn next_bookmark(&self) -> Bookmark {
+    fn next_bookmark(&self, store: &Store) -> Bookmark {
         Bookmark {
-            generation: self.shared.generation + 1,
-            segment: self.segment.number,
-            sectors: self.segment.sectors,
-            end: self.end,
+            generation: self.generation + 1,
+            segment: store.segment.number,
+            sectors: store.segment.sectors,
+            end: store.end,
             is_closed: false,
         }
     }
 
-    fn write_bookmark(&mut self, bookmark: Bookmark) -> Result<(), DiskError> {
-        let (incarnation, catalog) = (self.meta.identity.incarnation, &mut self.shared.catalog);
-        self.shared.catalog_bytes =
-            catalog_file::write(&*self.disk, &self.dir, incarnation, bookmark, catalog)?;
-        self.shared.generation = bookmark.generation;
+    fn write_bookmark(&mut self, store: &Store, bookmark: Bookmark) -> Result<(), DiskError> {
+        let (incarnation, catalog) = (store.meta.identity.incarnation, &mut self.catalog);
+        self.catalog_bytes =
+            catalog_file::write(&*store.disk, &store.dir, incarnation, bookmark, catalog)?;
+        self.generation = bookmark.generation;
         Ok(())
     }
 }

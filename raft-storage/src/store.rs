@@ -1,0 +1,85 @@
+//! The files that both formats of a log use alike: the lock, the meta files and the newest segment.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+
+use kontiki_core::LogPosition;
+
+use crate::disk::{Disk, DiskLock, write_full};
+use crate::error::DiskError;
+use crate::meta::{Meta, SyncMark};
+use crate::meter::WriteMeter;
+use crate::preallocate::Preallocator;
+use crate::sector::SECTOR_BYTES;
+use crate::segment::Segment;
+use crate::shared::GroupFiles;
+use crate::snapshots::Snapshots;
+
+/// The growth factor from one segment to the next, until segments reach their full size.
+const GROWTH: u64 = 4;
+
+/// The open directory of a log.
+#[derive(Debug)]
+pub(crate) struct Store {
+    // Fields are dropped in this order: the preallocator's thread must end before the lock is
+    // released.
+    pub(crate) preallocator: Preallocator,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: PathBuf,
+    /// The size of a full-grown segment in bytes.
+    pub(crate) segment_bytes: u64,
+    /// The size of the next segment in bytes.
+    pub(crate) next_bytes: u64,
+    pub(crate) meta: Meta,
+    pub(crate) segment: Arc<Segment>,
+    /// The first sector of the next batch.
+    pub(crate) end: u64,
+    pub(crate) meter: Arc<WriteMeter>,
+    pub(crate) snapshots: Snapshots,
+    /// Readers get this handle in either format, so that they keep working after a conversion.
+    pub(crate) files: GroupFiles,
+    pub(crate) _lock: Box<dyn DiskLock>,
+}
+
+impl Store {
+    /// Records in the meta file that the log is durable up to this batch.
+    pub(crate) fn mark_synced(&mut self, batch: u64) -> Result<(), DiskError> {
+        self.meta.synced = SyncMark { batch, segment: self.segment.number };
+        self.write_meta()
+    }
+
+    pub(crate) fn write_meta(&mut self) -> Result<(), DiskError> {
+        self.meta.generation += 1;
+        self.meta.write(&*self.disk, &self.dir)
+    }
+
+    /// Writes and syncs sealed sectors after the last batch.
+    pub(crate) fn write_batch(&self, bytes: &[u8]) -> Result<(), DiskError> {
+        let (segment, offset) = (&*self.segment, self.end * SECTOR_BYTES as u64);
+        write_full(&*segment.file, bytes, offset)
+            .map_err(|error| segment.error("write", offset, error))?;
+        self.meter.on_written(bytes.len());
+        let began = Instant::now();
+        segment.file.sync_data().map_err(|error| segment.error("sync", offset, error))?;
+        self.meter.on_synced(began.elapsed());
+        Ok(())
+    }
+
+    /// Removes the repair target of the root once its log has reached it.
+    pub(crate) fn end_reached_repair(&mut self, last: LogPosition) -> Result<(), DiskError> {
+        if self.meta.repair_target.is_some_and(|target| last >= target.last) {
+            tracing::info!(?last, "the log has reached its repair target");
+            self.meta.repair_target = None;
+            self.write_meta()?;
+        }
+        Ok(())
+    }
+
+    /// Requests the preallocation of the segment after one of `bytes`.
+    pub(crate) fn preallocate_next(&mut self, bytes: u64, bytes_max: u64) {
+        self.next_bytes = bytes.saturating_mul(GROWTH).min(bytes_max);
+        self.preallocator.report_used(self.end, self.segment.sectors);
+        self.preallocator.request(self.next_bytes);
+    }
+}
