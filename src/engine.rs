@@ -15,6 +15,7 @@ pub(crate) mod mailbox;
 pub(crate) mod meters;
 mod pacer;
 pub(crate) mod persist;
+pub(crate) mod places;
 pub(crate) mod reads;
 mod removal;
 pub(crate) mod replica;
@@ -65,6 +66,9 @@ pub(crate) trait Groups: Send {
     /// group has had a turn.
     fn turn(&mut self, now: Instant, root: &Raft, gone: &[NodeId], writes: &Writes) -> bool;
 
+    /// Keeps the log within its limit. Returns whether the root must shed its entries.
+    fn shed_log(&mut self, now: Instant) -> bool;
+
     /// Stops all groups. The future waits for their jobs and threads.
     fn stop(
         self: Box<Self>,
@@ -92,6 +96,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
             let now = self.root.now();
             if let Some(reason) = self.root_turn(now, &mut drained) {
                 break reason;
+            }
+            if self.groups.as_mut().is_some_and(|groups| groups.shed_log(now)) {
+                self.root.completions().send(completion::Completion::LogIsFull);
             }
             let (root, gone) = (self.root.driver.raft(), &drained.gone);
             let groups = self.groups.as_mut();

@@ -20,6 +20,7 @@
 mod command;
 mod comparison;
 mod digest;
+mod duties;
 mod entry;
 mod fidelity;
 mod format;

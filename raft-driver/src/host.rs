@@ -5,6 +5,7 @@
 //!
 //! ```text
 //!   receive, on_persisted, notify, on_timer      whatever has happened
+//!   replicas_to_shed                             keeps the log within its limit
 //!   take_changes                                 start and stop replicas
 //!   while next_ready:
 //!       begin_turn                               the host's inputs for this replica
@@ -20,12 +21,18 @@
 //! | When another host is live | `host/pulses.rs` |
 //! | When a replica falls asleep | `host/turn.rs`, and `raft/sleep.rs` of the core |
 //! | When a replica wakes | `host/waking.rs`, `host/claims.rs` |
+//! | Which replicas give up their entries | `host/shedding.rs` |
+//! | Which snapshots are sent and received at once | `host/transfers.rs` |
+//! | The membership changes of a move | `host/placement.rs` |
 //! | The messages of the hosts themselves | `host/note.rs` |
 
 mod claims;
 mod lifecycle;
 mod note;
+pub mod placement;
 mod pulses;
+mod shedding;
+pub mod transfers;
 mod turn;
 mod waking;
 
@@ -44,6 +51,7 @@ pub use lifecycle::{CreateRefused, ReplicaChange};
 pub use note::is_pulse;
 use note::{GroupNote, Note};
 use pulses::Pulses;
+use shedding::Shedding;
 use turn::Mail;
 use waking::Waking;
 
@@ -65,8 +73,8 @@ pub struct HostLimits {
     pub unsynced_bytes: usize,
     /// The size of the durable entries that stay in memory. Default 64 MiB.
     pub cached_bytes: usize,
-    /// The size of the entries in the log, above which the largest groups take snapshots. Default
-    /// 1 GiB.
+    /// The size of the entries in the log, above which the largest groups take snapshots. The root is
+    /// one of them, once the host has had another group. Default 1 GiB.
     pub log_bytes: u64,
 }
 
@@ -95,6 +103,7 @@ pub struct Host {
     pulses: Pulses,
     claims: Claims,
     waking: Waking,
+    shedding: Shedding,
     ready: VecDeque<ReplicaId>,
     /// The number of turns since the last send.
     turns: usize,
@@ -174,6 +183,7 @@ impl Host {
             pulses: Pulses::new(run, now),
             claims: Claims::default(),
             waking: Waking::new(now + config.election_timeout),
+            shedding: Shedding::new(now),
             ready: VecDeque::new(),
             turns: 0,
             timers: BinaryHeap::new(),

@@ -27,6 +27,8 @@ mod machine;
 pub mod sessions;
 mod snapshot;
 mod source_reader;
+#[doc(hidden)]
+pub mod start;
 pub mod trace;
 mod waiters;
 

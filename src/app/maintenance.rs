@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Control, Format, Overview, Phase, Response, Standing};
+use kontiki_driver::protocol::{Control, Format, Founding, Overview, Phase, Response, Standing};
 use kontiki_driver::sessions::Outcome;
 use kontiki_platform::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -31,9 +31,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The longest pause between the snapshots that the maintenance task asks for. It doubles with each one.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The largest part of a first state in one entry, and the room that the entry needs besides it.
-const PART_BYTES_MAX: usize = 1 << 20;
-const PART_OVERHEAD_BYTES: usize = 48;
 
 /// Performs all duties until the node stops.
 pub(super) async fn run<A: App>(service: Arc<Service<A>>) {
@@ -222,8 +219,7 @@ impl<A: App> Service<A> {
         let founding =
             self.blocking(move |view| view.look(|it| it.founding(attempt, format))).await?;
         let mut founding = founding.map_err(|error| error.to_string())?.with_version(version);
-        let room = self.link.entry_bytes_max.saturating_sub(PART_OVERHEAD_BYTES);
-        let bytes_max = room.clamp(1, PART_BYTES_MAX);
+        let bytes_max = Founding::part_bytes(self.link.entry_bytes_max);
         loop {
             let next;
             (next, founding) =
@@ -355,11 +351,10 @@ impl<A: App> Service<A> {
     /// Proposes an entry for each timer that is due, while this node leads.
     async fn fire_timers(self: &Arc<Self>) {
         loop {
-            self.wait_as_leader(|it| it.phase == Phase::Founded && !it.next_timers_ms.is_empty())
-                .await;
+            self.wait_as_leader(Overview::has_timers).await;
             let timers_ms = self.facts.borrow().overview.next_timers_ms.clone();
             let clock_ms = self.session.clock_ms();
-            let due = timers_ms.iter().filter(|at_ms| **at_ms <= clock_ms).count();
+            let due = self.facts.borrow().overview.due_timers(clock_ms);
             let mut fired: JoinSet<()> =
                 (0..due).map(|_| Arc::clone(self).fire(clock_ms)).collect();
             while fired.join_next().await.is_some() {}

@@ -6,9 +6,9 @@ use kontiki_core::{
     Entries, LogPosition, NodeId, PeerReport, Snapshot, SnapshotSource, Term, Ticket,
 };
 use kontiki_driver::{TaskError, TaskOutput};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::engine::mailbox::Mailbox;
+use crate::engine::places::Place;
 use crate::peers::{IncomingReport, Notice};
 use crate::status::transfers::TransferId;
 
@@ -31,7 +31,7 @@ pub(crate) enum Completion<A> {
         peer: NodeId,
         term: Term,
         source: Opened,
-        place: Option<OwnedSemaphorePermit>,
+        place: Option<Place>,
     },
     SnapshotSent {
         transfer: TransferId,
@@ -47,7 +47,6 @@ pub(crate) enum Completion<A> {
     #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
     Notice(Notice),
     /// The log of the host exceeds its budget, and this group is one of the largest.
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
     LogIsFull,
     /// The group's members on other hosts, for which this restored sole voter has waited.
     #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]

@@ -70,8 +70,7 @@ pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
     let (raft, knowledge, reader) = (config.raft.clone(), store.knowledge(), store.reader());
     let (id, disk) = (raft.id, raft.incarnation.map(Incarnation::get));
     let recorder = config.trace.clone().map(|sink| Recorder::new(run(clock, disk), sink));
-    let (facilities, apply_threads) =
-        Facilities::start(config, clock, Arc::default(), (1, usize::MAX))?;
+    let (facilities, apply_threads) = Facilities::start(config, clock, Arc::default(), 1, None)?;
     let seed = Seed { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
     let (mut root, link, stopped) = Replica::new(&facilities, seed)?;
     if let Some(voters) = root.driver.raft().awaited_voters() {

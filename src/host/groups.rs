@@ -18,10 +18,10 @@ use tokio::sync::{mpsc, oneshot};
 use super::factory::{Factory, Hosted, Launch, Launched, span};
 use super::shared::{CALLS_MAX, Call, Shared};
 use super::status::note_damage;
-use super::transfer::TRANSFERS_MAX;
 use crate::engine::completion::Completion;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::persist::{Job, Writes};
+use crate::engine::places::Places;
 use crate::engine::replica::Facilities;
 use crate::engine::{Groups, drain};
 use crate::error::{StartError, StopReason};
@@ -31,8 +31,6 @@ use crate::sync::watch;
 const DRAIN_MAX: usize = 64;
 /// The bounds of the number of threads for the state machines, which is that of the cores.
 const THREADS: (usize, usize) = (2, 16);
-/// The number of groups that take a snapshot in one heartbeat interval while the log is too large.
-const SHEDDING_MAX: usize = 8;
 
 /// All that the groups of a host need, besides the facilities of the root.
 pub(crate) struct Setup {
@@ -52,8 +50,6 @@ pub(crate) struct HostGroups {
     pub(super) factory: Arc<Factory>,
     facilities: Arc<Facilities>,
     threads: Threads,
-    log_bytes_max: u64,
-    shed_at: Instant,
     /// False until the root has committed the identity of this disk. Until then, the host knows no
     /// other hosts, and creates no group.
     pub(super) is_open: bool,
@@ -99,7 +95,7 @@ impl HostGroups {
         let threads = Platform::current().cores().clamp(THREADS.0, THREADS.1);
         let (config, bell) = (root.config.clone(), Arc::clone(&root.bell));
         let (facilities, threads) =
-            Facilities::start(config, root.clock, bell, (threads, TRANSFERS_MAX))?;
+            Facilities::start(config, root.clock, bell, threads, Some(Places::default()))?;
         if !saved.damaged.is_empty() {
             tracing::warn!(groups = ?saved.damaged, "the log was damaged; these groups are repaired \
                 from their other members");
@@ -117,8 +113,6 @@ impl HostGroups {
             factory,
             facilities,
             threads,
-            log_bytes_max: limits.log_bytes,
-            shed_at: Instant(0),
             is_open,
             hosts: Arc::default(),
             control,
@@ -177,30 +171,14 @@ impl HostGroups {
         self.host.set_root_stalled(root.is_stalled());
     }
 
-    fn on_event(&mut self, now: Instant, event: Event) {
+    fn on_event(&mut self, event: Event) {
         match event {
             Event::Persisted(batch) => {
                 self.persisted = batch;
                 self.host.on_persisted(batch);
-                self.shed_log(now);
             }
             Event::Started(id, started) => self.on_started(id, *started),
             Event::Stopped(group) => self.end_change(group),
-        }
-    }
-
-    fn shed_log(&mut self, now: Instant) {
-        if now >= self.shed_at && self.shared.files.live_bytes() > self.log_bytes_max {
-            self.shed_at = now + self.facilities.config.raft.heartbeat_interval;
-            // A stopped group cannot take a snapshot, and must not take the place of one that can.
-            let stopped = self.host.replicas().count().saturating_sub(self.running.len());
-            let largest = self.shared.files.largest(SHEDDING_MAX + stopped).into_iter();
-            let running = largest.filter(|(id, _)| self.running.contains_key(&id.group));
-            for (id, _) in running.take(SHEDDING_MAX) {
-                if let Some(Ok(replica)) = self.shared.replica(id.group) {
-                    replica.completions.send(Completion::LogIsFull);
-                }
-            }
         }
     }
 
@@ -346,7 +324,7 @@ impl Groups for HostGroups {
         drain(&mut self.bulk, &mut self.received, 2 * DRAIN_MAX);
         self.received.drain(..).flatten().for_each(|message| self.host.receive(now, message));
         gone.iter().for_each(|host| self.host.on_host_gone(now, *host));
-        self.events.take().into_iter().for_each(|event| self.on_event(now, event));
+        self.events.take().into_iter().for_each(|event| self.on_event(event));
         drain(&mut self.calls, &mut self.called, CALLS_MAX);
         std::mem::take(&mut self.called).into_iter().for_each(|call| call(self));
         self.facilities.bell.take_replicas().into_iter().for_each(|id| self.host.notify(id));
@@ -359,6 +337,16 @@ impl Groups for HostGroups {
         self.start_and_stop();
         self.flush(now, writes);
         has_worked
+    }
+
+    fn shed_log(&mut self, now: Instant) -> bool {
+        let files = &self.shared.files;
+        let largest = |count| files.largest_with_root(count);
+        let chosen = self.host.replicas_to_shed(now, || files.live_bytes(), largest);
+        for replica in chosen.iter().filter_map(|id| self.shared.replica(id.group)?.ok()) {
+            replica.completions.send(Completion::LogIsFull);
+        }
+        chosen.iter().any(|id| id.group == GroupId::ROOT)
     }
 
     fn stop(

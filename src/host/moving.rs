@@ -3,15 +3,13 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{
-    Change, ChangeSet, GroupId, Member, MemberState, Membership, NewMember, NodeId,
-};
+use kontiki_core::{Change, ChangeSet, GroupId, MemberState, Membership, NodeId};
+use kontiki_driver::host::placement::{MoveRefused, is_moved, member_for, on_host, plan_move};
 use kontiki_driver::sessions::Answer;
 use tokio::time::sleep;
 
 use super::HostError;
 use super::creating::Presence;
-use super::placement::on_host;
 use super::question::{Question, Reply};
 use super::shared::Shared;
 use crate::engine::link::Link;
@@ -49,9 +47,11 @@ impl Shared {
         }
         let target = self.known_host(to)?;
         let Members { index, membership } = link.newest_members().await?;
-        let new =
-            on_host(&membership, to).map_or_else(|| successor(&membership, target), |it| it.id);
-        let changes = plan_move(group, &membership, from, new)?;
+        let new = member_for(&membership, target);
+        let changes = plan_move(&membership, from, new).map_err(|refusal| match refusal {
+            MoveRefused::NoReplica => HostError::NoReplica { group, host: from },
+            MoveRefused::HasReplica => HostError::HasReplica { group, host: to },
+        })?;
         if !changes.is_empty() {
             self.check_room(group, new).await?;
             let set = ChangeSet { changes, expected: Some(index), force: false };
@@ -141,46 +141,6 @@ impl Shared {
     }
 }
 
-/// Returns the id of the group's next member on `host`.
-fn successor(membership: &Membership, host: NodeId) -> NodeId {
-    let earlier = membership.removed().iter().filter(|id| id.host() == host);
-    host.with_generation(earlier.map(|id| id.generation().saturating_add(1)).max().unwrap_or(0))
-}
-
-/// Returns the changes that a move from the host `from` to the member `new` still needs.
-fn plan_move(
-    group: GroupId,
-    membership: &Membership,
-    from: u64,
-    new: NodeId,
-) -> Result<Vec<Change>, HostError> {
-    use MemberState::{Joining, Learner, Leaving, Voter};
-    let has_left = membership.removed().iter().any(|id| id.host().get() == from);
-    match (on_host(membership, from), membership.member(new)) {
-        (None, Some(_)) if has_left => Ok(Vec::new()),
-        (None, _) => Err(HostError::NoReplica { group, host: from }),
-        (Some(old), None) => Ok(replacement(old, new)),
-        (Some(old), Some(other)) => match (old.state, other.state) {
-            // An earlier call has begun this move.
-            (Voter { retiring: Some(_) }, Learner { promote: true }) | (Leaving(_), Joining) => {
-                Ok(Vec::new())
-            }
-            // The opposite move is pending. Its voter stays once no learner is left to replace it.
-            (Learner { promote: true }, Voter { retiring: Some(_) }) => {
-                Ok(vec![Change::Remove(old.id)])
-            }
-            _ => Err(HostError::HasReplica { group, host: new.host().get() }),
-        },
-    }
-}
-
-/// Returns the changes that replace `old` by the member `id`.
-fn replacement(old: &Member, id: NodeId) -> Vec<Change> {
-    let new = NewMember { id, address: String::new() };
-    let add = if old.state == MemberState::LEARNER { Change::AddLearner } else { Change::AddVoter };
-    vec![Change::Remove(old.id), add(new), Change::SetPriority(id, old.priority)]
-}
-
 /// Removes the new member on `host`, and keeps the one that it was to replace.
 async fn cancel_move(link: &Link<Answer>, host: u64) -> Result<(), HostError> {
     let Members { index, membership } = link.newest_members().await?;
@@ -194,12 +154,8 @@ async fn cancel_move(link: &Link<Answer>, host: u64) -> Result<(), HostError> {
 /// Waits until the committed configuration has no member on `from`, and `new` awaits no promotion.
 /// Returns false if this replica stops before.
 async fn is_replaced(link: &Link<Answer>, from: u64, new: NodeId) -> bool {
-    let has_joined =
-        |it: &Member| matches!(it.state, MemberState::Voter { .. } | MemberState::LEARNER);
     let mut members = link.members.clone();
-    let replaced = members.wait_for(|Members { membership, .. }| {
-        on_host(membership, from).is_none() && membership.member(new).is_some_and(has_joined)
-    });
+    let replaced = members.wait_for(|it| is_moved(&it.membership, from, new));
     let Ok(index) = replaced.await.map(|members| members.index) else { return false };
     link.applied.clone().wait_for(|applied| *applied >= index).await.is_ok()
 }

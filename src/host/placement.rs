@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Weak};
 
-use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, Member, Membership, NodeId};
+use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, NodeId};
+use kontiki_driver::host::placement::{on_host, plan_preference};
 use kontiki_platform::Boxed;
 
 use super::HostError;
@@ -114,15 +115,10 @@ impl Shared {
         let link = self.started(group).await?.link.clone();
         let membership = link.newest_members().await?.membership;
         let preferred = on_host(&membership, host).ok_or(HostError::NoReplica { group, host })?.id;
-        let priority = |it: &Member| Change::SetPriority(it.id, (it.id == preferred).into());
-        let changes = membership.members().iter().map(priority).collect();
+        let changes = plan_preference(&membership, preferred);
         match link.change_membership(ChangeSet { changes, ..ChangeSet::default() }).await {
             Ok(_) | Err(ChangeMembershipError::Refused(ChangeError::NothingChanges)) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
-}
-
-pub(super) fn on_host(membership: &Membership, host: u64) -> Option<&Member> {
-    membership.members().iter().find(|member| member.id.host().get() == host)
 }

@@ -45,6 +45,8 @@ pub(crate) struct Shared {
     /// The replicas that have started, and the errors of those that could not.
     replicas: Mutex<BTreeMap<GroupId, Result<Arc<Running>, String>>>,
     pub(super) receiving: Receiving,
+    /// Held while a chunk of a snapshot waits for the rate limit.
+    pub(super) pacing: tokio::sync::Mutex<()>,
     /// For each host, a permit for each remote call that may still be in flight.
     pub(super) calling: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
     /// Held during a search for awaited members, so that only one waits for silent hosts.
@@ -96,6 +98,7 @@ impl Shared {
             calls,
             replicas: Mutex::default(),
             receiving: Receiving::default(),
+            pacing: tokio::sync::Mutex::default(),
             calling: Mutex::default(),
             searching: tokio::sync::Mutex::default(),
             is_shutting_down: AtomicBool::new(false),

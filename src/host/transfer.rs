@@ -1,7 +1,6 @@
 //! Sends the snapshots of groups between hosts, as an offer and its chunks.
 //!
-//! A host sends at most two snapshots at once, and receives at most two. A sender that finds no
-//! place waits without a timeout, so that a long queue delays every group and fails none.
+//! The rules for how many run at once are in `kontiki_driver::host::transfers`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,23 +10,19 @@ use kontiki_core::{
     Index, LogPosition, Membership, NodeId, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource,
     Term,
 };
+use kontiki_driver::host::transfers::{self, BUSY_PAUSE, STALL_TIMEOUT};
 use kontiki_platform::spawn_blocking;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::question::{Address, Question, Reply};
 use super::shared::{Running, Shared};
+use crate::clock::Clock;
 use crate::engine::completion::Completion;
 use crate::peers::Notice;
 use crate::sync::lock;
 
-/// The maximum number of transfers of a host, in each direction.
-pub(super) const TRANSFERS_MAX: usize = 2;
 const CHUNK_BYTES: u64 = 512 << 10;
-/// The time after which either side gives up a transfer that makes no progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before an offer to a busy host is repeated.
-const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
 /// A [`SnapshotOffer`] on the wire.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -42,13 +37,20 @@ pub(super) struct Offer {
 }
 
 /// The snapshots that a host is receiving.
-#[derive(Default)]
-pub(super) struct Receiving(Mutex<Vec<Arc<Incoming>>>);
+pub(super) struct Receiving {
+    clock: Clock,
+    places: Mutex<transfers::Receiving<Arc<Incoming>>>,
+}
+
+impl Default for Receiving {
+    fn default() -> Self {
+        Self { clock: Clock::start(), places: Mutex::default() }
+    }
+}
 
 struct Incoming {
     replica: Arc<Running>,
     offer: SnapshotOffer,
-    active_at: Mutex<Instant>,
     /// Locked while the disk works. `None` before the offer is accepted, and after the end.
     sink: Mutex<Option<Box<dyn SnapshotSink>>>,
 }
@@ -93,10 +95,11 @@ impl Shared {
         offset: u64,
     ) -> Result<Bytes, String> {
         let source = Arc::clone(source);
-        // The transfers of a host share the limit. A chunk takes at most a second.
-        let rate = self.snapshot_bytes_per_second.map(|it| (it / TRANSFERS_MAX as u64).max(1));
+        // The transfers of a host take turns at the limit. A turn takes at most a second.
+        let rate = self.snapshot_bytes_per_second.map(|it| it.max(1));
         let len = CHUNK_BYTES.min(source.len_bytes() - offset).min(rate.unwrap_or(u64::MAX));
         if let Some(rate) = rate {
+            let _turn = self.pacing.lock().await;
             sleep(Duration::from_secs_f64(len as f64 / rate as f64)).await;
         }
         blocking(move || {
@@ -125,9 +128,15 @@ impl Receiving {
         }
         let snapshot = Snapshot { last, membership: Arc::new(membership), membership_index };
         let offer = SnapshotOffer { from, term, transfer, snapshot, len_bytes, check };
-        let active_at = Mutex::new(Instant::now());
-        let incoming = Arc::new(Incoming { replica, offer, active_at, sink: Mutex::default() });
-        let Some(replaced) = self.admit(&incoming) else { return Ok(Reply::Busy) };
+        let group = replica.id.group;
+        let incoming = Arc::new(Incoming { replica, offer, sink: Mutex::default() });
+        let admitted = lock(&self.places).admit(
+            self.clock.now(),
+            group,
+            &incoming.offer,
+            Arc::clone(&incoming),
+        );
+        let Some(replaced) = admitted else { return Ok(Reply::Busy) };
         let accepting = Arc::clone(&incoming);
         let accepted = blocking(move || {
             replaced.iter().for_each(|old| drop(lock(&old.sink).take()));
@@ -137,24 +146,6 @@ impl Receiving {
         accepted.await.map(Reply::Received).inspect_err(|_| self.end(&incoming))
     }
 
-    /// Takes a place. Returns the transfers that end for it: stalled ones, and one of the same group
-    /// from no later term.
-    fn admit(&self, new: &Arc<Incoming>) -> Option<Vec<Arc<Incoming>>> {
-        let is_same_group = |it: &Incoming| it.replica.id.group == new.replica.id.group;
-        let gives_way = |it: &Incoming| {
-            (is_same_group(it) && it.offer.term <= new.offer.term)
-                || lock(&it.active_at).elapsed() >= STALL_TIMEOUT
-        };
-        let mut all = lock(&self.0);
-        let staying: Vec<_> = all.iter().filter(|it| !gives_way(it)).collect();
-        if staying.len() >= TRANSFERS_MAX || staying.iter().any(|it| is_same_group(it)) {
-            return None;
-        }
-        let replaced = all.extract_if(.., |it| gives_way(it)).collect();
-        all.push(Arc::clone(new));
-        Some(replaced)
-    }
-
     pub(super) async fn on_chunk(
         &self,
         host: NodeId,
@@ -162,10 +153,8 @@ impl Receiving {
         offset: u64,
         bytes: Bytes,
     ) -> Result<Reply, String> {
-        let is_it =
-            |it: &&Arc<Incoming>| (it.offer.from.host(), it.offer.transfer) == (host, transfer);
-        let incoming = lock(&self.0).iter().find(is_it).cloned().ok_or("the transfer has ended")?;
-        *lock(&incoming.active_at) = Instant::now();
+        let incoming = lock(&self.places).on_chunk(self.clock.now(), host, transfer).cloned();
+        let incoming = incoming.ok_or("the transfer has ended")?;
         let writing = Arc::clone(&incoming);
         let received = blocking(move || writing.write(offset, &bytes)).await;
         if !received.as_ref().is_ok_and(|bytes| *bytes < incoming.offer.len_bytes) {
@@ -174,8 +163,8 @@ impl Receiving {
         received.map(Reply::Received)
     }
 
-    fn end(&self, incoming: &Arc<Incoming>) {
-        lock(&self.0).retain(|other| !Arc::ptr_eq(other, incoming));
+    fn end(&self, incoming: &Incoming) {
+        lock(&self.places).release(incoming.offer.from.host(), incoming.offer.transfer);
     }
 }
 

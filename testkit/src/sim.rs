@@ -158,8 +158,8 @@ pub struct Cluster<S: StateMachine> {
     open: BTreeMap<(u64, u64), (NodeId, u64)>,
     /// The requests of a script that have ended since it last looked.
     ended: Vec<Ended<S::Response>>,
-    /// The time for which a driver keeps a request while there is no leader.
-    retry_timeout: Duration,
+    /// The time for which callers wait. With zero, a driver refuses requests while it has no leader.
+    call_timeout: Duration,
     /// The core checks its own invariants after each event, which takes a tenth of the time.
     checks_core: bool,
     /// The newest snapshot packets, kept for later duplicate delivery.
@@ -307,7 +307,7 @@ impl<S: StateMachine> Cluster<S> {
             hashes: StateHashes::default(),
             open: BTreeMap::new(),
             ended: Vec::new(),
-            retry_timeout: Duration::ZERO,
+            call_timeout: Duration::ZERO,
             checks_core: true,
             packets: VecDeque::new(),
             minority: minority(&plan),

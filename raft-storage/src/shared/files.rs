@@ -60,8 +60,13 @@ impl GroupFiles {
     /// Returns up to `count` replicas with their live bytes, the largest first. Leaves out the root
     /// and replicas without entries. Takes time in proportion to the number of replicas.
     pub fn largest(&self, count: usize) -> Vec<(ReplicaId, u64)> {
-        let is_listed = |(id, bytes): &(ReplicaId, u64)| id.group != GroupId::ROOT && *bytes > 0;
-        let mut sizes: Vec<_> = self.index().sizes().filter(is_listed).collect();
+        let sizes = self.largest_with_root(count.saturating_add(1)).into_iter();
+        sizes.filter(|(id, _)| id.group != GroupId::ROOT).take(count).collect()
+    }
+
+    /// Works like [`largest`](Self::largest), but treats the root like any other replica.
+    pub fn largest_with_root(&self, count: usize) -> Vec<(ReplicaId, u64)> {
+        let mut sizes: Vec<_> = self.index().sizes().filter(|(_, bytes)| *bytes > 0).collect();
         let rank = |(replica, bytes): &(ReplicaId, u64)| (Reverse(*bytes), *replica);
         if count < sizes.len() {
             sizes.select_nth_unstable_by_key(count, rank);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use kontiki_core::{Instant, LogReader, NodeId, SnapshotStore, Term};
 use kontiki_driver::{Captured, Input, SnapshotJob, StateMachine, build_snapshot, describe};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::Replica;
 use crate::engine::completion::{Completion, Opened};
+use crate::engine::places::Place;
 use crate::peers::{OutgoingSnapshot, Peers};
 use crate::status::transfers::TransferId;
 
@@ -54,11 +54,14 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     /// descriptor.
     fn open_newest(&mut self, store: Arc<dyn SnapshotStore>, peer: NodeId, term: Term) {
         let transfer = self.transfers.begin(peer);
-        let places = Arc::clone(&self.facilities.transfers);
+        let place = self.facilities.places.as_ref().map(|places| places.request(peer.host()));
         let blocking = self.facilities.blocking.clone();
         let completions = Arc::clone(&self.worker.completions);
         kontiki_platform::spawn(async move {
-            let place = places.acquire_owned().await.ok();
+            let place = match place {
+                Some(place) => place.await.ok(),
+                None => None,
+            };
             blocking.spawn(move || {
                 let newest = store.newest().map_err(|error| error.to_string());
                 let source = newest.and_then(|it| it.ok_or_else(|| "no snapshot exists".into()));
@@ -72,7 +75,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         now: Instant,
         (transfer, peer, term): (TransferId, NodeId, Term),
         source: Opened,
-        place: Option<OwnedSemaphorePermit>,
+        place: Option<Place>,
     ) {
         match source {
             Ok(source) => {

@@ -4,8 +4,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kontiki_core::{Knowledge, LogReader, Raft, ReplicaId, Saved, SnapshotStore};
-use kontiki_driver::{Applier, Driver, DurableState, Settings, SnapshotPolicy, StateMachine};
+use kontiki_core::{Knowledge, LogReader, ReplicaId, Saved, SnapshotStore};
+use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
+use kontiki_driver::{Applier, SnapshotPolicy, StateMachine};
 use kontiki_platform::{Platform, Pool, Threads, Work};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -19,6 +20,7 @@ use crate::engine::config::Config;
 use crate::engine::link::{Link, Shared};
 use crate::engine::mailbox::{Bell, Mailbox};
 use crate::engine::pacer::Pacer;
+use crate::engine::places::Places;
 use crate::engine::sources::Sources;
 use crate::error::{StartError, StopReason};
 use crate::peers::{Peers, Questions, ReportReceiver};
@@ -48,8 +50,8 @@ pub(crate) struct Facilities {
     pub(super) queued_max: usize,
     pub(crate) blocking: Blocking,
     pub(super) building: Blocking,
-    /// A permit for each snapshot that may still be sent at the same time.
-    pub(super) transfers: Arc<Semaphore>,
+    /// The places for sending snapshots. The root needs none.
+    pub(super) places: Option<Places>,
     pub(super) room: Arc<Semaphore>,
     budget: Arc<Semaphore>,
     checks: Pacer,
@@ -78,7 +80,8 @@ impl Facilities {
         config: Config,
         clock: Clock,
         bell: Arc<Bell>,
-        (threads, transfers): (usize, usize),
+        threads: usize,
+        places: Option<Places>,
     ) -> Result<(Arc<Self>, Threads), StartError> {
         let (pool, handles) = Pool::start(Work::Apply, threads).map_err(StartError::Thread)?;
         let permits = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
@@ -89,7 +92,7 @@ impl Facilities {
             queued_max: if threads == 1 { usize::MAX } else { 1 },
             blocking: Blocking::new(BLOCKING_MAX),
             building: Blocking::new(BUILDING_MAX),
-            transfers: permits(transfers),
+            places,
             room: permits(REQUESTS_MAX),
             budget: permits(config.proposing_bytes_max),
             checks: Pacer::new(CHECK_SPACING, CHECK_DELAY_MAX),
@@ -108,17 +111,20 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let Seed { raft, saved, knowledge, reader, snapshots, transport, mut machine, hosted } =
             seed;
         let Facilities { config, clock, bell, .. } = &**facilities;
-        kontiki_driver::preview(&mut machine, &reader, &saved);
-        let (applied, base) = (saved.applied, saved.log.base().index);
-        let durable_state = DurableState::at_start(&saved, machine.durable(), &*snapshots);
-        let durable_state =
-            durable_state.map_err(|reason| StartError::Snapshot { applied, base, reason })?;
-        let raft = Raft::restore(raft, saved, kontiki_platform::random(), clock.now())?;
-        let raft = match hosted {
-            Some(_) => raft.with_knowledge_on_host(knowledge),
-            None => raft.with_knowledge(knowledge),
+        let start = Start {
+            kind: if hosted.is_some() { ReplicaKind::Hosted } else { ReplicaKind::Root },
+            config: raft,
+            saved,
+            knowledge,
+            policy: SnapshotPolicy {
+                entries: config.snapshot_entries,
+                bytes: config.snapshot_bytes,
+            },
+            call_timeout: config.call_timeout,
+            seed: kontiki_platform::random(),
         };
-        let driver = driver(config, raft, durable_state)?;
+        let driver =
+            start.restore(clock.now(), &mut machine, &reader, &*snapshots).map_err(start_error)?;
         let raft = driver.raft();
         transport.on_membership_changed(raft.membership());
 
@@ -196,18 +202,12 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     }
 }
 
-fn driver<W>(
-    config: &Config,
-    raft: Raft,
-    durable_state: DurableState,
-) -> Result<Driver<W>, StartError> {
-    if let Some(contradiction) = raft.contradiction() {
-        return Err(StartError::Contradiction(contradiction));
+fn start_error(failure: StartFailed) -> StartError {
+    match failure {
+        StartFailed::Snapshot { applied, base, reason } => {
+            StartError::Snapshot { applied, base, reason }
+        }
+        StartFailed::Restore(error) => error.into(),
+        StartFailed::Contradiction(contradiction) => StartError::Contradiction(contradiction),
     }
-    let election_timeout = config.raft.election_timeout;
-    let policy = SnapshotPolicy { entries: config.snapshot_entries, bytes: config.snapshot_bytes };
-    // Keep the last election timeout for the leader's answer.
-    let retry_timeout = config.call_timeout.saturating_sub(election_timeout);
-    let driver = Driver::new(raft, Settings { election_timeout, policy, durable_state });
-    Ok(driver.with_retry_timeout(retry_timeout).with_reports(config.raft.heartbeat_interval))
 }

@@ -65,7 +65,7 @@ pub(crate) struct Setup {
     pub(crate) settings: Settings,
     pub(crate) limits: HostLimits,
     pub(crate) turn_time: Duration,
-    pub(crate) retry_timeout: Duration,
+    pub(crate) call_timeout: Duration,
 }
 
 /// The number of a group in the simulation. Creations of one id with different founders are

@@ -55,13 +55,13 @@ impl<S: StateMachine> Cluster<S> {
     pub(crate) fn manual(
         nodes: u64,
         seed: u64,
-        retry_timeout: Duration,
+        call_timeout: Duration,
         make: impl Fn(NodeId) -> S + 'static,
     ) -> Self {
         let settings = Settings { snapshot_entries: u64::MAX, ..Settings::default() };
         let plan = Plan { seed, nodes, settings, actions: Vec::new() };
         let mut cluster = Self::build(plan, make, |_| workload::nobody(), false);
-        cluster.retry_timeout = retry_timeout;
+        cluster.call_timeout = call_timeout;
         cluster.checks_core = false;
         cluster.hashes.compare_by(|_| Ok(Fingerprint::default()));
         cluster.with_founders()

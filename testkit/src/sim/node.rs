@@ -11,9 +11,8 @@ use kontiki_core::{
     Config, Entry, Incarnation, Index, Instant, Knowledge, LogPosition, LogReader, LogStore as _,
     Membership, NodeId, Raft, Saved, Snapshot, Term, Write,
 };
-use kontiki_driver::{
-    Applier, Driver, DurableState, Load, Settings, SnapshotPolicy, StateMachine, Task, TaskResult,
-};
+use kontiki_driver::start::{ReplicaKind, Start};
+use kontiki_driver::{Applier, Driver, Load, SnapshotPolicy, StateMachine, Task, TaskResult};
 use kontiki_storage::{
     Identity, OpenError, Options, Preparation, Recovered, SnapshotError, Snapshots, StateKept, Wal,
     WalError, WalReader,
@@ -256,28 +255,28 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn assemble(
         &self,
         opened: Opened,
-        machine: CheckedMachine<S>,
+        mut machine: CheckedMachine<S>,
         seed: u64,
         now: Instant,
-        retry_timeout: Duration,
+        call_timeout: Duration,
     ) -> Result<Running<S>, String> {
         let Opened { wal, saved, .. } = opened;
         let (snapshots, reader) = (wal.snapshots(), wal.reader());
-        let durable_state = DurableState::at_start(&saved, machine.durable(), &snapshots)?;
-        let mut config = self.config.clone();
-        config.incarnation = Incarnation::new(self.incarnation);
-        let settings = Settings {
-            election_timeout: config.election_timeout,
+        let start = Start {
+            kind: ReplicaKind::Root,
+            config: Config {
+                incarnation: Incarnation::new(self.incarnation),
+                ..self.config.clone()
+            },
+            saved,
+            knowledge: wal.knowledge(),
             policy: self.policy,
-            durable_state,
+            call_timeout,
+            seed,
         };
-        let heartbeat = config.heartbeat_interval;
-        let raft = Raft::restore(config, saved, seed, self.clock.local(now));
-        let raft = raft.map_err(|error| error.to_string())?.with_knowledge(wal.knowledge());
+        let driver = start.restore(self.clock.local(now), &mut machine, &reader, &snapshots);
         Ok(Running {
-            driver: Driver::new(raft, settings)
-                .with_reports(heartbeat)
-                .with_retry_timeout(retry_timeout),
+            driver: driver.map_err(|error| error.to_string())?,
             applier: Applier::new(machine, reader.clone(), Arc::new(snapshots.clone())),
             wal,
             reader,

@@ -96,7 +96,7 @@ impl<S: StateMachine> Cluster<S> {
         }
         let (seed, now) = (self.dice.nodes.any(), self.now);
         let node = &self.nodes[&id];
-        let mut running = node.assemble(opened, machine, seed, now, self.retry_timeout)?;
+        let mut running = node.assemble(opened, machine, seed, now, self.call_timeout)?;
         let mut guard = self.monitor.lock();
         let monitor = &mut *guard;
         let shadow = monitor.shadow(id);

@@ -10,8 +10,8 @@ use kontiki_driver::{RequestResult, StateMachine};
 use super::{Action, Cluster, Ended, Plan, Settings, Submission, workload};
 use crate::panics;
 
-/// The number of election timeouts for which a request waits for a leader.
-const RETRY_ELECTIONS: u32 = 6;
+/// The number of election timeouts for which a caller waits.
+const CALL_ELECTIONS: u32 = 7;
 
 /// A cluster without a plan and without clients. The caller injects the faults and the requests,
 /// and may look at the nodes after each event. The rules of Raft are checked as in any other run.
@@ -35,7 +35,7 @@ impl<S: StateMachine> Stepper<S> {
         let settings = Settings { snapshot_entries: u64::MAX, latency_us, ..Settings::default() };
         let plan = Plan { seed, nodes, settings, actions: Vec::new() };
         let mut cluster = Cluster::build(plan, move |_| make(), |_| workload::nobody(), false);
-        cluster.retry_timeout = config.election_timeout * RETRY_ELECTIONS;
+        cluster.call_timeout = config.election_timeout * CALL_ELECTIONS;
         cluster.checks_core = config.check_invariants;
         cluster.latency_min = Duration::from_micros(latency_us * 4 / 5);
         cluster.config = Some(config);

@@ -50,6 +50,8 @@ pub(super) enum TransferState {
     Delivered,
     Corrupt,
     Outdated,
+    /// The host of the receiver has no free place.
+    Busy,
 }
 
 /// A transfer to one peer.
@@ -105,6 +107,7 @@ impl Outgoing {
                     Ok(_) | Err(_) => Next::Ended(None),
                 }
             }
+            TransferState::Busy => Next::Nothing,
             TransferState::Delivered => Next::Ended(Some(self.offer.snapshot.last)),
             TransferState::Corrupt if self.corrupt < CORRUPT_MAX => {
                 self.corrupt += 1;

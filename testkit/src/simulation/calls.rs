@@ -121,8 +121,7 @@ impl<N: Nodes> Callers<'_, N> {
             self.begin(node, Request::InSession(tick), None)?;
         } else if leads {
             let overview = self.cluster.look(node, |it| it.overview()).flatten();
-            let timers_ms = overview.map(|it| it.next_timers_ms).unwrap_or_default();
-            for _ in timers_ms.iter().filter(|at_ms| **at_ms <= clock_ms) {
+            for _ in 0..overview.map_or(0, |it| it.due_timers(clock_ms)) {
                 self.propose(node, Control::Fire { clock_ms }.encode())?;
             }
         }

@@ -145,8 +145,7 @@ pub(super) fn default_setup() -> Setup {
         settings: Settings { snapshot_entries: u64::MAX, ..Settings::default() },
         limits: HostLimits::default(),
         turn_time: Duration::from_micros(10),
-        // The engine keeps the last election timeout of a call for the leader's answer.
-        retry_timeout: CALL_TIMEOUT - Duration::from_secs(1),
+        call_timeout: CALL_TIMEOUT,
     }
 }
 

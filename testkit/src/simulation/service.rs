@@ -6,16 +6,17 @@ use std::io::Read;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use kontiki_core::Config;
 use kontiki_driver::protocol::{
-    Fingerprint, Format, Overview, Phase, Prepared, Response, decode_command, decode_response,
+    Fingerprint, Format, Founding, Overview, Phase, Prepared, Response, decode_command,
+    decode_response,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Runner, StateMachine};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The largest part of a first state in one entry.
-const PART_BYTES_MAX: usize = 1 << 20;
+use crate::cluster::node;
 
 /// A service that can be simulated: any [`App`], a [`Machine`] or a machine [`WithSessions`]. Do not
 /// implement it yourself.
@@ -245,9 +246,10 @@ impl<A: App> Service for A {
     fn founding(runner: &Runner<A>) -> Result<Vec<Bytes>, String> {
         let mut founding =
             runner.view().look(|replica| replica.founding(1, Format::NEWEST)).map_err(text)?;
+        let part_bytes = Founding::part_bytes(Config::new(node(1)).entry_bytes_max);
         let mut entries = Vec::new();
         loop {
-            let (entry, is_last) = founding.next_entry(PART_BYTES_MAX).map_err(text)?;
+            let (entry, is_last) = founding.next_entry(part_bytes).map_err(text)?;
             entries.push(entry.encode());
             if is_last {
                 return Ok(entries);

@@ -79,8 +79,7 @@ impl World {
             let release = by_node.entry(id).or_insert_with(|| latest.clone());
             Hosted::new(id, release.clone(), of_nodes.clone())
         };
-        // The engine keeps the last election timeout of a call for the leader's answer.
-        let mut cluster = Cluster::manual(nodes, seed, CALL_TIMEOUT - Duration::from_secs(1), make);
+        let mut cluster = Cluster::manual(nodes, seed, CALL_TIMEOUT, make);
         diagram.into_iter().for_each(|diagram| diagram.record(&mut cluster, &model));
         let calls = Calls::default();
         let mut world = Self { cluster, model, calls, releases, keeper_at: None, finding: None };

@@ -101,3 +101,14 @@ fn leaderships_return_to_a_host_once_it_has_caught_up() {
     assert!(hosts.wait_for_sleep() <= secs(15));
     assert!(groups.iter().all(|group| hosts.current_leader(*group) == Some(1)));
 }
+
+#[test]
+fn small_groups_keep_their_entries_when_a_large_one_fills_the_log() {
+    let mut limits = HostLimits::default();
+    limits.log_bytes = 50_000;
+    let mut hosts = asleep(simulation().limits(limits), THREE, &[1, 2]);
+    assert_eq!(hosts.execute(1, 1, Pad("x".repeat(10_000))), Executed(1));
+    assert_eq!(hosts.execute(2, 1, Pad("x".repeat(60_000))), Executed(1));
+    hosts.run_for(secs(3));
+    assert!((10_000..20_000).contains(&hosts.log_bytes(1)), "{}", hosts.log_bytes(1));
+}

@@ -53,3 +53,17 @@ fn a_replica_returns_to_a_host_and_a_seed_repeats_the_run() {
     assert_eq!(run(1), run(1));
     assert_ne!(run(1), run(2));
 }
+
+#[test]
+fn a_move_keeps_the_role_and_the_priority_and_can_be_repeated() {
+    let (mut hosts, group) = one_group(simulation().hosts(5), THREE);
+    assert_eq!(hosts.change(group, Change::AddLearner(4)), Executed(()));
+    assert_eq!(hosts.move_replica(group, 4, 5), Executed(()));
+    hosts.wait_for_sleep();
+    assert_eq!(hosts.voters(group), THREE);
+    for _ in 0..2 {
+        assert_eq!(hosts.move_replica(group, 1, 4), Executed(()));
+        hosts.wait_for_sleep();
+        assert_eq!(hosts.current_leader(group), Some(4));
+    }
+}

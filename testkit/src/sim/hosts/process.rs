@@ -10,14 +10,13 @@ use kontiki_driver::host::{Host, ReplicaChange};
 use kontiki_storage::{GroupFiles, Identity, Options, Preparation, Wal};
 
 use super::replica::{Job, Replica};
+use super::transfers::Places;
 use super::{Event, GroupKey, HostCluster};
 use crate::sim::config;
 use crate::sim::node::{CLUSTER_ID, OpenFailure, dir, disk_failed, open_failure};
 
 /// The number of messages that take as long as one turn.
 const MESSAGES_PER_TURN: u32 = 4;
-/// The number of groups that shed their entries after a batch, while the log is too large.
-const SHEDDING_MAX: usize = 8;
 
 /// The memory of a running host.
 pub(super) struct Process<S: StateMachine> {
@@ -29,6 +28,7 @@ pub(super) struct Process<S: StateMachine> {
     pub(super) replicas: BTreeMap<GroupId, Replica<S>>,
     /// The group of each replica that has started in this run.
     pub(super) started: BTreeMap<ReplicaId, GroupKey>,
+    pub(super) places: Places,
     pub(super) inbox: Vec<Event>,
     pub(super) is_paused: bool,
     pub(super) pass_at: Option<Instant>,
@@ -81,6 +81,7 @@ impl<S: StateMachine> HostCluster<S> {
             wal,
             replicas: BTreeMap::new(),
             started: BTreeMap::new(),
+            places: Places::default(),
             inbox: Vec::new(),
             is_paused: false,
             pass_at: None,
@@ -120,6 +121,7 @@ impl<S: StateMachine> HostCluster<S> {
             }
             self.on_event(&mut process, now, event);
         }
+        process.shed_log(now);
         process.host.on_timer(now);
         let mut turns = 0;
         while let Some(replica) = process.host.next_ready() {
@@ -127,6 +129,7 @@ impl<S: StateMachine> HostCluster<S> {
             turns += 1;
         }
         self.change_replicas(&mut process);
+        process.assign_places();
 
         let turn_time = self.setup.turn_time;
         let end = self.now + turn_time * turns + turn_time * messages / MESSAGES_PER_TURN;
@@ -215,17 +218,19 @@ impl<S: StateMachine> HostCluster<S> {
             }
         }
         process.host.on_persisted(number);
-        if process.files.live_bytes() > self.setup.limits.log_bytes {
-            for (replica, _) in process.files.largest(SHEDDING_MAX) {
-                process.add_job(replica, Job::Shed);
-            }
-        }
     }
 }
 
 impl<S: StateMachine> Process<S> {
+    fn shed_log(&mut self, now: Instant) {
+        let largest = |count| self.files.largest_with_root(count);
+        for replica in self.host.replicas_to_shed(now, || self.files.live_bytes(), largest) {
+            self.add_job(replica, Job::Shed);
+        }
+    }
+
     /// Drops the job unless exactly this replica runs.
-    fn add_job(&mut self, id: ReplicaId, job: Job) {
+    pub(super) fn add_job(&mut self, id: ReplicaId, job: Job) {
         if let Some(replica) = self.replicas.get_mut(&id.group).filter(|it| it.id == id) {
             replica.jobs.push(job);
             self.host.notify(id);

@@ -6,12 +6,13 @@ use std::mem;
 use std::sync::Arc;
 
 use kontiki_core::{
-    Index, Instant, LogPosition, LogReader as _, NodeId, Raft, Refusal, ReplicaId, Saved,
-    SavedReplica, Snapshot, SnapshotStore,
+    Index, Instant, LogPosition, LogReader as _, NodeId, Refusal, ReplicaId, Saved, SavedReplica,
+    Snapshot, SnapshotStore, Term,
 };
+use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
 use kontiki_driver::{
-    Applier, BuildFailed, Driver, DurableState, Input, Load, ReadKind, RequestResult, Settings,
-    SnapshotJob, SnapshotPolicy, StateMachine, Task, TaskError, TaskOutput, Work, build_snapshot,
+    Applier, BuildFailed, Driver, Input, Load, ReadKind, RequestResult, SnapshotJob,
+    SnapshotPolicy, StateMachine, Task, TaskError, TaskOutput, Work, build_snapshot,
 };
 use kontiki_storage::GroupReader;
 
@@ -39,6 +40,8 @@ pub(super) struct Replica<S: StateMachine> {
     applied_at: Instant,
     pub(super) incoming: Incoming,
     pub(super) outgoing: BTreeMap<NodeId, Outgoing>,
+    /// The transfers that wait for a place.
+    pub(super) unsent: BTreeMap<NodeId, Term>,
 }
 
 /// Work whose time has passed. The next turn of the replica performs it, and reports the result.
@@ -48,6 +51,7 @@ pub(super) enum Job {
     Load(Load),
     Build(Snapshot, Box<dyn Read + Send>),
     Retain(LogPosition),
+    Send(NodeId),
     Packet(Packet),
     AckTimeout { peer: NodeId, transfer: u64, heard: u64 },
     Shed,
@@ -56,10 +60,10 @@ pub(super) enum Job {
 /// A turn in progress.
 pub(super) struct Turn<'a, S: StateMachine> {
     pub(super) cluster: &'a mut HostCluster<S>,
-    process: &'a mut Process<S>,
+    pub(super) process: &'a mut Process<S>,
     pub(super) replica: &'a mut Replica<S>,
     /// The time on the clock of the host.
-    now: Instant,
+    pub(super) now: Instant,
     work: Work<u64>,
 }
 
@@ -99,18 +103,25 @@ impl<S: StateMachine> HostCluster<S> {
         let (key, run) = (self.key_for(id.group, &founding), self.next_number());
         let (reader, snapshots) = (process.files.reader(id), process.files.snapshots(id));
         let found = Image::found(&saved, entries(&reader, &saved)?);
-        let durable_state = DurableState::at_start(&saved, None, &*snapshots)?;
+        let start = Start {
+            kind: ReplicaKind::Hosted,
+            config: process.host.config_of(id),
+            saved,
+            knowledge,
+            policy: SnapshotPolicy {
+                entries: self.setup.settings.snapshot_entries,
+                bytes: 1 << 30,
+            },
+            call_timeout: self.setup.call_timeout,
+            seed: self.dice.any(),
+        };
+        let mut machine = (self.make)(key, process.id);
+        let mut driver = match start.restore(now, &mut machine, &reader, &*snapshots) {
+            Ok(driver) => driver,
+            Err(StartFailed::Snapshot { reason, .. }) => return Err(reason),
+            Err(error) => panic!("{id:?} does not start: {error}"),
+        };
         self.check_durability(key, id, &Saved::first_start(founding.first_membership(id)), found);
-
-        let config = process.host.config_of(id);
-        let (heartbeat, election_timeout) = (config.heartbeat_interval, config.election_timeout);
-        let raft = Raft::restore(config, saved, self.dice.any(), now);
-        let raft = raft.expect("the log is complete").with_knowledge(knowledge);
-        let policy =
-            SnapshotPolicy { entries: self.setup.settings.snapshot_entries, bytes: 1 << 30 };
-        let mut driver = Driver::new(raft, Settings { election_timeout, policy, durable_state })
-            .with_reports(heartbeat)
-            .with_retry_timeout(self.setup.retry_timeout);
 
         let group = &mut self.groups[key];
         group.hosts.insert(process.id);
@@ -125,13 +136,14 @@ impl<S: StateMachine> HostCluster<S> {
             key,
             run,
             driver: Box::new(driver),
-            applier: Applier::new((self.make)(key, process.id), reader, Arc::clone(&snapshots)),
+            applier: Applier::new(machine, reader, Arc::clone(&snapshots)),
             snapshots,
             jobs: Vec::new(),
             open: BTreeSet::new(),
             applied_at: self.now,
             incoming: Incoming::default(),
             outgoing: BTreeMap::new(),
+            unsent: BTreeMap::new(),
         })
     }
 
@@ -227,6 +239,7 @@ impl<S: StateMachine> Turn<'_, S> {
             }
             // Ignore the error: a later snapshot removes the files.
             Job::Retain(last) => drop(snapshots.retain(last)),
+            Job::Send(peer) => self.begin_sending(peer),
             Job::Packet(packet) => self.on_packet(&packet),
             Job::AckTimeout { peer, transfer, heard } => self.on_ack_timeout(peer, transfer, heard),
             Job::Shed => driver.shed_log(self.now, &mut self.work),
@@ -268,8 +281,11 @@ impl<S: StateMachine> Turn<'_, S> {
     fn dispatch(&mut self) {
         while !self.work.snapshots.is_empty() {
             match self.work.snapshots.remove(0) {
-                SnapshotJob::Send { peer, term } => self.begin_sending(peer, term),
-                SnapshotJob::Cancel => self.replica.outgoing.clear(),
+                SnapshotJob::Send { peer, term } => self.request_place(peer, term),
+                SnapshotJob::Cancel => {
+                    self.replica.outgoing.clear();
+                    self.replica.unsent.clear();
+                }
                 SnapshotJob::Retain(last) => self.use_disk(Job::Retain(last)),
             }
         }

@@ -1,15 +1,55 @@
 //! Carries snapshots between replicas, in the packets of [`transfer`](crate::sim::transfer).
 
-use kontiki_core::{NodeId, Term};
+use kontiki_core::{NodeId, ReplicaId, Term};
+use kontiki_driver::host::transfers::{BUSY_PAUSE, Receiving, Sending};
 use kontiki_driver::{Input, StateMachine};
 
 use super::Event;
+use super::process::Process;
 use super::replica::{Job, Turn};
 use crate::sim::dispatch::ACK_TIMEOUT;
-use crate::sim::transfer::{Next, Outgoing, Packet, PacketBody};
+use crate::sim::transfer::{Next, Outgoing, Packet, PacketBody, TransferState};
+
+/// The places of a host for transfers.
+#[derive(Default)]
+pub(super) struct Places {
+    sending: Sending<(ReplicaId, NodeId)>,
+    /// The sender and the receiver of each transfer that has a place in `sending`.
+    granted: Vec<(ReplicaId, NodeId)>,
+    receiving: Receiving<()>,
+}
+
+impl<S: StateMachine> Process<S> {
+    /// Frees the places of the transfers that have ended, and begins the next ones.
+    pub(super) fn assign_places(&mut self) {
+        loop {
+            let has_ended = |(id, peer): &mut (ReplicaId, NodeId)| {
+                self.replicas.get(&id.group).filter(|it| it.id == *id).is_none_or(|it| {
+                    let begins =
+                        it.jobs.iter().any(|job| matches!(job, Job::Send(to) if to == peer));
+                    !begins && !it.outgoing.contains_key(peer)
+                })
+            };
+            for (_, peer) in self.places.granted.extract_if(.., has_ended) {
+                self.places.sending.release(peer.host());
+            }
+            let Some((_, (id, peer))) = self.places.sending.grant() else { return };
+            self.places.granted.push((id, peer));
+            self.add_job(id, Job::Send(peer));
+        }
+    }
+}
 
 impl<S: StateMachine> Turn<'_, S> {
-    pub(super) fn begin_sending(&mut self, peer: NodeId, term: Term) {
+    pub(super) fn request_place(&mut self, peer: NodeId, term: Term) {
+        self.replica.outgoing.remove(&peer);
+        if self.replica.unsent.insert(peer, term).is_none() {
+            self.process.places.sending.request(peer.host(), (self.replica.id, peer));
+        }
+    }
+
+    pub(super) fn begin_sending(&mut self, peer: NodeId) {
+        let Some(term) = self.replica.unsent.remove(&peer) else { return };
         let Ok(Some(source)) = self.replica.snapshots.newest() else {
             return self.input(Input::SnapshotSent { peer, last: None });
         };
@@ -25,11 +65,28 @@ impl<S: StateMachine> Turn<'_, S> {
             let outgoing = self.replica.outgoing.get_mut(&from);
             if let Some(outgoing) = outgoing.filter(|it| it.offer.transfer == transfer) {
                 let next = outgoing.on_ack(transfer, state);
+                if state == TransferState::Busy {
+                    let retry = Job::AckTimeout { peer: from, transfer, heard: outgoing.heard };
+                    return self.schedule(self.cluster.now + BUSY_PAUSE, retry);
+                }
                 self.continue_sending(from, next);
             }
             return;
         }
+        let places = &mut self.process.places.receiving;
+        if let PacketBody::Offer(offer) = &packet.body
+            && places.admit(self.now, self.replica.id.group, offer, ()).is_none()
+        {
+            return self
+                .send_packet(from, PacketBody::Ack { transfer, state: TransferState::Busy });
+        }
+        if places.on_chunk(self.now, from.host(), transfer).is_none() {
+            return;
+        }
         let received = self.replica.incoming.take(packet, &*self.replica.snapshots);
+        if received.answer.is_some_and(|state| !matches!(state, TransferState::Received(_))) {
+            places.release(from.host(), transfer);
+        }
         if let Some((term, snapshot)) = received.snapshot {
             self.publish(&snapshot);
             self.input(Input::SnapshotReceived { from, term, snapshot });

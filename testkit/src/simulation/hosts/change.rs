@@ -1,12 +1,19 @@
 //! The changes of a group's members, by host.
 
-use kontiki_core::{AdminRequest, ChangeSet, Membership, NewMember, NodeId};
+use kontiki_core::{AdminRequest, ChangeSet, Membership, NewMember};
+use kontiki_driver::host::placement::{
+    MoveRefused, member_for, on_host, plan_move, plan_preference,
+};
+
+use crate::cluster::node;
+use crate::sim::Submission;
 
 /// A change of the members or of the leader of a group. The numbers are hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// Adds a voter, and removes another one once the new one has caught up.
+    /// Replaces a member by one with the same role and priority, as `Host::move_replica` does. A
+    /// voter leaves once the new one has caught up.
     Move {
         /// The host that loses its replica.
         from: u64,
@@ -44,36 +51,36 @@ impl Change {
     }
 
     /// Returns the request for a group with these members.
-    pub(super) fn request(self, membership: &Membership) -> Result<AdminRequest, String> {
-        use kontiki_core::Change::{AddLearner, AddVoter, Demote, Promote, Remove, SetPriority};
+    pub(super) fn request(self, membership: &Membership) -> Result<Submission, String> {
+        use kontiki_core::Change::{AddLearner, AddVoter, Demote, Promote, Remove};
 
-        let ids = || membership.members().iter().map(|member| member.id);
-        let find = |host| ids().find(|id| id.host().get() == host);
-        let member = |host| find(host).ok_or_else(|| format!("host {host} has no member"));
-        let new = |host| match find(host) {
-            Some(_) => Err(format!("host {host} has a member already")),
-            None => Ok(NewMember { id: next_member(membership, host), address: String::new() }),
+        let absent = |host| format!("host {host} has no member");
+        let present = |host| format!("host {host} has a member already");
+        let member = |host| on_host(membership, host).map(|it| it.id).ok_or_else(|| absent(host));
+        let id = |host| member_for(membership, node(host));
+        let new = |host| match on_host(membership, host) {
+            Some(_) => Err(present(host)),
+            None => Ok(NewMember { id: id(host), address: String::new() }),
         };
         let changes = match self {
-            Self::Move { from, to } => vec![AddVoter(new(to)?), Remove(member(from)?)],
+            Self::Move { from, to } => match plan_move(membership, from, id(to)) {
+                // The move has begun before. A read confirms that this node still leads.
+                Ok(changes) if changes.is_empty() => return Ok(Submission::Read),
+                Ok(changes) => changes,
+                Err(MoveRefused::NoReplica) => return Err(absent(from)),
+                Err(MoveRefused::HasReplica) => return Err(present(to)),
+            },
             Self::AddVoter(host) => vec![AddVoter(new(host)?)],
             Self::AddLearner(host) => vec![AddLearner(new(host)?)],
             Self::Promote(host) => vec![Promote(member(host)?)],
             Self::Demote(host) => vec![Demote(member(host)?)],
             Self::Remove(host) => vec![Remove(member(host)?)],
-            Self::Prefer(host) => {
-                let preferred = member(host)?;
-                ids().map(|id| SetPriority(id, u8::from(id == preferred))).collect()
+            Self::Prefer(host) => plan_preference(membership, member(host)?),
+            Self::Transfer(host) => {
+                return Ok(Submission::Admin(AdminRequest::Transfer(Some(member(host)?))));
             }
-            Self::Transfer(host) => return Ok(AdminRequest::Transfer(Some(member(host)?))),
         };
-        Ok(AdminRequest::Change(ChangeSet { changes, expected: None, force: false }))
+        let set = ChangeSet { changes, expected: None, force: false };
+        Ok(Submission::Admin(AdminRequest::Change(set)))
     }
-}
-
-/// Returns the member that follows all removed ones on this host.
-fn next_member(membership: &Membership, host: u64) -> NodeId {
-    let host = crate::cluster::node(host);
-    let removed = membership.removed().iter().filter(|id| id.host() == host);
-    host.with_generation(removed.map(|id| id.generation() + 1).max().unwrap_or(0))
 }

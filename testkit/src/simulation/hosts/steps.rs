@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use kontiki_core::{GroupId, NodeId};
+use kontiki_driver::host::placement::{is_moved, member_for};
 
 use super::{Change, Factory, World};
 use crate::sim::hosts::{GroupKey, Setup, is_supported};
@@ -85,11 +86,12 @@ impl<S: Service> Hosts<S> {
         if begun != Outcome::Executed(()) {
             return begun;
         }
+        let to = self.id(to);
         self.wait(PATIENCE, |world| {
             let leader = world.leader(GroupId(group)).map(|(_, leader)| leader);
             let leader = leader.filter(|it| it.id().host().get() != from);
             let members = leader.and_then(|leader| leader.committed_membership());
-            members.is_some_and(|it| it.members().iter().all(|it| it.id.host().get() != from))
+            members.is_some_and(|it| is_moved(it, from, member_for(it, to)))
         })
     }
 

@@ -205,7 +205,7 @@ impl World {
         let Some((_, leader)) = self.leader(group) else { return Ok(Err(Refused::Unavailable)) };
         let host = leader.id().host();
         match change.request(leader.membership()) {
-            Ok(request) => self.ask(group, host, Submission::Admin(request)).map(Ok),
+            Ok(request) => self.ask(group, host, request).map(Ok),
             Err(reason) => Ok(Err(Refused::Invalid(reason))),
         }
     }
@@ -301,7 +301,7 @@ impl World {
         };
         let overview = self.cluster.look(key, host, |it| it.instance.overview()).flatten();
         let is_founded = self.is_founded(key);
-        if is_founded && overview.is_none_or(|it| it.next_timers_ms.is_empty()) {
+        if is_founded && overview.is_none_or(|it| !it.has_timers()) {
             return Ok(());
         }
         self.kept.insert(key);

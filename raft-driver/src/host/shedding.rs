@@ -1,0 +1,115 @@
+//! Keeps the log of a host within [its limit](super::HostLimits::log_bytes).
+//!
+//! The largest replicas give up their entries, until half of the limit is left. The root counts like
+//! any other, so that small groups do not take snapshots for entries that are not theirs.
+
+use kontiki_core::{GroupId, Instant, ReplicaId};
+
+use super::{Host, Slot};
+
+/// The maximum number of replicas that shed their entries in one heartbeat interval.
+const SHEDDING_MAX: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct Shedding {
+    check_at: Instant,
+    /// The time of the last request, and the size of the log then.
+    requested: Option<(Instant, u64)>,
+}
+
+impl Shedding {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { check_at: now, requested: None }
+    }
+}
+
+impl Host {
+    /// Returns the replicas that must [shed their log](crate::Driver::shed_log), which may include
+    /// the root. Call it in every turn; it measures the log once in each heartbeat interval.
+    ///
+    /// `live_bytes` returns the size of all entries. `largest` returns a number of replicas with the
+    /// sizes of their entries, including the root, and the largest first.
+    pub fn replicas_to_shed(
+        &mut self,
+        now: Instant,
+        live_bytes: impl FnOnce() -> u64,
+        largest: impl FnOnce(usize) -> Vec<(ReplicaId, u64)>,
+    ) -> Vec<ReplicaId> {
+        if now < self.shedding.check_at {
+            return Vec::new();
+        }
+        self.shedding.check_at = now + self.config.heartbeat_interval;
+        let mut bytes = live_bytes();
+        // A request that has had no effect is repeated less often.
+        let is_repeated =
+            |(at, before)| before == bytes && now.since(at) < self.config.election_timeout;
+        if bytes <= self.limits.log_bytes || self.shedding.requested.is_some_and(is_repeated) {
+            return Vec::new();
+        }
+        self.shedding.requested = Some((now, bytes));
+        // A stopped group cannot take a snapshot, and must not take the place of one that can.
+        let stopped = self.slots.values().filter(|slot| !slot.is_running()).count();
+        let mut chosen = Vec::new();
+        for (id, own_bytes) in largest(SHEDDING_MAX + stopped) {
+            if chosen.len() == SHEDDING_MAX || bytes <= self.limits.log_bytes / 2 {
+                break;
+            }
+            if id.group == GroupId::ROOT || self.slots.get(&id.group).is_some_and(Slot::is_running)
+            {
+                chosen.push(id);
+                bytes = bytes.saturating_sub(own_bytes);
+            }
+        }
+        chosen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use kontiki_core::{Config, Founding, NodeId};
+
+    use super::*;
+    use crate::host::HostLimits;
+
+    fn replica(group: u64) -> ReplicaId {
+        ReplicaId { group: GroupId(group), member: NodeId::new(1).expect("not zero") }
+    }
+
+    fn host() -> Host {
+        let id = replica(0).member;
+        let limits = HostLimits { log_bytes: 1000, ..HostLimits::default() };
+        let mut host = Host::new(Config::new(id), limits, 1, Instant(0));
+        for group in 1..=20 {
+            host.create(GroupId(group), &Founding::new("", [id]).expect("valid")).expect("created");
+            host.on_started(replica(group));
+        }
+        host
+    }
+
+    /// Returns the chosen groups. `sizes` begins with the root's, and descends.
+    fn shed(host: &mut Host, at_ms: u64, sizes: &[u64]) -> Vec<u64> {
+        let now = Instant(0) + Duration::from_millis(at_ms);
+        let largest = |count| (0..).map(replica).zip(sizes.iter().copied()).take(count).collect();
+        let chosen = host.replicas_to_shed(now, || sizes.iter().sum(), largest);
+        chosen.iter().map(|id| id.group.0).collect()
+    }
+
+    #[test]
+    fn the_root_sheds_its_own_entries_and_small_groups_keep_theirs() {
+        assert_eq!(shed(&mut host(), 0, &[2000, 100, 100]), [0]);
+        assert_eq!(shed(&mut host(), 0, &[600, 500, 100]), [0, 1]);
+        assert!(shed(&mut host(), 0, &[500, 500]).is_empty());
+    }
+
+    #[test]
+    fn eight_running_replicas_shed_at_a_time() {
+        let mut host = host();
+        host.on_stopped(replica(1));
+        assert_eq!(shed(&mut host, 0, &[500; 20]), [0, 2, 3, 4, 5, 6, 7, 8]);
+        assert!(shed(&mut host, 1, &[600; 20]).is_empty());
+        assert!(shed(&mut host, 500, &[500; 20]).is_empty());
+        assert_eq!(shed(&mut host, 1000, &[500; 20]).len(), 8);
+    }
+}

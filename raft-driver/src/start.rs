@@ -1,0 +1,83 @@
+//! Restores the core and the driver of a replica, for the engine and the simulators. It is not a
+//! stable API.
+
+use std::time::Duration;
+
+use kontiki_core::{
+    Config, Contradiction, Index, Instant, Knowledge, LogReader, Raft, RestoreError, Saved,
+    SnapshotStore,
+};
+
+use crate::{Driver, DurableState, Settings, SnapshotPolicy, StateMachine, preview};
+
+/// The place of a replica in its process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaKind {
+    /// The only replica of a node, or the root of a host.
+    Root,
+    /// Another replica of a host. Its group may have moved since a copy of the disk was made, so a
+    /// restored sole voter waits for the other hosts.
+    Hosted,
+}
+
+/// The durable state and the settings of a replica.
+#[derive(Debug)]
+pub struct Start {
+    pub kind: ReplicaKind,
+    pub config: Config,
+    pub saved: Saved,
+    pub knowledge: Knowledge,
+    pub policy: SnapshotPolicy,
+    /// The time for which callers wait.
+    pub call_timeout: Duration,
+    /// The seed of the election timeouts.
+    pub seed: u64,
+}
+
+/// The reason why a replica does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartFailed {
+    /// The state machine needs a snapshot that cannot be read.
+    #[error("{reason}")]
+    Snapshot { applied: Index, base: Index, reason: String },
+    /// The settings or the saved state are invalid.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    /// An earlier run has found that the log contradicts the group's.
+    #[error("{0}")]
+    Contradiction(Contradiction),
+}
+
+impl Start {
+    /// Shows the log to the state machine, and returns the driver. Reads the log and the snapshots.
+    ///
+    /// # Errors
+    /// See [`StartFailed`].
+    pub fn restore<W>(
+        self,
+        now: Instant,
+        machine: &mut impl StateMachine,
+        reader: &impl LogReader,
+        snapshots: &dyn SnapshotStore,
+    ) -> Result<Driver<W>, StartFailed> {
+        let Self { kind, config, saved, knowledge, policy, call_timeout, seed } = self;
+        let Config { election_timeout, heartbeat_interval, .. } = config;
+        preview(machine, reader, &saved);
+        let applied = saved.applied;
+        let base = saved.log.base().index;
+        let durable_state = DurableState::at_start(&saved, machine.durable(), snapshots)
+            .map_err(|reason| StartFailed::Snapshot { applied, base, reason })?;
+        let raft = Raft::restore(config, saved, seed, now)?;
+        let raft = match kind {
+            ReplicaKind::Root => raft.with_knowledge(knowledge),
+            ReplicaKind::Hosted => raft.with_knowledge_on_host(knowledge),
+        };
+        if let Some(contradiction) = raft.contradiction() {
+            return Err(StartFailed::Contradiction(contradiction));
+        }
+        // Keep the last election timeout for the leader's answer.
+        let retry_timeout = call_timeout.saturating_sub(election_timeout);
+        let driver = Driver::new(raft, Settings { election_timeout, policy, durable_state });
+        Ok(driver.with_retry_timeout(retry_timeout).with_reports(heartbeat_interval))
+    }
+}
