@@ -4,6 +4,7 @@
 mod grpc;
 mod questions;
 mod reports;
+pub(crate) mod wire;
 
 use std::fmt;
 use std::future::ready;
@@ -16,8 +17,6 @@ use kontiki_core::{
 };
 use tokio::sync::mpsc;
 
-#[cfg(all(feature = "wal", feature = "grpc"))]
-pub(crate) use questions::FOR_HOST;
 pub(crate) use questions::{AnswerFn, Questions};
 pub use questions::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
 pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};

@@ -17,9 +17,8 @@ use tokio::time::timeout;
 
 use super::service::Service;
 use crate::error::NotExecuted;
+use crate::peers::wire::ReplicaQuestion;
 
-/// The first byte of the question. A labelled command follows. The answer is empty, or the error.
-pub(super) const DECODE_TEST: u8 = 0;
 /// The time that a member has to answer, unless the call timeout is short.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// The most fields that are remembered. Beyond it, commands are not shown to the members.
@@ -70,7 +69,8 @@ impl<A: App> Service<A> {
         if self.decode_tests.is_accepted(command, starts) {
             return Ok(());
         }
-        let question = Bytes::from([&[DECODE_TEST], command.label(), &command.command].concat());
+        let question =
+            ReplicaQuestion::DecodeTest([command.label(), &command.command].concat().into());
         let mut answers = JoinSet::new();
         for node in self.peers() {
             let (link, question) = (self.link.clone(), question.clone());

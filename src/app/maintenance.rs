@@ -17,12 +17,12 @@ use kontiki_driver::sessions::Outcome;
 use kontiki_platform::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::decode_test::{self, DECODE_TEST};
 use super::home::{Home, OldEntries};
 use super::service::{Facts, Service};
-use super::versions::{self, VERSION};
+use super::{decode_test, versions};
 use crate::engine::reads::Consistency;
 use crate::peers::AnswerFn;
+use crate::peers::wire::ReplicaQuestion;
 use repair::Source;
 
 /// The pause after a proposal has failed.
@@ -73,10 +73,10 @@ fn answerer<A: App>(service: &Arc<Service<A>>, source: &Arc<Source>) -> Arc<Answ
     Arc::new(move |from, question: Bytes| {
         let (service, source) = (Arc::clone(&service), Arc::clone(&source));
         Box::pin(async move {
-            match question.first() {
-                Some(&DECODE_TEST) => decode_test::answer::<A>(&question.slice(1..)),
-                Some(&VERSION) => versions::answer::<A>(),
-                _ => source.answer(&service, from, &question).await,
+            match ReplicaQuestion::decode(question) {
+                Some(ReplicaQuestion::DecodeTest(command)) => decode_test::answer::<A>(&command),
+                Some(ReplicaQuestion::Version) => versions::answer::<A>(),
+                other => source.answer(&service, from, other).await,
             }
         })
     })

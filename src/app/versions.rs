@@ -15,14 +15,12 @@ use super::service::Service;
 use crate::engine::reads::Consistency;
 use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
 use crate::peers::AskError;
+use crate::peers::wire::ReplicaQuestion;
 
 /// The time that members have to report their versions, besides that for their digests.
 const REPORTS_MAX: Duration = Duration::from_secs(1);
 /// The pause before a member that is starting is asked again.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
-/// The question for the version that a replica runs. The answer is a `u32`, little-endian, and
-/// from format 3 on the number of the newest format that the replica knows.
-pub(super) const VERSION: u8 = 3;
 
 impl<A: App> Node<A> {
     /// Activates a [version](App::VERSION) for the whole group: later commands have it in
@@ -74,7 +72,7 @@ impl<A: App> Node<A> {
     }
 }
 
-/// Answers the question [`VERSION`].
+/// Answers [`ReplicaQuestion::Version`].
 pub(super) fn answer<A: App>() -> Bytes {
     [&A::VERSION.to_le_bytes()[..], &[Format::NEWEST as u8]].concat().into()
 }
@@ -112,7 +110,7 @@ impl<A: App> Service<A> {
             let link = self.link.clone();
             timeout(REPORTS_MAX, async move {
                 loop {
-                    match link.questions.ask_replica(peer, &[VERSION]).await {
+                    match link.questions.ask_replica(peer, &ReplicaQuestion::Version).await {
                         Ok(answer) => return Some(answer),
                         Err(AskError::Unreachable { .. } | AskError::Unsupported(_)) => {
                             return None;

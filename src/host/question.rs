@@ -16,10 +16,7 @@ use super::shared::Shared;
 use super::transfer::Offer;
 use crate::app::identity::AppId;
 use crate::app::relay::Attempt;
-use crate::peers::{AnswerFn, AskError, FOR_HOST};
-
-/// The first byte of a reply. Earlier releases refuse the question with another one.
-const REPLY: u8 = 0;
+use crate::peers::{AnswerFn, AskError, wire};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Question {
@@ -99,12 +96,11 @@ impl Shared {
         if host == self.id {
             return Ok(Box::pin(self.answer(host, question)).await);
         }
-        let question = encode(&(FOR_HOST, question)).map_err(|error| error.to_string())?;
+        let question = encode(&question).map_err(|error| error.to_string())?;
+        let question = wire::Question::ForHost(question).encode();
         let asking = self.transport().upgrade().ok_or("this host has stopped")?.ask(host, question);
-        match asking.await {
-            Ok(reply) if reply.first() == Some(&REPLY) => {
-                decode(&reply[1..]).map_err(|it| it.to_string())
-            }
+        match asking.await.map(wire::Answer::decode) {
+            Ok(Some(wire::Answer::Given(reply))) => decode(&reply).map_err(|it| it.to_string()),
             Ok(_) | Err(AskError::Unsupported(_)) => {
                 Ok(Reply::Refused(format!("node {host} is not a host; start it with start_host")))
             }
@@ -123,7 +119,7 @@ impl Shared {
                     (None, _) => Reply::Refused("the host has stopped".to_owned()),
                     (_, Err(error)) => Reply::Refused(error.to_string()),
                 };
-                encode(&(REPLY, reply)).expect("a reply is plain data")
+                encode(&reply).expect("a reply is plain data")
             })
         })
     }

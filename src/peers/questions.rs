@@ -4,9 +4,8 @@
 //!   ask_leader ─▶ Peers::ask ══ peer port ══▶ Answerer::answer ─▶ function of answer_questions
 //!        └────────── if this node leads ──────────▲
 //! ```
-//! The limits and the errors are the same for every transport, which only carries bytes. The first
-//! byte of a question is [`FOR_LEADER`], or [`REPORT`], [`FOR_REPLICA`] or [`FOR_HOST`] for the
-//! engine's own questions. The first byte of a reply to any but a report is [`ANSWERED`], or a [`Refusal`].
+//! The limits and the errors are the same for every transport, which only carries
+//! [bytes](super::wire).
 
 use std::fmt;
 use std::pin::Pin;
@@ -19,7 +18,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::Peers;
-use super::reports::{REPORT, ReportReceiver};
+use super::reports::ReportReceiver;
+use super::wire::{Answer, Question, Refusal, ReplicaQuestion};
 use crate::status::LeadershipWatch;
 use crate::sync::lock;
 
@@ -29,15 +29,6 @@ pub const QUESTION_BYTES_MAX: usize = 1 << 20;
 const ASKING_MAX: usize = 32;
 /// The maximum number of questions that a node answers concurrently. Further ones are refused.
 const ANSWERING_MAX: usize = 256;
-
-/// The first byte of a question of `ask_leader`.
-const FOR_LEADER: u8 = 0;
-/// The first byte of a question to the replica of an `App`, on any member.
-const FOR_REPLICA: u8 = 2;
-/// The first byte of a question to a host, which applies limits of its own.
-pub(crate) const FOR_HOST: u8 = 3;
-/// The first byte of a reply that contains an answer.
-const ANSWERED: u8 = 0;
 
 /// The reason why a question to the leader has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -102,43 +93,30 @@ struct Answering {
 pub(crate) type AnswerFn =
     dyn Fn(NodeId, Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> + Send + Sync;
 
-/// The reason for a reply without an answer. The numbers are part of the peer protocol.
-#[derive(Clone, Copy)]
-enum Refusal {
-    NotLeader = 1,
-    NotAnswering = 2,
-    Busy = 3,
-    TooLarge = 4,
-    TimedOut = 5,
-}
-
 impl Answerer {
     /// Returns the reply to a question of the member `from`, within the call timeout. The transport
     /// passes the reply unchanged to the caller of [`Peers::ask`]. It has at most one byte more than
     /// [`QUESTION_BYTES_MAX`].
     pub async fn answer(&self, from: NodeId, question: Bytes) -> Bytes {
-        let answer = match question.split_first() {
-            Some((&REPORT, report)) => {
-                return self.0.reports.answer(from, report).await.unwrap_or_default();
+        let answer = match Question::decode(question) {
+            Some(Question::LogSummary(report)) => {
+                return self.0.reports.answer(from, &report).await.unwrap_or_default();
             }
-            Some((&FOR_LEADER, _)) if !self.0.leadership.current().is_leader() => {
+            Some(Question::ForLeader(_)) if !self.0.leadership.current().is_leader() => {
                 Err(Refusal::NotLeader)
             }
-            Some((&FOR_LEADER, _)) => self.call(&self.0.function, from, question.slice(1..)).await,
-            Some((&FOR_REPLICA, _)) => self.call(&self.0.replica, from, question.slice(1..)).await,
-            Some((&FOR_HOST, _)) => {
+            Some(Question::ForLeader(body)) => self.call(&self.0.function, from, body).await,
+            Some(Question::ForReplica(body)) => self.call(&self.0.replica, from, body).await,
+            Some(Question::ForHost(body)) => {
                 let host = lock(&self.0.host).as_ref().and_then(Weak::upgrade);
-                match host.map(|host| host(from, question.slice(1..))) {
-                    Some(reply) => return reply.await,
+                match host.map(|host| host(from, body)) {
+                    Some(reply) => Ok(reply.await),
                     None => Err(Refusal::NotAnswering),
                 }
             }
-            Some(_) | None => Err(Refusal::NotAnswering),
+            None => Err(Refusal::NotAnswering),
         };
-        match answer {
-            Ok(answer) => [&[ANSWERED], &answer[..]].concat().into(),
-            Err(refusal) => vec![refusal as u8].into(),
-        }
+        answer.map_or_else(Answer::Refused, Answer::Given).encode()
     }
 
     async fn call(
@@ -224,12 +202,14 @@ impl Questions {
     pub(crate) async fn ask_replica(
         &self,
         peer: NodeId,
-        question: &[u8],
+        question: &ReplicaQuestion,
     ) -> Result<Bytes, AskError> {
+        let question = question.encode();
         if question.len() > QUESTION_BYTES_MAX {
             return Err(AskError::TooLarge);
         }
-        let reply = timeout(self.answerer.0.call_timeout, self.send(peer, FOR_REPLICA, question));
+        let reply =
+            timeout(self.answerer.0.call_timeout, self.send(peer, Question::ForReplica(question)));
         decode(peer, &reply.await.map_err(|_| AskError::TimedOut(peer))??)
     }
 
@@ -248,16 +228,16 @@ impl Questions {
                 changed = leadership.wait_for(|now| now.leader != Some(leader)) => {
                     Err(changed.map_or(AskError::Stopped, |_| AskError::LeaderChanged))
                 }
-                reply = self.send(leader, FOR_LEADER, &question) => decode(leader, &reply?),
+                reply = self.send(leader, Question::ForLeader(question)) => decode(leader, &reply?),
             }
         };
         let answer = timeout(self.answerer.0.call_timeout, asking).await;
         answer.unwrap_or_else(|_| Err(asked.map_or(AskError::NoLeader, AskError::TimedOut)))
     }
 
-    async fn send(&self, peer: NodeId, kind: u8, question: &[u8]) -> Result<Bytes, AskError> {
+    async fn send(&self, peer: NodeId, question: Question) -> Result<Bytes, AskError> {
         let _permit = self.permits.acquire().await;
-        let question = [&[kind], question].concat().into();
+        let question = question.encode();
         if peer == self.id {
             return Ok(self.answerer.answer(self.id, question).await);
         }
@@ -268,17 +248,15 @@ impl Questions {
 
 /// Returns the answer in a reply of `leader`.
 fn decode(leader: NodeId, reply: &Bytes) -> Result<Bytes, AskError> {
-    let is = |refusal: Refusal| reply.first() == Some(&(refusal as u8));
-    match reply.first() {
-        Some(&ANSWERED) if reply.len() - 1 <= QUESTION_BYTES_MAX => Ok(reply.slice(1..)),
-        Some(&ANSWERED) => Err(AskError::TooLarge),
-        _ if is(Refusal::NotLeader) => Err(AskError::LeaderChanged),
-        _ if is(Refusal::NotAnswering) => Err(AskError::NotAnswering(leader)),
-        _ if is(Refusal::Busy) => Err(AskError::Busy(leader)),
-        _ if is(Refusal::TooLarge) => Err(AskError::TooLarge),
-        _ if is(Refusal::TimedOut) => Err(AskError::TimedOut(leader)),
-        kind => {
-            let reason = format!("its reply is of an unknown kind ({kind:?})");
+    match Answer::decode(reply.clone()) {
+        Some(Answer::Given(answer)) if answer.len() <= QUESTION_BYTES_MAX => Ok(answer),
+        Some(Answer::Given(_) | Answer::Refused(Refusal::TooLarge)) => Err(AskError::TooLarge),
+        Some(Answer::Refused(Refusal::NotLeader)) => Err(AskError::LeaderChanged),
+        Some(Answer::Refused(Refusal::NotAnswering)) => Err(AskError::NotAnswering(leader)),
+        Some(Answer::Refused(Refusal::Busy)) => Err(AskError::Busy(leader)),
+        Some(Answer::Refused(Refusal::TimedOut)) => Err(AskError::TimedOut(leader)),
+        None => {
+            let reason = format!("its reply is of an unknown kind ({:?})", reply.first());
             Err(AskError::Unreachable { leader, reason })
         }
     }
@@ -298,7 +276,7 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(600);
 
-    const EMPTY_QUESTION: Bytes = Bytes::from_static(&[FOR_LEADER]);
+    const EMPTY_QUESTION: Bytes = Bytes::from_static(&[0]);
 
     /// A transport with the default methods.
     struct Plain;
@@ -408,13 +386,16 @@ mod tests {
 
     #[tokio::test]
     async fn rejects_invalid_questions_and_replies_of_peers() {
-        let large = Bytes::from(vec![ANSWERED; QUESTION_BYTES_MAX + 2]);
+        let large = Bytes::from(vec![0; QUESTION_BYTES_MAX + 2]);
         let reply = node(1, LONG).questions.answerer.answer(id(2), large.clone()).await;
         for reply in [reply, large] {
             assert_eq!(decode(id(1), &reply), Err(AskError::TooLarge));
         }
         let answerer = node(1, LONG).questions.answerer;
-        assert_eq!(answerer.answer(id(2), Bytes::from_static(&[REPORT, 1])).await, Bytes::new());
+        assert_eq!(
+            answerer.answer(id(2), Question::LogSummary("junk".into()).encode()).await,
+            Bytes::new()
+        );
         for reply in [Bytes::new(), Bytes::from_static(&[99])] {
             assert!(matches!(decode(id(1), &reply), Err(AskError::Unreachable { .. })));
         }

@@ -8,9 +8,8 @@ use kontiki_core::{NodeId, PeerReport};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Peers;
+use super::wire::Question;
 
-/// The first byte of a question that is a report.
-pub(super) const REPORT: u8 = 1;
 /// The maximum number of reports that wait for the engine. Further ones get no answer.
 const WAITING_MAX: usize = 64;
 
@@ -47,7 +46,7 @@ pub(crate) fn ask_for_report<T: Peers>(
     peer: NodeId,
     own: &PeerReport,
 ) -> impl Future<Output = Option<PeerReport>> + use<T> {
-    let asking = transport.ask(peer, [&[REPORT], &own.encode()[..]].concat().into());
+    let asking = transport.ask(peer, Question::LogSummary(own.encode().into()).encode());
     async move { decode(peer, &asking.await.ok()?) }
 }
 

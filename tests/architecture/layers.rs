@@ -1,4 +1,4 @@
-//! The order of the layers in `server/src/server`.
+//! The order of the layers in the engine and in the server.
 
 use std::fs;
 
@@ -9,15 +9,68 @@ const LAYERS: [&str; 6] = ["routing", "api", "node", "observe", "net", "error"];
 /// The items of `server.rs` that layers may use, because it only exports them from the bottom.
 const EXPORTED: [&str; 1] = ["ServeError"];
 
+/// The modules of the engine from the top. The first two only export the items of others.
+const ENGINE_LAYERS: [&str; 12] = [
+    "former_names",
+    "machine",
+    "start",
+    "host",
+    "app",
+    "handle",
+    "engine",
+    "peers",
+    "status",
+    "error",
+    "clock",
+    "sync",
+];
+
+#[test]
+fn the_layers_of_the_engine_use_only_those_below() {
+    check("src", "", |module, text| {
+        if let ["lib" | "former_names"] = module {
+            return Vec::new();
+        }
+        let layer = ENGINE_LAYERS.iter().position(|layer| *layer == module[0]);
+        let allowed =
+            &ENGINE_LAYERS[layer.unwrap_or_else(|| panic!("{} is no layer", module[0]))..];
+        let paths = paths(module, &tokens(text)).into_iter();
+        paths
+            .filter(|path| !path.first().is_some_and(|it| allowed.contains(it)))
+            .map(|path| path.join("::"))
+            .collect()
+    });
+}
+
+/// An unbiased `select!` chooses with a generator that no seed controls.
+#[test]
+fn the_engine_and_the_transport_select_in_a_fixed_order() {
+    for source in ["src", "raft-grpc/src"] {
+        check(source, "", |_, text| {
+            let is_unbiased = |it: &&[&str]| it[..2] == ["select", "!"] && it[3] != "biased";
+            tokens(text)
+                .windows(4)
+                .filter(is_unbiased)
+                .map(|_| "select! without `biased;`".to_owned())
+                .collect()
+        });
+    }
+}
+
 #[test]
 fn the_layers_of_the_server_use_only_those_below() {
-    let source = root().join("server/src");
+    check("server/src", "server", upward_paths);
+}
+
+/// Fails if `forbidden` finds something in a module below this directory of a crate's source.
+fn check(source: &str, below: &str, forbidden: impl Fn(&[&str], &str) -> Vec<String>) {
+    let source = root().join(source);
     let mut wrong = Vec::new();
-    for file in sources(&source.join("server")) {
+    for file in sources(&source.join(below)) {
         let module = file.strip_prefix(&source).expect("a file below").with_extension("");
         let module: Vec<&str> = module.iter().filter_map(|name| name.to_str()).collect();
         let text = fs::read_to_string(&file).expect("source files are UTF-8");
-        let paths = upward_paths(&module, &text).into_iter();
+        let paths = forbidden(&module, &text).into_iter();
         wrong.extend(paths.map(|path| format!("{} must not use {path}", file.display())));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

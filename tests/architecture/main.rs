@@ -1,5 +1,5 @@
 //! Checks of the architecture: which crate may depend on which, which APIs each crate must not
-//! use, and the order of the server's layers.
+//! use, and the order of the layers.
 
 mod layers;
 
@@ -15,12 +15,23 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki-driver", &["kontiki-core"]),
     ("kontiki-storage", &["kontiki-core"]),
     ("kontiki-tls", &[]),
-    ("kontiki-grpc", &["kontiki-core", "kontiki-tls"]),
+    ("kontiki-platform", &["kontiki-storage"]),
+    ("kontiki-grpc", &["kontiki-core", "kontiki-platform", "kontiki-tls"]),
     (
         "kontiki",
-        &["kontiki-core", "kontiki-driver", "kontiki-storage", "kontiki-grpc", "kontiki-tls"],
+        &[
+            "kontiki-core",
+            "kontiki-driver",
+            "kontiki-storage",
+            "kontiki-grpc",
+            "kontiki-platform",
+            "kontiki-tls",
+        ],
     ),
-    ("kontiki-testkit", &["kontiki", "kontiki-core", "kontiki-driver", "kontiki-storage"]),
+    (
+        "kontiki-testkit",
+        &["kontiki", "kontiki-core", "kontiki-driver", "kontiki-platform", "kontiki-storage"],
+    ),
     ("kontiki-play", &["kontiki-core", "kontiki-driver", "kontiki-testkit"]),
     ("kontiki-harness", &[]),
     ("kontiki-benchkit", &["kontiki-core"]),
@@ -56,7 +67,8 @@ const FORBIDDEN_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki-driver", &["tokio", "prost", "tonic", "rand"]),
     ("kontiki-storage", &["tokio", "prost", "tonic"]),
     ("kontiki-testkit", &["tonic", "getrandom"]),
-    ("kontiki", &["prost", "tonic"]),
+    ("kontiki-grpc", &["rand"]),
+    ("kontiki", &["prost", "rand", "tonic"]),
     ("kontiki-client", &["clap", "rusqlite"]),
 ];
 
@@ -127,6 +139,11 @@ fn crates_do_not_use_forbidden_apis() {
         files.retain(|file| !file.ends_with("testkit/src/simulation/wall_clock.rs"));
         for file in files {
             let text = fs::read_to_string(&file).expect("source files are UTF-8");
+            // Tokio's clock is paused in the kit.
+            let has_virtual_time = text
+                .lines()
+                .any(|it| it.starts_with("use tokio::time::") && it.contains("Instant"));
+            let text = if has_virtual_time { text.replace("Instant::now", "") } else { text };
             for (number, line) in text.lines().enumerate() {
                 let code = line.split("//").next().unwrap_or_default();
                 for path in paths.iter().filter(|path| code.contains(**path)) {

@@ -1,8 +1,6 @@
 //! Fetches the state of a sound replica for one that has diverged, in questions over the peer port.
 //!
 //! ```text
-//!   question:  1 │ index u64     begin a snapshot that has reached this index
-//!              2 │ offset u64    the next part of it
 //!   answer:    0 │ the index of the snapshot, or the part; an empty part is the end
 //!              1 │ the reason for a refusal
 //! ```
@@ -21,9 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::app::service::{Facts, Service};
 use crate::engine::reads::Consistency;
 use crate::peers::QUESTION_BYTES_MAX;
+use crate::peers::wire::ReplicaQuestion;
 
-const BEGIN: u8 = 1;
-const NEXT: u8 = 2;
 const GRANTED: u8 = 0;
 const REFUSED: u8 = 1;
 
@@ -77,8 +74,7 @@ impl<A: App> Service<A> {
     }
 
     async fn fetch(&self, peer: NodeId) -> Result<(), String> {
-        let ask = async |kind: u8, number: u64| {
-            let question = [&[kind][..], &number.to_le_bytes()].concat();
+        let ask = async |question: ReplicaQuestion| {
             let answer = self.link.questions.ask_replica(peer, &question).await;
             let mut answer = answer.map_err(|error| error.to_string())?;
             match answer.try_get_u8() {
@@ -87,14 +83,17 @@ impl<A: App> Service<A> {
             }
         };
         let at_least = self.blocking(|view| view.change(|replica| replica.begin_repair())).await?;
-        let index = ask(BEGIN, at_least.0).await?.try_get_u64_le().map_err(|it| it.to_string())?;
+        let index = ask(ReplicaQuestion::BeginFetch(at_least))
+            .await?
+            .try_get_u64_le()
+            .map_err(|it| it.to_string())?;
         let (sender, parts) = mpsc::sync_channel(2);
         let decode = move || Image::read(&mut Parts { parts, current: Bytes::new() });
         let decoder = kontiki_platform::spawn_pipe_thread(decode).map_err(|it| it.to_string())?;
         let download = async move {
             let mut offset = 0;
             loop {
-                let part = ask(NEXT, offset).await?;
+                let part = ask(ReplicaQuestion::FetchPart(offset)).await?;
                 offset += part.len() as u64;
                 if part.is_empty() {
                     return Ok::<_, String>(());
@@ -156,12 +155,11 @@ impl Source {
         &self,
         service: &Service<A>,
         from: NodeId,
-        question: &[u8],
+        question: Option<ReplicaQuestion>,
     ) -> Bytes {
-        let number = question.get(1..).and_then(|it| it.try_into().ok()).map(u64::from_le_bytes);
-        let answer = match (question.first(), number) {
-            (Some(&BEGIN), Some(index)) => self.begin(service, from, Index(index)).await,
-            (Some(&NEXT), Some(offset)) => self.next(service, from, offset).await,
+        let answer = match question {
+            Some(ReplicaQuestion::BeginFetch(index)) => self.begin(service, from, index).await,
+            Some(ReplicaQuestion::FetchPart(offset)) => self.next(service, from, offset).await,
             _ => Err("the question is unknown".into()),
         };
         match answer {

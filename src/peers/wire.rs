@@ -1,0 +1,142 @@
+//! The questions between members and their answers, with their bytes in the peer protocol.
+//!
+//! The first byte names the variant, and numbers are little-endian. Add variants, and never change
+//! one: members of earlier releases refuse a question that they do not know.
+
+use bytes::{Buf, Bytes};
+use kontiki_core::Index;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Question {
+    /// A question of the application. The reply is an [`Answer`].
+    ForLeader(Bytes),
+    /// The sender's encoded log summary. The reply is that of the receiver, or empty.
+    LogSummary(Bytes),
+    /// An encoded [`ReplicaQuestion`]. The reply is an [`Answer`].
+    ForReplica(Bytes),
+    /// A question of a host, which applies limits of its own. The reply is an [`Answer`].
+    ForHost(Bytes),
+}
+
+/// A question to the replica of an `App`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ReplicaQuestion {
+    /// Asks whether the replica can read this command with its header. The answer is empty, or the
+    /// error.
+    DecodeTest(Bytes),
+    /// Begins a snapshot that has reached this index, for a diverged replica.
+    BeginFetch(Index),
+    /// Asks for the part of that snapshot at this offset.
+    FetchPart(u64),
+    /// Asks for the version that the replica runs. The answer is a `u32`, and from format 3 on the
+    /// number of the newest format that the replica knows.
+    Version,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Answer {
+    Given(Bytes),
+    Refused(Refusal),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    NotLeader = 1,
+    NotAnswering = 2,
+    Busy = 3,
+    TooLarge = 4,
+    TimedOut = 5,
+}
+
+impl Question {
+    pub(crate) fn encode(&self) -> Bytes {
+        match self {
+            Self::ForLeader(body) => tagged(0, body),
+            Self::LogSummary(body) => tagged(1, body),
+            Self::ForReplica(body) => tagged(2, body),
+            Self::ForHost(body) => tagged(3, body),
+        }
+    }
+
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
+        Some(match bytes.try_get_u8().ok()? {
+            0 => Self::ForLeader(bytes),
+            1 => Self::LogSummary(bytes),
+            2 => Self::ForReplica(bytes),
+            3 => Self::ForHost(bytes),
+            _ => return None,
+        })
+    }
+}
+
+impl ReplicaQuestion {
+    pub(crate) fn encode(&self) -> Bytes {
+        match self {
+            Self::DecodeTest(command) => tagged(0, command),
+            Self::BeginFetch(index) => tagged(1, &index.0.to_le_bytes()),
+            Self::FetchPart(offset) => tagged(2, &offset.to_le_bytes()),
+            Self::Version => tagged(3, &[]),
+        }
+    }
+
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
+        let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
+        Some(match bytes.try_get_u8().ok()? {
+            0 => Self::DecodeTest(bytes),
+            1 => Self::BeginFetch(Index(number(&bytes)?)),
+            2 => Self::FetchPart(number(&bytes)?),
+            3 => Self::Version,
+            _ => return None,
+        })
+    }
+}
+
+impl Answer {
+    pub(crate) fn encode(&self) -> Bytes {
+        match self {
+            Self::Given(body) => tagged(0, body),
+            Self::Refused(refusal) => tagged(*refusal as u8, &[]),
+        }
+    }
+
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
+        use Refusal::{Busy, NotAnswering, NotLeader, TimedOut, TooLarge};
+        let mut refusals = [NotLeader, NotAnswering, Busy, TooLarge, TimedOut].into_iter();
+        match bytes.try_get_u8().ok()? {
+            0 => Some(Self::Given(bytes)),
+            tag => refusals.find(|it| *it as u8 == tag).map(Self::Refused),
+        }
+    }
+}
+
+fn tagged(tag: u8, body: &[u8]) -> Bytes {
+    [&[tag], body].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    macro_rules! assert_bytes {
+        ($kind:ident :: $variant:ident $(($field:expr))?, $bytes:literal) => {
+            let value = $kind::$variant$(($field))?;
+            assert_eq!(value.encode(), $bytes);
+            assert_eq!($kind::decode($bytes.into()), Some(value));
+        };
+    }
+
+    #[test]
+    fn the_bytes_are_those_of_earlier_releases() {
+        assert_bytes!(Question::ForLeader("x".into()), "\0x");
+        assert_bytes!(Question::LogSummary("x".into()), "\x01x");
+        assert_bytes!(Question::ForReplica("x".into()), "\x02x");
+        assert_bytes!(Question::ForHost("x".into()), "\x03x");
+        assert_bytes!(ReplicaQuestion::DecodeTest("x".into()), "\0x");
+        assert_bytes!(ReplicaQuestion::BeginFetch(Index(7)), "\x01\x07\0\0\0\0\0\0\0");
+        assert_bytes!(ReplicaQuestion::FetchPart(256), "\x02\0\x01\0\0\0\0\0\0");
+        assert_bytes!(ReplicaQuestion::Version, "\x03");
+        assert_bytes!(Answer::Given("x".into()), "\0x");
+        assert_bytes!(Answer::Refused(Refusal::NotLeader), "\x01");
+        assert_bytes!(Answer::Refused(Refusal::TimedOut), "\x05");
+    }
+}
