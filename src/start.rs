@@ -1,6 +1,7 @@
 //! Configures and starts a node on the write-ahead log and the gRPC transport of this project.
 
 pub mod admin;
+mod causes;
 mod disaster;
 mod host;
 mod join;
@@ -67,6 +68,7 @@ pub struct Builder {
     segment_bytes: Option<u64>,
     snapshot_bytes_per_second: Option<u64>,
     host_limits: HostLimits,
+    report: causes::Report,
 }
 
 /// The settings of the engine. `None` selects the default.
@@ -117,6 +119,7 @@ impl Builder {
             segment_bytes: None,
             snapshot_bytes_per_second: None,
             host_limits: HostLimits::default(),
+            report: StartError::into_textual,
         }
     }
 
@@ -343,6 +346,14 @@ impl Builder {
         self
     }
 
+    /// Reports failures of the directory, the address and joining as [`StartError::Failed`], which
+    /// contains their kind, instead of as the variants that contain only a message.
+    #[must_use]
+    pub fn typed_errors(mut self) -> Self {
+        self.report = std::convert::identity;
+        self
+    }
+
     /// Starts the node: opens or creates its log, listens, and joins the group. `app` is the state
     /// of a new group, and should be the same on all founders: the first leader replicates its own.
     /// An existing group ignores `app`.
@@ -378,7 +389,8 @@ impl Builder {
     /// # Errors
     /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
     pub async fn open(self) -> Result<Opened, StartError> {
-        self.platform.clone().scope(Box::pin(open::open(self))).await
+        let report = self.report;
+        self.platform.clone().scope(Box::pin(open::open(self))).await.map_err(report)
     }
 }
 

@@ -1,15 +1,19 @@
 //! The errors of a node's start.
 
 mod kind;
+mod textual;
 
 use kontiki_core::{ConfigError, Contradiction, Index, RestoreError};
 use kontiki_driver::codec::CodecError;
 
 pub use kind::StartErrorKind;
 #[cfg(all(feature = "wal", feature = "grpc"))]
-pub(crate) use kind::advice;
+pub(crate) use textual::advice;
 
 /// The reason why a node cannot start. [`kind`](Self::kind) tells the causes apart.
+///
+/// Matching on `Storage`, `Transport` and `Join` is deprecated, because each stands for many causes.
+/// With [`typed_errors`](crate::Builder::typed_errors), [`Failed`](Self::Failed) takes their place.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -66,6 +70,15 @@ pub enum StartError {
     /// Serde cannot serialize the initial state of the [`App`](crate::App).
     #[error("the state cannot be encoded, so no snapshot could be taken")]
     State(#[source] CodecError),
+    /// The node cannot use its directory or its address, or cannot join its group.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Failed {
+        /// The cause.
+        kind: StartErrorKind,
+        /// The details, and what to do.
+        message: String,
+    },
 }
 
 impl From<RestoreError> for StartError {

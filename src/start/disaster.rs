@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use kontiki_core::{Membership, NodeId};
 use kontiki_platform::{Platform, spawn_blocking};
-use kontiki_storage::{
-    BackupError, Identity, Options, Owner, Recovered, Restore, Wal, recover_once,
-};
+use kontiki_storage::{Identity, Options, Owner, Recovered, Restore, Wal, recover_once};
 use tokio::time::sleep;
 
 use super::Builder;
-use super::open::storage_error;
-use crate::error::{StartError, advice};
+use super::causes::{recover_error, restore_error, storage_error};
+use crate::error::{StartError, StartErrorKind as Kind, advice};
 
 /// The pause before the clock is read for the first term. The term grows by one in 100 ms, so it
 /// then passes the first terms of a group that was restored or recovered a moment ago.
@@ -69,11 +67,7 @@ impl Builder {
         let restored = spawn_blocking(move || {
             Wal::restore(&dir, identity, &founders, Restore::new(&file, now), &options)
         });
-        let (log, recovered) =
-            restored.await.map_err(storage_error)?.map_err(|error| match error {
-                BackupError::Create(_) | BackupError::Disk(_) => storage_error(error),
-                _ => storage_error(format!("{error}; {}", advice::BACKUP)),
-            })?;
+        let (log, recovered) = restored.await.map_err(storage_error)?.map_err(restore_error)?;
         tracing::info!(backup = %backup.display(), identity = %recovered.identity,
             last = ?recovered.snapshot, term = %recovered.hard_state.term, "restored a backup");
         Ok((log, recovered))
@@ -89,26 +83,25 @@ impl Builder {
     ) -> Result<(), StartError> {
         let Some(Recovery { survivor, lost_cluster_id }) = self.recovery else { return Ok(()) };
         let dir = self.data_dir.display();
-        let wrong = |reason| Err(StartError::Settings(reason));
         match (survivor == self.id, found) {
             (true, Some(_)) => {}
             (true, None) => {
-                return wrong(format!(
+                return Err(Kind::NoLog.error(format!(
                     "this node is to recover its group, but {dir} contains no log; {}",
                     advice::NO_LOG
-                ));
+                )));
             }
             (false, Some(found)) if found.cluster_id == lost_cluster_id => {
-                return wrong(format!(
+                return Err(StartError::Settings(format!(
                     "{dir} belongs to the lost group, which node {survivor} recovers; add this \
                      node to the new group with an empty directory"
-                ));
+                )));
             }
             (false, _) => return Ok(()),
         }
         let lost = Owner { cluster_id: lost_cluster_id, node_id: id };
         let forced = recover_once(&self.data_dir, lost, time_for_term().await, options);
-        match forced.map_err(storage_error)? {
+        match forced.map_err(recover_error)? {
             Some(forced) => tracing::warn!(identity = %forced.identity, last = ?forced.last,
                 dropped = ?forced.dropped, "recovered as the only member of a new group"),
             None => tracing::warn!(

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Builder;
 use super::rejoin::Knocking;
-use crate::error::{StartError, advice};
+use crate::error::{StartError, StartErrorKind as Kind, advice};
 use crate::handle::replace::{ID_STEP, current_id};
 
 /// The time within which the group must answer a node that joins, and have a place for it.
@@ -81,7 +81,7 @@ impl Builder {
             if self.seeds().is_empty() {
                 let dir = self.data_dir.display();
                 let reason = format!("{dir} contains no log, and this node must not found a group");
-                return Err(StartError::Settings(format!("{reason}; {}", advice::NO_LOG)));
+                return Err(Kind::NoLog.error(format!("{reason}; {}", advice::NO_LOG)));
             }
             return Ok(false);
         }
@@ -112,8 +112,7 @@ impl Builder {
             match attempt {
                 Ok(Ok(place)) => break Ok(place),
                 Ok(Err(_)) if Instant::now() < deadline => sleep(JOIN_PAUSE).await,
-                Ok(Err(reason)) => break Err(StartError::Join(reason)),
-                Err(error) => break Err(error),
+                Ok(Err(error)) | Err(error) => break Err(error),
             }
         };
         if let Some(knocking) = knocking {
@@ -128,7 +127,7 @@ impl Builder {
         id: NodeId,
         disk: Disk,
         knocking: &mut Option<Knocking>,
-    ) -> Result<Result<(Discovered, NodeId), String>, StartError> {
+    ) -> Result<Result<(Discovered, NodeId), StartError>, StartError> {
         let found = match self.ask_group().await {
             Ok(found) => found,
             Err(error) => {
@@ -136,10 +135,10 @@ impl Builder {
                     Some(_) => "remove never_found to found a group from the backup, or ",
                     None => "",
                 };
-                return Ok(Err(format!(
+                return Ok(Err(Kind::Unreachable.error(format!(
                     "cannot join the group: {error}; {hint}{}",
                     advice::UNREACHABLE
-                )));
+                ))));
             }
         };
         let (cluster, group) = (found.cluster, &found.membership);
@@ -147,25 +146,28 @@ impl Builder {
             Disk::Empty if self.follows_replacements() => current_id(group, id),
             Disk::Empty | Disk::Joined => id,
         };
-        let wrong = |reason| Err(StartError::Join(reason));
+        let wrong = |kind: Kind, reason: String| Err(kind.error(reason));
         if group.was_removed(id) {
-            return wrong(format!(
-                "node {id} was removed from cluster {cluster}, {}",
-                advice::REMOVED
-            ));
+            return wrong(
+                Kind::Removed,
+                format!("node {id} was removed from cluster {cluster}, {}", advice::REMOVED),
+            );
         }
         if group.member(id).is_none() {
             let (node, advice) = (found.node, advice::NOT_MEMBER);
-            return Ok(Err(format!(
+            return Ok(Err(Kind::NotMember.error(format!(
                 "node {id} is not a member of cluster {cluster}, according to node {node}; {advice}"
-            )));
+            ))));
         }
         let ClusterId(theirs) = cluster;
         if !self.accepts_cluster(theirs) {
             let (addresses, advice) = (self.seeds(), advice::WRONG_CLUSTER);
-            return wrong(format!(
-                "the group at {addresses} has cluster id {theirs:x}, not the given one; {advice}"
-            ));
+            return wrong(
+                Kind::WrongCluster,
+                format!(
+                    "the group at {addresses} has cluster id {theirs:x}, not the given one; {advice}"
+                ),
+            );
         }
         if disk != Disk::Empty || !found.joined.contains(&id) {
             return Ok(Ok((found, id)));
@@ -176,12 +178,14 @@ impl Builder {
             advice::DISK_LOST
         );
         if !self.rejoins {
-            return wrong(reason);
+            return wrong(Kind::DiskLost, reason);
         }
         if knocking.is_none() {
             *knocking = Some(Knocking::begin(self, id, &found).await?);
         }
-        Ok(Err(format!("the leader has not replaced this node, and needs rejoin too: {reason}")))
+        Ok(Err(Kind::DiskLost.error(format!(
+            "the leader has not replaced this node, and needs rejoin too: {reason}"
+        ))))
     }
 
     async fn ask_group(&self) -> Result<Discovered, DiscoverError> {

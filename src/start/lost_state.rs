@@ -4,7 +4,7 @@ use kontiki_core::Index;
 use kontiki_storage::{SavedGroups, SnapshotError, StateKept, Wal};
 
 use super::Opened;
-use super::open::storage_error;
+use super::causes::{open_error, storage_error};
 use crate::error::StartError;
 
 impl Opened {
@@ -18,7 +18,7 @@ impl Opened {
             return Ok(false);
         }
         match self.log.snapshots().verify(self.recovered.snapshot) {
-            Err(SnapshotError::Disk(error)) => Err(storage_error(error)),
+            Err(SnapshotError::Disk(error)) => Err(storage_error(error)).map_err(self.report),
             verified => Ok(verified.is_err()),
         }
     }
@@ -37,7 +37,8 @@ impl Opened {
     /// # Errors
     /// Fails if the log cannot be read or written.
     pub fn repair_lost_state(self, applied: Index) -> Result<Self, StartError> {
-        self.with_snapshot_for(applied, None)
+        let report = self.report;
+        self.with_snapshot_for(applied, None).map_err(report)
     }
 
     /// Checks the snapshot if the state machine needs it.
@@ -73,7 +74,7 @@ impl Opened {
         log.close().map_err(storage_error)?;
         options.state_kept = StateKept::InSnapshot;
         let opened = Wal::open(&dir, recovered.identity.owner(), &options);
-        let (log, recovered) = opened.map_err(storage_error)?;
+        let (log, recovered) = opened.map_err(open_error)?;
         Ok(Self { dir, options, log, recovered, seeds, ..self })
     }
 }

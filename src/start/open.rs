@@ -10,10 +10,11 @@ use kontiki_storage::{
     Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
 };
 
+use super::causes::{create_error, open_error, storage_error};
 use super::join::Disk;
 use super::servers::PeerListener;
 use super::{Builder, Opened};
-use crate::error::{StartError, advice};
+use crate::error::{StartError, StartErrorKind as Kind, advice};
 
 /// A log, and the addresses of the members if the log does not contain them yet.
 type Begun = (Wal, Recovered, BTreeMap<NodeId, String>);
@@ -27,9 +28,9 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
     // `Opened` checks later whether the state machine needs the snapshot.
     options.state_kept = StateKept::Elsewhere;
 
-    let found = Wal::identity_in(&builder.data_dir, &options).map_err(storage_error)?;
+    let found = Wal::identity_in(&builder.data_dir, &options).map_err(open_error)?;
     if builder.is_restored && found.is_none() {
-        return Err(StartError::Settings(format!(
+        return Err(Kind::NoLog.error(format!(
             "this node is started as restored, but {} contains no log; {}",
             builder.data_dir.display(),
             advice::NO_LOG
@@ -73,6 +74,7 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
         rejoins: builder.rejoins,
         limit: builder.snapshot_bytes_per_second,
         dir: builder.data_dir,
+        report: builder.report,
         platform: builder.platform,
         options,
         log,
@@ -244,7 +246,7 @@ impl Builder {
         members: &Membership,
         options: &Options,
     ) -> Result<(Wal, Recovered), StartError> {
-        Wal::create(&self.data_dir, identity, members, options).map_err(storage_error)
+        Wal::create(&self.data_dir, identity, members, options).map_err(create_error)
     }
 
     /// Returns whether the settings allow this cluster id. Without one, they allow any.
@@ -263,7 +265,7 @@ impl Builder {
             }
             opened => opened,
         };
-        opened.map_err(storage_error)
+        opened.map_err(open_error)
     }
 }
 
@@ -327,18 +329,14 @@ async fn bind(addresses: &[String], has_tls: bool) -> Result<Vec<PeerListener>, 
             return Err(StartError::Settings(reason));
         }
         let bound = kontiki_grpc::listen_on_platform(authority).await.map_err(|error| {
-            let hint = match error.kind() {
-                ErrorKind::AddrInUse => advice::ADDRESS_IN_USE,
-                _ => "choose an address of this machine",
+            let (kind, hint) = match error.kind() {
+                ErrorKind::AddrInUse => (Kind::AddressInUse, advice::ADDRESS_IN_USE),
+                _ => (Kind::Transport, "choose an address of this machine"),
             };
-            StartError::Transport(format!("cannot listen on {address} for peers: {error}; {hint}"))
+            kind.error(format!("cannot listen on {address} for peers: {error}; {hint}"))
         })?;
         let is_encrypted = has_tls && scheme != Some("http");
         listeners.push(PeerListener { listener: bound, is_encrypted });
     }
     Ok(listeners)
-}
-
-pub(super) fn storage_error(error: impl std::fmt::Display) -> StartError {
-    StartError::Storage(error.to_string())
 }

@@ -14,13 +14,14 @@ use kontiki_platform::Platform;
 use kontiki_storage::{Options, Recovered, Wal};
 use tokio::sync::mpsc;
 
+use super::causes::Report;
 use super::lost_state::usable_groups;
 use super::servers::{PeerListener, Servers};
 use crate::engine::Groups;
 use crate::engine::config::Config;
 use crate::engine::meters::Meters;
 use crate::engine::replica::Facilities;
-use crate::error::StartError;
+use crate::error::{StartError, StartErrorKind as Kind};
 use crate::handle::Handle;
 use crate::handle::launch::{self, Parts};
 use crate::host::{Factory, HostGroups, HostLimits, Setup, Shared};
@@ -55,6 +56,7 @@ pub struct Opened {
     pub(super) has_open_admin: bool,
     pub(super) rejoins: bool,
     pub(super) limit: Option<u64>,
+    pub(super) report: Report,
     pub(super) dir: PathBuf,
     pub(super) options: Options,
     pub(super) log: Wal,
@@ -163,7 +165,11 @@ impl Opened {
         host: Option<(Arc<Factory>, HostLimits)>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<S>, StartError> {
-        self.platform.clone().enter(|| self.launch(machine, operators, host, snapshots))
+        let report = self.report;
+        self.platform
+            .clone()
+            .enter(|| self.launch(machine, operators, host, snapshots))
+            .map_err(report)
     }
 
     fn launch<S: StateMachine>(
@@ -295,5 +301,5 @@ async fn pass_on(mut events: mpsc::Receiver<PeerEvent>, notices: mpsc::Sender<No
 }
 
 fn transport_error(error: impl std::fmt::Display) -> StartError {
-    StartError::Transport(error.to_string())
+    Kind::Transport.error(error)
 }

@@ -18,7 +18,7 @@ use super::open::addresses;
 use super::servers::Servers;
 use crate::engine::link::Link;
 use crate::engine::meters::Meters;
-use crate::error::StartError;
+use crate::error::{StartError, StartErrorKind as Kind};
 use crate::handle::Handle;
 use crate::handle::replace::{current_id, next_id};
 
@@ -49,7 +49,7 @@ impl Knocking {
         let settings = Config { tls, ..Config::default() };
         let transport =
             GrpcTransport::start(identity, settings, &addresses(&group.membership), inbound);
-        let transport = transport.map_err(|error| StartError::Transport(error.to_string()))?;
+        let transport = transport.map_err(|error| Kind::Transport.error(error))?;
         let servers = Servers::start(&transport, listeners);
         Ok(Self { transport, servers })
     }

@@ -1,10 +1,6 @@
 //! The causes of a failed start, as values that a program can compare.
-//!
-//! Four variants of [`StartError`] contain only a message, and programs match on them. Each such
-//! message ends with advice that is fixed for its cause and contains no input, so the cause is
-//! recognized by that end. The tests produce every cause.
 
-use super::StartError;
+use super::{StartError, textual};
 
 /// The cause of a [`StartError`]. Each kind calls for another reaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -52,96 +48,29 @@ pub enum StartErrorKind {
     State,
 }
 
-/// The ends of this crate's messages.
-pub(crate) mod advice {
-    pub(crate) const NO_LOG: &str = "restore the log there, or correct the data directory";
-    pub(crate) const BACKUP: &str = "no group was founded";
-    pub(crate) const ADDRESS_IN_USE: &str = "stop the process that uses it, or choose another port";
-    pub(crate) const UNREACHABLE: &str = "pass the addresses of running members";
-    pub(crate) const WRONG_CLUSTER: &str = "correct the addresses or the cluster id";
-    pub(crate) const NOT_MEMBER: &str = "add it first";
-    pub(crate) const REMOVED: &str = "and removed ids cannot be used again; add this node with \
-        another id and an empty directory";
-    pub(crate) const DISK_LOST: &str = "Its vote and its log are lost, so replace it with a new \
-        member: call `Handle::replace_member`, or run `kontiki member replace`";
+#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+impl StartErrorKind {
+    pub(crate) fn error(self, message: impl ToString) -> StartError {
+        StartError::Failed { kind: self, message: message.to_string() }
+    }
 }
-
-/// The end of each message that has a kind of its own, also those of `kontiki-storage`.
-const ENDINGS: &[(&str, StartErrorKind)] = {
-    use StartErrorKind as Kind;
-    &[
-        (advice::NO_LOG, Kind::NoLog),
-        (advice::BACKUP, Kind::Backup),
-        (advice::ADDRESS_IN_USE, Kind::AddressInUse),
-        (advice::UNREACHABLE, Kind::Unreachable),
-        (advice::WRONG_CLUSTER, Kind::WrongCluster),
-        (advice::NOT_MEMBER, Kind::NotMember),
-        (advice::REMOVED, Kind::Removed),
-        (advice::DISK_LOST, Kind::DiskLost),
-        ("stop it, or use a different directory", Kind::Locked),
-        ("with the ids stored in the directory", Kind::WrongOwner),
-        ("use the newer version that wrote it", Kind::NewerFormat),
-        ("add it anew with an empty directory", Kind::VoteLost),
-        ("an empty directory (kontiki member replace)", Kind::VoteLost),
-        ("fetches the missing entries from its peers", Kind::Damaged),
-        ("works without a leader), and restore that", Kind::Damaged),
-        ("(the default is 64 MiB)", Kind::Settings),
-        ("start the node instead of recovering it", Kind::Settings),
-    ]
-};
 
 impl StartError {
     /// Returns the cause of this error. It is more precise than the variant.
     pub fn kind(&self) -> StartErrorKind {
         use StartErrorKind as Kind;
-        let (message, general) = match self {
-            Self::Settings(message) => (message, Kind::Settings),
-            Self::Storage(message) => (message, Kind::Storage),
-            Self::Transport(message) => (message, Kind::Transport),
-            Self::Join(message) => (message, Kind::Unreachable),
-            Self::Config(_) => return Kind::Settings,
-            Self::Restore(_) => return Kind::Damaged,
-            Self::Snapshot { .. } | Self::StateLost { .. } => return Kind::StateLost,
-            Self::Contradiction(_) => return Kind::Contradiction,
-            Self::Thread(_) => return Kind::Thread,
-            Self::State(_) => return Kind::State,
-        };
-        ENDINGS.iter().find(|(end, _)| message.ends_with(end)).map_or(general, |(_, kind)| *kind)
-    }
-}
-
-#[cfg(all(test, feature = "wal"))]
-mod tests {
-    use kontiki_core::{LogPosition, NodeId};
-    use kontiki_storage::{CreateError, Damage, OpenError, OptionsError, Owner, RecoverError};
-
-    use super::StartErrorKind as Kind;
-    use super::*;
-
-    #[test]
-    fn each_error_of_the_log_has_its_kind_whatever_the_path() {
-        let dir = || std::path::PathBuf::from("stop it, or use a different directory");
-        let last = LogPosition::ZERO;
-        let damage = || Damage { file: dir(), offset: 0, reason: String::new(), intact: last };
-        let owner = Owner { cluster_id: 0, node_id: NodeId::new(1).expect("not zero") };
-        let cases: [(&dyn std::fmt::Display, Kind); 11] = [
-            (&OpenError::Locked { dir: dir() }, Kind::Locked),
-            (&CreateError::Locked { dir: dir() }, Kind::Locked),
-            (
-                &OpenError::WrongOwner { dir: dir(), found: owner, expected: owner },
-                Kind::WrongOwner,
-            ),
-            (&OpenError::NewerFormat { file: dir(), found: 9, known: 1 }, Kind::NewerFormat),
-            (&OpenError::IdentityLost { dir: dir(), reason: String::new() }, Kind::VoteLost),
-            (&OpenError::VoteLost(damage()), Kind::VoteLost),
-            (&OpenError::Corrupt(damage()), Kind::Damaged),
-            (&RecoverError::Incomplete { dir: dir(), repair_target: last, last }, Kind::Damaged),
-            (&RecoverError::Alone { dir: dir() }, Kind::Settings),
-            (&OptionsError::SegmentTooSmall(1), Kind::Settings),
-            (&OpenError::Absent { dir: dir() }, Kind::Storage),
-        ];
-        for (error, kind) in cases {
-            assert_eq!(StartError::Storage(error.to_string()).kind(), kind, "{error}");
+        match self {
+            Self::Failed { kind, .. } => *kind,
+            Self::Settings(message) => textual::kind_of(message).unwrap_or(Kind::Settings),
+            Self::Storage(message) => textual::kind_of(message).unwrap_or(Kind::Storage),
+            Self::Transport(message) => textual::kind_of(message).unwrap_or(Kind::Transport),
+            Self::Join(message) => textual::kind_of(message).unwrap_or(Kind::Unreachable),
+            Self::Config(_) => Kind::Settings,
+            Self::Restore(_) => Kind::Damaged,
+            Self::Snapshot { .. } | Self::StateLost { .. } => Kind::StateLost,
+            Self::Contradiction(_) => Kind::Contradiction,
+            Self::Thread(_) => Kind::Thread,
+            Self::State(_) => Kind::State,
         }
     }
 }

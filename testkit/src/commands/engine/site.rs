@@ -125,6 +125,7 @@ impl Site {
         };
         builder
             .rejoin()
+            .typed_errors()
             .call_timeout(self.call_timeout)
             .snapshot_entries(self.snapshot_entries)
             .log_retention(Duration::ZERO)

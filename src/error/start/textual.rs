@@ -1,0 +1,63 @@
+//! Keeps programs working that match on the variants of [`StartError`] with only a message.
+//!
+//! A start fails with a kind. Unless the program asks for that form, the error is converted here, and
+//! its kind is later recognized by the advice at the end of the message, which contains no input.
+
+use super::{StartError, StartErrorKind};
+
+/// The ends of this crate's messages.
+pub(crate) mod advice {
+    pub(crate) const NO_LOG: &str = "restore the log there, or correct the data directory";
+    pub(crate) const BACKUP: &str = "no group was founded";
+    pub(crate) const ADDRESS_IN_USE: &str = "stop the process that uses it, or choose another port";
+    pub(crate) const UNREACHABLE: &str = "pass the addresses of running members";
+    pub(crate) const WRONG_CLUSTER: &str = "correct the addresses or the cluster id";
+    pub(crate) const NOT_MEMBER: &str = "add it first";
+    pub(crate) const REMOVED: &str = "and removed ids cannot be used again; add this node with \
+        another id and an empty directory";
+    pub(crate) const DISK_LOST: &str = "Its vote and its log are lost, so replace it with a new \
+        member: call `Handle::replace_member`, or run `kontiki member replace`";
+}
+
+/// The end of each message that has a kind of its own, also those of `kontiki-storage`.
+const ENDINGS: &[(&str, StartErrorKind)] = {
+    use StartErrorKind as Kind;
+    &[
+        (advice::NO_LOG, Kind::NoLog),
+        (advice::BACKUP, Kind::Backup),
+        (advice::ADDRESS_IN_USE, Kind::AddressInUse),
+        (advice::UNREACHABLE, Kind::Unreachable),
+        (advice::WRONG_CLUSTER, Kind::WrongCluster),
+        (advice::NOT_MEMBER, Kind::NotMember),
+        (advice::REMOVED, Kind::Removed),
+        (advice::DISK_LOST, Kind::DiskLost),
+        ("stop it, or use a different directory", Kind::Locked),
+        ("with the ids stored in the directory", Kind::WrongOwner),
+        ("use the newer version that wrote it", Kind::NewerFormat),
+        ("add it anew with an empty directory", Kind::VoteLost),
+        ("an empty directory (kontiki member replace)", Kind::VoteLost),
+        ("fetches the missing entries from its peers", Kind::Damaged),
+        ("works without a leader), and restore that", Kind::Damaged),
+        ("(the default is 64 MiB)", Kind::Settings),
+        ("start the node instead of recovering it", Kind::Settings),
+    ]
+};
+
+pub(super) fn kind_of(message: &str) -> Option<StartErrorKind> {
+    ENDINGS.iter().find(|(end, _)| message.ends_with(end)).map(|(_, kind)| *kind)
+}
+
+#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+impl StartError {
+    /// Returns the variant with which earlier releases reported this error.
+    pub(crate) fn into_textual(self) -> Self {
+        use StartErrorKind::*;
+        let Self::Failed { kind, message } = self else { return self };
+        match kind {
+            NoLog => Self::Settings(message),
+            AddressInUse | Transport => Self::Transport(message),
+            Unreachable | WrongCluster | NotMember | Removed | DiskLost => Self::Join(message),
+            _ => Self::Storage(message),
+        }
+    }
+}
