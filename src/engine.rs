@@ -28,7 +28,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use kontiki_core::{Envelope, Instant, LogReader, NodeId, Raft};
+use kontiki_core::{Envelope, Instant, Knowledge, LogReader, NodeId, Raft};
 use kontiki_driver::StateMachine;
 use kontiki_platform::Threads;
 use tokio::sync::{mpsc, oneshot};
@@ -52,6 +52,8 @@ pub(crate) struct Engine<S: StateMachine, L, T> {
     pub(crate) handles: oneshot::Receiver<Infallible>,
     pub(crate) inbox: Inbox,
     pub(crate) writes: Writes,
+    /// The root's knowledge, while the disk has to stay marked as restored for the other groups.
+    pub(crate) withheld: Option<Knowledge>,
 }
 
 /// The groups of a host besides its root.
@@ -61,6 +63,9 @@ pub(crate) trait Groups: Send {
 
     /// Returns when the next turn is due.
     fn deadline(&self) -> Instant;
+
+    /// Returns whether a restart would still have to know that the disk was restored.
+    fn is_restoring(&self) -> bool;
 
     /// Handles all inputs. `gone` lists the peers whose processes have ended. Returns whether a
     /// group has had a turn.

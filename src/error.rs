@@ -152,7 +152,7 @@ pub enum NotExecuted {
         "the command was not executed: node {node} cannot read it ({reason}); upgrade that node"
     )]
     Unreadable {
-        /// The member.
+        /// The member, or its host.
         node: NodeId,
         /// The error of its decoder.
         reason: String,
@@ -202,7 +202,7 @@ pub enum ActivateError {
     Behind {
         /// The requested version.
         version: u32,
-        /// Each member, with the version that it has last reported.
+        /// Each member or its host, with the version that it has last reported.
         members: Vec<(NodeId, Option<u32>)>,
     },
     /// A later version is active. A version cannot be deactivated.

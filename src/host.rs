@@ -21,9 +21,11 @@
 //! The hosts are the members of the *root* group, an ordinary [`Node`] that never sleeps. Its `App`
 //! is the place for what all hosts must know, such as the group of each key.
 
-mod awaited;
+mod call_places;
 mod creating;
+mod departure;
 mod disaster;
+mod doubt;
 mod error;
 mod factory;
 mod groups;
@@ -156,7 +158,8 @@ impl<R: App> Host<R> {
     /// A group moves one voter at a time. To cancel a pending move, swap `from` and `to`.
     ///
     /// # Errors
-    /// [`HostError::TooManyGroups`] if `to` has no room; the members are then as before. After
+    /// [`HostError::TooManyGroups`] if `to` has no room; the members are then as before.
+    /// [`HostError::MoveCancelled`] if another call cancels the move. After
     /// [`HostError::TimedOut`] the move may continue; repeat the call to wait for it.
     pub async fn move_replica(&self, group: GroupId, from: u64, to: u64) -> Result<(), HostError> {
         self.in_time(group, self.shared.move_replica(group, from, to)).await
@@ -176,7 +179,8 @@ impl<R: App> Host<R> {
     /// [`create`](Self::create) refuses the id. For a [lost](HostError::Lost) group, one call on any
     /// host suffices.
     ///
-    /// A host without a replica refuses one from then on, even if the group was never created.
+    /// The host refuses every replica of the group from then on, even if the group was never created.
+    /// Without a majority of the root, nothing is deleted.
     ///
     /// # Errors
     /// The host has stopped, its disk is stalled, the root has no majority, or only hosts that do not
@@ -186,6 +190,18 @@ impl<R: App> Host<R> {
             return Err(HostError::Root);
         }
         self.in_time(group, self.shared.remove(group)).await
+    }
+
+    /// Lets a group continue with the state on this [restored](crate::Builder::restored) host, which
+    /// has its only voter. **The commands since the copy of the disk are lost**, and a group that was
+    /// created after the copy begins empty. Until this call, such a replica is
+    /// [down](crate::ReplicaDown). The call does nothing if the replica has lost nothing.
+    ///
+    /// # Errors
+    /// The errors of [`open`](Self::open). The call times out while a host does not answer, because
+    /// the group may have moved there.
+    pub async fn accept_loss(&self, group: GroupId) -> Result<(), HostError> {
+        self.in_time(group, doubt::accept_loss(&self.shared, group)).await
     }
 
     /// Returns the replicas of this host, without the root, by ascending id.

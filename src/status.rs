@@ -217,6 +217,16 @@ impl Status {
         }
     }
 
+    /// Returns whether the node may have lost entries, and has no leader that could send them.
+    pub(crate) fn is_unaided(&self) -> bool {
+        self.is_in_doubt() && self.leadership.leader.is_none()
+    }
+
+    /// Returns whether the node waits for a repair, or after a restore.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.repair_target.is_some() || self.awaited_voters.is_some()
+    }
+
     pub(crate) fn of(raft: &Raft, transfers: &Transfers) -> Self {
         let mut status = Self {
             id: raft.id(),

@@ -97,6 +97,10 @@ pub struct Host {
     limits: HostLimits,
     /// True if this run began on a disk that was restored from a copy.
     is_restored: bool,
+    /// True while the restored disk may lack groups that this host has founded.
+    lacks_groups: bool,
+    /// True while the host takes no replica, because it may leave the root.
+    is_leaving: bool,
     slots: BTreeMap<GroupId, Slot>,
     /// The newest removed generation of each group.
     tombstones: BTreeMap<GroupId, u16>,
@@ -178,6 +182,8 @@ impl Host {
         Self {
             limits,
             is_restored: false,
+            lacks_groups: false,
+            is_leaving: false,
             slots: BTreeMap::new(),
             tombstones: BTreeMap::new(),
             pulses: Pulses::new(run, now),

@@ -70,7 +70,7 @@ impl Start {
         let raft = Raft::restore(config, saved, seed, now)?;
         let raft = match kind {
             ReplicaKind::Root => raft.with_knowledge(knowledge),
-            ReplicaKind::Hosted => raft.with_knowledge_on_host(knowledge),
+            ReplicaKind::Hosted => raft.with_knowledge_on_host(knowledge).refusing_loss(),
         };
         if let Some(contradiction) = raft.contradiction() {
             return Err(StartFailed::Contradiction(contradiction));

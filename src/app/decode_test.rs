@@ -77,15 +77,12 @@ impl<A: App> Service<A> {
             answers.spawn(async move {
                 let answer = timeout(patience, link.questions.ask_replica(node, &question)).await;
                 let reason = answer.ok()?.ok().filter(|reason| !reason.is_empty())?;
-                Some(NotExecuted::Unreadable {
-                    node,
-                    reason: String::from_utf8_lossy(&reason).into(),
-                })
+                Some((node, reason))
             });
         }
         while let Some(answer) = answers.join_next().await {
-            if let Ok(Some(refusal)) = answer {
-                return Err(refusal);
+            if let Ok(Some((node, reason))) = answer {
+                return Err(self.home.unreadable(node, String::from_utf8_lossy(&reason)));
             }
         }
         self.decode_tests.accept(command, starts);

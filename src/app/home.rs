@@ -1,6 +1,11 @@
 //! The differences between the replica of a node and that of a group on a host.
 
+use std::fmt::Display;
+
+use kontiki_core::{GroupId, NodeId};
+
 use super::registry::RootRegistry;
+use crate::error::NotExecuted;
 
 /// The surroundings of a replica of an `App`.
 #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
@@ -9,7 +14,26 @@ pub(crate) enum Home {
     Own(OldEntries),
     /// The replica shares a host. It sleeps while it is idle, and follows the root's format, and
     /// the root's version of its kind.
-    Hosted { kind: Box<str>, root: RootRegistry },
+    Hosted { group: GroupId, kind: Box<str>, root: RootRegistry },
+}
+
+impl Home {
+    /// Returns the id by which an operator knows the process of a member.
+    pub(super) fn process_of(&self, member: NodeId) -> NodeId {
+        match self {
+            Self::Own(_) => member,
+            Self::Hosted { .. } => member.host(),
+        }
+    }
+
+    /// Returns the error for a member that cannot decode a command.
+    pub(super) fn unreadable(&self, member: NodeId, reason: impl Display) -> NotExecuted {
+        let reason = match self {
+            Self::Own(_) => reason.to_string(),
+            Self::Hosted { group, .. } => format!("in group {group}: {reason}"),
+        };
+        NotExecuted::Unreadable { node: self.process_of(member), reason }
+    }
 }
 
 /// The treatment of the entries before a change of the format or the version.

@@ -98,10 +98,7 @@ impl<A: App> Node<A> {
     async fn admit(&self, entry: &Bytes, deadline: Instant) -> Result<(), NotExecuted> {
         let service = &self.service;
         let group = service.serving(deadline).await?;
-        let unreadable = |error: CodecError| NotExecuted::Unreadable {
-            node: service.id,
-            reason: error.to_string(),
-        };
+        let unreadable = |error: CodecError| service.home.unreadable(service.id, error);
         let Some((needed, prepared)) = prepare::<A>(entry, group.format).map_err(unreadable)?
         else {
             return Ok(());

@@ -51,7 +51,8 @@ impl<A: App> Node<A> {
         let behind = |overview: &Overview| -> Vec<(NodeId, Option<u32>)> {
             let members = service.link.members.borrow();
             let ids = members.membership.members().iter().map(|member| member.id);
-            let reported = ids.map(|id| (id, overview.versions.get(&id.get()).copied()));
+            let reported = ids
+                .map(|id| (service.home.process_of(id), overview.versions.get(&id.get()).copied()));
             reported.filter(|(_, reported)| *reported < Some(version)).collect()
         };
         let is_ready = |it: &Overview| it.phase == Phase::Founded && behind(it).is_empty();
@@ -82,7 +83,7 @@ impl<A: App> Service<A> {
     /// a rolling upgrade, so there it is at most the version of the group's kind, and of each member
     /// that answers. Returns `None` if the host stops.
     pub(super) async fn first_version(&self) -> Option<u32> {
-        let Home::Hosted { kind: name, root: registry } = &self.home else {
+        let Home::Hosted { kind: name, root: registry, .. } = &self.home else {
             return Some(A::VERSION);
         };
         let version = if A::VERSION == 1 { 1 } else { self.oldest_release().await.0 };
@@ -134,7 +135,7 @@ impl<A: App> Service<A> {
 
     /// Lets new groups of this group's kind start with a version that this group has activated.
     async fn raise_kind(&self, version: u32, deadline: Instant) -> Result<(), ActivateError> {
-        let Home::Hosted { kind: name, root: registry } = &self.home else { return Ok(()) };
+        let Home::Hosted { kind: name, root: registry, .. } = &self.home else { return Ok(()) };
         let activated = Registration::Activated { kind: name.to_string(), version };
         let raised = |registry: &Registry| registry.version(name).filter(|it| *it >= version);
         match timeout_at(deadline, registry.register(activated, raised)).await {

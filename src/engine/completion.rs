@@ -51,6 +51,9 @@ pub(crate) enum Completion<A> {
     /// The group's members on other hosts, for which this restored sole voter has waited.
     #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
     AwaitedMembers(Vec<NodeId>),
+    /// The operator lets this restored sole voter resume.
+    #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+    LossAccepted,
 }
 
 /// The newest snapshot, or the reason why it cannot be sent.

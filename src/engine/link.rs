@@ -271,8 +271,7 @@ impl<R: Send + 'static> Link<R> {
     pub(crate) fn down(&self) -> Option<Box<ReplicaDown>> {
         let down = lock(&self.down).clone()?;
         let status = lock(&self.status);
-        let is_unaided = status.repair_target.is_some() && status.leadership.leader.is_none();
-        (!down.awaits_repair || is_unaided).then_some(down)
+        (!down.awaits_repair || status.is_unaided()).then_some(down)
     }
 
     /// Replaces a symptom by its cause, if this replica is down.

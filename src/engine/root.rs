@@ -47,11 +47,17 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
         if !root.work.writes.is_empty() {
             self.writes.send(Job::Write(std::mem::take(&mut root.work.writes)));
         }
-        if let Some(knowledge) = root.driver.take_knowledge() {
+        let is_restoring = self.groups.as_ref().is_some_and(|groups| groups.is_restoring());
+        let released = self.withheld.take_if(|_| !is_restoring);
+        if let Some(mut knowledge) = root.driver.take_knowledge().or(released) {
             let known = root.status().repair_target;
             if let Some(target) = knowledge.repair_target.filter(|it| Some(*it) != known) {
                 tracing::warn!(last = ?target.last, "this node lacks entries that it may have \
                     acknowledged, as after a restore; it does not campaign until it has them again");
+            }
+            if is_restoring {
+                self.withheld = Some(knowledge.clone());
+                knowledge.is_restored = true;
             }
             self.writes.send(Job::Remember(knowledge));
         }

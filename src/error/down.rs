@@ -47,6 +47,19 @@ impl ReplicaDown {
         Self::new(replica, reason)
     }
 
+    /// Describes a restored replica that no other voter can bring up to date.
+    pub(crate) fn restored(replica: ReplicaId, is_sole_voter: bool) -> Box<Self> {
+        let or = match is_sole_voter {
+            true => "call Host::accept_loss to continue without them",
+            false => "what Host::salvage saves",
+        };
+        let reason = format!(
+            "its disk was restored from a copy, and no other voter has the commands that it \
+             acknowledged since; restore a backup as a new group, or {or}"
+        );
+        Box::new(Self { awaits_repair: true, ..*Self::new(replica, reason) })
+    }
+
     pub(crate) fn damaged(replica: ReplicaId, had: Index, has: Index) -> Box<Self> {
         let (loss, or_salvage) = match has {
             Index::ZERO => {

@@ -85,7 +85,7 @@ impl Shared {
                 }
                 None => {
                     let mut founders = founding.founders().iter();
-                    founders.try_for_each(|id| self.known_host(id.get()).map(drop))?;
+                    founders.try_for_each(|id| self.staying_host(id.get()).map(drop))?;
                 }
             }
             let found = self.find_on_founders(group, founding).await?;
@@ -107,25 +107,21 @@ impl Shared {
         }
     }
 
-    /// Deletes this host's replica, and records that in the root. A host without a replica leaves
-    /// the record of a group alone, unless that is lost.
+    /// Records the removal in the root, and only then deletes this host's replica. A host without a
+    /// replica leaves the record of a group alone, unless that is lost.
     pub(super) async fn remove(self: &Arc<Self>, group: GroupId) -> Result<(), HostError> {
-        let remove = || self.change(move |host| host.remove(group));
-        // A replica goes even if the root has no majority. A mere tombstone waits for the root,
-        // because it converts the directory, which an earlier release may still need.
-        if let Presence::Replica(_) = self.find(group).await? {
-            remove().await?;
-        } else {
-            while let Some(Registered::Created(founding)) = self.newest_record(group).await? {
-                match self.is_lost(group, &founding).await {
-                    Some(true) => break,
-                    Some(false) => return remove().await,
-                    None => self.pause().await,
-                }
+        let ban = || self.change(move |host| host.ban(group));
+        while let Some(Registered::Created(founding)) = self.newest_record(group).await?
+            && let Presence::Absent { .. } = self.find(group).await?
+        {
+            match self.is_lost(group, &founding).await {
+                Some(true) => break,
+                Some(false) => return ban().await,
+                None => self.pause().await,
             }
         }
         self.register(group, Registered::Removed(self.id.get())).await?;
-        remove().await
+        ban().await
     }
 
     /// Returns the record of a group, with every registration that has returned on any host.
@@ -204,6 +200,7 @@ impl Shared {
     }
 
     pub(super) async fn find(&self, group: GroupId) -> Result<Presence, HostError> {
+        self.wait_for_lost_groups().await?;
         self.call(move |HostGroups { host, .. }| match host.replica(group) {
             Some((_, founding)) => Presence::Replica(founding.encode()),
             None => {

@@ -25,6 +25,7 @@ pub enum HostError {
     /// The call names a host that is not a member of the root.
     #[error("there is no host {0}; add it to the members of the root first")]
     UnknownHost(u64),
+
     /// The group exists, and was created with other arguments.
     #[error(
         "group {group} was created on the hosts {hosts:?} with the kind {kind:?}; use these \
@@ -171,6 +172,17 @@ pub enum HostError {
     /// This host has stopped.
     #[error("this host has stopped; use another one")]
     Stopped,
+    /// The call would put a replica on a host that is being removed or replaced.
+    #[error("host {0} is leaving the root, and takes no replica; choose another host")]
+    Leaving(u64),
+    /// Another call has cancelled the move, or has sent the replica elsewhere.
+    #[error("the move of group {group} to host {host} was cancelled; check the group's members")]
+    MoveCancelled {
+        /// The group.
+        group: GroupId,
+        /// The target of the move.
+        host: u64,
+    },
 }
 
 error_from!(HostError);

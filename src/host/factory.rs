@@ -17,7 +17,6 @@ use super::peers::GroupPeers;
 use super::placement::GroupRules;
 use super::shared::{Running, Shared};
 use crate::app::{Home, Node};
-use crate::engine::completion::Completion;
 use crate::engine::replica::{Facilities, Replica, Seed};
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
@@ -150,7 +149,11 @@ impl Launch {
         let Self { saved, config, facilities, shared } = self;
         let SavedReplica { id, founding, saved, knowledge, .. } = saved;
         let mut created = None;
-        let home = Home::Hosted { kind: founding.kind().into(), root: shared.registry().clone() };
+        let home = Home::Hosted {
+            group: id.group,
+            kind: founding.kind().into(),
+            root: shared.registry().clone(),
+        };
         let node = Node::launch(app, home, |machine| {
             let seed = Seed {
                 raft: config,
@@ -171,17 +174,6 @@ impl Launch {
         })?;
         let (replica, stopped) = created.expect("the node has started");
         let completions = Arc::clone(replica.completions());
-        if replica.driver.raft().needs_witnesses() {
-            let (completions, stopped) = (Arc::clone(&completions), node.stopped());
-            kontiki_platform::spawn(async move {
-                let members = tokio::select! {
-                    biased;
-                    members = shared.awaited_members(id.group) => members,
-                    _ = stopped => return,
-                };
-                completions.send(Completion::AwaitedMembers(members));
-            });
-        }
         let running =
             Running { id, founding, link: node.link(), completions, service: Box::new(node) };
         Ok(Launched { hosted: Box::new(replica), running, stopped })

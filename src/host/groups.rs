@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::factory::{Factory, Hosted, Launch, Launched, span};
 use super::shared::{CALLS_MAX, Call, Shared};
-use super::status::note_damage;
+use super::{departure, doubt};
 use crate::engine::completion::Completion;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::persist::{Job, Writes};
@@ -54,6 +54,8 @@ pub(crate) struct HostGroups {
     /// other hosts, and creates no group.
     pub(super) is_open: bool,
     hosts: Arc<Membership>,
+    /// The end of a promise to take no replica; see [`departure`].
+    empty_until: Instant,
     control: mpsc::Receiver<Vec<HostMessage>>,
     bulk: mpsc::Receiver<Vec<HostMessage>>,
     calls: mpsc::Receiver<Call>,
@@ -115,6 +117,7 @@ impl HostGroups {
             threads,
             is_open,
             hosts: Arc::default(),
+            empty_until: Instant(0),
             control,
             bulk,
             calls,
@@ -149,6 +152,12 @@ impl HostGroups {
         Some(receiver)
     }
 
+    /// Takes no replica for as long as a request to remove this host may be on its way.
+    pub(super) fn stay_empty(&mut self) {
+        self.empty_until = self.facilities.clock.now() + self.facilities.config.call_timeout;
+        self.host.set_leaving(true);
+    }
+
     pub(super) fn list(&self) -> Vec<(GroupId, String, ReplicaState)> {
         let kind = |group| self.host.replica(group).map_or("", |(_, founding)| founding.kind());
         self.host
@@ -168,6 +177,9 @@ impl HostGroups {
             self.hosts = Arc::clone(root.membership());
             self.host.set_hosts(now, &self.hosts);
         }
+        self.host.set_leaving(
+            now < self.empty_until || departure::is_leaving(root.membership(), root.id()),
+        );
         self.host.set_root_stalled(root.is_stalled());
     }
 
@@ -231,8 +243,9 @@ impl HostGroups {
                 if is_removed {
                     return self.stop_replica(id.group, StopReason::Removed);
                 }
-                note_damage(&running);
-                self.shared.set_replica(id.group, Some(Ok(Arc::new(running))));
+                let running = Arc::new(running);
+                doubt::watch(&self.shared, &running);
+                self.shared.set_replica(id.group, Some(Ok(running)));
                 self.host.on_started(id);
             }
             Err(_) if is_removed => {}
@@ -316,6 +329,10 @@ impl Groups for HostGroups {
 
     fn deadline(&self) -> Instant {
         self.host.deadline()
+    }
+
+    fn is_restoring(&self) -> bool {
+        self.host.lacks_groups()
     }
 
     fn turn(&mut self, now: Instant, root: &Raft, gone: &[NodeId], writes: &Writes) -> bool {

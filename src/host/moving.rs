@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kontiki_core::{Change, ChangeSet, GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::host::placement::{MoveRefused, is_moved, member_for, on_host, plan_move};
 use kontiki_driver::sessions::Answer;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::HostError;
 use super::creating::Presence;
@@ -42,7 +42,7 @@ impl Shared {
         to: u64,
     ) -> Result<(), HostError> {
         let link = self.started(group).await?.link.clone();
-        if self.known_host(to).is_err() {
+        if self.staying_host(to).is_err() {
             self.root().link().newest_members().await?;
         }
         let target = self.known_host(to)?;
@@ -73,6 +73,7 @@ impl Shared {
         tokio::select! {
             biased;
             moved = self.wait_for_move(group, &link, &membership, from, new) => moved,
+            () = cancelled(&link, from, new) => Err(HostError::MoveCancelled { group, host: to }),
             refusal = refused => cancel_move(&link, to).await.and(Err(refusal)),
         }
     }
@@ -130,14 +131,25 @@ impl Shared {
         let found =
             self.ask_all(&[new.host()], self.election_timeout, || Question::Find(group)).await;
         match found[..] {
-            [(_, Presence::Absent { was_removed: true, .. })] if new.generation() == 0 => {
+            [(_, Presence::Replica(_))] => Ok(()),
+            [(_, Presence::Absent { was_removed: true, .. })]
+                if new.generation() == 0 || self.has_banned(group, new.host()).await =>
+            {
                 Err(HostError::Removed { group, host })
             }
             [(_, Presence::Absent { is_full: true, .. })] => {
                 Err(HostError::TooManyGroups { group, host })
             }
+            _ if self.staying_host(host) == Err(HostError::Leaving(host)) => {
+                Err(HostError::Leaving(host))
+            }
             _ => Ok(()),
         }
+    }
+
+    async fn has_banned(&self, group: GroupId, host: NodeId) -> bool {
+        let reply = timeout(self.election_timeout, self.ask(host, Question::HasBanned(group)));
+        matches!(reply.await, Ok(Ok(Reply::HasBanned(true))))
     }
 }
 
@@ -158,4 +170,22 @@ async fn is_replaced(link: &Link<Answer>, from: u64, new: NodeId) -> bool {
     let replaced = members.wait_for(|it| is_moved(&it.membership, from, new));
     let Ok(index) = replaced.await.map(|members| members.index) else { return false };
     link.applied.clone().wait_for(|applied| *applied >= index).await.is_ok()
+}
+
+/// Waits until a committed configuration keeps the member on `from` instead of `new`, or has removed
+/// `new` again.
+async fn cancelled(link: &Link<Answer>, from: u64, new: NodeId) {
+    let is_cancelled = |Members { membership, .. }: &Members| {
+        let stays_learner =
+            membership.member(new).is_some_and(|it| it.state == MemberState::LEARNER);
+        membership.was_removed(new) || (stays_learner && on_host(membership, from).is_some())
+    };
+    let mut applied = link.applied.clone();
+    let committed = applied.wait_for(|applied| {
+        let members = link.members.borrow();
+        members.index <= *applied && is_cancelled(&members)
+    });
+    if committed.await.is_err() {
+        std::future::pending().await // The wait for the move reports why the replica has stopped.
+    }
 }

@@ -5,9 +5,10 @@ use std::sync::{Arc, Weak};
 use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, NodeId};
 use kontiki_driver::host::placement::{on_host, plan_preference};
 use kontiki_platform::Boxed;
+use tokio::time::timeout_at;
 
 use super::HostError;
-use super::question::Reply;
+use super::departure;
 use super::shared::Shared;
 use crate::engine::link::{HostRules, Link};
 use crate::error::ChangeMembershipError;
@@ -32,7 +33,16 @@ impl HostRules for RootRules {
     fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
         Box::pin(async move {
             let shared = self.0.upgrade().ok_or(ChangeMembershipError::Stopped)?;
-            check_departures(&shared, &set.changes).await.map(|()| set)
+            let checks = async {
+                for change in &set.changes {
+                    if let Change::Remove(host) = change {
+                        departure::check(&shared, *host).await?;
+                    }
+                }
+                Ok(())
+            };
+            let checked = timeout_at(shared.root().link().deadline(), checks).await;
+            checked.unwrap_or(Err(ChangeMembershipError::Busy)).map(|()| set)
         })
     }
 }
@@ -91,22 +101,6 @@ async fn check_placement(
     }
     set.expected.get_or_insert(group.index);
     Ok(set)
-}
-
-/// Refuses to remove a host that answers and has replicas, because it would stop for good. One that
-/// has lost its disk does not answer under its old id.
-async fn check_departures(
-    shared: &Shared,
-    changes: &[Change],
-) -> Result<(), ChangeMembershipError> {
-    for change in changes {
-        if let Change::Remove(host) = *change
-            && let Reply::Replicas(Some((replicas, first))) = shared.lasting_replicas(host).await
-        {
-            return Err(ChangeMembershipError::HostInUse { host: host.get(), replicas, first });
-        }
-    }
-    Ok(())
 }
 
 impl Shared {

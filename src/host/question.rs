@@ -12,6 +12,7 @@ use kontiki_driver::codec::{decode, encode};
 use serde::{Deserialize, Serialize};
 
 use super::creating::Presence;
+use super::departure;
 use super::shared::Shared;
 use super::transfer::Offer;
 use crate::app::identity::AppId;
@@ -48,12 +49,14 @@ pub(super) enum Question {
     },
     /// Asks for the replicas of the host.
     Replicas,
-    /// Unused. It keeps the numbers of the later variants.
+    /// Asks the host to ask another one for the replicas that it keeps.
     ReplicasOn(NodeId),
     /// Asks of which of these groups the host has no replica.
     Lacking(Vec<GroupId>),
     /// Asks for the id of the host's member of a group.
     Member(GroupId),
+    /// Asks whether the host refuses all further replicas of a group.
+    HasBanned(GroupId),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -72,6 +75,7 @@ pub(super) enum Reply {
     Replicas(Option<(u64, GroupId)>),
     Lacking(Vec<GroupId>),
     Member(Option<NodeId>),
+    HasBanned(bool),
 }
 
 /// The two replicas between which a question travels.
@@ -153,8 +157,12 @@ impl Shared {
                 Question::Chunk { transfer, offset, bytes } => {
                     self.receiving.on_chunk(from, transfer, offset, bytes).await?
                 }
-                Question::Replicas => self.own_replicas().await,
-                Question::ReplicasOn(_) => return Err("ask that host itself".to_owned()),
+                Question::Replicas => departure::own_replicas(self).await,
+                Question::ReplicasOn(host) => departure::lasting_replicas(self, host).await,
+                Question::HasBanned(group) => {
+                    let banned = self.call(move |it| it.host.has_banned(group));
+                    Reply::HasBanned(banned.await.map_err(|it| it.to_string())?)
+                }
                 Question::Lacking(groups) => self.lacking(groups).await?,
                 Question::Member(group) => {
                     let member = self.call(move |it| Some(it.host.replica(group)?.0.member));

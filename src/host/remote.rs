@@ -4,8 +4,12 @@
 //! another replica is recognised like any other.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 
 use bytes::Bytes;
 use kontiki_core::{GroupId, Instant, NodeId, ReplicaId};
@@ -13,7 +17,6 @@ use kontiki_driver::protocol::{Format, Prepared, Registered};
 use kontiki_driver::sessions::client::{Call, NoAnswer};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Rejected};
-use tokio::sync::Semaphore;
 use tokio::time::{self, timeout_at};
 
 use super::HostError;
@@ -28,8 +31,8 @@ use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
 use crate::handle::sessions::{Calls, Route};
 use crate::sync::lock;
 
-/// The maximum number of calls in flight to one host. It leaves room for other questions.
-const CALLS_MAX: usize = 24;
+/// The time after which a call also tries other hosts, in election timeouts.
+const PATIENCE_TIMEOUTS: u32 = 2;
 
 /// Executes commands in a group through any host that has a replica of it; see
 /// [`Host::remote`](super::Host::remote). Clones are cheap, and share one session.
@@ -47,6 +50,9 @@ struct RemoteCaller {
     calls: Calls,
     /// The hosts to try first, the most promising one at the front.
     hosts: Mutex<Vec<NodeId>>,
+    /// True if no host could take the last entry. Calls then retry one at a time.
+    is_unavailable: AtomicBool,
+    retrying: tokio::sync::Mutex<()>,
 }
 
 /// One call on its way through the hosts.
@@ -54,12 +60,22 @@ struct RemoteRoute<'a> {
     caller: &'a RemoteCaller,
     /// The reason why a replica has refused the command.
     refusal: Mutex<Option<NotExecuted>>,
+    /// The hosts whose answers are awaited.
+    asked: Mutex<Vec<NodeId>>,
 }
 
 impl<A: App> Remote<A> {
     pub(super) fn new(shared: Arc<Shared>, group: GroupId, hosts: Vec<NodeId>) -> Self {
         let (app, hosts) = (AppId::of::<A>(), Mutex::new(hosts));
-        let caller = RemoteCaller { shared, group, app, calls: Calls::new(), hosts };
+        let caller = RemoteCaller {
+            shared,
+            group,
+            app,
+            calls: Calls::new(),
+            hosts,
+            is_unavailable: AtomicBool::new(false),
+            retrying: Default::default(),
+        };
         Self { caller: Arc::new(caller), app: PhantomData }
     }
 
@@ -91,7 +107,8 @@ impl<A: App> Remote<A> {
 
 impl RemoteCaller {
     async fn run(&self, call: Call, deadline: time::Instant) -> Result<Outcome, ExecuteError> {
-        let route = RemoteRoute { caller: self, refusal: Mutex::default() };
+        let route =
+            RemoteRoute { caller: self, refusal: Mutex::default(), asked: Mutex::default() };
         let outcome = self.calls.run(&route, call, deadline).await;
         match (outcome, lock(&route.refusal).take()) {
             (Err(ExecuteError::NotExecuted(_)), Some(refusal)) => Err(refusal.into()),
@@ -118,6 +135,15 @@ impl RemoteCaller {
         let others = self.candidates().filter(|other| *other != host);
         let hosts = others.chain([host]).collect();
         *lock(&self.hosts) = hosts;
+    }
+
+    /// Spaces the retries of all calls, until one of them succeeds.
+    async fn wait_for_retry(&self) {
+        self.is_unavailable.store(true, Relaxed);
+        let _turn = self.retrying.lock().await;
+        if self.is_unavailable.load(Relaxed) {
+            self.shared.pause().await;
+        }
     }
 
     /// Returns the reason why no host has a replica, if waiting does not help.
@@ -151,15 +177,11 @@ impl RemoteCaller {
         deadline: time::Instant,
     ) -> Option<Attempt> {
         let shared = &self.shared;
-        let new = || Arc::new(Semaphore::new(CALLS_MAX));
-        let places = Arc::clone(lock(&shared.calling).entry(host).or_insert_with(new));
-        let Ok(_place) = timeout_at(deadline, places.acquire()).await else {
+        let Ok(_place) = timeout_at(deadline, shared.calling.take(host, self.group)).await else {
             return Some(Attempt::Failed(NoAnswer::Overloaded));
         };
-        // A host may be frozen, or cut off from its group. Another one can then take over.
-        let patience = deadline.min(time::Instant::now() + 2 * shared.election_timeout);
         let question = Question::Propose { group: self.group, app: self.app, entry };
-        match timeout_at(patience, shared.ask(host, question)).await {
+        match timeout_at(deadline, shared.ask(host, question)).await {
             Ok(Ok(Reply::Proposed(attempt, leader))) => {
                 match attempt {
                     Attempt::Failed(_) | Attempt::Diverged(_) | Attempt::Down(_) => {
@@ -178,14 +200,6 @@ impl RemoteCaller {
     }
 }
 
-impl RemoteRoute<'_> {
-    /// Returns a failure that ends the call, with this reason.
-    fn refuse(&self, refusal: NotExecuted) -> NoAnswer {
-        *lock(&self.refusal) = Some(refusal);
-        NoAnswer::Stopped
-    }
-}
-
 impl Route for RemoteRoute<'_> {
     fn now(&self) -> Instant {
         self.caller.shared.root().link().clock.now()
@@ -199,7 +213,35 @@ impl Route for RemoteRoute<'_> {
         NotExecuted::Unavailable
     }
 
+    /// A host that is late may hang, or its group may just be slow. So the call keeps waiting for it,
+    /// and tries the other hosts meanwhile. The first answer counts.
     async fn propose(&self, entry: Bytes, deadline: time::Instant) -> Result<Answer, NoAnswer> {
+        let patience = self.caller.shared.election_timeout * PATIENCE_TIMEOUTS;
+        let mut rounds = Vec::new();
+        let mut is_unknown = false;
+        lock(&self.asked).clear();
+        loop {
+            rounds.push(Box::pin(self.try_hosts(&entry, deadline)));
+            let next_at = time::Instant::now() + patience;
+            while let Ok(result) = timeout_at(next_at, first_of(&mut rounds)).await {
+                is_unknown |= matches!(result, Err(NoAnswer::Unknown));
+                if result.is_ok() || rounds.is_empty() {
+                    return result.map_err(|it| if is_unknown { NoAnswer::Unknown } else { it });
+                }
+            }
+        }
+    }
+}
+
+impl RemoteRoute<'_> {
+    /// Returns a failure that ends the call, with this reason.
+    fn refuse(&self, refusal: NotExecuted) -> NoAnswer {
+        *lock(&self.refusal) = Some(refusal);
+        NoAnswer::Stopped
+    }
+
+    /// Proposes an entry through one host after the other, until one takes it.
+    async fn try_hosts(&self, entry: &Bytes, deadline: time::Instant) -> Result<Answer, NoAnswer> {
         let (caller, root) = (self.caller, self.caller.shared.root().link());
         if entry.len() > root.entry_bytes_max {
             return Err(NoAnswer::TooLarge);
@@ -210,7 +252,14 @@ impl Route for RemoteRoute<'_> {
         *lock(&self.refusal) = None;
         let (mut has_replica, mut unfit) = (false, None);
         for host in caller.candidates().filter(|host| caller.shared.is_reachable(*host)) {
-            let refusal = match caller.propose_at(host, entry.clone(), deadline).await {
+            if lock(&self.asked).contains(&host) {
+                has_replica = true;
+                continue;
+            }
+            lock(&self.asked).push(host);
+            let attempt = caller.propose_at(host, entry.clone(), deadline).await;
+            lock(&self.asked).retain(|other| *other != host);
+            let refusal = match attempt {
                 None => continue,
                 Some(Attempt::Failed(NoAnswer::Stopped | NoAnswer::NoLeader)) => {
                     has_replica = true;
@@ -226,7 +275,10 @@ impl Route for RemoteRoute<'_> {
                     continue;
                 }
                 Some(Attempt::OtherApp(app)) => NotExecuted::OtherApp { group: caller.group, app },
-                Some(Attempt::Answered(answer)) => return Ok(answer),
+                Some(Attempt::Answered(answer)) => {
+                    caller.is_unavailable.store(false, Relaxed);
+                    return Ok(answer);
+                }
                 Some(Attempt::Failed(failure)) => return Err(failure),
                 Some(Attempt::Inactive { needed, active }) => {
                     NotExecuted::Inactive { needed, active }
@@ -250,6 +302,8 @@ impl Route for RemoteRoute<'_> {
         if let Some(refusal) = refusal {
             return Err(self.refuse(refusal));
         }
+        // Either outcome ends the wait.
+        let _ = timeout_at(deadline, caller.wait_for_retry()).await;
         Err(NoAnswer::LeaderChanged) // A replica may be starting or moving, so retry.
     }
 }
@@ -272,9 +326,28 @@ impl Shared {
         if let Some(it) = replica.link.down() {
             return down(it.reason);
         }
+        // Waiting here for a leader would keep one of the caller's places from other groups.
+        if replica.link.leadership().current().leader.is_none() {
+            replica.link.requests.ring(); // A replica with a caller does not wait for its turn to wake.
+            return Ok(Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None));
+        }
         let attempt = replica.service.propose(app, entry).await;
         Ok(Reply::Proposed(attempt, replica.link.leadership().current().leader))
     }
+}
+
+/// Waits until one of the futures completes, and removes it.
+async fn first_of<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> F::Output {
+    poll_fn(|context| {
+        for at in 0..futures.len() {
+            if let Poll::Ready(output) = futures[at].as_mut().poll(context) {
+                drop(futures.remove(at));
+                return Poll::Ready(output);
+            }
+        }
+        Poll::Pending
+    })
+    .await
 }
 
 impl<A> Clone for Remote<A> {

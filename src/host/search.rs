@@ -3,14 +3,10 @@
 use std::sync::Arc;
 
 use kontiki_core::{Founding, GroupId, NodeId};
-use tokio::time::{Instant, timeout};
 
 use super::creating::{Presence, is_majority};
-use super::question::{Question, Reply};
+use super::question::Question;
 use super::shared::Shared;
-
-/// The time that a host has to delete the replicas that were moved away, in election timeouts.
-const LEAVING_TIMEOUTS: u32 = 2;
 
 /// The result of asking all hosts for a group.
 pub(super) enum Search {
@@ -74,29 +70,5 @@ impl Shared {
             ),
             Search::Undecided => None,
         }
-    }
-
-    /// Returns the number of this host's replicas, and the first of their groups.
-    pub(super) async fn own_replicas(&self) -> Reply {
-        let replicas = self.call(|groups| {
-            let first = groups.host.replicas().next().map(|(id, _)| id.group);
-            Reply::Replicas(first.map(|first| (groups.host.replicas().count() as u64, first)))
-        });
-        replicas.await.unwrap_or_else(|error| Reply::Refused(error.to_string()))
-    }
-
-    /// Returns the replicas that `host` keeps, or none if it does not answer.
-    pub(super) async fn lasting_replicas(&self, host: NodeId) -> Reply {
-        let deadline = Instant::now() + self.election_timeout * LEAVING_TIMEOUTS;
-        let mut known = None;
-        while self.is_reachable(host) && Instant::now() < deadline {
-            match timeout(self.election_timeout, self.ask(host, Question::Replicas)).await {
-                Ok(Ok(Reply::Replicas(None))) => return Reply::Replicas(None),
-                Ok(Ok(Reply::Replicas(replicas))) => known = replicas,
-                _ => {}
-            }
-            self.pause().await;
-        }
-        Reply::Replicas(known)
     }
 }

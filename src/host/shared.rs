@@ -9,12 +9,14 @@ use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{Applied, host};
 use kontiki_storage::GroupFiles;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use super::HostError;
+use super::call_places::CallPlaces;
 use super::groups::HostGroups;
 use super::placement::RootRules;
 use super::transfer::Receiving;
+use super::{departure, doubt};
 use crate::app::RootRegistry;
 use crate::app::relay::Relay;
 use crate::engine::callers::Caller;
@@ -47,8 +49,7 @@ pub(crate) struct Shared {
     pub(super) receiving: Receiving,
     /// Held while a chunk of a snapshot waits for the rate limit.
     pub(super) pacing: tokio::sync::Mutex<()>,
-    /// For each host, a permit for each remote call that may still be in flight.
-    pub(super) calling: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+    pub(super) calling: CallPlaces,
     /// Held during a search for awaited members, so that only one waits for silent hosts.
     pub(super) searching: tokio::sync::Mutex<()>,
     /// True once all replicas are asked to stop.
@@ -99,7 +100,7 @@ impl Shared {
             replicas: Mutex::default(),
             receiving: Receiving::default(),
             pacing: tokio::sync::Mutex::default(),
-            calling: Mutex::default(),
+            calling: CallPlaces::default(),
             searching: tokio::sync::Mutex::default(),
             is_shutting_down: AtomicBool::new(false),
         };
@@ -111,8 +112,8 @@ impl Shared {
         self.root.get_or_init(|| Root { session, registry, _answer: Arc::clone(&answer) });
         self.root().link().questions.answer_for_host(&answer);
         self.root().link().host.get_or_init(|| Box::new(RootRules(Arc::downgrade(self))));
-        // Replicas wait for the root, so cause a turn. If there is no room, one is due anyway.
-        let _ = self.calls.try_send(Box::new(|_| {}));
+        // Its first call also causes the turn in which the replicas start, which wait for the root.
+        self.root().link().platform.spawn(doubt::find_lost_groups(Arc::clone(self)));
     }
 
     pub(super) fn has_root(&self) -> bool {
@@ -140,6 +141,23 @@ impl Shared {
         let hosts = self.root().link().members.borrow();
         let id = NodeId::new(number).filter(|id| hosts.membership.member(*id).is_some());
         id.ok_or(HostError::UnknownHost(number))
+    }
+
+    /// Returns the id of a member of the root that may get a replica.
+    pub(super) fn staying_host(&self, number: u64) -> Result<NodeId, HostError> {
+        let id = self.known_host(number)?;
+        match departure::is_leaving(&self.root().link().members.borrow().membership, id) {
+            true => Err(HostError::Leaving(number)),
+            false => Ok(id),
+        }
+    }
+
+    /// Waits until a restored host knows which groups it lacks.
+    pub(super) async fn wait_for_lost_groups(&self) -> Result<(), HostError> {
+        while self.call(|it| it.host.lacks_groups()).await? {
+            self.pause().await;
+        }
+        Ok(())
     }
 
     /// Calls a function in the engine's next turn, unless this future is dropped before.

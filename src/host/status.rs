@@ -5,9 +5,8 @@ use kontiki_driver::host::ReplicaState;
 
 use super::HostError;
 use super::shared::{Running, Shared};
-use crate::error::{RESTART, ReplicaDown};
+use crate::error::RESTART;
 use crate::status::Status;
-use crate::sync::lock;
 
 /// The state of one replica of a host.
 #[derive(Clone, Debug)]
@@ -96,18 +95,4 @@ pub(super) fn could_not_start(reason: &str) -> String {
 fn failure(replica: &Running, status: &Status) -> Option<String> {
     let down = replica.link.down().map(|down| down.reason);
     down.or_else(|| status.app.as_ref()?.divergence.clone())
-}
-
-/// Marks a replica as down if it waits for a repair, although it knows no member that could make it.
-pub(super) fn note_damage(replica: &Running) {
-    let status = replica.link.current_status();
-    let is_alone = match status.members.membership.members() {
-        [] => replica.founding.founders() == [status.id],
-        members => members.iter().all(|member| member.id == status.id),
-    };
-    if let Some(target) = status.repair_target.filter(|_| is_alone) {
-        let down = ReplicaDown::damaged(replica.id, target.last.index, status.last);
-        tracing::error!(group = %down.group, reason = down.reason, "a replica cannot serve");
-        *lock(&replica.link.down) = Some(down);
-    }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use kontiki_core::{NodeId, Snapshot, SnapshotSource};
 
@@ -48,9 +48,16 @@ impl Transfers {
         source: Arc<dyn SnapshotSource>,
     ) -> Option<Arc<dyn SnapshotSource>> {
         let transfer = self.in_flight.get_mut(&peer).filter(|transfer| transfer.id == id)?;
-        let watched = Arc::new(Watched { source, sent_bytes: AtomicU64::new(0) });
+        let watched =
+            Arc::new(Watched { source, sent_bytes: AtomicU64::new(0), failure: OnceLock::new() });
         transfer.source = Some(Arc::clone(&watched));
         Some(watched)
+    }
+
+    /// Returns the reason if this transfer could not read its snapshot.
+    pub(crate) fn read_failure(&self, peer: NodeId, id: TransferId) -> Option<String> {
+        let transfer = self.in_flight.get(&peer).filter(|transfer| transfer.id == id)?;
+        transfer.source.as_ref()?.failure.get().cloned()
     }
 
     /// Ends a transfer. Returns false if a newer one to `peer` has replaced it.
@@ -73,10 +80,11 @@ impl Transfers {
     }
 }
 
-/// A snapshot source that records how far it was read.
+/// A snapshot source that records how far it was read, and its first error.
 struct Watched {
     source: Arc<dyn SnapshotSource>,
     sent_bytes: AtomicU64,
+    failure: OnceLock<String>,
 }
 
 impl SnapshotSource for Watched {
@@ -93,7 +101,8 @@ impl SnapshotSource for Watched {
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, Box<dyn Error + Send + Sync>> {
-        let read = self.source.read_at(offset, into)?;
+        let read = self.source.read_at(offset, into);
+        let read = read.inspect_err(|error| _ = self.failure.set(error.to_string()))?;
         self.sent_bytes.store(offset + read as u64, Ordering::Relaxed);
         Ok(read)
     }

@@ -16,6 +16,8 @@
 //!    them. A leader's report alone does not suffice: a silent voter may be a candidate of a later
 //!    term that holds this node's lost vote. A sole voter has no one to ask, although its group may
 //!    have grown since the copy. On a host, it waits for *witnesses*: the members on other hosts.
+//!    If they know no other voter either, its lost entries are lost for good, and an operator has to
+//!    accept that.
 //! 4. **A node whose history contradicts a leader's stops**, permanently. This happens if a
 //!    restored node and a stale one formed a majority before either heard of the lost entries.
 //!
@@ -43,6 +45,8 @@ pub(crate) struct Inquiry {
     membership: Arc<Membership>,
     /// The members that must report besides the voters. `None` until the host has named them.
     witnesses: Option<Vec<NodeId>>,
+    /// True if the node must not resume as the only voter.
+    refuses_loss: bool,
 }
 
 impl Inquiry {
@@ -53,9 +57,10 @@ impl Inquiry {
         members.filter(is_voter).chain(witnesses).filter(|id| !self.reported.contains(id))
     }
 
-    fn is_complete(&self) -> bool {
+    fn is_complete(&self, own: NodeId) -> bool {
         let is_known = self.witnesses.is_some() && self.membership.voters().len() > 0;
-        is_known && self.awaited().next().is_none()
+        let is_loss = !self.membership.is_joint() && self.membership.voters().eq([own]);
+        is_known && self.awaited().next().is_none() && !(is_loss && self.refuses_loss)
     }
 }
 
@@ -85,8 +90,9 @@ impl Raft {
             let reported = BTreeSet::from([node.id()]);
             let membership = Arc::clone(&node.membership);
             let (last, witnesses) = (node.log.last(), Some(Vec::new()));
-            let mut inquiry = Box::new(Inquiry { reported, last, membership, witnesses });
-            if inquiry.is_complete() {
+            let mut inquiry =
+                Box::new(Inquiry { reported, last, membership, witnesses, refuses_loss: false });
+            if inquiry.is_complete(node.id()) {
                 inquiry.witnesses = None; // This node is the only voter.
             }
             inquiry
@@ -94,6 +100,26 @@ impl Raft {
         node.is_knowledge_new = false;
         *node.knowledge = knowledge;
         self
+    }
+
+    /// Lets a restored node that turns out to be the only voter wait for
+    /// [`accept_loss`](Self::accept_loss).
+    #[must_use]
+    pub fn refusing_loss(mut self) -> Self {
+        if let Some(inquiry) = &mut self.node.inquiry {
+            inquiry.refuses_loss = true;
+        }
+        self
+    }
+
+    /// Lets a restored node resume as the only voter, without the entries that its copy lacks.
+    pub fn accept_loss(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.step(now, effects, |raft| {
+            if let Some(inquiry) = &mut raft.node.inquiry {
+                inquiry.refuses_loss = false;
+            }
+            raft.end_complete_inquiry();
+        });
     }
 
     /// Returns whether this node waits for [`name_witnesses`](Self::name_witnesses).
@@ -256,7 +282,8 @@ impl Raft {
     }
 
     fn end_complete_inquiry(&mut self) {
-        if let Some(inquiry) = self.node.inquiry.take_if(|inquiry| inquiry.is_complete()) {
+        let own = self.node.id();
+        if let Some(inquiry) = self.node.inquiry.take_if(|inquiry| inquiry.is_complete(own)) {
             self.node.require_repair(inquiry.last);
             self.node.is_knowledge_new = true;
         }

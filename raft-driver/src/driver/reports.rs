@@ -49,11 +49,15 @@ impl Exchanges {
         self.unwritten.is_none() && (self.ask_at.is_none() || !self.unanswered(raft).any(is_live))
     }
 
+    /// Returns the peers to ask. A restored node keeps asking those that have answered, because they
+    /// may remove a member for which it waits.
     fn unanswered(&self, raft: &Raft) -> impl Iterator<Item = NodeId> {
         let members = raft.membership().members().iter().map(|member| member.id);
-        let others = members.chain(self.last_sender).filter(|id| *id != raft.id());
-        let awaited = raft.awaited_voters().into_iter().flatten();
-        others.filter(|id| !self.answered.contains(id)).chain(awaited)
+        let awaited: Vec<_> = raft.awaited_voters().into_iter().flatten().collect();
+        let is_blocked = !awaited.is_empty();
+        let sender = self.last_sender.filter(|_| raft.awaited_voters().is_some());
+        let others = members.chain(sender).filter(|id| *id != raft.id());
+        others.filter(move |id| is_blocked || !self.answered.contains(id)).chain(awaited)
     }
 }
 
@@ -113,6 +117,12 @@ impl<W> Driver<W> {
     pub fn name_witnesses(&mut self, now: Instant, members: Vec<NodeId>, work: &mut Work<W>) {
         self.change_core(now, work, |raft, effects| raft.name_witnesses(now, members, effects));
         self.begin_exchanges(now);
+        self.follow_up(now, work);
+    }
+
+    /// Passes on [`Raft::accept_loss`].
+    pub fn accept_loss(&mut self, now: Instant, work: &mut Work<W>) {
+        self.change_core(now, work, |raft, effects| raft.accept_loss(now, effects));
         self.follow_up(now, work);
     }
 

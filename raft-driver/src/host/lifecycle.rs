@@ -6,7 +6,8 @@
 //!
 //! **Removal.** A replica is removed when a committed configuration says so, its own or a peer's,
 //! or when the application does. A *tombstone* in the log keeps the generation, so that a stale
-//! member cannot invite it again and form a second majority with it.
+//! member cannot invite it again and form a second majority with it. A [ban](Host::ban) is the
+//! tombstone of the last generation.
 
 use std::mem;
 use std::sync::Arc;
@@ -51,6 +52,8 @@ pub enum CreateRefused {
     Removed,
     /// The host has reached its limit of groups.
     Full,
+    /// The host is leaving the root.
+    Leaving,
 }
 
 impl Host {
@@ -65,9 +68,33 @@ impl Host {
         is_restored: bool,
     ) -> Self {
         self.is_restored = is_restored;
+        self.lacks_groups = is_restored;
         self.tombstones.extend(tombstones.iter().map(|it| (it.group, it.member.generation())));
-        replicas.into_iter().for_each(|saved| self.add(saved));
+        replicas.into_iter().for_each(|saved| self.add(saved, is_restored));
         self
+    }
+
+    /// Returns whether this restored host waits for [`add_lost_groups`](Self::add_lost_groups).
+    pub fn lacks_groups(&self) -> bool {
+        self.lacks_groups
+    }
+
+    /// Takes the registered groups of which this restored host is a founder. It may have had those that
+    /// its disk does not know, so each gets a restored replica, and cannot be founded a second time.
+    pub fn add_lost_groups(&mut self, groups: impl IntoIterator<Item = (GroupId, Founding)>) {
+        for (group, founding) in groups {
+            let replica = ReplicaId { group, member: self.config.id };
+            if !self.slots.contains_key(&group) && self.may_create(replica).is_ok() {
+                let saved = self.write_replica(replica, &founding);
+                self.add(saved, true);
+            }
+        }
+        self.lacks_groups = false;
+    }
+
+    /// Sets whether this host may leave the root. It takes no replica meanwhile.
+    pub fn set_leaving(&mut self, is_leaving: bool) {
+        self.is_leaving = is_leaving;
     }
 
     /// Creates this host's replica of a new group, unless it exists, and invites the other founders.
@@ -81,7 +108,7 @@ impl Host {
             return Ok(());
         }
         let saved = self.create_replica(ReplicaId { group, member }, founding)?;
-        self.add(saved);
+        self.add(saved, self.lacks_groups);
         for &other in founding.founders().iter().filter(|other| **other != member) {
             self.send_note(
                 other,
@@ -120,7 +147,7 @@ impl Host {
             snapshot: Some(Box::new(SnapshotMark { snapshot, base: last })),
         };
         self.writes.push(GroupWrite { replica, change: GroupChange::Write(write) });
-        self.add(restored);
+        self.add(restored, self.lacks_groups);
         Ok(())
     }
 
@@ -143,6 +170,20 @@ impl Host {
             None if self.may_create(first).is_ok() => self.bury(first),
             None => {}
         }
+    }
+
+    /// [Removes](Self::remove) this host's replica of a group, and refuses all later ones too.
+    pub fn ban(&mut self, group: GroupId) {
+        self.remove(group);
+        let last = ReplicaId { group, member: self.config.id.with_generation(u16::MAX) };
+        if self.may_create(last).is_ok() {
+            self.bury(last);
+        }
+    }
+
+    /// Returns whether this host has [banned](Self::ban) the group.
+    pub fn has_banned(&self, group: GroupId) -> bool {
+        self.tombstones.get(&group) == Some(&u16::MAX)
     }
 
     /// Returns whether the host has reached its limit of groups.
@@ -209,7 +250,7 @@ impl Host {
             && !self.slots.contains_key(&group)
             && let Ok(saved) = self.create_replica(ReplicaId { group, member }, &founding)
         {
-            self.add(saved);
+            self.add(saved, self.is_restored);
         }
     }
 
@@ -278,13 +319,20 @@ impl Host {
         if self.is_full() {
             return Err(CreateRefused::Full);
         }
-        self.writes.push(GroupWrite { replica, change: GroupChange::Create(founding.clone()) });
-        Ok(SavedReplica::new(replica, founding.clone()))
+        if self.is_leaving {
+            return Err(CreateRefused::Leaving);
+        }
+        Ok(self.write_replica(replica, founding))
     }
 
-    fn add(&mut self, mut saved: SavedReplica) {
+    fn write_replica(&mut self, replica: ReplicaId, founding: &Founding) -> SavedReplica {
+        self.writes.push(GroupWrite { replica, change: GroupChange::Create(founding.clone()) });
+        SavedReplica::new(replica, founding.clone())
+    }
+
+    fn add(&mut self, mut saved: SavedReplica, is_restored: bool) {
         let replica = saved.id;
-        if self.is_restored && !mem::replace(&mut saved.knowledge.is_restored, true) {
+        if is_restored && !mem::replace(&mut saved.knowledge.is_restored, true) {
             let change = GroupChange::Remember(Box::new(saved.knowledge.clone()));
             self.writes.push(GroupWrite { replica, change });
         }

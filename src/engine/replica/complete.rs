@@ -58,7 +58,14 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 self.driver.name_witnesses(now, members, &mut self.work);
                 return None;
             }
+            Completion::LossAccepted => {
+                self.driver.accept_loss(now, &mut self.work);
+                return None;
+            }
             Completion::SnapshotSent { transfer, peer, last } => {
+                if let Some(reason) = self.transfers.read_failure(peer, transfer) {
+                    self.replace_unreadable_snapshot(now, &reason);
+                }
                 if !self.transfers.end(peer, transfer) {
                     return None; // A newer transfer has replaced it.
                 }

@@ -70,6 +70,13 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         });
     }
 
+    /// Takes another snapshot, because sending this one would fail again and again.
+    pub(super) fn replace_unreadable_snapshot(&mut self, now: Instant, reason: &str) {
+        tracing::error!(reason, "cannot read the snapshot for a peer; taking another one");
+        self.status().snapshot_failure = Some(format!("the snapshot cannot be read: {reason}"));
+        self.driver.handle(now, Input::SnapshotDamaged, &mut self.work);
+    }
+
     pub(super) fn on_opened(
         &mut self,
         now: Instant,
@@ -88,8 +95,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 self.transport.send_snapshot(OutgoingSnapshot::new(peer, term, source, ended));
             }
             Err(reason) => {
-                tracing::warn!(%peer, reason, "cannot open a snapshot to send");
                 if self.transfers.end(peer, transfer) {
+                    self.replace_unreadable_snapshot(now, &reason);
                     let input = Input::SnapshotSent { peer, last: None };
                     self.driver.handle(now, input, &mut self.work);
                 }

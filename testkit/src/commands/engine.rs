@@ -76,7 +76,10 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
                 "seed {seed} does not repeat; find the code that bypasses the platform"
             ));
         }
-        //HISTORIES
+        if let Some(dir) = &arguments.histories {
+            let file = dir.join(format!("{seed}.json"));
+            run.output.save(&file).map_err(|error| format!("cannot write {file:?}: {error}"))?;
+        }
         calls += run.output.len();
         elapsed += run.elapsed;
     }

@@ -121,10 +121,22 @@ async fn recover_group(site: &Site, group: GroupId) -> Result<(), String> {
             return Err(format!("group {group} does not serve: {error}: {replicas:?}"));
         }
         site.doom(group);
-        //ACCEPT
+        for (machine, replica) in replicas {
+            if replica.failure.is_some_and(|advice| advice.contains("Host::accept_loss")) {
+                accept_loss(&machine, group).await;
+            }
+        }
         break;
     }
     Ok(())
+}
+
+/// Follows the advice of a restored replica, which must then serve.
+async fn accept_loss(machine: &Machine, group: GroupId) {
+    let accepted = on!(machine, |it| it.host().accept_loss(group).await);
+    if accepted == Some(Ok(())) {
+        retry(async || contents(machine, group).await.transpose()).await;
+    }
 }
 
 async fn delete_doomed(site: &Site) -> Result<(), String> {
