@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::kit::journals::{Journal, note};
 use crate::kit::site::{Running, Site, stop};
-use crate::kit::{HEARTBEAT, LIMIT, List, free_address, id};
+use crate::kit::{HEARTBEAT, LIMIT, List, free_address, id, simulate};
 
 /// Writes a backup of a single node that has applied `texts`.
 async fn backup_of(texts: &[&'static str], file: &Path) {
@@ -57,27 +57,30 @@ async fn a_group_is_restored_from_the_backup_of_a_follower_and_grows() {
     assert_eq!(again[1].read().await, ["a", "b"], "an existing log takes precedence");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_durable_state_machine_is_backed_up_although_its_first_snapshots_fail() {
-    let site = Site::new(1);
-    let durable = || {
-        let list = List::default();
-        list.survives.store(true, Ordering::SeqCst);
-        list
-    };
-    let one = Running::start_with(site.founder(1), durable()).await;
-    for text in ["a", "b"] {
-        one.add(text).await;
-        one.node.snapshot().await.expect("the log is compacted");
-        one.list.failing_snapshots.store(3, Ordering::SeqCst);
-        one.node.backup(site.path("backup")).await.expect("written");
-    }
-    let failed = one.node.backup(site.path("absent/backup")).await;
-    assert!(matches!(failed, Err(BackupError::File(_))), "{failed:?}");
-    stop(vec![one]).await;
-    site.lose_disk(1);
-    let one = Running::start_with(site.founder(1).restore(site.path("backup")), durable()).await;
-    assert_eq!(one.read().await, ["a", "b"]);
+#[test]
+fn a_durable_state_machine_is_backed_up_although_its_first_snapshots_fail() {
+    simulate(async {
+        let site = Site::new(1);
+        let durable = || {
+            let list = List::default();
+            list.survives.store(true, Ordering::SeqCst);
+            list
+        };
+        let one = Running::start_with(site.founder(1), durable()).await;
+        for text in ["a", "b"] {
+            one.add(text).await;
+            one.node.snapshot().await.expect("the log is compacted");
+            one.list.failing_snapshots.store(3, Ordering::SeqCst);
+            one.node.backup(site.path("backup")).await.expect("written");
+        }
+        let failed = one.node.backup(site.path("absent/backup")).await;
+        assert!(matches!(failed, Err(BackupError::File(_))), "{failed:?}");
+        stop(vec![one]).await;
+        site.lose_disk(1);
+        let one =
+            Running::start_with(site.founder(1).restore(site.path("backup")), durable()).await;
+        assert_eq!(one.read().await, ["a", "b"]);
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -89,21 +92,23 @@ async fn a_node_without_a_majority_writes_no_backup() {
     assert!(!site.path("backup").exists());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_token_of_an_app_grows_with_each_restore_of_one_backup() {
-    let site = Site::new(1);
-    let file = site.path("backup");
-    let mut node = site.founder(1).start(Journal::default()).await.expect("starts");
-    node.execute(note("a")).await.expect("executed");
-    node.backup(&file).await.expect("written");
-    for _ in 0..2 {
-        let before = node.fencing_token().expect("leads");
-        node.shutdown().await;
-        site.lose_disk(1);
-        node = site.founder(1).restore(&file).start(Journal::default()).await.expect("starts");
-        assert_eq!(node.execute(note("b")).await.expect("executed").0, 2);
-        assert!(node.fencing_token().expect("leads") > before);
-    }
+#[test]
+fn the_token_of_an_app_grows_with_each_restore_of_one_backup() {
+    simulate(async {
+        let site = Site::new(1);
+        let file = site.path("backup");
+        let mut node = site.founder(1).start(Journal::default()).await.expect("starts");
+        node.execute(note("a")).await.expect("executed");
+        node.backup(&file).await.expect("written");
+        for _ in 0..2 {
+            let before = node.fencing_token().expect("leads");
+            node.shutdown().await;
+            site.lose_disk(1);
+            node = site.founder(1).restore(&file).start(Journal::default()).await.expect("starts");
+            assert_eq!(node.execute(note("b")).await.expect("executed").0, 2);
+            assert!(node.fencing_token().expect("leads") > before);
+        }
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,31 +148,33 @@ async fn two_restores_of_one_backup_do_not_mix() {
     assert!(mixed[0].list.contents().len() <= 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_survivor_recovers_its_group_once() {
-    let site = Site::new(3);
-    let old = site.found(|it| it).await;
-    old[0].add("a").await;
-    let old_term = old[0].term();
-    stop(old).await;
+#[test]
+fn one_survivor_recovers_its_group_once() {
+    simulate(async {
+        let site = Site::new(3);
+        let old = site.found(|it| it).await;
+        old[0].add("a").await;
+        let old_term = old[0].term();
+        stop(old).await;
 
-    let other = site.founder(2).recover(1, 0).open().await.expect_err("not the survivor");
-    assert!(other.to_string().contains("belongs to the lost group"), "{other}");
-    let wrong = site.founder(1).recover(1, 9).open().await.expect_err("another group");
-    assert!(wrong.to_string().contains("belongs to node 1 of cluster 0"), "{wrong}");
-    let empty = site.node(9).recover(9, 0).open().await.expect_err("no log");
-    assert!(empty.to_string().contains("contains no log"), "{empty}");
+        let other = site.founder(2).recover(1, 0).open().await.expect_err("not the survivor");
+        assert!(other.to_string().contains("belongs to the lost group"), "{other}");
+        let wrong = site.founder(1).recover(1, 9).open().await.expect_err("another group");
+        assert!(wrong.to_string().contains("belongs to node 1 of cluster 0"), "{wrong}");
+        let empty = site.node(9).recover(9, 0).open().await.expect_err("no log");
+        assert!(empty.to_string().contains("contains no log"), "{empty}");
 
-    let one = Running::start(site.founder(1).recover(1, 0)).await;
-    assert_eq!(one.read().await, ["a"]);
-    assert!(one.term() >= old_term + TERM_JUMP_MIN);
-    let member = NewMember { id: id(4), address: free_address() };
-    one.node.change_membership(Change::AddVoter(member).into()).await.expect("added");
-    let four = Running::start(site.node(4).recover(1, 0).join(&site.addresses[..1])).await;
-    one.settle(2).await;
-    stop(vec![one]).await;
+        let one = Running::start(site.founder(1).recover(1, 0)).await;
+        assert_eq!(one.read().await, ["a"]);
+        assert!(one.term() >= old_term + TERM_JUMP_MIN);
+        let member = NewMember { id: id(4), address: site.new_address(4) };
+        one.node.change_membership(Change::AddVoter(member).into()).await.expect("added");
+        let four = Running::start(site.node(4).recover(1, 0).join(&site.addresses[..1])).await;
+        one.settle(2).await;
+        stop(vec![one]).await;
 
-    let one = Running::start(site.founder(1).recover(1, 0)).await;
-    assert_eq!(one.node.status().members.membership.voters().len(), 2, "recovered again");
-    assert_eq!(four.read().await, ["a"]);
+        let one = Running::start(site.founder(1).recover(1, 0)).await;
+        assert_eq!(one.node.status().members.membership.voters().len(), 2, "recovered again");
+        assert_eq!(four.read().await, ["a"]);
+    });
 }

@@ -13,7 +13,8 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::kit::{ELECTION, HEARTBEAT, LIMIT, List, eventually, free_address, id};
+use crate::kit::site::{Running, Site};
+use crate::kit::{ELECTION, HEARTBEAT, LIMIT, List, eventually, free_address, id, simulate};
 
 fn builder(id: u64) -> Builder {
     Node::builder(id).cluster_id(7).heartbeat_interval(HEARTBEAT).election_timeout(ELECTION)
@@ -220,69 +221,69 @@ async fn the_log_is_truncated_after_snapshots_and_after_durable_applies() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_joins_receives_a_snapshot_votes_and_is_removed() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let base = |id: u64| {
-        let builder = builder(id).data_dir(dir.path().join(id.to_string()));
-        builder.snapshot_entries(50).log_retention_bytes(700)
-    };
-    let (first, second) = (free_address(), free_address());
-    let (one_list, two_list) = (List::default(), List::default());
-    let one = base(1).members([(1, &first)]).start_machine(one_list.clone()).await.expect("starts");
-    timeout(LIMIT, one.leader()).await.expect("in time").expect("running");
-    for _ in 0..200 {
-        one.propose(Bytes::from_static(b"x")).await.expect("committed");
-    }
-    eventually("the log is truncated", || one.status().base > Index(100)).await;
+#[test]
+fn a_node_joins_receives_a_snapshot_votes_and_is_removed() {
+    simulate(async {
+        let site = Site::new(1);
+        let second = site.new_address(2);
+        let (one_list, two_list) = (List::default(), List::default());
+        let one = site.founder(1).snapshot_entries(50).log_retention_bytes(700);
+        let one = one.start_machine(one_list.clone()).await.expect("starts");
+        timeout(LIMIT, one.leader()).await.expect("in time").expect("running");
+        for _ in 0..200 {
+            one.propose(Bytes::from_static(b"x")).await.expect("committed");
+        }
+        eventually("the log is truncated", || one.status().base > Index(100)).await;
 
-    let join = || Node::builder(2).heartbeat_interval(HEARTBEAT).election_timeout(ELECTION);
-    let join = || join().data_dir(dir.path().join("2")).join([&first]);
-    let new = NewMember { id: id(2), address: second.clone() };
-    one.change_membership(Change::AddVoter(new).into()).await.expect("added");
-    // It stops before it has received the membership, and has to discover it again.
-    drop(join().open().await.expect("knows the group"));
-    let two = join().start_machine(two_list.clone()).await.expect("joins");
-    eventually("it becomes a voter", || two.status().members.membership.is_voter(id(2))).await;
-    eventually("it has all entries", || two_list.contents() == one_list.contents()).await;
-    eventually("it has installed a snapshot", || two.status().base > Index(100)).await;
-    let disk = || one.status().members.membership.member(id(2)).and_then(|it| it.incarnation);
-    eventually("its disk is recorded", || disk().is_some()).await;
+        let join = || site.node(2).join(&site.addresses);
+        let new = NewMember { id: id(2), address: second.clone() };
+        one.change_membership(Change::AddVoter(new).into()).await.expect("added");
+        // It stops before it has received the membership, and has to discover it again.
+        drop(join().open().await.expect("knows the group"));
+        let two = join().start_machine(two_list.clone()).await.expect("joins");
+        eventually("it becomes a voter", || two.status().members.membership.is_voter(id(2))).await;
+        eventually("it has all entries", || two_list.contents() == one_list.contents()).await;
+        eventually("it has installed a snapshot", || two.status().base > Index(100)).await;
+        let disk = || one.status().members.membership.member(id(2)).and_then(|it| it.incarnation);
+        eventually("its disk is recorded", || disk().is_some()).await;
 
-    // After a restart it uses the membership in its log, and ignores the address to join.
-    assert_eq!(timeout(LIMIT, two.shutdown()).await, Ok(StopReason::Shutdown));
-    let two_list = List::default();
-    let two = join().start_machine(two_list.clone()).await.expect("restarts");
-    let applied = two.propose(Bytes::from_static(b"y")).await.expect("committed");
-    assert_eq!(applied.response, 201);
+        // After a restart it uses the membership in its log, and ignores the address to join.
+        assert_eq!(timeout(LIMIT, two.shutdown()).await, Ok(StopReason::Shutdown));
+        let two_list = List::default();
+        let two = join().start_machine(two_list.clone()).await.expect("restarts");
+        let applied = two.propose(Bytes::from_static(b"y")).await.expect("committed");
+        assert_eq!(applied.response, 201);
 
-    eventually("there is a leader", || one.status().leadership.leader.is_some()).await;
-    let leader = if one.status().leadership.is_leader() { &one } else { &two };
-    remove(leader, 2).await;
-    let reason = timeout(LIMIT, two.stopped()).await.expect("notices its removal");
-    assert_eq!(reason, StopReason::Removed);
-    std::fs::remove_dir_all(dir.path().join("2")).expect("deleted");
-    let refused = join().start_machine(List::default()).await.expect_err("the id was removed");
-    assert!(refused.to_string().contains("removed ids cannot be used again"), "{refused}");
+        eventually("there is a leader", || one.status().leadership.leader.is_some()).await;
+        let leader = if one.status().leadership.is_leader() { &one } else { &two };
+        remove(leader, 2).await;
+        let reason = timeout(LIMIT, two.stopped()).await.expect("notices its removal");
+        assert_eq!(reason, StopReason::Removed);
+        site.lose_disk(2);
+        let refused = join().start_machine(List::default()).await.expect_err("the id was removed");
+        assert!(refused.to_string().contains("removed ids cannot be used again"), "{refused}");
+    });
 }
 
 /// Its log has no membership yet, so it can authenticate callers only through the addresses to
 /// join.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stopped_before_it_received_the_membership_still_joins() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (first, second) = (free_address(), free_address());
-    let one = builder(1).members([(1, &first)]).data_dir(dir.path().join("1"));
-    let one: Handle<usize> = one.start_machine(List::default()).await.expect("starts");
-    timeout(LIMIT, one.leader()).await.expect("in time").expect("running");
-    let new = NewMember { id: id(2), address: second.clone() };
-    // The change waits until the leader has recorded its own disk.
-    one.change_membership(Change::AddVoter(new).into()).await.expect("added");
+#[test]
+fn a_node_that_stopped_before_it_received_the_membership_still_joins() {
+    simulate(async {
+        let site = Site::new(1);
+        let second = site.new_address(2);
+        let one = site.founder(1);
+        let one: Handle<usize> = one.start_machine(List::default()).await.expect("starts");
+        timeout(LIMIT, one.leader()).await.expect("in time").expect("running");
+        let new = NewMember { id: id(2), address: second.clone() };
+        // The change waits until the leader has recorded its own disk.
+        one.change_membership(Change::AddVoter(new).into()).await.expect("added");
 
-    let join = || builder(2).data_dir(dir.path().join("2")).listen(&second).join([&first]);
-    drop(join().open().await.expect("creates its log"));
-    let two = join().start_machine(List::default()).await.expect("restarts");
-    eventually("it becomes a voter", || two.status().members.membership.is_voter(id(2))).await;
+        let join = || site.node(2).listen(&second).join(&site.addresses);
+        drop(join().open().await.expect("creates its log"));
+        let two = join().start_machine(List::default()).await.expect("restarts");
+        eventually("it becomes a voter", || two.status().members.membership.is_voter(id(2))).await;
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -312,24 +313,26 @@ async fn remove(leader: &Handle<usize>, number: u64) {
     leader.change_membership(Change::Remove(id(number)).into()).await.expect("removed");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_node_reports_its_removal_at_every_start() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let addresses: Vec<String> = (0..3).map(|_| free_address()).collect();
-    let start = |number| one_of_three(number, dir.path(), &addresses, List::default());
-    let nodes = [start(1).await, start(2).await, start(3).await];
-    let leader = timeout(LIMIT, nodes[0].leader()).await.expect("in time").expect("running").get();
-    let gone = leader % 3 + 1;
-    remove(&nodes[leader as usize - 1], gone).await;
-    let reason = timeout(LIMIT, nodes[gone as usize - 1].stopped()).await.expect("notices it");
-    assert_eq!(reason, StopReason::Removed);
-    for _ in 0..2 {
-        // Neither the members nor the settings contain its address.
-        let again = builder(gone).data_dir(dir.path().join(gone.to_string()));
-        let again = again.start_machine(List::default()).await.expect("starts");
-        let reason = timeout(LIMIT, again.stopped()).await.expect("notices it");
+#[test]
+fn a_removed_node_reports_its_removal_at_every_start() {
+    simulate(async {
+        let site = Site::new(3);
+        let start = async |number| Running::start(site.founder(number)).await.node;
+        let nodes = [start(1).await, start(2).await, start(3).await];
+        let leader =
+            timeout(LIMIT, nodes[0].leader()).await.expect("in time").expect("running").get();
+        let gone = leader % 3 + 1;
+        remove(&nodes[leader as usize - 1], gone).await;
+        let reason = timeout(LIMIT, nodes[gone as usize - 1].stopped()).await.expect("notices it");
         assert_eq!(reason, StopReason::Removed);
-    }
+        for _ in 0..2 {
+            // Neither the members nor the settings contain its address.
+            let again = site.node(gone);
+            let again = again.start_machine(List::default()).await.expect("starts");
+            let reason = timeout(LIMIT, again.stopped()).await.expect("notices it");
+            assert_eq!(reason, StopReason::Removed);
+        }
+    });
 }
 
 /// Starts one member of a group of three.
@@ -370,40 +373,41 @@ async fn a_node_with_a_corrupt_snapshot_is_repaired_by_its_peers() {
     eventually("it knows the leader", || leader(&three) == leader(&two)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_an_empty_disk_is_rejected() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let addresses: Vec<String> = (0..3).map(|_| free_address()).collect();
-    let start = |number| one_of_three(number, dir.path(), &addresses, List::default());
-    let (one, two, three) = (start(1).await, start(2).await, start(3).await);
-    let known = |node: &Handle<usize>| {
-        let members = node.status().members.membership;
-        members.members().iter().all(|member| member.incarnation.is_some())
-    };
-    eventually("all disks are recorded", || known(&one) && known(&two) && known(&three)).await;
-    three.shutdown().await;
-    std::fs::remove_dir_all(dir.path().join("3")).expect("deleted");
+#[test]
+fn a_member_with_an_empty_disk_is_rejected() {
+    simulate(async {
+        let site = Site::new(3);
+        let start = async |number| Running::start(site.founder(number)).await.node;
+        let (one, two, three) = (start(1).await, start(2).await, start(3).await);
+        let known = |node: &Handle<usize>| {
+            let members = node.status().members.membership;
+            members.members().iter().all(|member| member.incarnation.is_some())
+        };
+        eventually("all disks are recorded", || known(&one) && known(&two) && known(&three)).await;
+        three.shutdown().await;
+        site.lose_disk(3);
 
-    let three = start(3).await;
-    let reason = timeout(LIMIT, three.stopped()).await.expect("it is rejected");
-    let StopReason::WrongDisk(reason) = reason else { panic!("{reason}") };
-    assert!(reason.contains("replace it with a new member"), "{reason}");
-    timeout(LIMIT, one.leader()).await.expect("in time").expect("running");
-    one.propose(Bytes::from_static(b"x")).await.expect("the other members still commit");
+        let three = start(3).await;
+        let reason = timeout(LIMIT, three.stopped()).await.expect("it is rejected");
+        let StopReason::WrongDisk(reason) = reason else { panic!("{reason}") };
+        assert!(reason.contains("replace it with a new member"), "{reason}");
+        timeout(LIMIT, one.leader()).await.expect("in time").expect("running");
+        one.propose(Bytes::from_static(b"x")).await.expect("the other members still commit");
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_not_added_cannot_join() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let first = free_address();
-    let founder = builder(1).members([(1, &first)]).data_dir(dir.path().join("1"));
-    let _one: Handle<usize> = founder.start_machine(List::default()).await.expect("starts");
-    let stranger = Node::builder(2).data_dir(dir.path().join("2")).join([&first]);
-    let refused = stranger.open().await.expect_err("refused");
-    assert_eq!(refused.kind(), kontiki::StartErrorKind::NotMember);
-    let refused = refused.to_string();
-    assert!(refused.starts_with("node 2 is not a member of cluster"), "{refused}");
-    assert!(!dir.path().join("2").exists(), "the data directory was created");
+#[test]
+fn a_node_that_was_not_added_cannot_join() {
+    simulate(async {
+        let site = Site::new(1);
+        let _founders = site.found(|it| it).await;
+        let stranger = site.node(2).join(&site.addresses);
+        let refused = stranger.open().await.expect_err("refused");
+        assert_eq!(refused.kind(), kontiki::StartErrorKind::NotMember);
+        let refused = refused.to_string();
+        assert!(refused.starts_with("node 2 is not a member of cluster"), "{refused}");
+        assert!(!site.has_directory(2), "the data directory was created");
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,4 @@
-//! Hosts with many groups, on the real log and the real transport. The rules of sleep, creation and
-//! removal are tested in the simulator.
+//! Hosts with many groups, on the real log and the real transport. Most run on simulated machines.
 
 mod batches;
 mod calls;
@@ -9,6 +8,7 @@ mod faults;
 mod ids;
 mod leaving;
 mod limits;
+mod losses;
 mod malformed;
 mod moves;
 mod release;

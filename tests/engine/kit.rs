@@ -4,6 +4,7 @@ pub mod journals;
 mod list;
 pub mod site;
 
+use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
@@ -14,6 +15,7 @@ use kontiki::machine::{Config, Handle};
 use kontiki::{Index, NodeId};
 use kontiki_testkit::disk::{Fault, Operation};
 use kontiki_testkit::nodes::Nodes;
+use kontiki_testkit::world::World;
 
 pub use list::List;
 
@@ -23,6 +25,22 @@ pub const ELECTION: Duration = Duration::from_millis(600);
 
 /// Time limit for anything that must happen.
 pub const LIMIT: Duration = Duration::from_secs(20);
+
+thread_local! {
+/// The world of the test on this thread, unless it runs on the real machine.
+static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
+}
+
+/// Runs a test whose [sites](site::Site) are simulated machines, in virtual time.
+#[track_caller]
+pub fn simulate(test: impl Future<Output = ()>) {
+    let run = World::try_run(0, async |world| {
+        WORLD.set(Some(world));
+        test.await;
+    });
+    WORLD.set(None);
+    run.expect("the test passes");
+}
 
 pub fn id(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")

@@ -1,4 +1,4 @@
-//! Tests of the engine with real nodes and threads. Time is paused, except in tests of ports, of
+//! Tests of the engine with real nodes. Time is virtual, except in tests of ports, of
 //! files, and of threads that block or race.
 
 mod apps;
@@ -19,3 +19,4 @@ mod rejoin;
 mod snapshots;
 mod start;
 mod values;
+mod world;

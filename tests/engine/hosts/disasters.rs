@@ -5,32 +5,35 @@ use kontiki::host::{Group, HostError};
 
 use super::versions::Release;
 use super::{Root, Texts, Watch, found, open, start, stop, texts, until};
+use crate::kit::simulate;
 use crate::kit::site::Site;
 
-#[tokio::test]
-async fn a_backup_becomes_a_new_group_with_later_indexes_and_tokens() {
-    let (site, [one, two, three]) = found(|it| it).await;
-    let (file, new) = (site.path("backup"), GroupId(8));
-    one.create(GroupId(7), [1], "texts").await.expect("created");
-    let (old, large) = (open(&one, 7).await, "x".repeat(700 << 10));
-    old.execute(large.clone()).await.expect("executed");
-    let backup = old.backup(&file).await.expect("saved");
-    old.execute("after the backup".into()).await.expect("executed");
+#[test]
+fn a_backup_becomes_a_new_group_with_later_indexes_and_tokens() {
+    simulate(async {
+        let (site, [one, two, three]) = found(|it| it).await;
+        let (file, new) = (site.path("backup"), GroupId(8));
+        one.create(GroupId(7), [1], "texts").await.expect("created");
+        let (old, large) = (open(&one, 7).await, "x".repeat(700 << 10));
+        old.execute(large.clone()).await.expect("executed");
+        let backup = old.backup(&file).await.expect("saved");
+        old.execute("after the backup".into()).await.expect("executed");
 
-    two.restore(new, [1, 2, 3], "texts", &file).await.expect("restored");
-    stop([two]).await; // A majority has the state.
-    let node = open(&three, 8).await;
-    assert_eq!(node.execute("new".into()).await, Ok(2));
-    let status = node.status();
-    assert!(status.applied > backup.snapshot.last.index && status.leadership.term.0 > 1 << 20);
+        two.restore(new, [1, 2, 3], "texts", &file).await.expect("restored");
+        stop([two]).await; // A majority has the state.
+        let node = open(&three, 8).await;
+        assert_eq!(node.execute("new".into()).await, Ok(2));
+        let status = node.status();
+        assert!(status.applied > backup.snapshot.last.index && status.leadership.term.0 > 1 << 20);
 
-    let two = start(site.founder(2)).await;
-    for host in [&one, &two, &three] {
-        host.restore(new, [1, 2, 3], "texts", &file).await.expect("repeated");
-        assert_eq!(texts(host, 8).await, [large.as_str(), "new"]);
-    }
-    assert_eq!(texts(&one, 7).await.len(), 2, "the old group is unchanged");
-    stop([one, two, three]).await;
+        let two = start(site.founder(2)).await;
+        for host in [&one, &two, &three] {
+            host.restore(new, [1, 2, 3], "texts", &file).await.expect("repeated");
+            assert_eq!(texts(host, 8).await, [large.as_str(), "new"]);
+        }
+        assert_eq!(texts(&one, 7).await.len(), 2, "the old group is unchanged");
+        stop([one, two, three]).await;
+    });
 }
 
 #[tokio::test]
@@ -60,57 +63,65 @@ async fn a_wrong_restore_says_what_is_wrong() {
     stop([one, two]).await;
 }
 
-#[tokio::test]
-async fn a_backup_of_another_app_or_of_a_later_version_changes_nothing() {
-    let (site, file, new) = (Site::new(1), "backup", GroupId(8));
-    let start_kind = |group: Group| match group.kind() {
-        "1" => group.start(Release::<1>),
-        "2" => group.start(Release::<2>),
-        "texts" => group.start(Texts::default()),
-        other => panic!("what is {other}?"),
-    };
-    let host = site.founder(1).start_host(Root, start_kind).await.expect("starts");
-    host.create(GroupId(7), [1], "2").await.expect("created");
-    let node = host.open::<Release<2>>(GroupId(7)).await.expect("opens");
-    node.execute(()).await.expect("executed");
-    node.backup(site.path(file)).await.expect("saved");
-    host.create(GroupId(6), [1], "texts").await.expect("created");
-    let node = open(&host, 6).await;
-    node.execute("a".into()).await.expect("executed");
-    node.backup(site.path("texts")).await.expect("saved");
+#[test]
+fn a_backup_of_another_app_or_of_a_later_version_changes_nothing() {
+    simulate(async {
+        let (site, file, new) = (Site::new(1), "backup", GroupId(8));
+        let start_kind = |group: Group| match group.kind() {
+            "1" => group.start(Release::<1>),
+            "2" => group.start(Release::<2>),
+            "texts" => group.start(Texts::default()),
+            other => panic!("what is {other}?"),
+        };
+        let host = site.founder(1).start_host(Root, start_kind).await.expect("starts");
+        host.create(GroupId(7), [1], "2").await.expect("created");
+        let node = host.open::<Release<2>>(GroupId(7)).await.expect("opens");
+        node.execute(()).await.expect("executed");
+        node.backup(site.path(file)).await.expect("saved");
+        host.create(GroupId(6), [1], "texts").await.expect("created");
+        let node = open(&host, 6).await;
+        node.execute("a".into()).await.expect("executed");
+        node.backup(site.path("texts")).await.expect("saved");
 
-    for (kind, file, cause) in [
-        ("1", file, "has activated version 2"),
-        ("2", "texts", "cannot restore it"),
-        ("this", file, "what is this?"),
-    ] {
-        let refused = host.restore(new, [1], kind, site.path(file)).await.expect_err("refused");
-        let message = refused.to_string();
-        assert!(message.contains(cause) && !message.contains("default"), "{message}");
-        assert_eq!(matches!(refused, HostError::UnfitBackup { .. }), kind != "this", "{message}");
-        assert_eq!(host.groups().await.expect("runs").len(), 2, "{message}");
-    }
-    host.restore(new, [1], "2", site.path(file)).await.expect("the id is still free");
-    assert_eq!(host.remote::<Release<2>>(new, []).execute(()).await, Ok(2));
-    stop([host]).await;
+        for (kind, file, cause) in [
+            ("1", file, "has activated version 2"),
+            ("2", "texts", "cannot restore it"),
+            ("this", file, "what is this?"),
+        ] {
+            let refused = host.restore(new, [1], kind, site.path(file)).await.expect_err("refused");
+            let message = refused.to_string();
+            assert!(message.contains(cause) && !message.contains("default"), "{message}");
+            assert_eq!(
+                matches!(refused, HostError::UnfitBackup { .. }),
+                kind != "this",
+                "{message}"
+            );
+            assert_eq!(host.groups().await.expect("runs").len(), 2, "{message}");
+        }
+        host.restore(new, [1], "2", site.path(file)).await.expect("the id is still free");
+        assert_eq!(host.remote::<Release<2>>(new, []).execute(()).await, Ok(2));
+        stop([host]).await;
+    });
 }
 
-#[tokio::test]
-async fn the_last_replica_of_a_group_saves_its_snapshot_and_all_of_its_log() {
-    let (site, [one, two, three]) = found(|it| it).await;
-    one.create(GroupId(7), [1, 3], "texts").await.expect("created");
-    let node = open(&one, 7).await;
-    node.execute("in the snapshot".into()).await.expect("executed");
-    node.backup(site.path("unused")).await.expect("a snapshot is taken");
-    node.execute("in the log".into()).await.expect("executed");
-    stop([three, one]).await;
+#[test]
+fn the_last_replica_of_a_group_saves_its_snapshot_and_all_of_its_log() {
+    simulate(async {
+        let (site, [one, two, three]) = found(|it| it).await;
+        one.create(GroupId(7), [1, 3], "texts").await.expect("created");
+        let node = open(&one, 7).await;
+        node.execute("in the snapshot".into()).await.expect("executed");
+        node.backup(site.path("unused")).await.expect("a snapshot is taken");
+        node.execute("in the log".into()).await.expect("executed");
+        stop([three, one]).await;
 
-    let (one, file) = (start(site.founder(1)).await, site.path("backup"));
-    one.salvage(GroupId(7), Texts::default(), &file).await.expect("saved");
-    one.restore(GroupId(8), [1, 2], "texts", &file).await.expect("restored");
-    one.remove(GroupId(7)).await.expect("removed");
-    assert_eq!(texts(&two, 8).await, ["in the snapshot", "in the log"]);
-    stop([one, two]).await;
+        let (one, file) = (start(site.founder(1)).await, site.path("backup"));
+        one.salvage(GroupId(7), Texts::default(), &file).await.expect("saved");
+        one.restore(GroupId(8), [1, 2], "texts", &file).await.expect("restored");
+        one.remove(GroupId(7)).await.expect("removed");
+        assert_eq!(texts(&two, 8).await, ["in the snapshot", "in the log"]);
+        stop([one, two]).await;
+    });
 }
 
 /// Damages the entry that repeats the word "lost", on host 1.
@@ -147,19 +158,21 @@ async fn a_damaged_group_with_one_replica_says_so_and_saves_what_is_left() {
     stop([host]).await;
 }
 
-#[tokio::test]
-async fn after_a_restore_of_the_root_each_group_is_restored_under_its_old_id() {
-    let (site, [host]) = found(|it| it).await;
-    host.create(GroupId(7), [1], "texts").await.expect("created");
-    let node = open(&host, 7).await;
-    node.execute("a".into()).await.expect("executed");
-    node.backup(site.path("group")).await.expect("saved");
-    host.root().backup(site.path("root")).await.expect("saved");
-    stop([host]).await;
-    site.lose_disk(1);
+#[test]
+fn after_a_restore_of_the_root_each_group_is_restored_under_its_old_id() {
+    simulate(async {
+        let (site, [host]) = found(|it| it).await;
+        host.create(GroupId(7), [1], "texts").await.expect("created");
+        let node = open(&host, 7).await;
+        node.execute("a".into()).await.expect("executed");
+        node.backup(site.path("group")).await.expect("saved");
+        host.root().backup(site.path("root")).await.expect("saved");
+        stop([host]).await;
+        site.lose_disk(1);
 
-    let host = start(site.founder(1).restore(site.path("root"))).await;
-    host.restore(GroupId(7), [1], "texts", site.path("group")).await.expect("restored");
-    assert_eq!(texts(&host, 7).await, ["a"]);
-    stop([host]).await;
+        let host = start(site.founder(1).restore(site.path("root"))).await;
+        host.restore(GroupId(7), [1], "texts", site.path("group")).await.expect("restored");
+        assert_eq!(texts(&host, 7).await, ["a"]);
+        stop([host]).await;
+    });
 }

@@ -1,21 +1,21 @@
 //! The errors of calls on a replica that is down, while its host runs.
 
 use std::fmt::Display;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kontiki::host::HostError;
 use kontiki::membership::Change;
 use kontiki::{App, Context, GroupId, Host, Node, NotExecuted, StartError};
 use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::disasters::damage_log;
 use super::faults::damage_snapshot;
 use super::versions::{Release, start as start_release};
 use super::{Root, Texts, Watch, found, open, start, stop, until};
 use crate::kit::site::Site;
-use crate::kit::{ELECTION, LIMIT, id};
+use crate::kit::{ELECTION, LIMIT, id, simulate};
 
 const GROUP: GroupId = GroupId(7);
 
@@ -47,49 +47,53 @@ fn assert_down(errors: &[String], cause_and_advice: [&str; 2]) {
     assert!(errors.iter().all(says_all), "{errors:#?}");
 }
 
-#[tokio::test]
-async fn every_call_names_the_failure_of_a_state_machine() {
-    let site = Site::new(1);
-    let host = start_release::<2>(site.founder(1)).await;
-    host.create(GROUP, [1], "").await.expect("created");
-    host.open::<Release<2>>(GROUP).await.expect("opens").execute(()).await.expect("executed");
-    stop([host]).await;
+#[test]
+fn every_call_names_the_failure_of_a_state_machine() {
+    simulate(async {
+        let site = Site::new(1);
+        let host = start_release::<2>(site.founder(1)).await;
+        host.create(GROUP, [1], "").await.expect("created");
+        host.open::<Release<2>>(GROUP).await.expect("opens").execute(()).await.expect("executed");
+        stop([host]).await;
 
-    let host = start_release::<1>(site.founder(1)).await;
-    let node = host.open::<Release<1>>(GROUP).await.expect("opens");
-    text(node.execute(()).await); // The replica stops when it executes its log.
-    let mut errors = errors(&site, &node, ()).await;
-    errors.extend([
-        text(node.snapshot().await),
-        text(node.propose("".into()).await),
-        text(node.force_state().await),
-        text(host.remote::<Release<1>>(GROUP, []).execute(()).await),
-        text(host.prefer_leader(GROUP, 1).await),
-        text(host.move_replica(GROUP, 1, 1).await),
-    ]);
-    assert_down(&errors, ["has activated version 2", "restart its host"]);
-    let salvaged = text(host.salvage(GROUP, Release::<1>, site.path("backup")).await);
-    assert!(salvaged.starts_with("cannot salvage group 7 on host 1: "), "{salvaged}");
-    assert!(salvaged.contains("has activated version 2"), "{salvaged}");
-    stop([host]).await;
+        let host = start_release::<1>(site.founder(1)).await;
+        let node = host.open::<Release<1>>(GROUP).await.expect("opens");
+        text(node.execute(()).await); // The replica stops when it executes its log.
+        let mut errors = errors(&site, &node, ()).await;
+        errors.extend([
+            text(node.snapshot().await),
+            text(node.propose("".into()).await),
+            text(node.force_state().await),
+            text(host.remote::<Release<1>>(GROUP, []).execute(()).await),
+            text(host.prefer_leader(GROUP, 1).await),
+            text(host.move_replica(GROUP, 1, 1).await),
+        ]);
+        assert_down(&errors, ["has activated version 2", "restart its host"]);
+        let salvaged = text(host.salvage(GROUP, Release::<1>, site.path("backup")).await);
+        assert!(salvaged.starts_with("cannot salvage group 7 on host 1: "), "{salvaged}");
+        assert!(salvaged.contains("has activated version 2"), "{salvaged}");
+        stop([host]).await;
+    });
 }
 
-#[tokio::test]
-async fn a_replica_that_was_moved_or_shut_down_says_so() {
-    let (site, [one, two]) = found(|it| it).await;
-    one.create(GROUP, [1], "texts").await.expect("created");
-    let moved = open(&one, 7).await;
-    moved.execute("a".into()).await.expect("executed");
-    one.move_replica(GROUP, 1, 2).await.expect("moved");
-    assert_down(&errors(&site, &moved, "b".into()).await, ["was moved", "Host::remote"]);
+#[test]
+fn a_replica_that_was_moved_or_shut_down_says_so() {
+    simulate(async {
+        let (site, [one, two]) = found(|it| it).await;
+        one.create(GROUP, [1], "texts").await.expect("created");
+        let moved = open(&one, 7).await;
+        moved.execute("a".into()).await.expect("executed");
+        one.move_replica(GROUP, 1, 2).await.expect("moved");
+        assert_down(&errors(&site, &moved, "b".into()).await, ["was moved", "Host::remote"]);
 
-    two.move_replica(GROUP, 2, 1).await.expect("moved back");
-    let node = open(&one, 7).await;
-    node.shutdown().await;
-    let mut errors = errors(&site, &node, "b".into()).await;
-    errors.push(text(two.remote::<Texts>(GROUP, []).execute("b".into()).await));
-    assert_down(&errors, ["was shut down", "restart its host"]);
-    stop([one, two]).await;
+        two.move_replica(GROUP, 2, 1).await.expect("moved back");
+        let node = open(&one, 7).await;
+        node.shutdown().await;
+        let mut errors = errors(&site, &node, "b".into()).await;
+        errors.push(text(two.remote::<Texts>(GROUP, []).execute("b".into()).await));
+        assert_down(&errors, ["was shut down", "restart its host"]);
+        stop([one, two]).await;
+    });
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,42 +112,49 @@ async fn a_damaged_replica_without_other_members_does_not_blame_an_election() {
     stop([host]).await;
 }
 
-#[tokio::test]
-async fn the_only_replica_with_a_damaged_snapshot_refers_to_a_backup() {
-    let (site, [host]) = found(|it| it.log_retention(Duration::ZERO)).await;
-    host.create(GROUP, [1], "texts").await.expect("created");
-    let node = open(&host, 7).await;
-    node.execute("x".repeat(10_000)).await.expect("executed");
-    node.snapshot().await.expect("taken");
-    stop([host]).await;
-    damage_snapshot(&site.path(1));
+#[test]
+fn the_only_replica_with_a_damaged_snapshot_refers_to_a_backup() {
+    simulate(async {
+        let (site, [host]) = found(|it| it.log_retention(Duration::ZERO)).await;
+        host.create(GROUP, [1], "texts").await.expect("created");
+        let node = open(&host, 7).await;
+        node.execute("x".repeat(10_000)).await.expect("executed");
+        node.snapshot().await.expect("taken");
+        stop([host]).await;
+        damage_snapshot(&site, 1);
 
-    let host = start(site.founder(1)).await;
-    until(&host, "the replica has failed", |groups| groups[0].failure.is_some()).await;
-    let remote = text(host.remote::<Texts>(GROUP, []).execute("a".into()).await);
-    assert_down(
-        &[remote],
-        ["its snapshot or log has left none", "restore a backup as a new group"],
-    );
-    let salvaged = text(host.salvage(GROUP, Texts::default(), site.path("backup")).await);
-    assert!(salvaged.contains("no state") && salvaged.ends_with("an earlier backup"), "{salvaged}");
-    stop([host]).await;
+        let host = start(site.founder(1)).await;
+        until(&host, "the replica has failed", |groups| groups[0].failure.is_some()).await;
+        let remote = text(host.remote::<Texts>(GROUP, []).execute("a".into()).await);
+        assert_down(
+            &[remote],
+            ["its snapshot or log has left none", "restore a backup as a new group"],
+        );
+        let salvaged = text(host.salvage(GROUP, Texts::default(), site.path("backup")).await);
+        assert!(
+            salvaged.contains("no state") && salvaged.ends_with("an earlier backup"),
+            "{salvaged}"
+        );
+        stop([host]).await;
+    });
 }
 
-#[tokio::test]
-async fn a_replica_that_has_failed_with_the_wrong_app_does_not_blame_the_caller() {
-    let (site, [host]) = found(|it| it).await;
-    host.create(GROUP, [1], "texts").await.expect("created");
-    let node = open(&host, 7).await;
-    node.execute("a".into()).await.expect("executed");
-    node.snapshot().await.expect("taken");
-    stop([host]).await;
+#[test]
+fn a_replica_that_has_failed_with_the_wrong_app_does_not_blame_the_caller() {
+    simulate(async {
+        let (site, [host]) = found(|it| it).await;
+        host.create(GROUP, [1], "texts").await.expect("created");
+        let node = open(&host, 7).await;
+        node.execute("a".into()).await.expect("executed");
+        node.snapshot().await.expect("taken");
+        stop([host]).await;
 
-    let host = site.founder(1).start_host(Root, |it| it.start(Watch)).await.expect("starts");
-    until(&host, "the replica has failed", |groups| groups[0].failure.is_some()).await;
-    let error = host.open::<Texts>(GROUP).await.map(drop);
-    assert!(matches!(error, Err(HostError::Failed { group: GROUP, .. })), "{error:?}");
-    stop([host]).await;
+        let host = site.founder(1).start_host(Root, |it| it.start(Watch)).await.expect("starts");
+        until(&host, "the replica has failed", |groups| groups[0].failure.is_some()).await;
+        let error = host.open::<Texts>(GROUP).await.map(drop);
+        assert!(matches!(error, Err(HostError::Failed { group: GROUP, .. })), "{error:?}");
+        stop([host]).await;
+    });
 }
 
 async fn start_without_groups(site: &Site) -> Host<Root> {
@@ -151,38 +162,45 @@ async fn start_without_groups(site: &Site) -> Host<Root> {
     site.founder(1).start_host(Root, refuse).await.expect("starts")
 }
 
-#[tokio::test]
-async fn a_remote_call_names_a_replica_that_cannot_start_unless_another_one_serves() {
-    let site = Site::new(3);
-    let one = start_without_groups(&site).await;
-    let (two, three) = (start(site.founder(2)).await, start(site.founder(3)).await);
-    two.create(GROUP, [1], "texts").await.expect("created");
-    let remote = text(two.remote::<Texts>(GROUP, []).execute("a".into()).await);
-    assert_down(&[remote], ["could not start: the kind is unknown", "restart its host"]);
-    let failure = one.groups().await.expect("runs")[0].failure.clone().expect("it has failed");
-    assert!(failure.ends_with("restart its host"), "{failure}");
-    let salvaged = text(one.salvage(GROUP, Texts::default(), site.path("backup")).await);
-    assert!(salvaged.contains("the kind is unknown; use a replica on another host"), "{salvaged}");
+#[test]
+fn a_remote_call_names_a_replica_that_cannot_start_unless_another_one_serves() {
+    simulate(async {
+        let site = Site::new(3);
+        let one = start_without_groups(&site).await;
+        let (two, three) = (start(site.founder(2)).await, start(site.founder(3)).await);
+        two.create(GROUP, [1], "texts").await.expect("created");
+        let remote = text(two.remote::<Texts>(GROUP, []).execute("a".into()).await);
+        assert_down(&[remote], ["could not start: the kind is unknown", "restart its host"]);
+        let failure = one.groups().await.expect("runs")[0].failure.clone().expect("it has failed");
+        assert!(failure.ends_with("restart its host"), "{failure}");
+        let salvaged = text(one.salvage(GROUP, Texts::default(), site.path("backup")).await);
+        assert!(
+            salvaged.contains("the kind is unknown; use a replica on another host"),
+            "{salvaged}"
+        );
 
-    two.create(GroupId(8), [1, 2, 3], "texts").await.expect("created");
-    assert_eq!(one.remote::<Texts>(GroupId(8), [1]).execute("a".into()).await, Ok(1));
-    stop([one, two, three]).await;
+        two.create(GroupId(8), [1, 2, 3], "texts").await.expect("created");
+        assert_eq!(one.remote::<Texts>(GroupId(8), [1]).execute("a".into()).await, Ok(1));
+        stop([one, two, three]).await;
+    });
 }
 
-#[tokio::test]
-async fn a_restore_waits_for_its_group_until_the_call_times_out() {
-    let (site, call_timeout) = (Site::new(2), 4 * ELECTION);
-    let one = start_without_groups(&site).await;
-    let two = start(site.founder(2).call_timeout(call_timeout)).await;
-    let file = site.path("backup");
-    one.create(GROUP, [2], "").await.expect("created");
-    while open(&two, 7).await.backup(&file).await.is_err() {}
+#[test]
+fn a_restore_waits_for_its_group_until_the_call_times_out() {
+    simulate(async {
+        let (site, call_timeout) = (Site::new(2), 4 * ELECTION);
+        let one = start_without_groups(&site).await;
+        let two = start(site.founder(2).call_timeout(call_timeout)).await;
+        let file = site.path("backup");
+        one.create(GROUP, [2], "").await.expect("created");
+        while open(&two, 7).await.backup(&file).await.is_err() {}
 
-    let began = Instant::now();
-    let restored = two.restore(GroupId(8), [1, 2], "", &file).await;
-    assert_eq!(restored, Err(HostError::TimedOut(GroupId(8))));
-    assert!(began.elapsed() >= call_timeout, "{:?}", began.elapsed());
-    stop([one, two]).await;
+        let began = Instant::now();
+        let restored = two.restore(GroupId(8), [1, 2], "", &file).await;
+        assert_eq!(restored, Err(HostError::TimedOut(GroupId(8))));
+        assert!(began.elapsed() >= call_timeout, "{:?}", began.elapsed());
+        stop([one, two]).await;
+    });
 }
 
 /// Has a command of a version that is never active.

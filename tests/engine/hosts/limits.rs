@@ -11,31 +11,36 @@ use tokio::time::sleep;
 
 use super::{Root, found, leader, open, start, stop, texts, until};
 use crate::kit::site::Site;
-use crate::kit::{ELECTION, LIMIT, eventually};
+use crate::kit::{ELECTION, LIMIT, eventually, simulate};
 
-#[tokio::test]
-async fn a_move_to_a_full_host_names_it_and_leaves_the_members_as_they_were() {
-    let mut limits = HostLimits::default();
-    limits.groups = 2;
-    let (_site, [one, two]) = found(|it| it.host_limits(limits)).await;
-    for (group, host) in [(1, 1), (2, 1), (3, 2)] {
-        one.create(GroupId(group), [host], "texts").await.expect("created");
-        one.remote::<super::Texts>(GroupId(group), []).execute("a".into()).await.expect("executed");
-    }
-    // Both moves find room, and only one gets it.
-    let moves =
-        tokio::join!(one.move_replica(GroupId(1), 1, 2), one.move_replica(GroupId(2), 1, 2));
-    let full = |group| Err(HostError::TooManyGroups { group: GroupId(group), host: 2 });
-    let stays = if moves.0.is_ok() { 2 } else { 1 };
-    assert!([(Ok(()), full(2)), (full(1), Ok(()))].contains(&moves), "{moves:?}");
-    let members = open(&one, stays).await.membership();
-    let before = members.current();
-    assert_eq!(before.membership.members().len(), 1);
+#[test]
+fn a_move_to_a_full_host_names_it_and_leaves_the_members_as_they_were() {
+    simulate(async {
+        let mut limits = HostLimits::default();
+        limits.groups = 2;
+        let (_site, [one, two]) = found(|it| it.host_limits(limits)).await;
+        for (group, host) in [(1, 1), (2, 1), (3, 2)] {
+            one.create(GroupId(group), [host], "texts").await.expect("created");
+            one.remote::<super::Texts>(GroupId(group), [])
+                .execute("a".into())
+                .await
+                .expect("executed");
+        }
+        // Both moves find room, and only one gets it.
+        let moves =
+            tokio::join!(one.move_replica(GroupId(1), 1, 2), one.move_replica(GroupId(2), 1, 2));
+        let full = |group| Err(HostError::TooManyGroups { group: GroupId(group), host: 2 });
+        let stays = if moves.0.is_ok() { 2 } else { 1 };
+        assert!([(Ok(()), full(2)), (full(1), Ok(()))].contains(&moves), "{moves:?}");
+        let members = open(&one, stays).await.membership();
+        let before = members.current();
+        assert_eq!(before.membership.members().len(), 1);
 
-    assert_eq!(one.move_replica(GroupId(stays), 1, 2).await, full(stays));
-    assert_eq!(members.current(), before);
-    assert_eq!(texts(&one, stays).await, ["a"]);
-    stop([one, two]).await;
+        assert_eq!(one.move_replica(GroupId(stays), 1, 2).await, full(stays));
+        assert_eq!(members.current(), before);
+        assert_eq!(texts(&one, stays).await, ["a"]);
+        stop([one, two]).await;
+    });
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Root, found, is_at_rest, open, start, stop, until};
 use crate::kit::site::Site;
-use crate::kit::{LIMIT, eventually, id};
+use crate::kit::{LIMIT, eventually, id, simulate};
 
 const GROUP: GroupId = GroupId(1);
 
@@ -53,26 +53,28 @@ async fn rest(hosts: &[Host<Root>]) {
     }
 }
 
-#[tokio::test]
-async fn a_restart_adds_only_the_entries_of_elections_until_a_call_comes() {
-    let (site, hosts) = found::<3>(|it| it).await;
-    hosts[0].create(GROUP, [1, 2, 3], "").await.expect("created");
-    let node = open(&hosts[0], 1).await;
-    assert_eq!(node.execute("a".into()).await, Ok(1));
-    rest(&hosts).await;
-    let before = node.status();
-    stop(hosts).await;
+#[test]
+fn a_restart_adds_only_the_entries_of_elections_until_a_call_comes() {
+    simulate(async {
+        let (site, hosts) = found::<3>(|it| it).await;
+        hosts[0].create(GROUP, [1, 2, 3], "").await.expect("created");
+        let node = open(&hosts[0], 1).await;
+        assert_eq!(node.execute("a".into()).await, Ok(1));
+        rest(&hosts).await;
+        let before = node.status();
+        stop(hosts).await;
 
-    let start = async |number| start(site.founder(number)).await;
-    let hosts = [start(1).await, start(2).await, start(3).await];
-    rest(&hosts).await;
-    let node = open(&hosts[1], 1).await;
-    let after = node.status();
-    let elections = after.leadership.term.0 - before.leadership.term.0;
-    assert!(after.last.0 - before.last.0 <= elections, "{before:?} {after:?}");
-    assert_eq!(node.read(|texts| texts.0.len()).await, Ok(1));
-    assert!(node.status().last.0 >= after.last.0 + 2, "a check and a report came first");
-    stop(hosts).await;
+        let start = async |number| start(site.founder(number)).await;
+        let hosts = [start(1).await, start(2).await, start(3).await];
+        rest(&hosts).await;
+        let node = open(&hosts[1], 1).await;
+        let after = node.status();
+        let elections = after.leadership.term.0 - before.leadership.term.0;
+        assert!(after.last.0 - before.last.0 <= elections, "{before:?} {after:?}");
+        assert_eq!(node.read(|texts| texts.0.len()).await, Ok(1));
+        assert!(node.status().last.0 >= after.last.0 + 2, "a check and a report came first");
+        stop(hosts).await;
+    });
 }
 
 /// Holds up every command of [`Gated`] while it is locked for writing.
@@ -112,52 +114,56 @@ async fn a_replica_that_leads_before_it_has_replayed_its_log_proposes_nothing() 
     stop(hosts).await;
 }
 
-#[tokio::test]
-async fn a_replica_that_replays_differently_refuses_its_first_call() {
-    let site = Site::new(1);
-    let host = start_as::<Sum<1, 1>>(site.founder(1)).await;
-    host.create(GROUP, [1], "").await.expect("created");
-    assert_eq!(host.open::<Sum<1, 1>>(GROUP).await.expect("opens").execute(()).await, Ok(1));
-    let hosts = [host];
-    rest(&hosts).await;
-    stop(hosts).await;
+#[test]
+fn a_replica_that_replays_differently_refuses_its_first_call() {
+    simulate(async {
+        let site = Site::new(1);
+        let host = start_as::<Sum<1, 1>>(site.founder(1)).await;
+        host.create(GROUP, [1], "").await.expect("created");
+        assert_eq!(host.open::<Sum<1, 1>>(GROUP).await.expect("opens").execute(()).await, Ok(1));
+        let hosts = [host];
+        rest(&hosts).await;
+        stop(hosts).await;
 
-    let host = start_as::<Sum<1, 2>>(site.founder(1)).await;
-    let refused = host.open::<Sum<1, 2>>(GROUP).await.expect("opens").execute(()).await;
-    assert!(matches!(refused, Err(ExecuteError::NotExecuted(NotExecuted::Diverged(_)))));
-    let remote = host.remote::<Sum<1, 2>>(GROUP, []).execute(()).await;
-    assert!(
-        matches!(remote, Err(ExecuteError::NotExecuted(NotExecuted::Diverged(_)))),
-        "{remote:?}"
-    );
-    stop([host]).await;
+        let host = start_as::<Sum<1, 2>>(site.founder(1)).await;
+        let refused = host.open::<Sum<1, 2>>(GROUP).await.expect("opens").execute(()).await;
+        assert!(matches!(refused, Err(ExecuteError::NotExecuted(NotExecuted::Diverged(_)))));
+        let remote = host.remote::<Sum<1, 2>>(GROUP, []).execute(()).await;
+        assert!(
+            matches!(remote, Err(ExecuteError::NotExecuted(NotExecuted::Diverged(_)))),
+            "{remote:?}"
+        );
+        stop([host]).await;
+    });
 }
 
-#[tokio::test]
-async fn a_replica_that_was_rolled_back_says_so_without_a_call() {
-    let site = Site::new(3);
-    let new = async |number| start_as::<Sum<2, 1>>(site.founder(number)).await;
-    let old = async |number| start_as::<Sum<1, 1>>(site.founder(number)).await;
-    let hosts = [new(1).await, new(2).await, old(3).await];
-    // The first group fixes the version of the kind. Otherwise the next one would start with
-    // version 2 if host 3 answered late.
-    hosts[2].create(GroupId(2), [3], "").await.expect("created");
-    assert_eq!(hosts[2].remote::<Sum<1, 1>>(GroupId(2), []).execute(()).await, Ok(1));
-    hosts[2].create(GROUP, [1, 2, 3], "").await.expect("created");
-    rest(&hosts).await;
-    let [one, two, mut three] = hosts;
-    let node = one.open::<Sum<2, 1>>(GROUP).await.expect("opens");
-    for is_new in [true, false] {
-        stop([three]).await;
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        let last = node.status().last.0;
-        three = if is_new { new(3).await } else { old(3).await };
-        eventually("a check and three reports", || node.status().applied.0 >= last + 4).await;
-        rest(std::slice::from_ref(&three)).await;
-    }
-    let behind = ActivateError::Behind { version: 2, members: vec![(id(3), Some(1))] };
-    assert_eq!(node.activate_version(2).await, Err(behind));
-    stop([one, two, three]).await;
+#[test]
+fn a_replica_that_was_rolled_back_says_so_without_a_call() {
+    simulate(async {
+        let site = Site::new(3);
+        let new = async |number| start_as::<Sum<2, 1>>(site.founder(number)).await;
+        let old = async |number| start_as::<Sum<1, 1>>(site.founder(number)).await;
+        let hosts = [new(1).await, new(2).await, old(3).await];
+        // The first group fixes the version of the kind. Otherwise the next one would start with
+        // version 2 if host 3 answered late.
+        hosts[2].create(GroupId(2), [3], "").await.expect("created");
+        assert_eq!(hosts[2].remote::<Sum<1, 1>>(GroupId(2), []).execute(()).await, Ok(1));
+        hosts[2].create(GROUP, [1, 2, 3], "").await.expect("created");
+        rest(&hosts).await;
+        let [one, two, mut three] = hosts;
+        let node = one.open::<Sum<2, 1>>(GROUP).await.expect("opens");
+        for is_new in [true, false] {
+            stop([three]).await;
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            let last = node.status().last.0;
+            three = if is_new { new(3).await } else { old(3).await };
+            eventually("a check and three reports", || node.status().applied.0 >= last + 4).await;
+            rest(std::slice::from_ref(&three)).await;
+        }
+        let behind = ActivateError::Behind { version: 2, members: vec![(id(3), Some(1))] };
+        assert_eq!(node.activate_version(2).await, Err(behind));
+        stop([one, two, three]).await;
+    });
 }
 
 thread_local! {

@@ -1,32 +1,69 @@
-//! The directories and addresses of a group on the real log and the real transport.
+//! The directories and addresses of a group on the real log and the real transport. In a
+//! [simulated](super::simulate) test, each node has a machine of its own.
 
 use std::path::PathBuf;
 
 use kontiki::machine::Handle;
 use kontiki::{Builder, Consistency, Node};
+use kontiki_storage::Disk;
+use kontiki_testkit::world::{Machine, World};
 use tempfile::TempDir;
 
-use super::{ELECTION, HEARTBEAT, LIMIT, List, eventually, free_address};
+use super::{ELECTION, HEARTBEAT, LIMIT, List, WORLD, eventually, free_address};
 
 pub struct Site {
-    dir: TempDir,
+    place: Place,
     pub addresses: Vec<String>,
+}
+
+enum Place {
+    Real(TempDir),
+    Simulated(World),
 }
 
 impl Site {
     /// Returns a site for the founders 1 to `count`.
     pub fn new(count: usize) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        Self { dir, addresses: (0..count).map(|_| free_address()).collect() }
+        let real = || Place::Real(tempfile::tempdir().expect("a directory"));
+        let place = WORLD.with_borrow(Clone::clone).map_or_else(real, Place::Simulated);
+        let site = Self { place, addresses: Vec::new() };
+        Self {
+            addresses: (1..=count as u64).map(|number| site.new_address(number)).collect(),
+            ..site
+        }
+    }
+
+    /// Returns an address for a node that is no founder.
+    pub fn new_address(&self, number: u64) -> String {
+        self.machine(number).map_or_else(free_address, |machine| machine.address())
     }
 
     pub fn path(&self, name: impl ToString) -> PathBuf {
-        self.dir.path().join(name.to_string())
+        match &self.place {
+            Place::Real(dir) => dir.path().join(name.to_string()),
+            Place::Simulated(_) => PathBuf::from("/").join(name.to_string()),
+        }
+    }
+
+    /// Returns the simulated machine of a node, which its replacements share.
+    pub fn machine(&self, number: u64) -> Option<Machine> {
+        let Place::Simulated(world) = &self.place else { return None };
+        Some(world.machine(number & u64::from(u32::MAX)))
+    }
+
+    /// Returns whether a node has created its directory.
+    pub fn has_directory(&self, number: u64) -> bool {
+        match self.machine(number) {
+            Some(machine) => machine.disk().list(&self.path(number)).is_ok(),
+            None => self.path(number).exists(),
+        }
     }
 
     /// Returns the settings of a node that neither founds nor joins a group yet.
     pub fn node(&self, number: u64) -> Builder {
-        let timing = Node::builder(number).heartbeat_interval(HEARTBEAT).election_timeout(ELECTION);
+        let builder =
+            self.machine(number).map_or_else(|| Node::builder(number), |it| it.builder(number));
+        let timing = builder.heartbeat_interval(HEARTBEAT).election_timeout(ELECTION);
         timing.call_timeout(LIMIT).data_dir(self.path(number))
     }
 
@@ -43,8 +80,17 @@ impl Site {
         nodes
     }
 
+    /// Deletes the directory of a node. Backups beside it stay.
     pub fn lose_disk(&self, number: u64) {
-        std::fs::remove_dir_all(self.path(number)).expect("removed");
+        let dir = self.path(number);
+        let Some(machine) = self.machine(number) else {
+            return std::fs::remove_dir_all(dir).expect("removed");
+        };
+        let files = machine.disk().files();
+        machine.lose_disk();
+        for (path, bytes) in files.iter().filter(|(path, _)| !path.starts_with(&dir)) {
+            machine.disk().put_file(path, bytes);
+        }
     }
 }
 
