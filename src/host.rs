@@ -59,10 +59,11 @@ pub(crate) use factory::Factory;
 pub use factory::{Group, Started};
 pub(crate) use groups::{HostGroups, Setup};
 pub use kontiki_driver::host::HostLimits;
+pub(crate) use lost::lost_groups;
 pub use remote::Remote;
 pub(crate) use shared::Shared;
-pub(crate) use status::Counts;
 pub use status::GroupStatus;
+pub(crate) use status::{Counts, groups};
 
 /// A process with replicas of many groups; [`Builder::start_host`](crate::Builder::start_host)
 /// starts it. Clones are cheap and share it. It stops with its [root](Self::root), which stops when
@@ -109,7 +110,7 @@ impl<R: App> Host<R> {
         kind: &str,
     ) -> Result<(), HostError> {
         let founding = founding(group, hosts, kind)?;
-        self.in_time(group, self.shared.create(group, &founding)).await
+        self.in_time(group, creating::create(&self.shared, group, &founding)).await
     }
 
     /// Returns the node of this host's replica of a group. Waits while the replica is starting.
@@ -162,7 +163,7 @@ impl<R: App> Host<R> {
     /// [`HostError::MoveCancelled`] if another call cancels the move. After
     /// [`HostError::TimedOut`] the move may continue; repeat the call to wait for it.
     pub async fn move_replica(&self, group: GroupId, from: u64, to: u64) -> Result<(), HostError> {
-        self.in_time(group, self.shared.move_replica(group, from, to)).await
+        self.in_time(group, moving::move_replica(&self.shared, group, from, to)).await
     }
 
     /// Lets the replica on this `host` lead the group whenever it is up to date. Call this on a host
@@ -171,7 +172,7 @@ impl<R: App> Host<R> {
     /// # Errors
     /// See [`HostError`].
     pub async fn prefer_leader(&self, group: GroupId, host: u64) -> Result<(), HostError> {
-        self.in_time(group, self.shared.prefer_leader(group, host)).await
+        self.in_time(group, placement::prefer_leader(&self.shared, group, host)).await
     }
 
     /// Deletes this host's replica of a group **permanently**, without asking the other members. To
@@ -189,7 +190,7 @@ impl<R: App> Host<R> {
         if group == GroupId::ROOT {
             return Err(HostError::Root);
         }
-        self.in_time(group, self.shared.remove(group)).await
+        self.in_time(group, creating::remove(&self.shared, group)).await
     }
 
     /// Lets a group continue with the state on this [restored](crate::Builder::restored) host, which
@@ -209,7 +210,7 @@ impl<R: App> Host<R> {
     /// # Errors
     /// The host has stopped.
     pub async fn groups(&self) -> Result<Vec<GroupStatus>, HostError> {
-        self.shared.groups().await
+        groups(&self.shared).await
     }
 
     /// Returns a page in the text format of Prometheus, with the numbers of this host's groups, the

@@ -12,15 +12,13 @@ use kontiki_driver::host::CreateRefused;
 use kontiki_driver::protocol::{Registered, Registration, Registry};
 use kontiki_platform::JoinSet;
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::HostError;
 use super::groups::HostGroups;
 use super::question::{Question, Reply};
-use super::search::Search;
+use super::search::{self, Search};
 use super::shared::Shared;
-use crate::engine::reads::Consistency;
-use crate::error::ReadError;
 
 /// The time that a founder has to store a group, in election timeouts.
 const STORING_TIMEOUTS: u32 = 3;
@@ -42,181 +40,166 @@ pub(super) enum Reserved {
     Exists,
 }
 
-impl Shared {
-    pub(super) async fn create(
-        self: &Arc<Self>,
-        group: GroupId,
-        founding: &Founding,
-    ) -> Result<(), HostError> {
-        while let (Reserved::Pending, hosts) = self.reserve(group, founding).await? {
-            let create = || Question::Create { group, founding: founding.encode() };
-            let patience = self.election_timeout * STORING_TIMEOUTS;
-            let mut stored = self.departed(founding);
-            for (host, presence) in self.ask_all(&hosts, patience, create).await {
-                check(group, founding, host, &presence)?;
-                stored += usize::from(matches!(presence, Presence::Replica(_)));
-            }
-            if is_majority(founding, stored) {
-                break;
-            }
-            self.pause().await;
+pub(super) async fn create(
+    shared: &Arc<Shared>,
+    group: GroupId,
+    founding: &Founding,
+) -> Result<(), HostError> {
+    while let (Reserved::Pending, hosts) = reserve(shared, group, founding).await? {
+        let create = || Question::Create { group, founding: founding.encode() };
+        let patience = shared.election_timeout * STORING_TIMEOUTS;
+        let mut stored = departed(shared, founding);
+        for (host, presence) in ask_all(shared, &hosts, patience, create).await {
+            check(group, founding, host, &presence)?;
+            stored += usize::from(matches!(presence, Presence::Replica(_)));
         }
-        Ok(())
+        if is_majority(founding, stored) {
+            break;
+        }
+        shared.pause().await;
     }
+    Ok(())
+}
 
-    /// Registers the id once a majority of the founders can take the group. Returns those founders.
-    pub(super) async fn reserve(
-        self: &Arc<Self>,
-        group: GroupId,
-        founding: &Founding,
-    ) -> Result<(Reserved, Vec<NodeId>), HostError> {
-        loop {
-            let record = self.newest_record(group).await?;
-            match &record {
-                Some(record) => {
-                    // The removal of one replica does not end a group that has others.
-                    if let Registered::Removed(_) = record
-                        && let Search::Found(other) = self.search(group).await
-                    {
-                        check_founding(group, founding, &other)?;
-                        return Ok((Reserved::Exists, Vec::new()));
-                    }
-                    check_record(group, founding, record)?;
+/// Registers the id once a majority of the founders can take the group. Returns those founders.
+pub(super) async fn reserve(
+    shared: &Arc<Shared>,
+    group: GroupId,
+    founding: &Founding,
+) -> Result<(Reserved, Vec<NodeId>), HostError> {
+    loop {
+        let record = shared.newest_record(group).await?;
+        match &record {
+            Some(record) => {
+                // The removal of one replica does not end a group that has others.
+                if let Registered::Removed(_) = record
+                    && let Search::Found(other) = search::search(shared, group).await
+                {
+                    check_founding(group, founding, &other)?;
+                    return Ok((Reserved::Exists, Vec::new()));
                 }
-                None => {
-                    let mut founders = founding.founders().iter();
-                    founders.try_for_each(|id| self.staying_host(id.get()).map(drop))?;
-                }
+                check_record(group, founding, record)?;
             }
-            let found = self.find_on_founders(group, founding).await?;
-            if record.is_some() && self.is_past_founding(founding, &found) {
-                match self.search(group).await {
-                    Search::Found(_) => return Ok((Reserved::Exists, Vec::new())),
-                    Search::Nowhere(_) => return Err(HostError::Lost(group)),
-                    Search::Undecided => self.pause().await,
-                }
-                continue;
-            }
-            found.iter().try_for_each(|(host, it)| check(group, founding, *host, it))?;
-            if is_majority(founding, found.len() + self.departed(founding)) {
-                let created = Registered::Created(founding.encode().into());
-                check_record(group, founding, &self.register(group, created).await?)?;
-                return Ok((Reserved::Pending, found.iter().map(|(host, _)| *host).collect()));
-            }
-            self.pause().await;
-        }
-    }
-
-    /// Records the removal in the root, and only then deletes this host's replica. A host without a
-    /// replica leaves the record of a group alone, unless that is lost.
-    pub(super) async fn remove(self: &Arc<Self>, group: GroupId) -> Result<(), HostError> {
-        let ban = || self.change(move |host| host.ban(group));
-        while let Some(Registered::Created(founding)) = self.newest_record(group).await?
-            && let Presence::Absent { .. } = self.find(group).await?
-        {
-            match self.is_lost(group, &founding).await {
-                Some(true) => break,
-                Some(false) => return ban().await,
-                None => self.pause().await,
+            None => {
+                let mut founders = founding.founders().iter();
+                founders.try_for_each(|id| shared.staying_host(id.get()).map(drop))?;
             }
         }
-        self.register(group, Registered::Removed(self.id.get())).await?;
-        ban().await
-    }
-
-    /// Returns the record of a group, with every registration that has returned on any host.
-    pub(super) async fn newest_record(
-        &self,
-        group: GroupId,
-    ) -> Result<Option<Registered>, HostError> {
-        loop {
-            match self.root().link().read(Consistency::Linearizable).await {
-                Ok(_) => return Ok(self.registry().look(|it| it.get(self.cluster, group.0)).await),
-                Err(ReadError::Stopped) => return Err(HostError::Stopped),
-                Err(_) => self.pause().await,
+        let found = find_on_founders(shared, group, founding).await?;
+        if record.is_some() && search::is_past_founding(shared, founding, &found) {
+            match search::search(shared, group).await {
+                Search::Found(_) => return Ok((Reserved::Exists, Vec::new())),
+                Search::Nowhere(_) => return Err(HostError::Lost(group)),
+                Search::Undecided => shared.pause().await,
             }
+            continue;
+        }
+        found.iter().try_for_each(|(host, it)| check(group, founding, *host, it))?;
+        if is_majority(founding, found.len() + departed(shared, founding)) {
+            let created = Registered::Created(founding.encode().into());
+            check_record(group, founding, &register(shared, group, created).await?)?;
+            return Ok((Reserved::Pending, found.iter().map(|(host, _)| *host).collect()));
+        }
+        shared.pause().await;
+    }
+}
+
+/// Records the removal in the root, and only then deletes this host's replica. A host without a
+/// replica leaves the record of a group alone, unless that is lost.
+pub(super) async fn remove(shared: &Arc<Shared>, group: GroupId) -> Result<(), HostError> {
+    let ban = || shared.change(move |host| host.ban(group));
+    while let Some(Registered::Created(founding)) = shared.newest_record(group).await?
+        && let Presence::Absent { .. } = find(shared, group).await?
+    {
+        match search::is_lost(shared, group, &founding).await {
+            Some(true) => break,
+            Some(false) => return ban().await,
+            None => shared.pause().await,
         }
     }
+    register(shared, group, Registered::Removed(shared.id.get())).await?;
+    ban().await
+}
 
-    /// Returns the record that is in force after this one was proposed.
-    async fn register(&self, group: GroupId, record: Registered) -> Result<Registered, HostError> {
-        let (cluster, is_removal) = (self.cluster, matches!(record, Registered::Removed(_)));
-        let decided = |registry: &Registry| match registry.get(cluster, group.0) {
-            Some(Registered::Created(_)) if is_removal => None,
-            Some(found) => Some(Ok(found)),
-            None => registry.is_full(cluster).then_some(Err(HostError::TooManyIds(group))),
-        };
-        let registration = Registration::Group { cluster, group: group.0, record };
-        self.registry().register(registration, decided).await.ok_or(HostError::Stopped)?
+/// Returns the record that is in force after this one was proposed.
+async fn register(
+    shared: &Shared,
+    group: GroupId,
+    record: Registered,
+) -> Result<Registered, HostError> {
+    let (cluster, is_removal) = (shared.cluster, matches!(record, Registered::Removed(_)));
+    let decided = |registry: &Registry| match registry.get(cluster, group.0) {
+        Some(Registered::Created(_)) if is_removal => None,
+        Some(found) => Some(Ok(found)),
+        None => registry.is_full(cluster).then_some(Err(HostError::TooManyIds(group))),
+    };
+    let registration = Registration::Group { cluster, group: group.0, record };
+    shared.registry().register(registration, decided).await.ok_or(HostError::Stopped)?
+}
+
+/// Returns the number of founders that are no longer hosts.
+pub(super) fn departed(shared: &Shared, founding: &Founding) -> usize {
+    founding.founders().iter().filter(|id| shared.known_host(id.get()).is_err()).count()
+}
+
+/// Returns the knowledge of the founders that answer.
+async fn find_on_founders(
+    shared: &Arc<Shared>,
+    group: GroupId,
+    founding: &Founding,
+) -> Result<Vec<(NodeId, Presence)>, HostError> {
+    let (own, mut hosts) = (shared.id, founding.founders().to_vec());
+    let live = move |groups: &mut HostGroups| {
+        let is_live = |id: &NodeId| *id == own || groups.host.live_hosts().any(|it| it == *id);
+        hosts.retain(|id| groups.is_open && is_live(id));
+        hosts
+    };
+    let hosts = shared.call(live).await?;
+    Ok(ask_all(shared, &hosts, shared.election_timeout, || Question::Find(group)).await)
+}
+
+/// Returns the replies that arrive in time.
+pub(super) async fn ask_all(
+    shared: &Arc<Shared>,
+    hosts: &[NodeId],
+    patience: Duration,
+    question: impl Fn() -> Question,
+) -> Vec<(NodeId, Presence)> {
+    let mut asking = JoinSet::new();
+    for &host in hosts {
+        let (shared, question) = (Arc::clone(shared), question());
+        asking.spawn(async move {
+            match timeout(patience, shared.ask(host, question)).await {
+                Ok(Ok(Reply::Found(presence))) => Some((host, presence)),
+                _ => None,
+            }
+        });
     }
-
-    /// Returns the number of founders that are no longer hosts.
-    pub(super) fn departed(&self, founding: &Founding) -> usize {
-        founding.founders().iter().filter(|id| self.known_host(id.get()).is_err()).count()
+    let mut replies = Vec::new();
+    while let Some(reply) = asking.join_next().await {
+        replies.extend(reply.ok().flatten());
     }
+    replies
+}
 
-    /// Returns the knowledge of the founders that answer.
-    async fn find_on_founders(
-        self: &Arc<Self>,
-        group: GroupId,
-        founding: &Founding,
-    ) -> Result<Vec<(NodeId, Presence)>, HostError> {
-        let (own, mut hosts) = (self.id, founding.founders().to_vec());
-        let live = move |groups: &mut HostGroups| {
-            let is_live = |id: &NodeId| *id == own || groups.host.live_hosts().any(|it| it == *id);
-            hosts.retain(|id| groups.is_open && is_live(id));
-            hosts
-        };
-        let hosts = self.call(live).await?;
-        Ok(self.ask_all(&hosts, self.election_timeout, || Question::Find(group)).await)
-    }
-
-    /// Returns the replies that arrive in time.
-    pub(super) async fn ask_all(
-        self: &Arc<Self>,
-        hosts: &[NodeId],
-        patience: Duration,
-        question: impl Fn() -> Question,
-    ) -> Vec<(NodeId, Presence)> {
-        let mut asking = JoinSet::new();
-        for &host in hosts {
-            let (shared, question) = (Arc::clone(self), question());
-            asking.spawn(async move {
-                match timeout(patience, shared.ask(host, question)).await {
-                    Ok(Ok(Reply::Found(presence))) => Some((host, presence)),
-                    _ => None,
-                }
-            });
-        }
-        let mut replies = Vec::new();
-        while let Some(reply) = asking.join_next().await {
-            replies.extend(reply.ok().flatten());
-        }
-        replies
-    }
-
-    pub(super) async fn pause(&self) {
-        sleep(self.election_timeout / 50).await;
-    }
-
-    pub(super) async fn find(&self, group: GroupId) -> Result<Presence, HostError> {
-        self.wait_for_lost_groups().await?;
-        self.call(move |HostGroups { host, .. }| match host.replica(group) {
+pub(super) async fn find(shared: &Shared, group: GroupId) -> Result<Presence, HostError> {
+    shared.wait_for_lost_groups().await?;
+    shared
+        .call(move |HostGroups { host, .. }| match host.replica(group) {
             Some((_, founding)) => Presence::Replica(founding.encode()),
             None => {
                 Presence::Absent { was_removed: host.has_tombstone(group), is_full: host.is_full() }
             }
         })
         .await
-    }
+}
 
-    pub(super) async fn create_here(
-        &self,
-        group: GroupId,
-        founding: Founding,
-    ) -> Result<Presence, HostError> {
-        self.change(move |host| presence(&founding, host.create(group, &founding))).await
-    }
+pub(super) async fn create_here(
+    shared: &Shared,
+    group: GroupId,
+    founding: Founding,
+) -> Result<Presence, HostError> {
+    shared.change(move |host| presence(&founding, host.create(group, &founding))).await
 }
 
 /// Returns a host's knowledge after a creation.

@@ -17,7 +17,7 @@ use kontiki_driver::{App, Applier, Batch, Runner, Task, TaskError, TaskOutput, p
 use kontiki_platform::Platform;
 use kontiki_storage::{Backup, BackupWriter, GroupReader, Restore, SnapshotFile};
 
-use super::creating::{Presence, Reserved, check, presence};
+use super::creating::{self, Presence, Reserved, check, presence};
 use super::factory::Trial;
 use super::{Host, HostError, founding};
 use crate::engine::reads::Consistency;
@@ -65,11 +65,11 @@ impl<R: App> Host<R> {
             .await?;
         self.try_backup(group, kind, &file).await?;
         let founding = founding.with_backup(checksum(&file));
-        let reserved = self.in_time(group, shared.reserve(group, &founding)).await?;
+        let reserved = self.in_time(group, creating::reserve(shared, group, &founding)).await?;
         if let (Reserved::Exists, _) = reserved {
             return Ok(());
         }
-        if let Presence::Absent { .. } = self.in_time(group, shared.find(group)).await? {
+        if let Presence::Absent { .. } = self.in_time(group, creating::find(shared, group)).await? {
             let store = shared.files.snapshots(ReplicaId { group, member: shared.id });
             let snapshot = first_snapshot(group, &founding, &file);
             let (copied, created) = (snapshot.clone(), founding.clone());

@@ -8,6 +8,7 @@ use kontiki_driver::protocol::Registered;
 use tokio::time::timeout;
 
 use super::question::{Question, Reply};
+use super::search;
 use super::shared::Shared;
 
 /// The maximum number of ids in one question.
@@ -16,63 +17,61 @@ const IDS_MAX: usize = 10_000;
 const LOST_MAX: usize = 100;
 const PATIENCE: Duration = Duration::from_secs(2);
 
-impl Shared {
-    /// Returns the first lost groups, with their kinds. Only the leader of the root searches, and
-    /// only while all hosts answer: a silent one may have any group.
-    pub(crate) async fn lost_groups(self: &Arc<Self>) -> Vec<(GroupId, String)> {
-        let mut lost = Vec::new();
-        if self.root().link().fencing_token().is_some() {
-            let _ = timeout(PATIENCE, self.find_lost(&mut lost)).await;
-        }
-        lost
+/// Returns the first lost groups, with their kinds. Only the leader of the root searches, and
+/// only while all hosts answer: a silent one may have any group.
+pub(crate) async fn lost_groups(shared: &Arc<Shared>) -> Vec<(GroupId, String)> {
+    let mut lost = Vec::new();
+    if shared.root().link().fencing_token().is_some() {
+        let _ = timeout(PATIENCE, find_lost(shared, &mut lost)).await;
     }
+    lost
+}
 
-    async fn find_lost(self: &Arc<Self>, lost: &mut Vec<(GroupId, String)>) -> Option<()> {
-        let mut after = GroupId::ROOT;
-        loop {
-            let next = self.registry().look(|it| {
-                it.created_after(self.cluster, after.0).take(IDS_MAX).map(GroupId).collect()
-            });
-            let groups: Vec<GroupId> = next.await;
-            after = *groups.last()?;
-            for group in self.lacking_everywhere(groups).await? {
-                // The group may be new, or have moved between two answers.
-                let record = self.registry().look(|it| it.get(self.cluster, group.0)).await;
-                if let Some(Registered::Created(founding)) = record
-                    && self.is_lost(group, &founding).await?
-                {
-                    lost.push((group, Founding::decode(&founding)?.kind().to_owned()));
-                }
-                if lost.len() == LOST_MAX {
-                    return Some(());
-                }
-            }
-        }
-    }
-
-    /// Returns those of the groups that no host has, or `None` if a host does not answer.
-    async fn lacking_everywhere(&self, mut groups: Vec<GroupId>) -> Option<Vec<GroupId>> {
-        let hosts = Arc::clone(&self.root().link().members.borrow().membership);
-        for host in hosts.members().iter().map(|member| member.id) {
-            if groups.is_empty() {
-                break;
-            }
-            let asked = self.is_reachable(host).then(|| self.ask(host, Question::Lacking(groups)));
-            let Ok(Reply::Lacking(lacking)) = asked?.await else { return None };
-            groups = lacking;
-        }
-        Some(groups)
-    }
-
-    /// Returns those of the groups of which this host has no replica.
-    pub(super) async fn lacking(&self, mut groups: Vec<GroupId>) -> Result<Reply, String> {
-        if groups.len() > IDS_MAX {
-            return Err(format!("ask for at most {IDS_MAX} groups"));
-        }
-        let lacking = self.call(move |it| {
-            groups.retain(|group| it.host.replica(*group).is_none());
-            Reply::Lacking(groups)
+async fn find_lost(shared: &Arc<Shared>, lost: &mut Vec<(GroupId, String)>) -> Option<()> {
+    let mut after = GroupId::ROOT;
+    loop {
+        let next = shared.registry().look(|it| {
+            it.created_after(shared.cluster, after.0).take(IDS_MAX).map(GroupId).collect()
         });
-        lacking.await.map_err(|error| error.to_string())
+        let groups: Vec<GroupId> = next.await;
+        after = *groups.last()?;
+        for group in lacking_everywhere(shared, groups).await? {
+            // The group may be new, or have moved between two answers.
+            let record = shared.registry().look(|it| it.get(shared.cluster, group.0)).await;
+            if let Some(Registered::Created(founding)) = record
+                && search::is_lost(shared, group, &founding).await?
+            {
+                lost.push((group, Founding::decode(&founding)?.kind().to_owned()));
+            }
+            if lost.len() == LOST_MAX {
+                return Some(());
+            }
+        }
     }
+}
+
+/// Returns those of the groups that no host has, or `None` if a host does not answer.
+async fn lacking_everywhere(shared: &Shared, mut groups: Vec<GroupId>) -> Option<Vec<GroupId>> {
+    let hosts = Arc::clone(&shared.root().link().members.borrow().membership);
+    for host in hosts.members().iter().map(|member| member.id) {
+        if groups.is_empty() {
+            break;
+        }
+        let asked = shared.is_reachable(host).then(|| shared.ask(host, Question::Lacking(groups)));
+        let Ok(Reply::Lacking(lacking)) = asked?.await else { return None };
+        groups = lacking;
+    }
+    Some(groups)
+}
+
+/// Returns those of the groups of which this host has no replica.
+pub(super) async fn lacking(shared: &Shared, mut groups: Vec<GroupId>) -> Result<Reply, String> {
+    if groups.len() > IDS_MAX {
+        return Err(format!("ask for at most {IDS_MAX} groups"));
+    }
+    let lacking = shared.call(move |it| {
+        groups.retain(|group| it.host.replica(*group).is_none());
+        Reply::Lacking(groups)
+    });
+    lacking.await.map_err(|error| error.to_string())
 }

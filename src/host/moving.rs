@@ -9,148 +9,147 @@ use kontiki_driver::sessions::Answer;
 use tokio::time::{sleep, timeout};
 
 use super::HostError;
-use super::creating::Presence;
+use super::creating::{self, Presence};
 use super::question::{Question, Reply};
 use super::shared::Shared;
 use crate::engine::link::Link;
 use crate::error::{ChangeMembershipError, StopReason};
 use crate::status::Members;
 
-impl Shared {
-    pub(super) async fn move_replica(
-        self: &Arc<Self>,
-        group: GroupId,
-        from: u64,
-        to: u64,
-    ) -> Result<(), HostError> {
-        match self.move_through_replica(group, from, to).await {
-            // The replica that moves may be deleted before the call, or at any of its steps.
-            Err(HostError::NoReplica { .. } | HostError::Members(_))
-                if from == self.id.get() && self.has_moved(group, to).await? =>
-            {
-                Ok(())
-            }
-            moved => moved,
+pub(super) async fn move_replica(
+    shared: &Arc<Shared>,
+    group: GroupId,
+    from: u64,
+    to: u64,
+) -> Result<(), HostError> {
+    match move_through_replica(shared, group, from, to).await {
+        // The replica that moves may be deleted before the call, or at any of its steps.
+        Err(HostError::NoReplica { .. } | HostError::Members(_))
+            if from == shared.id.get() && has_moved(shared, group, to).await? =>
+        {
+            Ok(())
+        }
+        moved => moved,
+    }
+}
+
+/// Begins or resumes a move through this host's replica, and waits for its end.
+async fn move_through_replica(
+    shared: &Arc<Shared>,
+    group: GroupId,
+    from: u64,
+    to: u64,
+) -> Result<(), HostError> {
+    let link = shared.started(group).await?.link.clone();
+    if shared.staying_host(to).is_err() {
+        shared.root().link().newest_members().await?;
+    }
+    let target = shared.known_host(to)?;
+    let Members { index, membership } = link.newest_members().await?;
+    let new = member_for(&membership, target);
+    let changes = plan_move(&membership, from, new).map_err(|refusal| match refusal {
+        MoveRefused::NoReplica => HostError::NoReplica { group, host: from },
+        MoveRefused::HasReplica => HostError::HasReplica { group, host: to },
+    })?;
+    if !changes.is_empty() {
+        check_room(shared, group, new).await?;
+        let set = ChangeSet { changes, expected: Some(index), force: false };
+        match link.change_membership(set).await {
+            // This replica may be gone before it hears the outcome.
+            Err(ChangeMembershipError::Unknown) if from == shared.id.get() => {}
+            changed => drop(changed?),
         }
     }
-
-    /// Begins or resumes a move through this host's replica, and waits for its end.
-    async fn move_through_replica(
-        self: &Arc<Self>,
-        group: GroupId,
-        from: u64,
-        to: u64,
-    ) -> Result<(), HostError> {
-        let link = self.started(group).await?.link.clone();
-        if self.staying_host(to).is_err() {
-            self.root().link().newest_members().await?;
-        }
-        let target = self.known_host(to)?;
-        let Members { index, membership } = link.newest_members().await?;
-        let new = member_for(&membership, target);
-        let changes = plan_move(&membership, from, new).map_err(|refusal| match refusal {
-            MoveRefused::NoReplica => HostError::NoReplica { group, host: from },
-            MoveRefused::HasReplica => HostError::HasReplica { group, host: to },
-        })?;
-        if !changes.is_empty() {
-            self.check_room(group, new).await?;
-            let set = ChangeSet { changes, expected: Some(index), force: false };
-            match link.change_membership(set).await {
-                // This replica may be gone before it hears the outcome.
-                Err(ChangeMembershipError::Unknown) if from == self.id.get() => {}
-                changed => drop(changed?),
-            }
-        }
-        // Other groups may take the last places on the host meanwhile.
-        let refused = async {
-            loop {
-                sleep(self.election_timeout).await;
-                if let Err(refusal) = self.check_room(group, new).await {
-                    return refusal;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            moved = self.wait_for_move(group, &link, &membership, from, new) => moved,
-            () = cancelled(&link, from, new) => Err(HostError::MoveCancelled { group, host: to }),
-            refusal = refused => cancel_move(&link, to).await.and(Err(refusal)),
-        }
-    }
-
-    /// Waits until the member on `from` has left, and the member `new` has a replica.
-    async fn wait_for_move(
-        &self,
-        group: GroupId,
-        link: &Link<Answer>,
-        before: &Membership,
-        from: u64,
-        new: NodeId,
-    ) -> Result<(), HostError> {
-        let host = self.id.get();
-        // A move that is sent elsewhere still replaces the voter with which it began.
-        let is_leaving = from == host
-            || on_host(before, host)
-                .is_some_and(|it| matches!(it.state, MemberState::Voter { retiring: Some(_) }));
-        // A replica that leads stays until it has handed over.
-        if from == host || !is_replaced(link, from, new).await {
-            match link.stopped().await {
-                StopReason::Removed if is_leaving => {}
-                StopReason::Removed => return Err(HostError::NoReplica { group, host }),
-                _ => return Err(HostError::of_stopped(link).await),
-            }
-        }
-        // A voter has caught up before its promotion, but a learner is a member at once.
-        let is_voter = link.members.borrow().membership.voters().any(|id| id == new);
-        while !is_voter && !self.has_replica(group, new.host()).await {
-            self.pause().await;
-        }
-        Ok(())
-    }
-
-    /// Returns whether this host has given its replica away, and the host `to` has one.
-    async fn has_moved(&self, group: GroupId, to: u64) -> Result<bool, HostError> {
-        let was_removed =
-            matches!(self.find(group).await?, Presence::Absent { was_removed: true, .. });
-        Ok(was_removed && self.has_replica(group, self.known_host(to)?).await)
-    }
-
-    /// Asks a host until it answers.
-    async fn has_replica(&self, group: GroupId, host: NodeId) -> bool {
+    // Other groups may take the last places on the host meanwhile.
+    let refused = async {
         loop {
-            match self.ask(host, Question::Find(group)).await {
-                Ok(Reply::Found(there)) => return matches!(there, Presence::Replica(_)),
-                Ok(_) | Err(_) => self.pause().await,
+            sleep(shared.election_timeout).await;
+            if let Err(refusal) = check_room(shared, group, new).await {
+                return refusal;
             }
         }
+    };
+    tokio::select! {
+        biased;
+        moved = wait_for_move(shared, group, &link, &membership, from, new) => moved,
+        () = cancelled(&link, from, new) => Err(HostError::MoveCancelled { group, host: to }),
+        refusal = refused => cancel_move(&link, to).await.and(Err(refusal)),
     }
+}
 
-    /// Fails if the host of a new member says that it cannot take it.
-    async fn check_room(self: &Arc<Self>, group: GroupId, new: NodeId) -> Result<(), HostError> {
-        let host = new.host().get();
-        let found =
-            self.ask_all(&[new.host()], self.election_timeout, || Question::Find(group)).await;
-        match found[..] {
-            [(_, Presence::Replica(_))] => Ok(()),
-            [(_, Presence::Absent { was_removed: true, .. })]
-                if new.generation() == 0 || self.has_banned(group, new.host()).await =>
-            {
-                Err(HostError::Removed { group, host })
-            }
-            [(_, Presence::Absent { is_full: true, .. })] => {
-                Err(HostError::TooManyGroups { group, host })
-            }
-            _ if self.staying_host(host) == Err(HostError::Leaving(host)) => {
-                Err(HostError::Leaving(host))
-            }
-            _ => Ok(()),
+/// Waits until the member on `from` has left, and the member `new` has a replica.
+async fn wait_for_move(
+    shared: &Shared,
+    group: GroupId,
+    link: &Link<Answer>,
+    before: &Membership,
+    from: u64,
+    new: NodeId,
+) -> Result<(), HostError> {
+    let host = shared.id.get();
+    // A move that is sent elsewhere still replaces the voter with which it began.
+    let is_leaving = from == host
+        || on_host(before, host)
+            .is_some_and(|it| matches!(it.state, MemberState::Voter { retiring: Some(_) }));
+    // A replica that leads stays until it has handed over.
+    if from == host || !is_replaced(link, from, new).await {
+        match link.stopped().await {
+            StopReason::Removed if is_leaving => {}
+            StopReason::Removed => return Err(HostError::NoReplica { group, host }),
+            _ => return Err(HostError::of_stopped(link).await),
         }
     }
-
-    async fn has_banned(&self, group: GroupId, host: NodeId) -> bool {
-        let reply = timeout(self.election_timeout, self.ask(host, Question::HasBanned(group)));
-        matches!(reply.await, Ok(Ok(Reply::HasBanned(true))))
+    // A voter has caught up before its promotion, but a learner is a member at once.
+    let is_voter = link.members.borrow().membership.voters().any(|id| id == new);
+    while !is_voter && !has_replica(shared, group, new.host()).await {
+        shared.pause().await;
     }
+    Ok(())
+}
+
+/// Returns whether this host has given its replica away, and the host `to` has one.
+async fn has_moved(shared: &Shared, group: GroupId, to: u64) -> Result<bool, HostError> {
+    let was_removed =
+        matches!(creating::find(shared, group).await?, Presence::Absent { was_removed: true, .. });
+    Ok(was_removed && has_replica(shared, group, shared.known_host(to)?).await)
+}
+
+/// Asks a host until it answers.
+async fn has_replica(shared: &Shared, group: GroupId, host: NodeId) -> bool {
+    loop {
+        match shared.ask(host, Question::Find(group)).await {
+            Ok(Reply::Found(there)) => return matches!(there, Presence::Replica(_)),
+            Ok(_) | Err(_) => shared.pause().await,
+        }
+    }
+}
+
+/// Fails if the host of a new member says that it cannot take it.
+async fn check_room(shared: &Arc<Shared>, group: GroupId, new: NodeId) -> Result<(), HostError> {
+    let host = new.host().get();
+    let found =
+        creating::ask_all(shared, &[new.host()], shared.election_timeout, || Question::Find(group))
+            .await;
+    match found[..] {
+        [(_, Presence::Replica(_))] => Ok(()),
+        [(_, Presence::Absent { was_removed: true, .. })]
+            if new.generation() == 0 || has_banned(shared, group, new.host()).await =>
+        {
+            Err(HostError::Removed { group, host })
+        }
+        [(_, Presence::Absent { is_full: true, .. })] => {
+            Err(HostError::TooManyGroups { group, host })
+        }
+        _ if shared.staying_host(host) == Err(HostError::Leaving(host)) => {
+            Err(HostError::Leaving(host))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn has_banned(shared: &Shared, group: GroupId, host: NodeId) -> bool {
+    let reply = timeout(shared.election_timeout, shared.ask(host, Question::HasBanned(group)));
+    matches!(reply.await, Ok(Ok(Reply::HasBanned(true))))
 }
 
 /// Removes the new member on `host`, and keeps the one that it was to replace.

@@ -8,6 +8,7 @@ use kontiki_core::{Envelope, Founding, GroupId, NodeId, ReplicaId, Transport};
 
 use super::question::{Address, Question, Reply};
 use super::shared::Shared;
+use super::transfer;
 use crate::peers::{AskError, Asking, OutgoingSnapshot, Peers};
 
 pub(super) struct GroupPeers {
@@ -48,8 +49,14 @@ impl Peers for GroupPeers {
         let before = cancellations.load(Ordering::Relaxed);
         kontiki_platform::spawn(async move {
             let is_cancelled = || cancellations.load(Ordering::Relaxed) != before;
-            let sent =
-                shared.send_snapshot(address, outgoing.term, &outgoing.source, is_cancelled).await;
+            let sent = transfer::send_snapshot(
+                &shared,
+                address,
+                outgoing.term,
+                &outgoing.source,
+                is_cancelled,
+            )
+            .await;
             if let Err(reason) = &sent {
                 tracing::warn!(group = %address.group, peer = %address.to, reason, "a snapshot transfer failed");
             }

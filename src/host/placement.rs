@@ -103,16 +103,18 @@ async fn check_placement(
     Ok(set)
 }
 
-impl Shared {
-    pub(super) async fn prefer_leader(&self, group: GroupId, host: u64) -> Result<(), HostError> {
-        self.known_host(host)?;
-        let link = self.started(group).await?.link.clone();
-        let membership = link.newest_members().await?.membership;
-        let preferred = on_host(&membership, host).ok_or(HostError::NoReplica { group, host })?.id;
-        let changes = plan_preference(&membership, preferred);
-        match link.change_membership(ChangeSet { changes, ..ChangeSet::default() }).await {
-            Ok(_) | Err(ChangeMembershipError::Refused(ChangeError::NothingChanges)) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+pub(super) async fn prefer_leader(
+    shared: &Shared,
+    group: GroupId,
+    host: u64,
+) -> Result<(), HostError> {
+    shared.known_host(host)?;
+    let link = shared.started(group).await?.link.clone();
+    let membership = link.newest_members().await?.membership;
+    let preferred = on_host(&membership, host).ok_or(HostError::NoReplica { group, host })?.id;
+    let changes = plan_preference(&membership, preferred);
+    match link.change_membership(ChangeSet { changes, ..ChangeSet::default() }).await {
+        Ok(_) | Err(ChangeMembershipError::Refused(ChangeError::NothingChanges)) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }

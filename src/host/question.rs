@@ -11,8 +11,10 @@ use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
 use kontiki_driver::codec::{decode, encode};
 use serde::{Deserialize, Serialize};
 
-use super::creating::Presence;
+use super::creating::{self, Presence};
 use super::departure;
+use super::lost;
+use super::remote;
 use super::shared::Shared;
 use super::transfer::Offer;
 use crate::app::identity::AppId;
@@ -136,16 +138,18 @@ impl Shared {
         let reply = async {
             Ok(match question {
                 Question::Find(group) => {
-                    Reply::Found(self.find(group).await.map_err(|it| it.to_string())?)
+                    Reply::Found(creating::find(self, group).await.map_err(|it| it.to_string())?)
                 }
                 Question::Create { group, founding } => {
                     let founding = Founding::decode(&founding).ok_or("the group is invalid")?;
                     Reply::Found(
-                        self.create_here(group, founding).await.map_err(|it| it.to_string())?,
+                        creating::create_here(self, group, founding)
+                            .await
+                            .map_err(|it| it.to_string())?,
                     )
                 }
                 Question::Propose { group, app, entry } => {
-                    self.propose_for_remote(group, app, entry).await?
+                    remote::propose_for_remote(self, group, app, entry).await?
                 }
                 Question::ForReplica { address, question } => {
                     let answerer = member(address)?.answerer().clone();
@@ -163,7 +167,7 @@ impl Shared {
                     let banned = self.call(move |it| it.host.has_banned(group));
                     Reply::HasBanned(banned.await.map_err(|it| it.to_string())?)
                 }
-                Question::Lacking(groups) => self.lacking(groups).await?,
+                Question::Lacking(groups) => lost::lacking(self, groups).await?,
                 Question::Member(group) => {
                     let member = self.call(move |it| Some(it.host.replica(group)?.0.member));
                     Reply::Member(member.await.map_err(|it| it.to_string())?)

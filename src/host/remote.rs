@@ -21,7 +21,7 @@ use tokio::time::{self, timeout_at};
 
 use super::HostError;
 use super::question::{Question, Reply};
-use super::search::Search;
+use super::search::{self, Search};
 use super::shared::Shared;
 use super::status::could_not_start;
 use crate::app::conclude;
@@ -156,10 +156,12 @@ impl RemoteCaller {
         }
         let is_nowhere = match &known {
             None => return Some(NotExecuted::NoGroup(*group)),
-            Some(Registered::Created(founding)) => shared.is_lost(*group, founding).await?,
+            Some(Registered::Created(founding)) => {
+                search::is_lost(shared, *group, founding).await?
+            }
             // The first removal of a replica is registered, so silent hosts may have others.
             Some(Registered::Removed(_)) => {
-                matches!(shared.search(*group).await, Search::Nowhere(_))
+                matches!(search::search(shared, *group).await, Search::Nowhere(_))
             }
         };
         // The search has caught up with the root, and with a removal.
@@ -308,32 +310,30 @@ impl RemoteRoute<'_> {
     }
 }
 
-impl Shared {
-    pub(super) async fn propose_for_remote(
-        &self,
-        group: GroupId,
-        app: AppId,
-        entry: Bytes,
-    ) -> Result<Reply, String> {
-        let down = |reason| Ok(Reply::Proposed(Attempt::Down(reason), None));
-        let replica = match self.started(group).await {
-            Ok(replica) => replica,
-            Err(HostError::Failed { reason, .. }) => {
-                return down(could_not_start(&reason));
-            }
-            Err(error) => return Err(error.to_string()),
-        };
-        if let Some(it) = replica.link.down() {
-            return down(it.reason);
+pub(super) async fn propose_for_remote(
+    shared: &Shared,
+    group: GroupId,
+    app: AppId,
+    entry: Bytes,
+) -> Result<Reply, String> {
+    let down = |reason| Ok(Reply::Proposed(Attempt::Down(reason), None));
+    let replica = match shared.started(group).await {
+        Ok(replica) => replica,
+        Err(HostError::Failed { reason, .. }) => {
+            return down(could_not_start(&reason));
         }
-        // Waiting here for a leader would keep one of the caller's places from other groups.
-        if replica.link.leadership().current().leader.is_none() {
-            replica.link.requests.ring(); // A replica with a caller does not wait for its turn to wake.
-            return Ok(Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None));
-        }
-        let attempt = replica.service.propose(app, entry).await;
-        Ok(Reply::Proposed(attempt, replica.link.leadership().current().leader))
+        Err(error) => return Err(error.to_string()),
+    };
+    if let Some(it) = replica.link.down() {
+        return down(it.reason);
     }
+    // Waiting here for a leader would keep one of the caller's places from other groups.
+    if replica.link.leadership().current().leader.is_none() {
+        replica.link.requests.ring(); // A replica with a caller does not wait for its turn to wake.
+        return Ok(Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None));
+    }
+    let attempt = replica.service.propose(app, entry).await;
+    Ok(Reply::Proposed(attempt, replica.link.leadership().current().leader))
 }
 
 /// Waits until one of the futures completes, and removes it.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 
-use super::creating::{Presence, is_majority};
+use super::creating::{self, Presence, is_majority};
 use super::question::Question;
 use super::shared::Shared;
 
@@ -18,57 +18,57 @@ pub(super) enum Search {
     Undecided,
 }
 
-impl Shared {
-    pub(super) async fn search(self: &Arc<Self>, group: GroupId) -> Search {
-        match self.search_once(group).await {
-            // A replica may have moved between two answers, or to a host that has just joined.
-            Search::Nowhere(_) => match self.root().link().newest_members().await {
-                Ok(_) => self.search_once(group).await,
-                Err(_) => Search::Undecided,
-            },
-            result => result,
-        }
+pub(super) async fn search(shared: &Arc<Shared>, group: GroupId) -> Search {
+    match search_once(shared, group).await {
+        // A replica may have moved between two answers, or to a host that has just joined.
+        Search::Nowhere(_) => match shared.root().link().newest_members().await {
+            Ok(_) => search_once(shared, group).await,
+            Err(_) => Search::Undecided,
+        },
+        result => result,
     }
+}
 
-    async fn search_once(self: &Arc<Self>, group: GroupId) -> Search {
-        let all = Arc::clone(&self.root().link().members.borrow().membership);
-        let hosts = all.members().iter().map(|it| it.id).filter(|id| self.is_reachable(*id));
-        let hosts: Vec<NodeId> = hosts.collect();
-        let answers = self.ask_all(&hosts, self.election_timeout, || Question::Find(group)).await;
-        let founding = answers.iter().find_map(|(_, presence)| match presence {
-            Presence::Replica(founding) => Some(founding.clone()),
-            Presence::Absent { .. } => None,
-        });
-        match founding {
-            Some(founding) => Search::Found(founding),
-            None if answers.len() == all.members().len() => Search::Nowhere(answers),
-            None => Search::Undecided,
-        }
+async fn search_once(shared: &Arc<Shared>, group: GroupId) -> Search {
+    let all = Arc::clone(&shared.root().link().members.borrow().membership);
+    let hosts = all.members().iter().map(|it| it.id).filter(|id| shared.is_reachable(*id));
+    let hosts: Vec<NodeId> = hosts.collect();
+    let answers =
+        creating::ask_all(shared, &hosts, shared.election_timeout, || Question::Find(group)).await;
+    let founding = answers.iter().find_map(|(_, presence)| match presence {
+        Presence::Replica(founding) => Some(founding.clone()),
+        Presence::Absent { .. } => None,
+    });
+    match founding {
+        Some(founding) => Search::Found(founding),
+        None if answers.len() == all.members().len() => Search::Nowhere(answers),
+        None => Search::Undecided,
     }
+}
 
-    /// Returns whether the founders can no longer store a group: one has given its replica away, or
-    /// most have left the root.
-    pub(super) fn is_past_founding(
-        &self,
-        founding: &Founding,
-        answers: &[(NodeId, Presence)],
-    ) -> bool {
-        let has_given_away = |(host, presence): &(NodeId, Presence)| {
-            founding.founders().contains(host)
-                && matches!(presence, Presence::Absent { was_removed: true, .. })
-        };
-        answers.iter().any(has_given_away) || is_majority(founding, self.departed(founding))
-    }
+/// Returns whether the founders can no longer store a group: one has given its replica away, or
+/// most have left the root.
+pub(super) fn is_past_founding(
+    shared: &Shared,
+    founding: &Founding,
+    answers: &[(NodeId, Presence)],
+) -> bool {
+    let has_given_away = |(host, presence): &(NodeId, Presence)| {
+        founding.founders().contains(host)
+            && matches!(presence, Presence::Absent { was_removed: true, .. })
+    };
+    answers.iter().any(has_given_away)
+        || is_majority(founding, creating::departed(shared, founding))
+}
 
-    /// Returns whether no host has a replica of a registered group, and none will get one. `None` if
-    /// that depends on a host that has not answered.
-    pub(super) async fn is_lost(self: &Arc<Self>, group: GroupId, founding: &[u8]) -> Option<bool> {
-        match self.search(group).await {
-            Search::Found(_) => Some(false),
-            Search::Nowhere(answers) => Some(
-                Founding::decode(founding).is_some_and(|it| self.is_past_founding(&it, &answers)),
-            ),
-            Search::Undecided => None,
-        }
+/// Returns whether no host has a replica of a registered group, and none will get one. `None` if
+/// that depends on a host that has not answered.
+pub(super) async fn is_lost(shared: &Arc<Shared>, group: GroupId, founding: &[u8]) -> Option<bool> {
+    match search(shared, group).await {
+        Search::Found(_) => Some(false),
+        Search::Nowhere(answers) => Some(
+            Founding::decode(founding).is_some_and(|it| is_past_founding(shared, &it, &answers)),
+        ),
+        Search::Undecided => None,
     }
 }

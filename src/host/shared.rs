@@ -6,10 +6,12 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
+use kontiki_driver::protocol::Registered;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{Applied, host};
 use kontiki_storage::GroupFiles;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 
 use super::HostError;
 use super::call_places::CallPlaces;
@@ -22,7 +24,8 @@ use crate::app::relay::Relay;
 use crate::engine::callers::Caller;
 use crate::engine::completion::{Completion, Completions};
 use crate::engine::link::Link;
-use crate::error::{ReplicaDown, StopReason};
+use crate::engine::reads::Consistency;
+use crate::error::{ReadError, ReplicaDown, StopReason};
 use crate::handle::sessions::Session;
 use crate::peers::{AnswerFn, Answerer, HostPeers, Notice};
 use crate::sync::lock;
@@ -150,6 +153,24 @@ impl Shared {
             true => Err(HostError::Leaving(number)),
             false => Ok(id),
         }
+    }
+
+    /// Returns the record of a group, with every registration that has returned on any host.
+    pub(super) async fn newest_record(
+        &self,
+        group: GroupId,
+    ) -> Result<Option<Registered>, HostError> {
+        loop {
+            match self.root().link().read(Consistency::Linearizable).await {
+                Ok(_) => return Ok(self.registry().look(|it| it.get(self.cluster, group.0)).await),
+                Err(ReadError::Stopped) => return Err(HostError::Stopped),
+                Err(_) => self.pause().await,
+            }
+        }
+    }
+
+    pub(super) async fn pause(&self) {
+        sleep(self.election_timeout / 50).await;
     }
 
     /// Waits until a restored host knows which groups it lacks.

@@ -56,29 +56,26 @@ impl Counts {
     }
 }
 
-impl Shared {
-    pub(crate) async fn groups(&self) -> Result<Vec<GroupStatus>, HostError> {
-        let (replicas, mut live) = self
-            .call(|groups| (groups.list(), groups.host.live_hosts().collect::<Vec<_>>()))
-            .await?;
-        live.push(self.id);
-        let describe = |(id, kind, state): (GroupId, String, ReplicaState)| {
-            let is_asleep = state == ReplicaState::Asleep;
-            let (status, failure) = match self.replica(id) {
-                Some(Ok(replica)) => {
-                    let status = replica.link.current_status();
-                    let failure = failure(&replica, &status);
-                    (Some(status), failure)
-                }
-                Some(Err(reason)) => (None, Some(could_not_start(&reason))),
-                None => (None, None),
-            };
-            let sound = status.iter().filter(|_| failure.is_none());
-            let missing_hosts = sound.flat_map(|it| missing_hosts(it, is_asleep, &live)).collect();
-            GroupStatus { id, kind, is_asleep, status, failure, missing_hosts }
+pub(crate) async fn groups(shared: &Shared) -> Result<Vec<GroupStatus>, HostError> {
+    let (replicas, mut live) =
+        shared.call(|groups| (groups.list(), groups.host.live_hosts().collect::<Vec<_>>())).await?;
+    live.push(shared.id);
+    let describe = |(id, kind, state): (GroupId, String, ReplicaState)| {
+        let is_asleep = state == ReplicaState::Asleep;
+        let (status, failure) = match shared.replica(id) {
+            Some(Ok(replica)) => {
+                let status = replica.link.current_status();
+                let failure = failure(&replica, &status);
+                (Some(status), failure)
+            }
+            Some(Err(reason)) => (None, Some(could_not_start(&reason))),
+            None => (None, None),
         };
-        Ok(replicas.into_iter().map(describe).collect())
-    }
+        let sound = status.iter().filter(|_| failure.is_none());
+        let missing_hosts = sound.flat_map(|it| missing_hosts(it, is_asleep, &live)).collect();
+        GroupStatus { id, kind, is_asleep, status, failure, missing_hosts }
+    };
+    Ok(replicas.into_iter().map(describe).collect())
 }
 
 fn missing_hosts(status: &Status, is_asleep: bool, live: &[NodeId]) -> impl Iterator<Item = u64> {

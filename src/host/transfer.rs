@@ -55,63 +55,61 @@ struct Incoming {
     sink: Mutex<Option<Box<dyn SnapshotSink>>>,
 }
 
-impl Shared {
-    pub(super) async fn send_snapshot(
-        &self,
-        address: Address,
-        term: Term,
-        source: &Arc<dyn SnapshotSource>,
-        is_cancelled: impl Fn() -> bool,
-    ) -> Result<(), String> {
-        let Snapshot { last, ref membership, membership_index } = *source.snapshot();
-        let (transfer, len_bytes) = (kontiki_platform::random(), source.len_bytes());
-        let (membership, check) = (membership.encode(), source.check());
-        let offer = Offer { transfer, term, last, membership, membership_index, len_bytes, check };
-        let mut offset = None;
-        while !is_cancelled() {
-            let question = match offset {
-                None => Question::Offer { address, offer: offer.clone() },
-                Some(offset) => {
-                    let bytes = self.read_chunk(source, offset).await?;
-                    Question::Chunk { transfer, offset, bytes }
-                }
-            };
-            let reply = timeout(STALL_TIMEOUT, self.ask(address.to.host(), question)).await;
-            match reply.map_err(|_| "the receiver does not answer")?? {
-                // Only the reply to a chunk follows a publication; the last one may be empty.
-                Reply::Received(bytes) if bytes >= len_bytes && offset.is_some() => return Ok(()),
-                Reply::Received(bytes) => offset = Some(bytes.min(len_bytes)),
-                Reply::Busy => sleep(BUSY_PAUSE).await,
-                Reply::Refused(reason) => return Err(reason),
-                other => return Err(format!("the receiver replied {other:?}")),
+pub(super) async fn send_snapshot(
+    shared: &Shared,
+    address: Address,
+    term: Term,
+    source: &Arc<dyn SnapshotSource>,
+    is_cancelled: impl Fn() -> bool,
+) -> Result<(), String> {
+    let Snapshot { last, ref membership, membership_index } = *source.snapshot();
+    let (transfer, len_bytes) = (kontiki_platform::random(), source.len_bytes());
+    let (membership, check) = (membership.encode(), source.check());
+    let offer = Offer { transfer, term, last, membership, membership_index, len_bytes, check };
+    let mut offset = None;
+    while !is_cancelled() {
+        let question = match offset {
+            None => Question::Offer { address, offer: offer.clone() },
+            Some(offset) => {
+                let bytes = read_chunk(shared, source, offset).await?;
+                Question::Chunk { transfer, offset, bytes }
             }
+        };
+        let reply = timeout(STALL_TIMEOUT, shared.ask(address.to.host(), question)).await;
+        match reply.map_err(|_| "the receiver does not answer")?? {
+            // Only the reply to a chunk follows a publication; the last one may be empty.
+            Reply::Received(bytes) if bytes >= len_bytes && offset.is_some() => return Ok(()),
+            Reply::Received(bytes) => offset = Some(bytes.min(len_bytes)),
+            Reply::Busy => sleep(BUSY_PAUSE).await,
+            Reply::Refused(reason) => return Err(reason),
+            other => return Err(format!("the receiver replied {other:?}")),
         }
-        Err("it was cancelled".to_owned())
     }
+    Err("it was cancelled".to_owned())
+}
 
-    async fn read_chunk(
-        &self,
-        source: &Arc<dyn SnapshotSource>,
-        offset: u64,
-    ) -> Result<Bytes, String> {
-        let source = Arc::clone(source);
-        // The transfers of a host take turns at the limit. A turn takes at most a second.
-        let rate = self.snapshot_bytes_per_second.map(|it| it.max(1));
-        let len = CHUNK_BYTES.min(source.len_bytes() - offset).min(rate.unwrap_or(u64::MAX));
-        if let Some(rate) = rate {
-            let _turn = self.pacing.lock().await;
-            sleep(Duration::from_secs_f64(len as f64 / rate as f64)).await;
-        }
-        blocking(move || {
-            let mut chunk = vec![0; len as usize];
-            match source.read_at(offset, &mut chunk)? {
-                0 if len > 0 => return Err("the end of the snapshot is missing".into()),
-                count => chunk.truncate(count),
-            }
-            Ok(chunk.into())
-        })
-        .await
+async fn read_chunk(
+    shared: &Shared,
+    source: &Arc<dyn SnapshotSource>,
+    offset: u64,
+) -> Result<Bytes, String> {
+    let source = Arc::clone(source);
+    // The transfers of a host take turns at the limit. A turn takes at most a second.
+    let rate = shared.snapshot_bytes_per_second.map(|it| it.max(1));
+    let len = CHUNK_BYTES.min(source.len_bytes() - offset).min(rate.unwrap_or(u64::MAX));
+    if let Some(rate) = rate {
+        let _turn = shared.pacing.lock().await;
+        sleep(Duration::from_secs_f64(len as f64 / rate as f64)).await;
     }
+    blocking(move || {
+        let mut chunk = vec![0; len as usize];
+        match source.read_at(offset, &mut chunk)? {
+            0 if len > 0 => return Err("the end of the snapshot is missing".into()),
+            count => chunk.truncate(count),
+        }
+        Ok(chunk.into())
+    })
+    .await
 }
 
 impl Receiving {

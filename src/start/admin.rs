@@ -18,7 +18,7 @@ use tokio::time::timeout_at;
 use crate::engine::reads::Consistency;
 use crate::error::{ChangeMembershipError, TransferLeadershipError};
 use crate::handle::{Handle, WeakHandle};
-use crate::host::Shared;
+use crate::host::{self, Shared};
 use crate::status::{AppStatus, PeerStatus, Status};
 
 /// The node behind the admin service. It does not keep the node running.
@@ -51,9 +51,9 @@ impl<R: Send + 'static> Operated for Admin<R> {
         let node = self.node()?;
         let mut state = describe(self.cluster, &node.status());
         if let Some(host) = self.host.upgrade() {
-            let groups = host.groups().await;
+            let groups = host::groups(&host).await;
             let groups = groups.map_err(|error| Failure::Unavailable(error.to_string()))?;
-            state.host = Some(groups::describe(groups, host.lost_groups().await));
+            state.host = Some(groups::describe(groups, host::lost_groups(&host).await));
         }
         Ok(state)
     }
