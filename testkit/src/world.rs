@@ -171,6 +171,9 @@ impl World {
         self.network().heal();
         let machines = self.machines();
         machines.iter().for_each(Machine::heal);
+        for machine in &machines {
+            machine.finish_stopping().await;
+        }
         let starts: Vec<_> = machines.iter().map(Machine::start).collect();
         for start in starts {
             drop(start.await); // Ignore the error: `Machine::end` keeps it.

@@ -4,6 +4,7 @@ mod batches;
 mod calls;
 mod disasters;
 mod down;
+mod fairness;
 mod faults;
 mod ids;
 mod leaving;

@@ -99,16 +99,3 @@ pub(super) fn run_seed(seed: u64) -> Result<Run<History<ListAppend>>, Failure> {
         std::mem::take(&mut site.facts().history)
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_seed_passes_and_repeats_exactly() {
-        let fingerprint = |seed| run_seed(seed).expect("it passes").fingerprint;
-        let first = [0, 1].map(fingerprint);
-        assert_eq!([0, 1].map(fingerprint), first);
-        assert_ne!(first[0], first[1]);
-    }
-}

@@ -54,6 +54,7 @@ struct State {
 enum Phase {
     Starting,
     Running(Arc<dyn Supervised>),
+    Stopping(Arc<dyn Supervised>),
     Ended(End),
 }
 
@@ -112,17 +113,23 @@ impl Machine {
 
     /// Shuts the service down, and waits for its end. A program that is still starting is killed.
     pub async fn stop(&self) {
-        let Phase::Running(service) = self.phase() else { return self.kill() };
-        self.note("shuts down");
-        let stopping = Arc::clone(&service);
-        self.spawn(async move { stopping.stop().await });
-        self.wait_while(|phase| matches!(phase, Phase::Running(it) if Arc::ptr_eq(it, &service)))
-            .await;
+        match self.phase() {
+            Phase::Running(service) => {
+                self.note("shuts down");
+                self.set_phase(Phase::Stopping(Arc::clone(&service)));
+                self.spawn(async move { service.stop().await });
+            }
+            Phase::Stopping(_) => {}
+            Phase::Starting | Phase::Ended(_) => self.kill(),
+        }
+        self.finish_stopping().await;
     }
 
     /// Returns the running service, if it has this type.
     pub fn service<S: Service>(&self) -> Option<S> {
-        let Phase::Running(service) = self.phase() else { return None };
+        let (Phase::Running(service) | Phase::Stopping(service)) = self.phase() else {
+            return None;
+        };
         (&*service as &dyn Any).downcast_ref().cloned()
     }
 
@@ -246,9 +253,14 @@ impl Machine {
         if let Phase::Running(service) = self.phase() {
             return service.check(goal).await;
         }
-        let obstacle = self.end().map_or("is starting".to_owned(), |end| end.to_string());
+        let obstacle =
+            self.end().map_or("is starting or stopping".to_owned(), |end| end.to_string());
         drop(self.start());
         Err(obstacle)
+    }
+
+    pub(super) async fn finish_stopping(&self) {
+        self.wait_while(|phase| matches!(phase, Phase::Stopping(_))).await;
     }
 
     pub(super) fn note(&self, event: impl fmt::Display) {

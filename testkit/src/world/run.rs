@@ -51,7 +51,10 @@ impl World {
             let Ok(seed) = seed.parse() else {
                 panic!("{SEED_VARIABLE} is {seed:?}; set it to a number")
             };
-            return drop(Self::try_run(seed, &test).unwrap_or_else(|it| panic!("{it:#}")));
+            if let Err(failure) = Self::try_run(seed, &test) {
+                panic!("{failure:#}");
+            }
+            return;
         }
         let mut seeds = seeds.into_iter().peekable();
         assert!(seeds.peek().is_some(), "the search has no seeds; pass a range such as 0..100");

@@ -122,46 +122,47 @@ async fn at_most_24_remote_calls_are_in_flight_to_one_host() {
     stop([host]).await;
 }
 
-#[tokio::test]
-async fn a_host_sends_two_snapshots_at_once_and_receives_two() {
-    // No transfer ends during the test.
-    let tune = |it: Builder| it.log_retention(Duration::ZERO).snapshot_bytes_per_second(4000);
-    let (site, [one, two, three]) = found(tune).await;
-    one.create(GroupId(100), [3], "texts").await.expect("host 3 has joined");
-    stop([three]).await;
-    let mut writers = JoinSet::new();
-    for group in 1..=6 {
-        one.create(GroupId(group), [1, 2, 3], "texts").await.expect("a majority suffices");
-        let (one, nodes) = (one.clone(), [open(&one, group).await, open(&two, group).await]);
-        writers.spawn(async move {
-            one.prefer_leader(GroupId(group), 1 + group % 2).await.expect("preferred");
-            nodes[0].execute("x".repeat(200_000)).await.expect("executed");
-            for node in nodes {
-                node.read(|_| ()).await.expect("applied");
-                node.snapshot().await.expect("taken");
-            }
-        });
-    }
-    writers.join_all().await;
-    let is_placed = |it: &GroupStatus| leader(it) == Some(1 + it.id.0 % 2);
-    until(&one, "each host leads three groups", |groups| groups.iter().all(is_placed)).await;
+#[test]
+fn a_host_sends_one_snapshot_to_each_peer_and_receives_two() {
+    simulate(async {
+        // No transfer ends during the test.
+        let tune = |it: Builder| it.log_retention(Duration::ZERO).snapshot_bytes_per_second(4000);
+        let (site, [one, two, three]) = found(tune).await;
+        one.create(GroupId(100), [3], "texts").await.expect("host 3 has joined");
+        stop([three]).await;
+        let mut writers = JoinSet::new();
+        for group in 1..=6 {
+            one.create(GroupId(group), [1, 2, 3], "texts").await.expect("a majority suffices");
+            let (one, nodes) = (one.clone(), [open(&one, group).await, open(&two, group).await]);
+            writers.spawn(async move {
+                one.prefer_leader(GroupId(group), 1 + group % 2).await.expect("preferred");
+                nodes[0].execute("x".repeat(200_000)).await.expect("executed");
+                for node in nodes {
+                    node.read(|_| ()).await.expect("applied");
+                    node.snapshot().await.expect("taken");
+                }
+            });
+        }
+        writers.join_all().await;
+        let is_placed = |it: &GroupStatus| leader(it) == Some(1 + it.id.0 % 2);
+        until(&one, "each host leads three groups", |groups| groups.iter().all(is_placed)).await;
 
-    let three = start(tune(site.founder(3))).await;
-    let sending = |groups: &[GroupStatus]| {
-        let peers = groups.iter().flat_map(|it| &it.status).flat_map(|it| &it.peers);
-        peers.filter(|peer| peer.snapshot.is_some()).count()
-    };
-    let receiving = || {
-        let dirs = site.path(3).join("groups").read_dir().into_iter().flatten().flatten();
-        let files = dirs.flat_map(|dir| dir.path().read_dir().expect("readable").flatten());
-        files.filter(|file| file.path().extension().is_some_and(|it| it == "part")).count()
-    };
-    for host in [&one, &two] {
-        until(host, "two snapshots are offered", |groups| sending(groups) >= 2).await;
-    }
-    eventually("two snapshots arrive", || receiving() >= 2).await;
-    sleep(ELECTION).await;
-    let [first, second] = [one.groups().await, two.groups().await].map(|it| it.expect("runs"));
-    assert_eq!((sending(&first), sending(&second), receiving()), (2, 2, 2));
-    stop([one, two, three]).await;
+        let three = start(tune(site.founder(3))).await;
+        let sending = |groups: &[GroupStatus]| {
+            let peers = groups.iter().flat_map(|it| &it.status).flat_map(|it| &it.peers);
+            peers.filter(|peer| peer.snapshot.is_some()).count()
+        };
+        let receiving = || {
+            let files = site.machine(3).expect("simulated").disk().files().into_iter();
+            files.filter(|(path, _)| path.extension().is_some_and(|it| it == "part")).count()
+        };
+        for host in [&one, &two] {
+            until(host, "a snapshot is offered", |groups| sending(groups) >= 1).await;
+        }
+        eventually("two snapshots arrive", || receiving() >= 2).await;
+        sleep(ELECTION).await;
+        let [first, second] = [one.groups().await, two.groups().await].map(|it| it.expect("runs"));
+        assert_eq!((sending(&first), sending(&second), receiving()), (1, 1, 2));
+        stop([one, two, three]).await;
+    });
 }

@@ -80,6 +80,7 @@ impl Site {
         for _ in 0..if site.has_hosts { 3 } else { 0 } {
             operator::create(&site, &site.any_machine(&mut dice), &mut dice).await;
         }
+        runbook::recover(&site).await;
         site
     }
 

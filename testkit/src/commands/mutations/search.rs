@@ -52,6 +52,8 @@ const HOSTS: Crates = &[
     "raft-storage/src/shared",
 ];
 
+const ENGINE: Crates = &["src/", "raft-grpc/", "raft-driver/src/app/"];
+
 /// The quick ones first.
 const SEARCHERS: &[Searcher] = &[
     seeds("storm", storm, CORE, 20_000),
@@ -62,6 +64,8 @@ const SEARCHERS: &[Searcher] = &[
     seeds("cuts", cuts, STORAGE, 20),
     seeds("sim", sim, ALL, 1000),
     seeds("hosts", hosts, HOSTS, 1000),
+    #[cfg(feature = "world")]
+    seeds("engine", engine, ENGINE, 500),
     Searcher { name: "model", how: How::States, crates: CORE, most: u64::MAX },
 ];
 
@@ -94,6 +98,11 @@ fn cuts(seed: u64) {
 fn sim(seed: u64) {
     let plan = sim::plan(seed, &Faults::all(), None);
     sim::run(&plan).unwrap_or_else(|violation| panic!("{}", violation.reason));
+}
+
+#[cfg(feature = "world")]
+fn engine(seed: u64) {
+    crate::commands::engine::run_seed(seed).unwrap_or_else(|failure| panic!("{}", failure.reason));
 }
 
 fn hosts(seed: u64) {
@@ -166,9 +175,10 @@ pub(super) fn run(mutation: &str, arguments: &Arguments) -> ExitCode {
     for &Searcher { name, how, crates, most } in searchers(arguments) {
         let width = name.len().max(6);
         let is_in = |crates: Crates, file: &str| crates.iter().any(|name| file.starts_with(name));
-        // The other harnesses never run the code of hosts.
+        // The other harnesses never run the code of hosts, or of the engine.
         let runs = |edit: &Mutation| {
-            is_in(crates, edit.file) && (crates == HOSTS || !is_in(HOSTS, edit.file))
+            is_in(crates, edit.file)
+                && [HOSTS, ENGINE].iter().all(|own| crates == *own || !is_in(own, edit.file))
         };
         let is_reached = mutation == NONE || edits.iter().any(runs);
         if !is_reached || (arguments.smoke && first.is_some()) {
