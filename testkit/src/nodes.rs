@@ -5,9 +5,7 @@
 //!
 //! Under `#[tokio::test(start_paused = true)]`, the nodes use tokio's virtual time. It advances only
 //! while all nodes are idle, so elections and timers take almost no real time, and a busy machine
-//! causes no timeouts. The nodes then have no threads of their own, and a
-//! [seed](NodesBuilder::seed) repeats the run. So a state machine or a disk that blocks until the
-//! test releases it needs real time.
+//! causes no timeouts. With a [seed](NodesBuilder::seed), a run also repeats exactly.
 
 mod builder;
 mod network;

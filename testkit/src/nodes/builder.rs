@@ -21,7 +21,7 @@ use crate::seeded::{Seeded, log_options};
 #[must_use]
 pub struct NodesBuilder {
     count: u64,
-    seed: u64,
+    seed: Option<u64>,
     changes: Vec<Box<Change>>,
 }
 
@@ -31,12 +31,21 @@ impl NodesBuilder {
     #[track_caller]
     pub(super) fn new(count: u64) -> Self {
         assert!(count > 0, "cannot start 0 nodes; a group needs at least one");
-        Self { count, seed: 0, changes: Vec::new() }
+        Self { count, seed: None, changes: Vec::new() }
     }
 
-    /// Sets the seed that decides the elections under paused time. Zero by default.
+    /// Makes the run repeatable: the seed decides the elections, the time of day begins in 2030, and
+    /// the nodes use no threads. So a state machine must not wait for the test.
+    ///
+    /// # Panics
+    /// Panics unless tokio's time is paused.
+    #[track_caller]
     pub fn seed(mut self, seed: u64) -> Self {
-        self.seed = seed;
+        assert!(
+            kontiki_platform::is_time_paused(),
+            "a seed needs virtual time; use #[tokio::test(start_paused = true)]"
+        );
+        self.seed = Some(seed);
         self
     }
 
@@ -87,10 +96,8 @@ impl NodesBuilder {
         let numbers = 1..=self.count;
         let founders = Membership::new(numbers.clone().filter_map(NodeId::new));
         let founders = founders.expect("the count is not zero");
-        let platform = match kontiki_platform::is_time_paused() {
-            true => Platform::of(Arc::new(Seeded::new(self.seed))),
-            false => Platform::default(),
-        };
+        let seeded = |seed| Platform::of(Arc::new(Seeded::new(seed)));
+        let platform = self.seed.map_or_else(Platform::current, seeded);
         let mut nodes = Nodes {
             platform,
             nodes: BTreeMap::new(),

@@ -19,6 +19,7 @@ fn a_backup_becomes_a_new_group_with_later_indexes_and_tokens() {
         let backup = old.backup(&file).await.expect("saved");
         old.execute("after the backup".into()).await.expect("executed");
 
+        site.share(1, &file);
         two.restore(new, [1, 2, 3], "texts", &file).await.expect("restored");
         stop([two]).await; // A majority has the state.
         let node = open(&three, 8).await;

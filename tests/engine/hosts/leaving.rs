@@ -109,10 +109,7 @@ fn a_removed_host_that_reaches_no_other_can_be_salvaged() {
         three.salvage(GroupId(7), Texts::default(), &file).await.expect("salvaged");
         stop([three]).await;
         let (one, two) = (start(site.founder(1)).await, start(site.founder(2)).await);
-        let disk = |number| site.machine(number).expect("simulated").disk();
-        let (_, bytes) =
-            disk(3).files().into_iter().find(|(path, _)| *path == file).expect("written");
-        disk(1).put_file(&file, &bytes);
+        site.share(3, &file);
         one.restore(GroupId(8), [1], "texts", &file).await.expect("restored");
         assert_eq!(texts(&one, 8).await, ["a"]);
         stop([one, two]).await;

@@ -95,7 +95,7 @@ async fn log_bytes(host: &Host<Root>) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock)]
-async fn at_most_24_remote_calls_are_in_flight_to_one_host() {
+async fn at_most_18_remote_calls_of_a_group_are_in_flight_to_one_host() {
     const COMMAND_BYTES: usize = 20_000;
     let site = Site::new(1);
     // A call is repeated after two election timeouts.
@@ -111,13 +111,13 @@ async fn at_most_24_remote_calls_are_in_flight_to_one_host() {
         calls.spawn(async move { remote.execute("x".repeat(COMMAND_BYTES)).await });
     }
     let deadline = tokio::time::Instant::now() + LIMIT;
-    while log_bytes(&host).await < 24 * COMMAND_BYTES && tokio::time::Instant::now() < deadline {
+    while log_bytes(&host).await < 18 * COMMAND_BYTES && tokio::time::Instant::now() < deadline {
         sleep(Duration::from_millis(5)).await;
     }
     sleep(ELECTION / 2).await;
     let in_log = log_bytes(&host).await / COMMAND_BYTES;
     drop(closed);
-    assert_eq!(in_log, 24);
+    assert_eq!(in_log, 18);
     assert_eq!(calls.join_all().await, vec![Ok(()); 40]);
     stop([host]).await;
 }

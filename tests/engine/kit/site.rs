@@ -1,7 +1,7 @@
 //! The directories and addresses of a group on the real log and the real transport. In a
 //! [simulated](super::simulate) test, each node has a machine of its own.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use kontiki::machine::Handle;
 use kontiki::{Builder, Consistency, Node};
@@ -49,6 +49,13 @@ impl Site {
     pub fn machine(&self, number: u64) -> Option<Machine> {
         let Place::Simulated(world) = &self.place else { return None };
         Some(world.machine(number & u64::from(u32::MAX)))
+    }
+
+    /// Copies a file from one simulated machine to those of all founders.
+    pub fn share(&self, from: u64, file: &Path) {
+        let disk = |number| self.machine(number).expect("simulated").disk();
+        let (_, bytes) = disk(from).files().into_iter().find(|it| it.0 == file).expect("written");
+        (1..=self.addresses.len() as u64).for_each(|number| disk(number).put_file(file, &bytes));
     }
 
     /// Returns whether a node has created its directory.
