@@ -61,13 +61,15 @@
 //! A diverged node can still answer in these cases, and in no others:
 //!
 //! - The next comparison is not finished yet. That takes up to 15 seconds, and longer if the state
-//!   exceeds a few hundred megabytes, or if the other voters do not report.
+//!   exceeds a few hundred megabytes, or if the other voters do not report. An idle group is not
+//!   compared before its next command or start.
 //! - The node has just started, and no majority has answered within two seconds plus three times
 //!   the time of a digest. A [stale](Consistency::Stale) read does not wait for that at all.
 //! - A majority of the voters has made the same mistake, or the node is the only voter.
 //! - The digests do not cover the difference: the order of a map or set, any order in a response, a
 //!   field that serde skips or that a node has nowhere, the structure beyond 1,024 fields, or the
 //!   arrangement of a set or a wrapped list between releases whose fields differ.
+//! - A member still runs a release of Kontiki before format 3, whose digests miss more orders.
 //!
 //! You have to keep these rules:
 //!
