@@ -259,8 +259,14 @@ impl StoreReader {
         };
         Size {
             bytes: base.tables.disk_bytes() + unflushed,
-            bytes_in_use: base.local.kept_bytes + unflushed,
+            bytes_in_use: base.local.kept_bytes + base.tables.lookup_bytes() + unflushed,
         }
+    }
+
+    /// Returns the size of the retained versions, which is about that of a backup.
+    pub(crate) fn version_bytes(&self) -> u64 {
+        let summary = self.0.summary();
+        summary.base.local.kept_bytes + summary.unflushed_bytes
     }
 
     /// Returns the number of keys.
@@ -359,7 +365,8 @@ impl StoreReader {
 pub struct Size {
     /// Total size in bytes, including data that will be merged or swept.
     pub bytes: u64,
-    /// Size of the retained versions in bytes.
+    /// Size of the retained versions and of the rows that find them by key, in bytes. A
+    /// defragmentation frees about the rest of `bytes`.
     pub bytes_in_use: u64,
 }
 

@@ -87,6 +87,12 @@ impl Table {
         lock(&self.current).manifest.levels.bytes()
     }
 
+    /// Returns a lower estimate of the size of the files without their garbage.
+    pub fn live_bytes(&self) -> u64 {
+        let manifest = &lock(&self.current).manifest;
+        manifest.levels.bytes().saturating_sub(manifest.garbage_bytes)
+    }
+
     /// Returns a view of the current rows.
     pub fn view(self: &Arc<Self>) -> View {
         let mut current = lock(&self.current);

@@ -169,6 +169,12 @@ impl Tables {
         self.all().into_iter().map(|table| table.bytes()).sum()
     }
 
+    /// Returns the size of the rows that find a version by its key. They repeat the key, and the
+    /// newest value if it is short.
+    pub fn lookup_bytes(&self) -> u64 {
+        self.keys.live_bytes() + self.index.live_bytes()
+    }
+
     /// Blocks until background merges leave room for another sorted run in each table. Reads would
     /// otherwise have to search too many.
     ///

@@ -141,7 +141,7 @@ impl Maintenance for Api {
         let header = self.newest_header();
         let reader = self.reader.clone();
         let snapshot = run_read(move || reader.backup().map_err(Failure::Store)).await?;
-        let expected = self.reader.size().bytes_in_use;
+        let expected = self.reader.version_bytes();
         Ok(Response::new(permit.send(snapshot, header, expected)))
     }
 

@@ -215,7 +215,7 @@ fn a_restored_store_has_the_same_rows_as_a_swept_one() {
     let applied = Index(recording.log.len() as u64);
     restored.store().restore(applied, &mut &snapshot[..]).expect("a valid snapshot");
     assert_eq!(rows(restored.reader()), rows(source.reader()));
-    assert_eq!(restored.reader().size().bytes_in_use, source.reader().size().bytes_in_use);
+    assert_eq!(restored.reader().version_bytes(), source.reader().version_bytes());
     let progress = *restored.reader().progress().borrow();
     assert_eq!(progress, Progress { durable_applied: applied, swept: compacted });
 }

@@ -11,7 +11,7 @@ use super::{Fixture, bytes, compact, delete, lazy};
 use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use crate::proto::kontiki::LeaseRevoke;
 use crate::proto::kontiki::command::Action;
-use crate::store::Options;
+use crate::store::{Options, StoreReader};
 
 /// All sizes in the tables follow this one, so a few megabytes fill several levels.
 const FLUSH_BYTES: usize = 32 << 10;
@@ -54,10 +54,11 @@ impl Churn {
     }
 
     /// Waits until the files, and the size that the quota counts, are within the limit.
-    fn shrinks_to(&self, retained_bytes: u64) {
+    fn shrinks_to(&self, retained: fn(&StoreReader) -> u64) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let (files, size) = (self.file_bytes(), self.fixture.reader().size());
+            let retained_bytes = retained(self.fixture.reader());
             if files.max(size.bytes) <= retained_bytes * 3 / 2 + SLACK_BYTES {
                 return;
             }
@@ -67,7 +68,7 @@ impl Churn {
     }
 
     fn shrinks(&self) {
-        self.shrinks_to(self.fixture.reader().size().bytes_in_use);
+        self.shrinks_to(StoreReader::version_bytes);
     }
 }
 
@@ -84,6 +85,27 @@ fn overwritten_values_give_their_space_back() {
             churn.fixture.crash();
         }
         churn.shrinks();
+    }
+}
+
+/// Keys and short values are in two tables. Operators defragment if much of a store is not in use.
+#[test]
+fn the_size_in_use_bounds_the_files_and_is_what_a_defragmentation_leaves() {
+    for (key_words, value_bytes) in [(1, 1000), (1, 200), (30, 0), (1, 2000)] {
+        let mut churn = Churn::new();
+        let count = 2_000_000 / (32 + 16 * key_words + value_bytes);
+        let mut word = || format!("{:016x}", churn.random.next_u64());
+        let keys: Vec<String> =
+            (0..count).map(|_| (0..key_words).map(|_| word()).collect()).collect();
+        for step in [1, 5, 6] {
+            keys.iter().step_by(step).for_each(|key| churn.put(key, value_bytes, 0));
+            churn.compact();
+            churn.shrinks_to(|reader| reader.size().bytes_in_use);
+        }
+        let in_use = churn.fixture.reader().size().bytes_in_use;
+        churn.fixture.reader().defragment().expect("the store works");
+        let left = churn.fixture.reader().size().bytes;
+        assert!(in_use.abs_diff(left) < left / 5, "{in_use} of {left}, values of {value_bytes}");
     }
 }
 
@@ -117,7 +139,7 @@ fn the_keys_of_revoked_leases_give_their_space_back() {
             churn.apply(Action::LeaseRevoke(LeaseRevoke { id, ..LeaseRevoke::default() }));
         }
         churn.compact();
-        churn.shrinks_to(0);
+        churn.shrinks_to(|_| 0);
     }
 }
 
