@@ -8,13 +8,13 @@
 //!                                                                       ▲
 //!   queues ── have room ───▶ read_history: on blocking threads ─────────┘
 //! ```
-//! A step runs on a blocking thread if it has many events or matches. It then holds the registry for
-//! long, so tasks never block on that lock.
+//! A step runs on a blocking thread if it has many events, matches or watches, or if it checks
+//! permissions again. It then holds the registry for long, so tasks never block on that lock.
 
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, MutexGuard, Notify, watch};
+use tokio::sync::{Mutex, MutexGuard, Notify, OwnedMutexGuard, watch};
 use tonic::Status;
 
 use super::previous;
@@ -29,11 +29,13 @@ const HISTORY_LIMITS: HistoryLimits = HistoryLimits { events: 1000, bytes: 256 <
 const PREVIOUS_BYTES_MAX: usize = 1 << 20;
 /// The number of matches of events with watches up to which a task dispatches them.
 const QUICK_MATCHES_MAX: usize = 4096;
+/// The number of watches of a stream up to which a task visits all of them.
+pub(super) const QUICK_WATCHES_MAX: usize = 256;
 
 /// Dispatches events to watches; see the [module documentation](self).
 pub(crate) struct Hub {
     reader: StoreReader,
-    registry: Mutex<Registry>,
+    registry: Arc<Mutex<Registry>>,
     /// The numbers that were last reported.
     counts: watch::Sender<WatchCounts>,
     /// Notified when the first watch is created.
@@ -65,9 +67,11 @@ pub(super) enum RunOn {
 
 impl Hub {
     pub fn new(reader: StoreReader) -> Arc<Self> {
+        let mut registry = Registry::new();
+        registry.enforce(&reader.auth(), reader.revision());
         Arc::new(Self {
             reader,
-            registry: Mutex::new(Registry::new()),
+            registry: Arc::new(Mutex::new(registry)),
             counts: watch::Sender::default(),
             first_watch: Notify::new(),
             history_needed: Notify::new(),
@@ -81,7 +85,7 @@ impl Hub {
         let outcome = tokio::select! {
             outcome = live => outcome,
             outcome = past => outcome,
-            () = self.run_permission_checks() => Ok(()),
+            outcome = self.run_permission_checks() => outcome,
         };
         if let Err(failure) = outcome {
             tracing::error!(%failure, "cannot read the store, closing all watches");
@@ -110,32 +114,32 @@ impl Hub {
 
     /// Waits for the registry.
     pub(super) async fn lock(&self) -> Locked<'_> {
-        Locked { hub: self, registry: self.registry.lock().await }
+        Locked { hub: self, registry: Arc::clone(&self.registry).lock_owned().await }
     }
 
     #[cfg(test)]
     pub(super) fn blocking_lock(&self) -> Locked<'_> {
-        Locked { hub: self, registry: self.registry.blocking_lock() }
+        Locked { hub: self, registry: Arc::clone(&self.registry).blocking_lock_owned() }
     }
 
     pub(super) fn close(self: &Arc<Self>, stream: StreamSlot) {
-        self.soon(move |locked| locked.registry.close(stream));
+        self.soon(move |locked| locked.visit_watches(stream, Registry::close));
     }
 
     pub(super) fn on_room(self: &Arc<Self>, stream: StreamSlot) {
-        self.soon(move |locked| {
+        self.soon(move |mut locked| {
             locked.registry.on_room(stream);
             locked.hub.history_needed.notify_one();
         });
     }
 
     /// Changes the registry now if it is free, and in a task otherwise.
-    fn soon(self: &Arc<Self>, change: impl FnOnce(&mut Locked<'_>) + Send + 'static) {
-        if let Ok(registry) = self.registry.try_lock() {
-            change(&mut Locked { hub: self, registry });
+    fn soon(self: &Arc<Self>, change: impl FnOnce(Locked<'_>) + Send + 'static) {
+        if let Ok(registry) = Arc::clone(&self.registry).try_lock_owned() {
+            change(Locked { hub: self, registry });
         } else if let Ok(runtime) = Handle::try_current() {
             let hub = Arc::clone(self);
-            runtime.spawn(async move { change(&mut hub.lock().await) });
+            runtime.spawn(async move { change(hub.lock().await) });
         }
     }
 
@@ -167,11 +171,12 @@ impl Hub {
     }
 
     /// Ends watches when users or roles change, also without new events.
-    async fn run_permission_checks(&self) {
+    async fn run_permission_checks(self: &Arc<Self>) -> Result<(), Failure> {
         let mut changes = self.reader.auth_changes();
         while changes.changed().await.is_ok() {
-            drop(self.permitted(self.registry.lock().await));
+            self.step(Self::check_permissions).await?;
         }
+        Ok(())
     }
 
     /// Runs a step on this task, or on a blocking thread if necessary.
@@ -238,8 +243,7 @@ impl Hub {
             }
         }
         let changes: Vec<_> = changes.into_iter().map(Arc::new).collect();
-        let Some(registry) = self.registry(on) else { return Ok(Step::MustBlock) };
-        let mut registry = self.permitted(registry);
+        let Some(mut registry) = self.permitted(on) else { return Ok(Step::MustBlock) };
         registry.dispatch(&changes, until);
         if registry.needs_history() {
             self.history_needed.notify_one();
@@ -266,14 +270,26 @@ impl Hub {
         let changes: Vec<_> = events.into_iter().map(Change::new).map(Arc::new).collect();
         let revision = self.reader.revision();
         let part = HistoryPart { from, until, changes: &changes, revision };
-        self.permitted(self.registry.blocking_lock()).deliver(&part);
+        let Some(mut registry) = self.permitted(on) else { return Ok(Step::MustBlock) };
+        registry.deliver(&part);
         Ok(Step::Done)
     }
 
-    /// Returns the registry without the watches that are no longer permitted.
-    fn permitted<'a>(&self, mut registry: MutexGuard<'a, Registry>) -> MutexGuard<'a, Registry> {
-        registry.enforce(&self.reader.auth(), self.reader.revision());
-        registry
+    /// Ends the watches that are no longer permitted.
+    pub(super) fn check_permissions(&self, on: RunOn) -> Result<Step, Failure> {
+        Ok(self.permitted(on).map_or(Step::MustBlock, |_| Step::Idle))
+    }
+
+    /// Returns the registry without the watches that are no longer permitted, or `None` if a task
+    /// would have to wait or to check them.
+    fn permitted(&self, on: RunOn) -> Option<MutexGuard<'_, Registry>> {
+        let mut registry = self.registry(on)?;
+        let auth = self.reader.auth();
+        if on == RunOn::Task && !registry.complies_with(&auth) {
+            return None;
+        }
+        registry.enforce(&auth, self.reader.revision());
+        Some(registry)
     }
 
     /// Locks the registry for a step. Returns `None` if a task would have to wait.
@@ -288,7 +304,7 @@ impl Hub {
 /// The hub with its registry locked, for a request of a stream.
 pub(super) struct Locked<'a> {
     hub: &'a Hub,
-    registry: MutexGuard<'a, Registry>,
+    registry: OwnedMutexGuard<Registry>,
 }
 
 impl Locked<'_> {
@@ -329,7 +345,20 @@ impl Locked<'_> {
         self.registry.request_progress(stream, self.hub.reader.revision());
     }
 
-    pub fn notify_idle(mut self, stream: StreamSlot) {
-        self.registry.notify_idle(stream);
+    pub fn notify_idle(self, stream: StreamSlot) {
+        self.visit_watches(stream, Registry::notify_idle);
+    }
+
+    /// Runs `visit` now, or on a blocking thread if the stream has many watches. That thread takes
+    /// over the lock, so later requests see the result.
+    fn visit_watches(self, stream: StreamSlot, visit: fn(&mut Registry, StreamSlot)) {
+        let mut registry = self.registry;
+        if registry.watch_count(stream) > QUICK_WATCHES_MAX
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn_blocking(move || visit(&mut registry, stream));
+        } else {
+            visit(&mut registry, stream);
+        }
     }
 }

@@ -183,6 +183,10 @@ impl Registry {
         WatchCounts { streams: self.streams.len(), watches: self.watches.len(), unsynced }
     }
 
+    pub fn watch_count(&self, stream: StreamSlot) -> usize {
+        self.streams[stream].watches.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.watches.is_empty()
     }

@@ -37,10 +37,15 @@ impl Registry {
         self.streams[stream].queue.push(Reply { watch_id: -1, revision, content });
     }
 
+    /// Returns true if the watches were checked against these users and roles.
+    pub fn complies_with(&self, auth: &Arc<Auth>) -> bool {
+        Arc::ptr_eq(&self.auth, auth)
+    }
+
     /// Ends the watches that the users and roles no longer permit. Must be called before events are
     /// sent, with a state of users and roles that is not older than the events.
     pub fn enforce(&mut self, auth: &Arc<Auth>, revision: i64) {
-        if Arc::ptr_eq(&self.auth, auth) {
+        if self.complies_with(auth) {
             return;
         }
         self.auth = Arc::clone(auth);

@@ -17,7 +17,7 @@ fn change(node: &mut Node, change: Change) {
 }
 
 /// Enables users. `alice` may read `a`.
-fn enable(node: &mut Node) {
+pub(super) fn enable(node: &mut Node) {
     for (name, role) in [("root", "root"), ("alice", "reads a")] {
         let (name, role) = (name.to_owned(), role.to_owned());
         let add = AuthUserAddRequest { name: name.clone(), ..Default::default() };
