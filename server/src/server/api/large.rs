@@ -16,8 +16,10 @@ use http_body_util::StreamBody;
 use tonic::body::Body;
 use tonic::{Response, Status};
 
+use crate::proto::authpb::Permission;
 use crate::proto::etcdserverpb::response_op::Response as Operation;
 use crate::proto::etcdserverpb::{
+    AuthRoleGetResponse, AuthRoleListResponse, AuthUserGetResponse, AuthUserListResponse,
     DeleteRangeResponse, LeaseLeasesResponse, LeaseStatus, LeaseTimeToLiveResponse, RangeResponse,
     ResponseOp, TxnResponse, WatchResponse,
 };
@@ -115,6 +117,12 @@ impl Weigh for Bytes {
     }
 }
 
+impl Weigh for String {
+    fn fit(&self, room: usize) -> Option<usize> {
+        room.checked_sub(self.len())
+    }
+}
+
 impl<T: Weigh> Weigh for [T] {
     fn fit(&self, room: usize) -> Option<usize> {
         self.iter().try_fold(room, |room, element| element.fit(room.checked_sub(ELEMENT_WEIGHT)?))
@@ -130,6 +138,12 @@ impl Weigh for KeyValue {
 impl Weigh for Event {
     fn fit(&self, room: usize) -> Option<usize> {
         self.kv.iter().chain(&self.prev_kv).try_fold(room, |room, kv| kv.fit(room))
+    }
+}
+
+impl Weigh for Permission {
+    fn fit(&self, room: usize) -> Option<usize> {
+        self.range_end.fit(self.key.fit(room)?)
     }
 }
 
@@ -168,5 +182,9 @@ weigh_lists!(
     TxnResponse.responses,
     WatchResponse.events,
     LeaseLeasesResponse.leases,
-    LeaseTimeToLiveResponse.keys
+    LeaseTimeToLiveResponse.keys,
+    AuthUserListResponse.users,
+    AuthUserGetResponse.roles,
+    AuthRoleListResponse.roles,
+    AuthRoleGetResponse.perm
 );

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use ring::hmac;
 use tonic::Status;
@@ -44,11 +44,16 @@ impl Logins {
         Ok(Self { tokens, throttle, remembered, decoys: RandomState::new() })
     }
 
-    async fn is_right(&self, auth: &Auth, name: &str, password: String) -> Result<bool, Status> {
+    async fn is_right(
+        &self,
+        auth: &Arc<Auth>,
+        name: &str,
+        password: String,
+    ) -> Result<bool, Status> {
         let Some(hash) = auth.user(name).and_then(User::password_hash) else {
-            if let Some(decoy) = self.decoy(auth, name) {
-                passwords::verify(password, decoy.to_owned()).await?;
-            }
+            let auth = Arc::clone(auth);
+            let choice = self.decoys.hash_one(name);
+            passwords::verify_decoy(password, move || decoy(&auth, choice)).await?;
             return Ok(false);
         };
         let fingerprint = self.remembered.fingerprint(hash, &password);
@@ -61,15 +66,15 @@ impl Logins {
         }
         Ok(is_right)
     }
+}
 
-    /// Returns the hash to verify for a user without a password: always the same one of another
-    /// user, because hashes can differ in their cost.
-    fn decoy<'a>(&self, auth: &'a Auth, name: &str) -> Option<&'a str> {
-        let hashes = || auth.users().filter_map(User::password_hash);
-        let count = hashes().count() as u64;
-        let number = self.decoys.hash_one(name).checked_rem(count)?;
-        hashes().nth(usize::try_from(number).unwrap_or(0))
-    }
+/// Returns the hash to verify for a user without a password: always the same one of another
+/// user, because hashes can differ in their cost.
+fn decoy(auth: &Auth, choice: u64) -> Option<String> {
+    let hashes = || auth.users().filter_map(User::password_hash);
+    let count = hashes().count() as u64;
+    let number = choice.checked_rem(count)?;
+    hashes().nth(usize::try_from(number).unwrap_or(0)).map(str::to_owned)
 }
 
 /// Recently verified passwords, so that clients that log in for each request do not occupy the CPU,

@@ -50,12 +50,23 @@ pub(super) async fn hash(password: String) -> Result<String, Status> {
 
 /// Returns true if the password has this hash.
 pub(super) async fn verify(password: String, hash: String) -> Result<bool, Status> {
-    run(move || match PasswordHash::new(&hash) {
+    run(move || matches(&password, &hash)).await
+}
+
+/// Takes as long as [`verify`] with the hash that `decoy` chooses on the blocking thread.
+pub(super) async fn verify_decoy(
+    password: String,
+    decoy: impl FnOnce() -> Option<String> + Send + 'static,
+) -> Result<(), Status> {
+    run(move || decoy().is_some_and(|hash| matches(&password, &hash))).await.map(drop)
+}
+
+fn matches(password: &str, hash: &str) -> bool {
+    match PasswordHash::new(hash) {
         // This comparison takes the same time for all outputs.
-        Ok(hash) => argon2(&password, &hash).is_ok_and(|output| hash.hash == Some(output)),
-        Err(_) => bcrypt::verify(&password, &hash).unwrap_or(false),
-    })
-    .await
+        Ok(hash) => argon2(password, &hash).is_ok_and(|output| hash.hash == Some(output)),
+        Err(_) => bcrypt::verify(password, hash).unwrap_or(false),
+    }
 }
 
 /// Hashes a password with the parameters and the salt of `like`.

@@ -22,6 +22,8 @@ use crate::proto::kontiki::AuthChange;
 use crate::proto::kontiki::auth_change::Change;
 use crate::proto::kontiki::command::Action;
 use crate::server::api::Api;
+use crate::server::api::kv::run_read;
+use crate::server::api::large::respond;
 use crate::server::node::backend::mismatch;
 use crate::server::observe::audit::Audited;
 use crate::store::{Answer, AuthError, Caller};
@@ -162,9 +164,9 @@ impl Auth for Api {
         if caller.user_name() != Some(&name) {
             access.check_admin()?;
         }
-        let user = auth.user(&name).ok_or(AuthError::UserNotFound)?;
-        let (header, roles) = (self.newest_header(), user.roles());
-        Ok(Response::new(AuthUserGetResponse { header, roles: roles.iter().cloned().collect() }))
+        let roles = copy(move || Some(auth.user(&name)?.roles().iter().cloned().collect())).await?;
+        let roles = roles.ok_or(AuthError::UserNotFound)?;
+        Ok(respond(AuthUserGetResponse { header: self.newest_header(), roles }))
     }
 
     async fn user_list(
@@ -175,8 +177,8 @@ impl Auth for Api {
         self.linearizable().await?;
         let auth = self.reader.auth();
         auth.access(&caller)?.check_admin()?;
-        let (header, users) = (self.newest_header(), auth.user_names());
-        Ok(Response::new(AuthUserListResponse { header, users: users.cloned().collect() }))
+        let users = copy(move || auth.user_names().cloned().collect()).await?;
+        Ok(respond(AuthUserListResponse { header: self.newest_header(), users }))
     }
 
     /// Returns the permissions of a role. Users may see those of their own roles.
@@ -193,9 +195,9 @@ impl Auth for Api {
         if !user.is_some_and(|user| user.roles().contains(&name)) {
             access.check_admin()?;
         }
-        let perm = auth.role(&name).ok_or(AuthError::RoleNotFound)?;
+        let perm = copy(move || auth.role(&name)).await?.ok_or(AuthError::RoleNotFound)?;
         let header = self.newest_header();
-        Ok(Response::new(AuthRoleGetResponse { header, perm }))
+        Ok(respond(AuthRoleGetResponse { header, perm }))
     }
 
     async fn role_list(
@@ -206,8 +208,8 @@ impl Auth for Api {
         self.linearizable().await?;
         let auth = self.reader.auth();
         auth.access(&caller)?.check_admin()?;
-        let (header, roles) = (self.newest_header(), auth.role_names());
-        Ok(Response::new(AuthRoleListResponse { header, roles: roles.cloned().collect() }))
+        let roles = copy(move || auth.role_names().cloned().collect()).await?;
+        Ok(respond(AuthRoleListResponse { header: self.newest_header(), roles }))
     }
 }
 
@@ -233,6 +235,11 @@ impl Api {
             other => Err(mismatch(&other)),
         }
     }
+}
+
+/// Copies a list on a blocking thread, because users and roles can take megabytes.
+async fn copy<T: Send + 'static>(list: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+    run_read(move || Ok::<_, Status>(list())).await
 }
 
 /// Returns the hash of a new password, or the given one, which is in Base64 as in etcd. Without
