@@ -182,8 +182,7 @@ async fn outage(site: &Arc<Site>, caller: &Machine, dice: &mut Dice) {
             "the healthy group {group} answers {result:?} after {took:?}"
         );
     }
-    if let Some((machine, replica)) = pick(dice, site.replicas().await).filter(|_| dice.chance(300))
-    {
+    if let Some((machine, replica)) = pick(dice, site.replicas().await) {
         let is_removed = operator::remove(site, &machine, replica.id).await == Some(Ok(()));
         let is_left =
             site.replicas_of(replica.id).await.iter().any(|(it, _)| it.id() == machine.id());

@@ -59,9 +59,9 @@ pub(super) async fn restart(site: &Site, machine: &Machine) {
 }
 
 pub(super) async fn upgrade(site: &Arc<Site>, machine: &Machine) {
-    site.world.note(format_args!("machine {} gets release 2", machine.id()));
-    site.install(machine.id(), 2);
     if site.facts().leaving != Some(machine.id()) {
+        site.world.note(format_args!("machine {} gets release 2", machine.id()));
+        site.install(machine.id(), 2);
         machine.stop().await;
         drop(machine.start().await);
     }

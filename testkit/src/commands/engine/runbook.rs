@@ -21,13 +21,14 @@ use super::site::{Site, pick, pick_some, root};
 /// The time that each step may take once all faults have ended.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-pub(super) async fn recover(site: &Site) {
+pub(super) async fn recover(site: &Arc<Site>) {
     site.world.heal().await;
     let operations = mem::take(&mut site.facts().operations);
     for operation in operations {
         operation.await.expect("a panic ends the run");
     }
     let hosts = retry(async || settled_hosts(site).await).await;
+    finish_rollout(site).await;
     for group in site.groups() {
         retry(async || recover_group(site, group).await).await;
     }
@@ -100,6 +101,19 @@ async fn settled_hosts(site: &Site) -> Result<Vec<u64>, String> {
         hosts.push(status.id.get());
     }
     Ok(hosts)
+}
+
+/// Upgrades the remaining hosts once a group runs version 2, because it may have moved to them.
+async fn finish_rollout(site: &Arc<Site>) {
+    let mut apps = site.replicas().await.into_iter().filter_map(|(_, it)| it.status?.app);
+    if apps.any(|app| app.active_version == 2) {
+        for machine in site.world.machines() {
+            if site.facts().releases[&machine.id()] == 1 {
+                operator::upgrade(site, &machine).await;
+            }
+        }
+        retry(async || settled_hosts(site).await).await;
+    }
 }
 
 /// Reads all lists of a group. Only a group of one replica may refuse, after a disk was harmed.
