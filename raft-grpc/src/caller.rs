@@ -330,7 +330,7 @@ mod tests {
         let mut waiting = Waiting::default();
         for (number, host) in [1, 2, 3, 2, 3].into_iter().enumerate() {
             let (lift, _) = oneshot::channel();
-            let host = Some(IpAddr::from([10, 0, 0, host]));
+            let host = IpAddr::from([10, 0, 0, host]);
             waiting.connections.insert(number as u64, WaitingConnection { host, lift });
         }
         let closed = |waiting: &mut Waiting| {
