@@ -181,8 +181,8 @@ pub enum NotExecuted {
 
 pub(crate) fn lost(group: GroupId) -> String {
     format!(
-        "no host has a replica of group {group}: its hosts have left the root, were replaced, or \
-         have removed it; restore a backup of it under another id"
+        "no host has a replica of group {group}: its hosts have left the root, were replaced or \
+         restored, or have removed it; restore a backup of it under another id"
     )
 }
 

@@ -199,8 +199,8 @@ impl<R: App> Host<R> {
     /// [down](crate::ReplicaDown). The call does nothing if the replica has lost nothing.
     ///
     /// # Errors
-    /// The errors of [`open`](Self::open). The call times out while a host does not answer, because
-    /// the group may have moved there.
+    /// The errors of [`open`](Self::open), and the reason why the replica is down if it cannot continue
+    /// alone. The call times out while a host does not answer, because the group may have moved there.
     pub async fn accept_loss(&self, group: GroupId) -> Result<(), HostError> {
         self.in_time(group, doubt::accept_loss(&self.shared, group)).await
     }

@@ -14,7 +14,7 @@ use super::HostError;
 use super::question::{Question, Reply};
 use super::shared::{Running, Shared};
 use crate::engine::completion::Completion;
-use crate::error::ReplicaDown;
+use crate::error::{ChangeMembershipError, ReplicaDown};
 use crate::status::Status;
 use crate::sync::lock;
 
@@ -69,12 +69,20 @@ pub(super) async fn find_lost_groups(shared: Arc<Shared>) -> Result<(), HostErro
 /// Lets a restored sole voter resume, and waits until that is durable.
 pub(super) async fn accept_loss(shared: &Shared, group: GroupId) -> Result<(), HostError> {
     shared.wait_for_lost_groups().await?;
-    let replica = shared.started(group).await?;
-    replica.completions.send(Completion::LossAccepted);
-    while replica.link.current_status().is_in_doubt() {
+    loop {
+        // The replica is deleted if its group has moved away.
+        let replica = shared.started(group).await?;
+        let status = replica.link.current_status();
+        if !status.is_in_doubt() {
+            return shared.change(|_| ()).await;
+        }
+        let could_resume = is_sole_voter(&status) && status.repair_target.is_none();
+        if let Some(down) = replica.link.down().filter(|it| !(it.awaits_repair && could_resume)) {
+            return Err(ChangeMembershipError::ReplicaDown(down).into());
+        }
+        replica.completions.send(Completion::LossAccepted);
         shared.pause().await;
     }
-    shared.change(|_| ()).await
 }
 
 async fn search_while_in_doubt(shared: &Shared, replica: &Running) {

@@ -140,9 +140,7 @@ async fn check_room(shared: &Arc<Shared>, group: GroupId, new: NodeId) -> Result
         [(_, Presence::Absent { is_full: true, .. })] => {
             Err(HostError::TooManyGroups { group, host })
         }
-        _ if shared.staying_host(host) == Err(HostError::Leaving(host)) => {
-            Err(HostError::Leaving(host))
-        }
+        _ if shared.is_leaving(new.host()) => Err(HostError::Leaving(host)),
         _ => Ok(()),
     }
 }

@@ -149,10 +149,11 @@ impl Shared {
     /// Returns the id of a member of the root that may get a replica.
     pub(super) fn staying_host(&self, number: u64) -> Result<NodeId, HostError> {
         let id = self.known_host(number)?;
-        match departure::is_leaving(&self.root().link().members.borrow().membership, id) {
-            true => Err(HostError::Leaving(number)),
-            false => Ok(id),
-        }
+        if self.is_leaving(id) { Err(HostError::Leaving(number)) } else { Ok(id) }
+    }
+
+    pub(super) fn is_leaving(&self, host: NodeId) -> bool {
+        departure::is_leaving(&self.root().link().members.borrow().membership, host)
     }
 
     /// Returns the record of a group, with every registration that has returned on any host.

@@ -165,6 +165,33 @@ fn a_group_that_is_newer_than_the_image_of_its_host_refuses_until_its_loss_is_ac
 }
 
 #[test]
+fn a_restored_replica_whose_other_voters_have_left_cannot_continue() {
+    simulate(async {
+        let (site, [one, two]) = found(|it| it).await;
+        one.create(GROUP, [1, 2], "").await.expect("created");
+        one.remove(GROUP).await.expect("removed");
+        stop([two]).await;
+        let two = start(site.founder(2).restored()).await;
+        let refused = two.accept_loss(GROUP).await.expect_err("it has no majority");
+        assert!(refused.to_string().ends_with("what Host::salvage saves"), "{refused}");
+    });
+}
+
+#[test]
+fn a_waiting_move_ends_when_its_target_leaves_the_root() {
+    simulate(async {
+        let (_site, [one, _two, three]) = found(|it| it).await;
+        one.create(GROUP, [1], "").await.expect("created");
+        stop([three]).await;
+        let removal = one.root().change_membership(Change::Remove(id(3)).into());
+        let (moved, removed) = tokio::join!(one.move_replica(GROUP, 1, 3), removal);
+        removed.expect("the host is down");
+        assert_eq!(moved, Err(HostError::Leaving(3)));
+        one.move_replica(GROUP, 1, 2).await.expect("no move is pending");
+    });
+}
+
+#[test]
 fn a_waiting_move_notices_its_cancellation() {
     simulate(async {
         let (_site, [one, _two, three]) = found(|it| it).await;
