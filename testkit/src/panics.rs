@@ -34,9 +34,3 @@ pub(crate) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 pub(crate) fn last() -> String {
     LAST.take().unwrap_or_default()
 }
-
-/// Replaces the message that [`catch`] has just returned by one with the place of the panic.
-#[cfg(feature = "world")]
-pub(crate) fn with_place(message: String) -> String {
-    LAST.take().map_or(message, |last| last.trim_start().to_owned())
-}

@@ -40,6 +40,7 @@ mod service;
 mod socket;
 mod timeline;
 
+use std::any::type_name;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
@@ -63,6 +64,9 @@ pub use service::Service;
 /// The time within which healed machines must settle, and the pause between two checks.
 const SETTLING_MAX: Duration = Duration::from_secs(90);
 const SETTLING_PAUSE: Duration = Duration::from_millis(250);
+
+/// The longest wait for the service of a machine.
+const DOWNTIME_MAX: Duration = Duration::from_secs(300);
 
 /// Simulated machines and the network between them. Clones are cheap and share them.
 #[derive(Clone)]
@@ -90,7 +94,7 @@ impl World {
     /// builder that has the id and the members.
     ///
     /// # Panics
-    /// Panics if a machine does not start.
+    /// Panics if `count` is zero, if machines have programs already, or if one does not start.
     pub async fn start<S, F>(
         &self,
         count: u64,
@@ -100,6 +104,11 @@ impl World {
         S: Service,
         F: Future<Output = Result<S, StartError>> + Send + 'static,
     {
+        assert!(count > 0, "cannot start 0 machines; a group needs at least one");
+        assert!(
+            self.machines().is_empty(),
+            "the world has a group; add to it with Machine::install"
+        );
         let members: Vec<_> = (1..=count).map(|id| (id, self.machine(id).address())).collect();
         let program = Arc::new(move |builder: Builder| program(builder.members(members.clone())));
         for id in 1..=count {
@@ -212,14 +221,21 @@ impl<S: Service> Cluster<S> {
     /// restart of the machine, so call this method again for each use.
     ///
     /// # Panics
-    /// Panics if the machine has no program, or was removed from its group.
+    /// Panics if the machine has no program, was removed from its group, or does not run a service of
+    /// this type within five minutes.
     pub async fn get(&self, id: u64) -> S {
         let machine = self.world.machine(id);
+        let deadline = Instant::now() + DOWNTIME_MAX;
         loop {
             if let Some(service) = machine.service() {
                 return service;
             }
             assert!(machine.is_in_service(), "machine {id} has no program, or was removed");
+            assert!(
+                Instant::now() < deadline,
+                "{machine:?} runs no {}; start it, or correct the type",
+                type_name::<S>()
+            );
             sleep(Duration::from_millis(10)).await;
         }
     }

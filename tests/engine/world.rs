@@ -104,6 +104,12 @@ fn the_panic_of_a_task_fails_the_run_with_its_seed_and_timeline() {
 }
 
 #[test]
+fn the_panic_of_a_plain_tokio_task_fails_the_run() {
+    let run = World::try_run(0, async |_| drop(tokio::spawn(async { panic!("a mistake") }).await));
+    assert!(run.expect_err("it fails").reason.ends_with("a mistake"));
+}
+
+#[test]
 fn a_test_that_hangs_or_cannot_settle_fails() {
     let stuck = World::try_run(0, async |_| std::future::pending::<()>().await);
     assert!(stuck.expect_err("it fails").reason.starts_with("the test is stuck after 3600s"));

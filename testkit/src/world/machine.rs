@@ -112,6 +112,7 @@ impl Machine {
     }
 
     /// Shuts the service down, and waits for its end. A program that is still starting is killed.
+    /// A frozen one ends only after it is healed.
     pub async fn stop(&self) {
         match self.phase() {
             Phase::Running(service) => {

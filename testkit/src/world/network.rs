@@ -16,11 +16,13 @@ use crate::seeded::lock;
 pub(super) const NAME_PREFIX: &str = "machine";
 /// The time that a byte takes on a sound link.
 const LATENCY: Duration = Duration::from_millis(1);
+/// The longest delay of a link, which the clock can still represent.
+const DELAY_MAX: Duration = Duration::from_secs(1 << 24);
 /// The pause before an unanswered attempt to connect is repeated.
 const CONNECT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The links between the machines of a world. Like TCP, a connection delivers its bytes in order or
-/// not at all. Methods take the ids of machines.
+/// not at all. Methods take the ids of machines, and panic if there is no such machine.
 #[derive(Clone)]
 pub struct Network {
     state: Arc<Mutex<State>>,
@@ -58,32 +60,32 @@ impl Network {
     /// Holds back the bytes in one direction.
     pub fn cut_one_way(&self, from: u64, to: u64) {
         self.timeline.note(format_args!("cut the link from {from} to {to}"));
-        self.state().link(from, to).is_cut = true;
+        self.state_of([from, to]).link(from, to).is_cut = true;
     }
 
     /// Cuts all links of a machine.
     pub fn isolate(&self, id: u64) {
         self.timeline.note(format_args!("isolate machine {id}"));
-        self.state().isolated.insert(id);
+        self.state_of([id]).isolated.insert(id);
     }
 
     /// Sets the time that the bytes in one direction take in addition to the usual millisecond.
     pub fn delay(&self, from: u64, to: u64, delay: Duration) {
         self.timeline.note(format_args!("delay the link from {from} to {to} by {delay:?}"));
-        self.state().link(from, to).delay = delay;
+        self.state_of([from, to]).link(from, to).delay = delay.min(DELAY_MAX);
     }
 
     /// Limits the bandwidth in one direction, which all connections share.
     pub fn throttle(&self, from: u64, to: u64, bytes_per_second: u64) {
         self.timeline
             .note(format_args!("limit the link from {from} to {to} to {bytes_per_second} B/s"));
-        self.state().link(from, to).bytes_per_second = Some(bytes_per_second.max(1));
+        self.state_of([from, to]).link(from, to).bytes_per_second = Some(bytes_per_second.max(1));
     }
 
     /// Breaks the connections between two machines. Both notice, and may connect again.
     pub fn reset(&self, one: u64, other: u64) {
         self.timeline.note(format_args!("reset the connections between {one} and {other}"));
-        let mut state = self.state();
+        let mut state = self.state_of([one, other]);
         state.forget(|it| it.joins(one, other) || it.joins(other, one));
     }
 
@@ -92,7 +94,7 @@ impl Network {
     pub fn leave_half_open(&self, aware: u64, unaware: u64) {
         self.timeline
             .note(format_args!("leave the connections of {unaware} with {aware} half open"));
-        let mut state = self.state();
+        let mut state = self.state_of([aware, unaware]);
         state.forget(|it| it.joins(aware, unaware));
         for endpoint in state.endpoints.values_mut().filter(|it| it.joins(unaware, aware)) {
             endpoint.is_half_open = true;
@@ -114,6 +116,15 @@ impl Network {
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
+    }
+
+    fn state_of<const N: usize>(&self, machines: [u64; N]) -> MutexGuard<'_, State> {
+        let state = self.state();
+        for id in machines {
+            let exists = id != 0 && state.has_power.contains_key(&id);
+            assert!(exists, "there is no machine {id}; create it with World::machine");
+        }
+        state
     }
 
     pub(super) fn power_on(&self, id: u64) {

@@ -67,6 +67,27 @@ impl Shared {
         self.failure.wait().await.clone()
     }
 
+    /// Polls a task. Its panic fails the run, and so does one since the last poll, which has ended a
+    /// task of plain tokio. A panic that the task catches does not.
+    pub(super) fn supervise<T>(&self, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
+        let mut reason = panics::last();
+        if reason.is_empty() {
+            let polled = panics::catch(|| {
+                self.count_poll();
+                poll()
+            });
+            let with_place = panics::last();
+            reason = match polled {
+                Ok(polled) => return polled,
+                Err(message) if with_place.is_empty() => message,
+                Err(_) => with_place,
+            };
+        }
+        // Ignore the error: an earlier panic ends the run.
+        let _ = self.failure.set(reason.trim_start().to_owned());
+        Poll::Pending
+    }
+
     /// Panics if tasks keep running without waiting, because the virtual time then stands still.
     fn count_poll(&self) {
         let now = self.timeline.elapsed();
@@ -164,16 +185,9 @@ impl Simulated for Process {
             return Poll::Pending;
         }
         self.world.timeline.set_machine(self.machine);
-        let polled = panics::catch(|| {
-            self.world.count_poll();
-            poll(context)
-        });
+        let polled = self.world.supervise(|| poll(context));
         self.world.timeline.set_machine(0);
-        polled.unwrap_or_else(|reason| {
-            // Ignore the error: an earlier panic ends the run.
-            let _ = self.world.failure.set(panics::with_place(reason));
-            Poll::Pending
-        })
+        polled
     }
 
     fn work(&self, kind: Work) -> Boxed<'_, ()> {

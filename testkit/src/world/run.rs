@@ -1,5 +1,6 @@
 //! Runs a test under a seed, and reports its failure.
 
+use std::future::poll_fn;
 use std::time::Duration;
 use std::{env, fmt, mem};
 
@@ -98,16 +99,19 @@ impl World {
         let world = Self::new(seed);
         let timeline = &world.shared.timeline;
         let _logging = timeline.capture_logs();
-        let running = Box::pin(async {
+        panics::last(); // Forgets a panic before this run.
+        let mut test = Box::pin(async { test(world.clone()).await });
+        let test = poll_fn(|context| world.shared.supervise(|| test.as_mut().poll(context)));
+        let running = async {
             tokio::select! {
                 biased;
                 reason = world.shared.failure() => Err(reason),
                 reason = world.time_out() => Err(reason),
-                output = test(world.clone()) => Ok(output),
+                output = test => Ok(output),
             }
-        });
+        };
         let ended = panics::catch(|| world.outside.enter(|| runtime.block_on(running)));
-        let result = match ended.map_err(panics::with_place).flatten() {
+        let result = match ended.flatten() {
             Ok(output) => {
                 Ok(Run { output, elapsed: timeline.elapsed(), fingerprint: timeline.fingerprint() })
             }

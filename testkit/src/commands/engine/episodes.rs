@@ -62,6 +62,9 @@ async fn restore(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &m
 /// Flips a bit in some files of a running machine, and sometimes restarts it.
 async fn damage(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mut Dice) {
     site.facts().casualty = Some(machine.id());
+    for group in site.groups().into_iter().filter(|_| dice.chance(700)) {
+        on!(machine, |it| text(it.open(group).await.ok()?.snapshot().await));
+    }
     let disk = machine.disk();
     let (extension, count) = dice.pick(&[("snap", 9), ("snap", 9), ("wal", 1)]);
     let files = disk
