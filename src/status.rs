@@ -217,14 +217,17 @@ impl Status {
         }
     }
 
-    /// Returns whether the node may have lost entries, and has no leader that could send them.
+    /// Returns whether the node is in doubt, and has no leader that could end that.
     pub(crate) fn is_unaided(&self) -> bool {
         self.is_in_doubt() && self.leadership.leader.is_none()
     }
 
-    /// Returns whether the node waits for a repair, or after a restore.
+    /// Returns whether the node waits for a repair, for log summaries after a restore, or for the
+    /// commit of its own removal.
     pub(crate) fn is_in_doubt(&self) -> bool {
-        self.repair_target.is_some() || self.awaited_voters.is_some()
+        self.repair_target.is_some()
+            || self.awaited_voters.is_some()
+            || self.members.membership.was_removed(self.id)
     }
 
     pub(crate) fn of(raft: &Raft, transfers: &Transfers) -> Self {

@@ -59,9 +59,10 @@ pub fn spawn_blocking<T: Send + 'static>(
 /// # Errors
 /// The operating system cannot create a thread.
 pub fn spawn_pipe_thread<T: Send + 'static>(
+    name: &str,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<thread::JoinHandle<T>> {
-    thread::Builder::new().name("kontiki-codec".into()).spawn(job)
+    thread::Builder::new().name(name.into()).spawn(job)
 }
 
 /// A [`tokio::task::JoinSet`] that spawns on the current platform.

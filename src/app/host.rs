@@ -118,7 +118,7 @@ impl Host for TokioHost {
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        kontiki_platform::spawn_pipe_thread(job).map(drop)
+        kontiki_platform::spawn_pipe_thread("kontiki-encode", job).map(drop)
     }
 
     fn now(&self) -> Duration {

@@ -60,6 +60,13 @@ impl ReplicaDown {
         Box::new(Self { awaits_repair: true, ..*Self::new(replica, reason) })
     }
 
+    /// Describes a replica that was moving away when its successor was lost.
+    pub(crate) fn left_behind(replica: ReplicaId) -> Box<Self> {
+        let reason = "it was moved away, but no other host has the group; restore a backup, or what \
+                      Host::salvage saves, as a new group";
+        Box::new(Self { awaits_repair: true, ..*Self::new(replica, reason.to_owned()) })
+    }
+
     pub(crate) fn damaged(replica: ReplicaId, had: Index, has: Index) -> Box<Self> {
         let (loss, or_salvage) = match has {
             Index::ZERO => {

@@ -113,7 +113,13 @@ pub(super) async fn remove(shared: &Arc<Shared>, group: GroupId) -> Result<(), H
     {
         match search::is_lost(shared, group, &founding).await {
             Some(true) => break,
-            Some(false) => return ban().await,
+            Some(false) => {
+                // This host may be the last founder that could have stored the group.
+                ban().await?;
+                if search::is_lost(shared, group, &founding).await != Some(true) {
+                    return Ok(());
+                }
+            }
             None => shared.pause().await,
         }
     }

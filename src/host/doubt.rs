@@ -1,4 +1,5 @@
-//! Decides the fate of replicas that may have lost entries, through damage or a restored disk.
+//! Decides the fate of replicas that may lack entries: damaged and restored ones, and those that
+//! were being removed when their host stopped.
 //!
 //! Such a replica may know only outdated members, because its group may have grown or moved since.
 //! So its host asks all other hosts for theirs. If no voter is left that could bring the replica up
@@ -110,7 +111,8 @@ fn judge(replica: &Running, elsewhere: &[NodeId]) {
     let is_stranded = elsewhere.is_empty() || (is_sole_voter && has_all_reports);
     let verdict = match status.repair_target {
         Some(target) => ReplicaDown::damaged(replica.id, target.last.index, status.last),
-        None => ReplicaDown::restored(replica.id, is_sole_voter),
+        None if status.awaited_voters.is_some() => ReplicaDown::restored(replica.id, is_sole_voter),
+        None => ReplicaDown::left_behind(replica.id),
     };
     let mut down = lock(&replica.link.down);
     if is_stranded && status.is_unaided() && down.is_none() {

@@ -89,7 +89,8 @@ impl<A: App> Service<A> {
             .map_err(|it| it.to_string())?;
         let (sender, parts) = mpsc::sync_channel(2);
         let decode = move || Image::read(&mut Parts { parts, current: Bytes::new() });
-        let decoder = kontiki_platform::spawn_pipe_thread(decode).map_err(|it| it.to_string())?;
+        let decoder = kontiki_platform::spawn_pipe_thread("kontiki-decode", decode);
+        let decoder = decoder.map_err(|it| it.to_string())?;
         let download = async move {
             let mut offset = 0;
             loop {
