@@ -211,8 +211,13 @@ fn a_remote_call_waits_for_a_slow_group_as_long_as_its_timeout_allows() {
     simulate(async {
         let (site, [one, two]) = found(|it| it).await;
         two.create(GROUP, [2], "").await.expect("created");
-        open(&two, 7).await.execute("a".into()).await.expect("executed");
-        site.machine(2).expect("simulated").delay_disk(Duration::from_millis(1300));
-        assert_eq!(one.remote::<Texts>(GROUP, []).execute("b".into()).await, Ok(2));
+        let remote = one.remote::<Texts>(GROUP, []);
+        remote.execute("a".into()).await.expect("executed");
+        sleep(ELECTION).await;
+        let node = open(&two, 7).await;
+        let before = node.status().last;
+        site.machine(2).expect("simulated").delay_disk(4 * ELECTION);
+        assert_eq!(remote.execute("b".into()).await, Ok(2));
+        assert_eq!(node.status().applied, before.next(), "the first attempt was given up");
     });
 }
