@@ -2,8 +2,8 @@
 //! were being removed when their host stopped.
 //!
 //! Such a replica may know only outdated members, because its group may have grown or moved since.
-//! So its host asks all other hosts for theirs. If no voter is left that could bring the replica up
-//! to date, it is down, and says so.
+//! Its host therefore asks all other hosts for theirs. If no voter is left that could bring the
+//! replica up to date, it is down, and says so.
 
 use std::sync::Arc;
 

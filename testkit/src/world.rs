@@ -189,8 +189,9 @@ impl World {
         }
     }
 
-    /// [Heals](Self::heal) the world, and waits until every replica serves linearizable reads and
-    /// agrees with its group, and all groups of hosts are asleep. Stop your callers first.
+    /// [Heals](Self::heal) the world, and waits until every node and root serves linearizable reads,
+    /// no replica reports a difference, and each group of a host has a leader and sleeps. Stop your
+    /// callers first.
     ///
     /// # Panics
     /// Panics with the obstacle if that takes more than 90 seconds of virtual time.
