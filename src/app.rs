@@ -3,12 +3,12 @@
 mod decode_test;
 mod home;
 mod host;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) mod identity;
 mod maintenance;
 mod reading;
 mod registry;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) mod relay;
 mod service;
 mod versions;
@@ -29,7 +29,7 @@ use crate::error::{ExecuteError, NotExecuted, StartError, StopReason};
 use crate::handle::Handle;
 pub(crate) use home::{Home, OldEntries};
 pub use reading::Changes;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) use registry::RootRegistry;
 use service::Service;
 

@@ -11,7 +11,7 @@ pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod link;
 pub(crate) mod mailbox;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) mod meters;
 mod pacer;
 pub(crate) mod persist;
@@ -34,7 +34,7 @@ use kontiki_platform::Threads;
 use tokio::sync::{mpsc, oneshot};
 use tokio::{task, time};
 
-use crate::engine::persist::Writes;
+use crate::engine::persist::{Job, Writes};
 use crate::engine::replica::Replica;
 use crate::error::StopReason;
 use crate::peers::Inbox;
@@ -44,6 +44,8 @@ use crate::peers::{Notice, Peers};
 const DRAIN_MAX: usize = 1024;
 /// The delay of a timer that is accepted to avoid resetting it.
 const TIMER_SLACK: Duration = Duration::from_micros(50);
+/// The time between two checks that an idle log is still in its place.
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Engine<S: StateMachine, L, T> {
     pub(crate) root: Replica<S, L, T>,
@@ -96,11 +98,16 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
     pub(crate) async fn run(mut self, threads: [Threads; 2]) -> StopReason {
         let mut drained = Drained::default();
         let mut timer = pin!(time::sleep(Duration::ZERO));
+        let mut checked_at = self.root.now();
         let reason = loop {
             self.wait(&mut drained, timer.as_mut()).await;
             let now = self.root.now();
             if let Some(reason) = self.root_turn(now, &mut drained) {
                 break reason;
+            }
+            if now.since(checked_at) >= PRESENCE_INTERVAL {
+                checked_at = now;
+                self.writes.send(Job::CheckPresence);
             }
             if self.groups.as_mut().is_some_and(|groups| groups.shed_log(now)) {
                 self.root.completions().send(completion::Completion::LogIsFull);
@@ -129,7 +136,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
             // The leader has asked another node to take over. Leave time to send the message.
             time::sleep(send_grace).await;
         }
-        drop(writes);
+        writes.close().await;
         jobs_ended.await;
         // The threads complete their queues. Panics were reported before.
         for threads in threads {

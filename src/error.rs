@@ -9,7 +9,7 @@ use kontiki_core::{ChangeError, GroupId, Index, NodeId};
 use kontiki_driver::Rejected;
 use kontiki_driver::codec::CodecError;
 
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) use down::RESTART;
 pub use down::ReplicaDown;
 pub(crate) use down::Symptom;
@@ -177,6 +177,18 @@ pub enum NotExecuted {
     /// On a host, the replica of this group is down. A remote call has found no other one.
     #[error("the command was not executed: {0}")]
     ReplicaDown(Box<ReplicaDown>),
+    /// This node is still replaying its log, or catching up with the leader. Use another one, or retry.
+    #[error(
+        "the command was not executed: this node is behind its group, and has applied entry \
+         {applied} of at least {committed}; use another node, or retry when it has caught up"
+    )]
+    #[non_exhaustive]
+    Behind {
+        /// The last index that this node has applied.
+        applied: Index,
+        /// The last index that this node knows to be committed.
+        committed: Index,
+    },
 }
 
 pub(crate) fn lost(group: GroupId) -> String {
@@ -433,7 +445,8 @@ pub enum StopReason {
     )]
     Removed,
     /// The group knows this member with another disk, the member runs twice, or its committed
-    /// entries contradict the leader's. Replace the member.
+    /// entries contradict the leader's. Replace the member. Also a founder stops with this reason, if
+    /// another member turns out to have a group without it.
     #[error("{0}")]
     WrongDisk(String),
 }

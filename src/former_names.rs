@@ -5,7 +5,7 @@
 
 #[doc(hidden)]
 pub use kontiki_core as raft_core;
-#[cfg(feature = "grpc")]
+#[cfg(feature = "grpc-plaintext")]
 #[doc(hidden)]
 pub use kontiki_grpc as raft_grpc;
 #[cfg(feature = "wal")]
@@ -19,7 +19,7 @@ pub use crate::machine::{
     Applied, Config, Entry, Inbox, Parts, Payload, ProposeError, ReadPermit, Refused, StateMachine,
     start,
 };
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 #[doc(hidden)]
 pub use crate::machine::{Meters, Opened};
 #[doc(hidden)]

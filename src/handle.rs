@@ -305,13 +305,13 @@ impl<R: Send + 'static> Handle<R> {
 }
 
 /// A handle that does not keep its node running.
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) struct WeakHandle<R> {
     link: Link<R>,
     running: std::sync::Weak<KeepsRunning>,
 }
 
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 impl<R> WeakHandle<R> {
     pub(crate) fn of(node: &Handle<R>) -> Self {
         Self { link: node.link.clone(), running: Arc::downgrade(&node.running) }

@@ -152,6 +152,11 @@
 //! [cheap copy](App::cheap_copy). For a state in a database such as SQLite, implement
 //! [`machine::StateMachine`]; [`sessions`] gives it commands that are executed
 //! exactly once. [`machine::start`] also takes a log store and a transport of your own.
+//!
+//! # Features
+//!
+//! `wal` is the log that ships, and `grpc` the transport, which includes `tls`. All are on by default.
+//! For a faster build without certificates, turn the defaults off, and name `wal` and `grpc-plaintext`.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -161,11 +166,11 @@ mod engine;
 mod error;
 mod former_names;
 mod handle;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub mod host;
 pub mod machine;
 mod peers;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 mod start;
 pub mod status;
 mod sync;
@@ -181,14 +186,14 @@ pub use handle::backup::BackupError;
 #[doc(hidden)]
 pub use handle::metrics;
 pub use handle::sessions;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use host::Host;
 pub use kontiki_core::{GroupId, Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::{App, Rejected, TimerId, Timers, codec, trace};
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use start::Builder;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 #[doc(hidden)]
 pub use start::admin;
 // A former name too. It stays here, because `tests/releases/check-api` does not follow globs.
@@ -196,8 +201,10 @@ pub use start::admin;
 pub use transport::Peers;
 
 pub use kontiki_core;
-#[cfg(feature = "grpc")]
-pub use kontiki_grpc::{self, PeerTls};
+#[cfg(feature = "tls")]
+pub use kontiki_grpc::PeerTls;
+#[cfg(feature = "grpc-plaintext")]
+pub use kontiki_grpc::{self, PeerPort};
 #[cfg(feature = "wal")]
 pub use kontiki_storage;
 

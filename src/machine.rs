@@ -7,14 +7,14 @@
 //! [`start`] runs a node on a log store and a transport of your own.
 
 pub use crate::engine::config::Config;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use crate::engine::meters::Meters;
 pub use crate::engine::reads::ReadPermit;
 pub use crate::error::{ProposeError, Refused, SnapshotError};
 pub use crate::handle::Handle;
 pub use crate::handle::launch::{Parts, start};
 pub use crate::peers::{AskError, Inbox, QUESTION_BYTES_MAX};
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use crate::start::Opened;
 pub use kontiki_core::{Entry, Payload};
 pub use kontiki_driver::{Applied, Runner, StateMachine};

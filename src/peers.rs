@@ -1,6 +1,6 @@
 //! The interface to a transport, and the questions that members ask each other through it.
 
-#[cfg(feature = "grpc")]
+#[cfg(feature = "grpc-plaintext")]
 mod grpc;
 mod questions;
 mod reports;
@@ -65,7 +65,7 @@ pub trait Peers: Transport {
 }
 
 /// A transport that also carries the messages of the other groups of a host.
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) trait HostPeers: Peers {
     /// Sends and removes the messages. Must not block.
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>);

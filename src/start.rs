@@ -1,11 +1,16 @@
 //! Configures and starts a node on the write-ahead log and the gRPC transport of this project.
 
+mod addresses;
 pub mod admin;
 mod causes;
+mod connect;
 mod disaster;
+mod founding;
 mod host;
 mod join;
+mod listen;
 mod lost_state;
+mod network;
 mod open;
 mod opened;
 mod rejoin;
@@ -18,7 +23,7 @@ use std::time::Duration;
 use kontiki_core::Lease;
 use kontiki_driver::trace::Sink;
 use kontiki_driver::{App, StateMachine};
-use kontiki_grpc::PeerTls;
+use kontiki_grpc::{PeerPort, PeerTls};
 use kontiki_platform::Platform;
 
 use crate::app::{Home, Node, OldEntries};
@@ -32,6 +37,9 @@ pub use opened::Opened;
 /// The delay of commit indexes for followers that do not wait for them. Under load, the next append
 /// carries them earlier.
 const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(1);
+
+/// The largest command. A message has room for two, and HTTP/2 limits it to 2 GiB.
+const ENTRY_BYTES_MAX: usize = 1000 << 20;
 
 /// The settings of a node; [`Node::builder`] creates them. Most nodes need
 /// [`members`](Self::members) and [`data_dir`](Self::data_dir) only: the defaults are safe, and
@@ -61,7 +69,9 @@ pub struct Builder {
     is_restored: bool,
     backup: Option<PathBuf>,
     recovery: Option<disaster::Recovery>,
+    address: Option<String>,
     listen: Vec<String>,
+    port: Option<PeerPort>,
     tls: Option<PeerTls>,
     has_open_admin: bool,
     config: Settings,
@@ -112,7 +122,9 @@ impl Builder {
             is_restored: false,
             backup: None,
             recovery: None,
+            address: None,
             listen: Vec::new(),
+            port: None,
             tls: None,
             has_open_admin: false,
             config: Settings::default(),
@@ -123,8 +135,8 @@ impl Builder {
         }
     }
 
-    /// Sets the number of the group. Nodes of groups with different numbers refuse to talk, so that
-    /// a wrong address does no harm. A new group has number 0 by default. A node that joins a group
+    /// Sets the number of the group, 0 by default. Groups tell each other apart without it, but only a
+    /// number catches a node that is started with the directory of another. A node that joins a group
     /// or restarts takes its number, and refuses to start with another one. A group that was
     /// [restored](Self::restore) or [recovered](Self::recover) has a number derived from this one,
     /// which is accepted too.
@@ -138,8 +150,12 @@ impl Builder {
     /// other members reach it. Use the same list on all of them; it includes this node. Without a
     /// list, the node creates a group of its own.
     ///
-    /// The list is used only at the first start. Later the node reads the members from its log;
-    /// change them with [`Handle::change_membership`].
+    /// A node with an empty directory first asks the others. If they belong to a group already, it joins
+    /// that group if it is expected there, and fails otherwise. So a longer list adds no member; use
+    /// [`Handle::change_membership`].
+    ///
+    /// Later starts read the members from the log, and take only the addresses from this list: the node
+    /// looks for the others there, and its own entry is its [`address`](Self::address).
     #[must_use]
     pub fn members<A: Into<String>>(mut self, members: impl IntoIterator<Item = (u64, A)>) -> Self {
         self.founders.extend(members.into_iter().map(|(id, address)| (id, address.into())));
@@ -168,7 +184,8 @@ impl Builder {
     }
 
     /// Sets the directory of the log and the snapshots, which belongs to this node alone. It is
-    /// created if it does not exist. `raft` by default.
+    /// created if it does not exist. `raft` by default. A relative path is resolved at the start. The
+    /// node stops if the directory is removed or replaced.
     #[must_use]
     pub fn data_dir(mut self, data_dir: impl Into<PathBuf>) -> Self {
         self.data_dir = data_dir.into();
@@ -185,50 +202,6 @@ impl Builder {
     #[must_use]
     pub fn restored(mut self) -> Self {
         self.is_restored = true;
-        self
-    }
-
-    /// Adds an address to listen on. By default the node listens on its address among the members.
-    #[must_use]
-    pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.listen.push(address.into());
-        self
-    }
-
-    /// Encrypts the connections to other nodes, and accepts only nodes with a certificate of the
-    /// given authority. The certificate names the node by its id, or by the host in its address.
-    /// Files are read again when they change.
-    ///
-    /// ```no_run
-    /// # async fn example(app: impl kontiki::App) -> Result<(), kontiki::StartError> {
-    /// use kontiki::{Node, PeerTls};
-    ///
-    /// // kontiki cert ca
-    /// // kontiki cert node --id=1 node1=https://10.0.0.1:7000
-    /// let node = Node::builder(1)
-    ///     .members([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "10.0.0.3:7000")])
-    ///     .tls(PeerTls::files("ca.crt", "node1.crt", "node1.key"))
-    ///     .start(app)
-    ///     .await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// To introduce certificates without an interruption, first restart every node with `tls` while
-    /// all addresses begin with `http://`, which stays unencrypted. Then change one address after
-    /// the other to `https://`, and restart that node.
-    #[must_use]
-    pub fn tls(mut self, tls: PeerTls) -> Self {
-        self.tls = Some(tls);
-        self
-    }
-
-    /// Lets `kontiki status`, `member` and `snapshot` reach this node at a peer address without
-    /// [TLS](Self::tls). Anyone who can connect to it may then change the members and read the
-    /// state. With TLS, these commands always work, and need a certificate of the authority.
-    #[must_use]
-    pub fn admin_without_tls(mut self) -> Self {
-        self.has_open_admin = true;
         self
     }
 }
@@ -260,7 +233,7 @@ impl Builder {
         self
     }
 
-    /// Sets the size of the largest command, in bytes. 8 MiB by default.
+    /// Sets the size of the largest command, in bytes. 8 MiB by default, and at most 1000 MiB.
     #[must_use]
     pub fn entry_bytes_max(mut self, bytes: usize) -> Self {
         self.config.entry_bytes_max = Some(bytes);
@@ -395,6 +368,11 @@ impl Builder {
 }
 
 impl Settings {
+    /// Returns the time for which a start waits for its group or for its own name.
+    fn start_patience(&self) -> Duration {
+        self.election_timeout.unwrap_or_default().max(Duration::from_secs(1)) * 10
+    }
+
     /// Returns the validated configuration of the engine and of the core.
     fn config(&self, id: kontiki_core::NodeId) -> Result<Config, StartError> {
         let mut raft = kontiki_core::Config::new(id);
@@ -408,7 +386,15 @@ impl Settings {
         set(&mut raft.disk_stall_timeout, self.disk_stall_timeout);
         raft.lease = self.lease;
         raft.validate()?;
+        if raft.entry_bytes_max > ENTRY_BYTES_MAX {
+            return Err(StartError::Settings(format!(
+                "entry_bytes_max is {}, more than a message can carry; set it to at most \
+                 {ENTRY_BYTES_MAX}, and split larger commands",
+                raft.entry_bytes_max
+            )));
+        }
         let mut config = Config::new(raft);
+        config.proposing_bytes_max = config.proposing_bytes_max.max(config.raft.entry_bytes_max);
         set(&mut config.call_timeout, self.call_timeout);
         set(&mut config.snapshot_entries, self.snapshot_entries);
         set(&mut config.snapshot_bytes, self.snapshot_bytes);

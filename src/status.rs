@@ -164,6 +164,12 @@ pub struct Status {
     pub peers: Vec<PeerStatus>,
     /// The state of the [`App`](crate::App). `None` for a state machine of your own.
     pub app: Option<AppStatus>,
+    /// The index up to which this node replays its log after a start. Set until
+    /// [`applied`](Self::applied) has reached it.
+    pub replay_target: Option<Index>,
+    /// The nodes of other groups that this node has met within the last ten election timeouts, each with
+    /// advice. They are refused. If one has the id of a member, two groups may serve your clients.
+    pub conflicts: Vec<String>,
 }
 
 /// The state of a node's [`App`](crate::App).
@@ -250,6 +256,8 @@ impl Status {
             is_storage_stalled: false,
             peers: Vec::new(),
             app: None,
+            replay_target: Some(raft.commit_index()),
+            conflicts: Vec::new(),
         };
         status.refresh(raft, transfers);
         status
@@ -268,6 +276,7 @@ impl Status {
         self.durable = raft.durable_index();
         self.committed = raft.commit_index();
         self.applied = raft.applied_index();
+        self.replay_target.take_if(|target| *target <= self.applied);
         if std::mem::replace(&mut self.snapshot, raft.snapshot().index) < self.snapshot {
             self.snapshot_failure = None;
         }

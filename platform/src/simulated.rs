@@ -48,12 +48,17 @@ pub trait Simulated: Debug + Send + Sync {
         Box::pin(std::future::ready(()))
     }
 
+    /// Returns the host that a name stands for now.
+    fn resolve<'a>(&'a self, name: &'a str) -> Boxed<'a, io::Result<String>> {
+        Box::pin(std::future::ready(Ok(name.to_owned())))
+    }
+
     /// Listens on `host:port`.
     fn listen(&self, _address: &str) -> io::Result<Box<dyn Listener>> {
         Err(io::ErrorKind::NetworkDown.into())
     }
 
-    /// Resolves a name, and connects. Has no timeout.
+    /// Connects to a resolved host. Has no timeout.
     fn connect<'a>(&'a self, _host: &'a str, _port: u16) -> Boxed<'a, io::Result<Box<dyn Socket>>> {
         Box::pin(std::future::ready(Err(io::ErrorKind::NetworkDown.into())))
     }

@@ -41,6 +41,12 @@ pub trait LogStore: Send + 'static {
         Knowledge::default()
     }
 
+    /// Fails if a restart would no longer find this log, for example because its files were removed.
+    /// The engine calls this about once a second, and stops after an error.
+    fn check_presence(&mut self) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
     /// Returns a reader of the durable entries.
     fn reader(&self) -> Self::Reader;
 

@@ -161,8 +161,16 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
                     last.index
                 ))
             };
+            // The cause may pass, and a start repairs real damage from the other members.
+            let unreadable = |error: &dyn fmt::Display| {
+                TaskError::Storage(format!(
+                    "the snapshot at index {} cannot be read ({error}); correct the cause, and \
+                     start the node again",
+                    last.index
+                ))
+            };
             let newest = self.snapshots.newest();
-            let newest = newest.map_err(|error| wrong(format!("cannot be read ({error})")))?;
+            let newest = newest.map_err(|error| unreadable(&error))?;
             let source = newest.ok_or_else(|| wrong("is missing".into()))?;
             let found = source.snapshot().last.index;
             if found < last.index {
@@ -172,7 +180,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
             let mut state = SourceReader::new(source);
             let restored = replica.machine.restore(found, &mut state);
             if let Some(error) = state.error() {
-                return Err(wrong(format!("cannot be read ({error})")));
+                return Err(unreadable(&error));
             }
             restored.map_err(|error| TaskError::Machine(error.to_string()))?;
             replica.index = found;

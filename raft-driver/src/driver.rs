@@ -13,6 +13,7 @@
 mod observer;
 mod pending;
 mod reads;
+mod replay;
 mod reports;
 mod retry;
 mod sleep;
@@ -36,6 +37,7 @@ pub use observer::Observer;
 pub use pending::ReadKind;
 use pending::{AllowedLeader, Commands, PendingRequest, PendingRequests, Request};
 use reads::Confirmed;
+use replay::ReplayPace;
 use reports::Exchanges;
 pub use reports::Questions;
 use snapshot_calls::SnapshotCalls;
@@ -51,8 +53,6 @@ pub use work::{
 const APPLY_BATCHES_MAX: usize = 2;
 /// The maximum size of a batch to apply. A larger entry is applied alone.
 const APPLY_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of entries in a batch that must be read from storage.
-const APPLY_STORED_MAX: u64 = 1024;
 /// The maximum number of open requests. Further ones are refused.
 const CALLS_MAX: usize = 1 << 17;
 
@@ -75,6 +75,7 @@ pub struct Driver<W> {
     /// The last index that may be passed to the apply thread.
     applicable: Index,
     batches: usize,
+    replay: ReplayPace,
     installs: usize,
     /// The snapshot with which the state machine starts, until it is restored.
     first_install: Option<LogPosition>,
@@ -136,6 +137,7 @@ impl<W> Driver<W> {
             applying: applied,
             applicable: applied,
             batches: 0,
+            replay: ReplayPace::new(),
             installs: 0,
             pending: PendingRequests::new(),
             commands: Commands::default(),
@@ -288,6 +290,7 @@ impl<W> Driver<W> {
             Input::Loaded { peer, entries } => Event::Loaded { peer, entries },
             Input::Applied(progress) => {
                 self.batches -= 1;
+                self.replay.on_applied(now);
                 self.snapshots.on_applied(progress);
                 self.on_applied(progress.applied, work)
             }
@@ -413,6 +416,9 @@ impl<W> Driver<W> {
             self.perform(now, effect, work);
         }
         self.effects = effects;
+        if self.batches == 0 {
+            self.replay.on_begun(now);
+        }
         self.dispatch(work);
     }
 
@@ -511,7 +517,7 @@ impl<W> Driver<W> {
             let entries = self.raft.recent_entries(first, self.applicable, APPLY_BYTES_MAX);
             let last = match &entries {
                 Some(entries) => Index(self.applying.0 + entries.len() as u64),
-                None => self.applicable.min(Index(self.applying.0 + APPLY_STORED_MAX)),
+                None => self.applicable.min(Index(self.applying.0 + self.replay.entries)),
             };
             let mine = self.committed.partition_point(|(index, _)| *index <= last);
             let waiters = self.committed.drain(..mine).collect();

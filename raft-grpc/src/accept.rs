@@ -67,11 +67,9 @@ async fn listen_everywhere(port: u16) -> io::Result<TcpListener> {
     }
 }
 
-/// The connections to a listener, as a stream for [`serve_with_incoming`]. The stream never ends.
+/// The connections to a listener, as a stream for tonic's `serve_with_incoming`. It never ends.
 /// If accepting fails, for example because too many files are open, it logs the error and retries
 /// every 100 ms. Dropping it closes the listener.
-///
-/// [`serve_with_incoming`]: tonic::transport::server::Router::serve_with_incoming
 #[derive(Debug)]
 pub struct Connections {
     listener: TcpListener,

@@ -1,11 +1,16 @@
 //! Parses peer addresses: `host:port` with an optional scheme, or several of these.
 
-use tonic::transport::Uri;
+use http::Uri;
 
 /// Parses one or more addresses, separated by commas, and keeps their order. Without a scheme, an
 /// address is `https` if this node has certificates.
 pub(crate) fn parse_all(addresses: &str, has_tls: bool) -> Result<Vec<Uri>, String> {
     addresses.split(',').map(|address| parse(address.trim(), has_tls)).collect()
+}
+
+/// Returns whether a node with or without certificates can connect to these addresses.
+pub fn is_address(addresses: &str, has_tls: bool) -> bool {
+    parse_all(addresses, has_tls).is_ok()
 }
 
 /// Formats addresses in the form that [`parse_all`] accepts.

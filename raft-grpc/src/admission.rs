@@ -11,10 +11,9 @@
 
 use std::sync::Arc;
 
+use http::Uri;
 use kontiki_core::NodeId;
-use kontiki_tls::PeerCertificate;
 use tokio::time::timeout;
-use tonic::transport::Uri;
 use tonic::{Request, Status};
 
 use crate::address;
@@ -27,7 +26,7 @@ use crate::peer::{Kind, Peer};
 use crate::refusal::HandshakeError;
 use crate::service::PeerService;
 use crate::shared::Shared;
-use crate::tls::Tls;
+use crate::tls::{PeerCertificate, Tls};
 
 impl PeerService {
     /// Performs the server's side of the handshake. Each reason for a rejection is logged once a
@@ -38,14 +37,17 @@ impl PeerService {
     ) -> Result<(Hello, Arc<Peer>), Status> {
         self.shared.check_open()?;
         let caller = Caller::of(request);
-        let admitted = match self.check(request, caller) {
+        let hello = Hello::read(request.metadata(), self.shared.identity.node);
+        let is_named_disk = hello.as_ref().ok().and_then(|it| self.shared.is_named_disk(it));
+        let admitted = match hello.and_then(|hello| self.check(hello, caller)) {
             Ok(hello) => {
                 self.shared.check_started()?;
-                self.admit(hello, caller).await
+                let announced = self.shared.announced_by(&hello, request.metadata());
+                self.admit(hello, announced.unwrap_or_default(), caller).await
             }
             Err(error) => Err(error),
         };
-        // A shutdown in the meantime has removed all peers, so every caller looks like a stranger.
+        // A shutdown in the meantime has removed all peers, so every caller looks unknown.
         self.shared.check_open()?;
         if let (Ok(_), Some(caller)) = (&admitted, caller) {
             caller.accept();
@@ -53,7 +55,7 @@ impl PeerService {
         admitted.map_err(|error| {
             let reason = error.to_string();
             if self.shared.should_log(&reason) {
-                let remote = caller.map(|it| it.remote.to_string());
+                let remote = caller.and_then(Caller::remote);
                 if let HandshakeError::Twin { from, .. } = error {
                     tracing::error!(remote, reason, "handshake rejected");
                     report(&self.shared.events, PeerEvent::Twins { peer: from });
@@ -61,18 +63,14 @@ impl PeerService {
                     tracing::warn!(remote, reason, "handshake rejected");
                 }
             }
-            error.into()
+            error.into_status(is_named_disk)
         })
     }
 
     /// Checks what can be checked before the handshake is confirmed.
-    fn check<T>(
-        &self,
-        request: &Request<T>,
-        caller: Option<&Caller>,
-    ) -> Result<Hello, HandshakeError> {
+    fn check(&self, hello: Hello, caller: Option<&Caller>) -> Result<Hello, HandshakeError> {
         let ours = &self.shared.identity;
-        let hello = Hello::read(request.metadata(), ours.node)?;
+        self.shared.check_kinship(&hello)?;
         hello.check(ours)?;
         let from = hello.from.node;
         if let Some(certificate) = caller.and_then(|it| it.certificate.as_ref()) {
@@ -89,13 +87,14 @@ impl PeerService {
     async fn admit(
         &self,
         hello: Hello,
+        announced: Vec<Uri>,
         caller: Option<&Caller>,
     ) -> Result<(Hello, Arc<Peer>), HandshakeError> {
         let (from, node) = (hello.from.node, self.shared.identity.node);
         let known = self.shared.peer(from).filter(|peer| peer.is_confirmed(hello.session));
         let peer = match known {
             Some(peer) => peer,
-            None => self.shared.authenticate(&hello).await?,
+            None => self.shared.authenticate(&hello, announced).await?,
         };
         if let Some(certificate) = caller.and_then(|it| it.certificate.as_ref()) {
             self.shared.check_host(certificate, &peer)?;
@@ -111,7 +110,7 @@ impl PeerService {
 }
 
 impl Shared {
-    fn check_open(&self) -> Result<(), Status> {
+    pub(crate) fn check_open(&self) -> Result<(), Status> {
         if self.peers().closed {
             let node = self.identity.node;
             return Err(Status::unavailable(format!("node {node} is shutting down")));
@@ -132,7 +131,11 @@ impl Shared {
     }
 
     /// Returns the peer or guest that sent `hello`, after the node has confirmed it.
-    async fn authenticate(self: &Arc<Self>, hello: &Hello) -> Result<Arc<Peer>, HandshakeError> {
+    async fn authenticate(
+        self: &Arc<Self>,
+        hello: &Hello,
+        announced: Vec<Uri>,
+    ) -> Result<Arc<Peer>, HandshakeError> {
         let (from, node) = (hello.from.node, self.identity.node);
         self.check_reason(hello)?;
         let known = self.peer(from);
@@ -148,7 +151,7 @@ impl Shared {
             // result.
             let task = self.runtime.spawn(async move {
                 let _permit = permit;
-                shared.confirm_and_record(&hello).await
+                shared.confirm_and_record(&hello, &announced).await
             });
             task.await.unwrap_or_else(|_| Err(late()))
         });
@@ -190,15 +193,16 @@ impl Shared {
     async fn confirm_and_record(
         self: &Arc<Self>,
         hello: &Hello,
+        announced: &[Uri],
     ) -> Result<Arc<Peer>, HandshakeError> {
         let (from, node) = (hello.from.node, self.identity.node);
         if let Some(peer) = self.peer(from).filter(|peer| peer.is_confirmed(hello.session)) {
             return Ok(peer); // Another handshake was confirmed while this one waited.
         }
-        let address = match self.confirm(hello).await {
+        let address = match self.confirm(hello, announced).await {
             Ok(address) => address,
             Err(Unconfirmed::Denied) => {
-                let known = self.peer(from).and_then(|peer| peer.stats().incarnation);
+                let known = self.peer(from).and_then(|peer| peer.disk());
                 // Only a copy of the data directory has the same incarnation.
                 return Err(match known == Some(hello.from.incarnation) {
                     true => HandshakeError::Twin { from, node },

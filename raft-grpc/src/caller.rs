@@ -15,11 +15,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use kontiki_platform::Socket;
-use kontiki_tls::PeerCertificate;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
 use tonic::Request;
+
+use crate::tls::PeerCertificate;
 
 /// The most bytes that a connection may send before its handshake is accepted. A handshake takes
 /// less than a quarter of that, certificates included.
@@ -93,8 +94,16 @@ impl Callers {
         let callers = Arc::clone(self);
         let limits =
             Limits { bytes_left: BYTES_MAX, until: Box::pin(sleep(self.max_wait)), lifted };
-        let caller = Caller { number, remote, certificate: None, callers };
+        let caller = Caller { number, remote: Some(remote), certificate: None, callers };
         Connection { stream, caller, limits: Some(limits) }
+    }
+
+    /// Returns the caller of a request that another server has received, and limits by itself.
+    pub(crate) fn unlimited(self: &Arc<Self>, certificate: Option<Arc<PeerCertificate>>) -> Caller {
+        let mut waiting = self.lock();
+        let number = waiting.next;
+        waiting.next += 1;
+        Caller { number, remote: None, certificate, callers: Arc::clone(self) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
@@ -106,16 +115,21 @@ impl Callers {
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     number: u64,
-    pub(crate) remote: SocketAddr,
+    remote: Option<SocketAddr>,
     /// Set if the connection is encrypted and callers need a certificate.
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
     callers: Arc<Callers>,
 }
 
 impl Caller {
-    /// Returns the caller of `request`, if it came through [`Callers::receive`].
+    /// Returns the caller of `request`.
     pub(crate) fn of<T>(request: &Request<T>) -> Option<&Self> {
         request.extensions().get()
+    }
+
+    /// Returns the address of the caller, for the log.
+    pub(crate) fn remote(&self) -> Option<String> {
+        self.remote.map(|address| address.to_string())
     }
 
     /// Lifts the limits after an accepted handshake.

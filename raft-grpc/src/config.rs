@@ -7,6 +7,12 @@ use kontiki_core::{Incarnation, NodeId};
 
 use crate::tls::{PeerTls, Tls};
 
+/// The longest wait for a step of a handshake, in handshake timeouts.
+pub(crate) const PATIENCE_MAX: u32 = 8;
+/// The longest wait for a connection, in connect timeouts. Within a longer attempt, TCP would retry
+/// too rarely to notice the end of a partition.
+pub(crate) const CONNECT_PATIENCE_MAX: u32 = 4;
+
 /// Identifies a cluster. Generated once, when the cluster is created, and stored on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClusterId(pub u64);
@@ -46,7 +52,8 @@ pub struct Identity {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The timeout for establishing a connection. Default: 500 ms.
+    /// The timeout for establishing a connection. It grows to at most four times as much while
+    /// attempts fail. Default: 500 ms.
     pub connect_timeout: Duration,
     /// The timeout for the handshake on a new stream. It grows to at most eight times as much while
     /// attempts fail. Default: 500 ms.
@@ -56,9 +63,11 @@ pub struct Config {
     pub backoff_min: Duration,
     /// The longest pause between attempts, well below the election timeout. Default: 200 ms.
     pub backoff_max: Duration,
-    /// The idle time after which a connection is probed. Default: 300 ms.
+    /// The interval at which both ends of a connection show that they run. Default: 300 ms.
     pub keepalive_interval: Duration,
-    /// The time to wait for the answer to a probe before the connection is closed. Default: 700 ms.
+    /// The further time without any received byte after which a connection is closed. While the
+    /// control lane to a peer is open, its other connections may be silent four times as long.
+    /// Default: 700 ms.
     pub keepalive_timeout: Duration,
     /// The age at which queued messages are dropped while there is no connection, because old
     /// heartbeats are of no use. Default: 200 ms.
@@ -82,8 +91,8 @@ pub struct Config {
     /// 4 MiB.
     pub window_bytes: u32,
     /// The addresses of any members: `host:port`, separated by commas. The transport asks them
-    /// about callers that no peer knows. A node that has not received the membership yet depends on
-    /// them. Default: empty.
+    /// about callers that no peer knows, and looks there for peers that it cannot reach. A node that
+    /// has not received the membership yet depends on them. Default: empty.
     pub seeds: String,
     /// The most guests: nodes that are not peers, but members of a newer configuration, such as its
     /// leader or a candidate. Default: 16.

@@ -14,7 +14,8 @@
 //! its own handshakes are confirmed, so two nodes that start at the same time do not deadlock.
 //!
 //! A node that lags behind may not know a new member, or the new address of a member. It then asks
-//! all members that it knows for the caller's addresses, and confirms the handshake there.
+//! all members that it knows for the caller's addresses, and confirms the handshake there. It also tries
+//! the addresses that a member [has announced](crate::moved).
 //!
 //! This does not stop an attacker that can take over a member's address or read the network. Use
 //! [certificates](crate::tls) against those: the node that confirms then needs one for the caller's
@@ -23,14 +24,16 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use http::Uri;
 use kontiki_core::NodeId;
 use kontiki_platform::JoinSet;
 use tokio::time::{sleep, timeout};
-use tonic::transport::Uri;
 
 use crate::address;
+use crate::channel::Expected;
+use crate::failure::Failure;
 use crate::hello::Hello;
-use crate::link::{Failure, connect};
+use crate::kinship::mark;
 use crate::peer::Kind;
 use crate::proto::{self, confirm_response::Answer, discovery_client::DiscoveryClient};
 use crate::shared::Shared;
@@ -56,8 +59,14 @@ impl Shared {
     /// Answers another node's request to confirm a handshake.
     pub(crate) fn answer_confirm(&self, question: &proto::ConfirmRequest) -> Option<Answer> {
         if question.from == self.identity.node.get() {
-            let to = self.peer(NodeId::new(question.to)?)?;
-            return Some(Answer::Sent(to.session == question.session));
+            let session = match question.to == question.from {
+                true => self.whereabouts.session,
+                false => self.peer(NodeId::new(question.to)?)?.session,
+            };
+            let is_sent = session == question.session;
+            // A stranger with the same id must not deny the handshake of a member that has moved.
+            let is_meant = question.mark.is_none_or(|it| it == mark(self.identity.incarnation));
+            return (is_sent || is_meant).then_some(Answer::Sent(is_sent));
         }
         let from = self.peer(NodeId::new(question.from)?)?;
         let is_member = from.kind() == Kind::Peer;
@@ -66,7 +75,11 @@ impl Shared {
 
     /// Asks the node that `hello` names whether it sent it. Returns the address at which it
     /// answered.
-    pub(crate) async fn confirm(self: &Arc<Self>, hello: &Hello) -> Result<Uri, Unconfirmed> {
+    pub(crate) async fn confirm(
+        self: &Arc<Self>,
+        hello: &Hello,
+        announced: &[Uri],
+    ) -> Result<Uri, Unconfirmed> {
         let from = hello.from.node;
         let mut search = Search::new(self, hello);
         for address in self.peer(from).map(|it| it.addresses()).unwrap_or_default() {
@@ -106,6 +119,7 @@ impl Shared {
                 }
                 None if !has_asked_others => {
                     has_asked_others = true;
+                    announced.iter().for_each(|address| search.ask(Role::Caller, address.clone()));
                     search.ask_others(from);
                 }
                 None => return Err(Unconfirmed::NotFound(search.failures.join("; "))),
@@ -140,6 +154,7 @@ impl<'a> Search<'a> {
             from: hello.from.node.get(),
             to: shared.identity.node.get(),
             session: hello.session,
+            mark: shared.peer(hello.from.node).and_then(|peer| peer.disk()).map(mark),
         };
         let (asked, answers, failures) = (Vec::new(), JoinSet::new(), Vec::new());
         Self { shared, question, asked, answers, failures }
@@ -155,8 +170,9 @@ impl<'a> Search<'a> {
         let (shared, question) = (Arc::clone(self.shared), self.question);
         // Another member may have been replaced at its address, so any node there may answer.
         let node = NodeId::new(question.from).filter(|_| role == Role::Caller);
+        let expected = node.map_or(Expected::Host, Expected::Node);
         self.answers.spawn(async move {
-            let answer = ask(&shared, node, &address, question).await;
+            let answer = ask(&shared, expected, &address, question).await;
             (role, address, answer)
         });
     }
@@ -181,14 +197,13 @@ impl<'a> Search<'a> {
     }
 }
 
-async fn ask(
+pub(crate) async fn ask(
     shared: &Shared,
-    node: Option<NodeId>,
+    expected: Expected,
     address: &Uri,
     question: proto::ConfirmRequest,
 ) -> Result<Option<Answer>, Failure> {
-    let channel =
-        connect(&shared.runtime, &shared.config, shared.tls.as_ref(), node, address).await?;
+    let channel = shared.dialer(PATIENCE).call(expected, address).await?;
     let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     let max_wait = shared.config.handshake_timeout * PATIENCE;
     let Ok(answer) = timeout(max_wait, client.confirm(question)).await else {

@@ -6,15 +6,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use http::Uri;
 use kontiki_core::{Index, Membership, MembershipDecodeError, NodeId};
+use kontiki_platform::JoinSet;
 use tokio::time::timeout;
-use tonic::transport::Uri;
 use tonic::{Request, Response, Status};
 
 use crate::address;
+use crate::channel::{Dialer, Expected};
 use crate::config::{ClusterId, Config, ConfigError};
+use crate::failure::Failure;
 use crate::hello::VERSION;
-use crate::link::{Failure, connect};
+use crate::kinship::mark;
 use crate::proto::{self, discovery_client::DiscoveryClient, discovery_server::Discovery};
 use crate::shared::Shared;
 use crate::sockets::Runtime;
@@ -22,6 +25,9 @@ use crate::tls::Tls;
 
 /// The size limit of an answer.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// The factor for the timeouts. Each step may then take an election timeout, and no group works over a
+/// longer round trip.
+const PATIENCE: u32 = 2;
 
 /// A member's description of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,37 +69,97 @@ pub enum DiscoverError {
 /// Asks a member for what a node needs to know to join the cluster.
 ///
 /// `addresses` are those of any members, `host:port` each, separated by commas. They are tried in
-/// turn, each with [`connect_timeout`](Config::connect_timeout) and
+/// turn, each with twice the [`connect_timeout`](Config::connect_timeout) and the
 /// [`handshake_timeout`](Config::handshake_timeout). With TLS, the certificate of a member must
 /// name the host in its address, because the caller does not know the node's id yet.
 ///
 /// # Errors
 /// Returns an error if an address or a certificate is invalid, or if no member answers.
 pub async fn discover(addresses: &str, config: &Config) -> Result<Discovered, DiscoverError> {
-    let tls = config.load_tls().map_err(DiscoverError::Config)?;
-    let parsed = address::parse_all(addresses, tls.is_some())
-        .map_err(|reason| DiscoverError::Address { address: addresses.to_owned(), reason })?;
+    let (tls, addresses) = prepare(addresses, config)?;
     let mut tried = Vec::new();
-    for address in parsed {
-        match ask(&address, config, tls.as_ref()).await {
-            Ok(discovered) => return Ok(discovered),
-            Err(failure) => tried.push(format!("{address}: {}", failure.message)),
+    for address in addresses {
+        match ask_from_outside(config.clone(), tls.clone(), address).await {
+            Ok(found) => return Ok(found.group),
+            Err(failure) => tried.push(failure),
         }
     }
     Err(DiscoverError::Unreachable { tried: tried.join("; ") })
 }
 
-async fn ask(address: &Uri, config: &Config, tls: Option<&Tls>) -> Result<Discovered, Failure> {
-    let channel = connect(&Runtime::current(), config, tls, None, address).await?;
+/// Does the same as [`discover`], but asks all addresses at once. Returns the newest description of
+/// each group that answers, because a member may lag behind, and a stranger may have its address.
+pub async fn survey(addresses: &str, config: &Config) -> Result<Vec<Discovered>, DiscoverError> {
+    let (tls, addresses) = prepare(addresses, config)?;
+    let mut asking = JoinSet::new();
+    for address in addresses {
+        asking.spawn(ask_from_outside(config.clone(), tls.clone(), address));
+    }
+    let mut answers = Vec::new();
+    let mut tried = Vec::new();
+    while let Some(Ok(answer)) = asking.join_next().await {
+        match answer {
+            Ok(found) => answers.push(found),
+            Err(failure) => tried.push(failure),
+        }
+    }
+    if answers.is_empty() {
+        return Err(DiscoverError::Unreachable { tried: tried.join("; ") });
+    }
+    let newest = answers.iter().filter(|it| !answers.iter().any(|other| other.outdates(it)));
+    Ok(newest.map(|it| it.group.clone()).collect())
+}
+
+/// The answer of one member.
+pub(crate) struct Found {
+    pub(crate) group: Discovered,
+    /// The [marks](mark) of the members' disks. Empty in a new group, and in earlier releases.
+    pub(crate) marks: BTreeSet<(NodeId, u32)>,
+}
+
+impl Found {
+    fn outdates(&self, other: &Self) -> bool {
+        let may_be_kin = self.marks.is_empty()
+            || other.marks.is_empty()
+            || !self.marks.is_disjoint(&other.marks);
+        may_be_kin
+            && self.group.cluster == other.group.cluster
+            && self.group.index > other.group.index
+    }
+}
+
+fn prepare(addresses: &str, config: &Config) -> Result<(Option<Tls>, Vec<Uri>), DiscoverError> {
+    let tls = config.load_tls().map_err(DiscoverError::Config)?;
+    let parsed = address::parse_all(addresses, tls.is_some())
+        .map_err(|reason| DiscoverError::Address { address: addresses.to_owned(), reason })?;
+    Ok((tls, parsed))
+}
+
+async fn ask_from_outside(config: Config, tls: Option<Tls>, address: Uri) -> Result<Found, String> {
+    let dialer = Dialer {
+        runtime: &Runtime::current(),
+        config: &config,
+        tls: tls.as_ref(),
+        patience: config.connect_timeout * PATIENCE,
+    };
+    ask(&dialer, Expected::Host, &address).await.map_err(|it| format!("{address}: {}", it.message))
+}
+
+pub(crate) async fn ask(
+    dialer: &Dialer<'_>,
+    expected: Expected,
+    address: &Uri,
+) -> Result<Found, Failure> {
+    let channel = dialer.call(expected, address).await?;
     let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     let asked = client.introduce(Request::new(proto::IntroduceRequest {}));
-    match timeout(config.handshake_timeout, asked).await {
+    match timeout(dialer.config.handshake_timeout * PATIENCE, asked).await {
         Ok(answer) => read(answer?.into_inner()),
         Err(_) => Err("connected, but the request timed out".to_owned().into()),
     }
 }
 
-fn read(answer: proto::Introduction) -> Result<Discovered, Failure> {
+fn read(answer: proto::Introduction) -> Result<Found, Failure> {
     if answer.version != VERSION {
         let theirs = answer.version;
         return Err(format!(
@@ -106,8 +172,12 @@ fn read(answer: proto::Introduction) -> Result<Discovered, Failure> {
     let membership = Membership::decode(&answer.membership)
         .map_err(|error: MembershipDecodeError| error.to_string())?;
     let (cluster, index) = (ClusterId(answer.cluster), Index(answer.membership_index));
-    let joined = answer.joined.into_iter().filter_map(NodeId::new).collect();
-    Ok(Discovered { cluster, node, index, membership, joined })
+    let joined = answer.joined.into_iter().filter_map(NodeId::new);
+    let marks = joined.clone().zip(answer.marks).collect();
+    Ok(Found {
+        group: Discovered { cluster, node, index, membership, joined: joined.collect() },
+        marks,
+    })
 }
 
 /// The service for nodes that want to join, and for confirming handshakes.
@@ -132,6 +202,7 @@ impl Discovery for DiscoveryService {
             version: VERSION,
             cluster: identity.cluster.0,
             node: identity.node.get(),
+            marks: joined.clone().filter_map(|member| member.incarnation).map(mark).collect(),
             joined: joined.map(|member| member.id.get()).collect(),
             membership: Membership::clone(&membership).without_incarnations().encode().into(),
             membership_index: index.0,

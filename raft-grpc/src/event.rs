@@ -24,7 +24,8 @@ pub enum PeerEvent {
         peer: NodeId,
     },
     /// A peer rejected this node's handshake. Reported once for each peer and reason, until the
-    /// peer accepts a handshake. [`Refused::Removed`] and [`Refused::Incarnation`] are final.
+    /// peer accepts a handshake. [`Refused::Removed`], [`Refused::Incarnation`] and
+    /// [`Refused::NotMember`] are final, and are reported only as the word of this node's own group.
     /// Rejections by guests are not reported.
     RefusedUs {
         /// The peer.

@@ -6,16 +6,19 @@ use prost::Message as _;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::config::{ClusterId, Identity};
+use crate::kinship::Claim;
 use crate::proto;
 use crate::refusal::HandshakeError;
 
 pub(crate) const VERSION: u32 = 2;
 /// The revision of the protocol within its version. Nodes of different revisions are compatible.
-pub(crate) const REVISION: u32 = 2;
+pub(crate) const REVISION: u32 = 3;
 /// The first revision with `Message::Admin`.
 pub(crate) const ADMIN_REVISION: u32 = 1;
 /// The first revision with the service in `questions.proto`.
 pub(crate) const QUESTIONS_REVISION: u32 = 2;
+/// The first revision whose rejections show the disk of their sender.
+pub(crate) const KINSHIP_REVISION: u32 = 3;
 const KEY: &str = "kontiki-hello-bin";
 
 /// The first message in each direction of a stream, sent as metadata.
@@ -31,6 +34,7 @@ pub(crate) struct Hello {
     pub(crate) revision: u32,
     /// True if the sender takes the messages of other groups than the root.
     pub(crate) is_host: bool,
+    pub(crate) claim: Claim,
 }
 
 /// The reason for a connection.
@@ -71,6 +75,8 @@ impl Hello {
             calls_back: self.reason == ConnectReason::CallBack,
             revision: self.revision,
             is_host: self.is_host,
+            standing: self.claim.standing.into(),
+            to_incarnation: self.claim.your_disk.map_or(0, Incarnation::get),
         };
         wire.encode_to_vec()
     }
@@ -110,7 +116,9 @@ impl Hello {
             false => ConnectReason::Peer,
         };
         let (session, revision) = (wire.session, wire.revision);
-        Ok(Self { from, to, stream, session, reason, revision, is_host: wire.is_host })
+        let claim =
+            Claim { standing: wire.standing(), your_disk: Incarnation::new(wire.to_incarnation) };
+        Ok(Self { from, to, stream, session, reason, revision, is_host: wire.is_host, claim })
     }
 
     /// Checks that this `Hello` was sent to `ours`, by a node of the same cluster.
@@ -157,6 +165,7 @@ mod tests {
             reason: ConnectReason::CallBack,
             revision: REVISION,
             is_host: true,
+            claim: Claim { standing: proto::Standing::Recorded, your_disk: Incarnation::new(5) },
         }
     }
 
@@ -192,6 +201,8 @@ mod tests {
             calls_back: true,
             revision: REVISION,
             is_host: true,
+            standing: proto::Standing::Recorded.into(),
+            to_incarnation: 5,
         };
         assert_eq!(read(&good), Ok(hello()));
         let newer = read(&proto::Hello { version: 3, ..good }).expect_err("refused").to_string();

@@ -16,7 +16,8 @@
 //! incarnation (the identity of its data directory). The transport also accepts a limited number of
 //! *guests*: members that this node does not know yet. It rejects nodes that were removed, that
 //! have another data directory, or that run twice, and reports the reason as a
-//! [`PeerEvent::RefusedUs`].
+//! [`PeerEvent::RefusedUs`]. A group knows itself by the incarnations in its membership, so the nodes
+//! of another group are [refused and reported](GrpcTransport::conflicts), whatever their cluster id.
 //!
 //! The receiver of a handshake confirms it with the node that it names, at that node's address in
 //! the membership, so each node must be reachable there. Other callers can neither impersonate a
@@ -82,6 +83,7 @@ mod address;
 mod admin;
 mod admission;
 mod caller;
+mod channel;
 mod codec;
 mod config;
 mod confirm;
@@ -89,11 +91,16 @@ mod decode;
 mod discovery;
 mod encode;
 mod event;
+mod failure;
 mod hello;
 mod host;
 mod inbound_streams;
+mod kinship;
 mod link;
+mod liveness;
 mod log_limit;
+mod mount;
+mod moved;
 #[doc(hidden)]
 pub mod operator;
 mod peer;
@@ -101,6 +108,7 @@ mod questions;
 mod queue;
 mod reason;
 mod refusal;
+mod routes;
 mod server;
 mod service;
 mod shared;
@@ -109,15 +117,16 @@ mod sockets;
 mod split;
 mod stats;
 mod stream;
+#[cfg_attr(not(feature = "tls"), path = "tls/absent.rs")]
 mod tls;
 mod transport;
 #[doc(hidden)]
 pub mod wire;
 
-/// The code generated from the files in `proto/`.
+/// The code that `tests/transport/generated.rs` generates from the files in `proto/`.
 mod proto {
     #![allow(missing_docs, unused_qualifications, clippy::all)]
-    tonic::include_proto!("kontiki.raft.v1");
+    include!("proto/generated.rs");
 }
 
 pub use accept::{Connections, listen};
@@ -127,7 +136,9 @@ pub use discovery::{DiscoverError, Discovered, discover};
 pub use event::PeerEvent;
 pub use host::HostInbound;
 pub use kontiki_core::Incarnation;
+#[cfg(feature = "tls")]
 pub use kontiki_tls;
+pub use mount::PeerPort;
 pub use questions::QuestionError;
 pub use refusal::Refused;
 pub use service::Inbound;
@@ -135,5 +146,9 @@ pub use snapshot::{SnapshotSendError, SnapshotSending};
 #[doc(hidden)]
 pub use sockets::listen_on_platform;
 pub use stats::{LaneStats, PeerStats, RoundTrips, TransferStats};
-pub use tls::{AllowedNames, PeerTls, node_uri};
+pub use tls::PeerTls;
+#[cfg(feature = "tls")]
+pub use tls::{AllowedNames, node_uri};
 pub use transport::GrpcTransport;
+#[doc(hidden)]
+pub use {address::is_address, discovery::survey, kinship::Standing};

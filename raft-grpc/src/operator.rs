@@ -24,6 +24,7 @@ pub use crate::proto::{
     NodeState, ReplaceRequest, Replication, TransferRequest, operator_client::OperatorClient,
 };
 use crate::shared::Shared;
+use crate::tls::Tls;
 use crate::transport::GrpcTransport;
 use crate::{address, admin, proto};
 
@@ -119,8 +120,7 @@ impl OperatorService {
         };
         let caller = Caller::of(request);
         // Without an authority, a certificate proves nothing.
-        let has_authority =
-            self.shared.config.tls.as_ref().is_some_and(|it| it.authority.is_some());
+        let has_authority = self.shared.tls.as_ref().is_some_and(Tls::has_authority);
         let is_certified = has_authority && caller.is_some_and(|it| it.certificate.is_some());
         if served.access == Access::Certified && !is_certified {
             return Err(Status::permission_denied(match has_authority {
@@ -231,7 +231,7 @@ impl Operator for OperatorService {
 /// Logs the origin of a call that changes the group or reads its state.
 fn log<T>(request: &Request<T>, call: &str) {
     let caller = Caller::of(request);
-    let remote = caller.map(|it| it.remote.to_string());
+    let remote = caller.and_then(Caller::remote);
     let name = caller.and_then(|it| it.certificate.as_ref()?.common_name());
     tracing::info!(call, remote, name, "admin call");
 }

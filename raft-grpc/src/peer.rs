@@ -2,17 +2,17 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use http::Uri;
 use kontiki_core::{Incarnation, Lane, NodeId};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
-use tonic::transport::Uri;
 
 use crate::address;
 use crate::config::Config;
 use crate::event::{PeerEvent, report};
+use crate::failure::Failure;
 use crate::inbound_streams::InboundStreams;
-use crate::link::Failure;
 use crate::log_limit::LogLimiter;
 use crate::questions::QuestionConnection;
 use crate::queue::{Limits, Queue};
@@ -162,6 +162,16 @@ impl Peer {
         (state.confirmed, state.reached_at) = (Some(session), Some(address));
     }
 
+    /// Records that the peer has answered at this address.
+    pub(crate) fn on_found(&self, address: Uri) {
+        self.lock().reached_at = Some(address);
+    }
+
+    /// Returns the incarnation that is accepted from the peer, once it is known.
+    pub(crate) fn disk(&self) -> Option<Incarnation> {
+        self.lock().incarnation
+    }
+
     /// Turns a guest into a peer.
     pub(crate) fn become_peer(&self) {
         self.lock().kind = Kind::Peer;
@@ -177,7 +187,7 @@ impl Peer {
 
     /// Returns the addresses to try, in order.
     ///
-    /// The last one is the address at which the peer was last reached, because the configured ones
+    /// They include the address at which the peer was last reached, because the configured ones
     /// may be wrong or outdated. Without it, a follower that missed a change of the leader's
     /// address could not answer the leader, and a group that needs this peer for its quorum could
     /// not commit a corrected address.
@@ -308,7 +318,8 @@ impl Peer {
         self.queues.of(lane).close();
         let mut state = self.lock();
         let was_connected = state.is_connected();
-        let Failure { message: error, refused, is_unused } = failure;
+        let refused = failure.refused();
+        let Failure { message: error, is_unused, .. } = failure;
         if is_unused && !state.is_gone && state.reached_at.as_ref() == Some(address) {
             state.is_gone = report(events, PeerEvent::Gone { peer: self.id });
         }

@@ -12,11 +12,13 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use kontiki_core::{Lane, NodeId};
 use tokio::sync::Mutex;
-use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::channel::Channel;
+use crate::config::PATIENCE_MAX;
+use crate::failure::Failure;
 use crate::hello::{QUESTIONS_REVISION, StreamKind};
-use crate::link::{Failure, connect};
+use crate::liveness::Watchdog;
 use crate::peer::Peer;
 use crate::proto::{self, questions_client::QuestionsClient};
 use crate::service::PeerService;
@@ -60,8 +62,8 @@ impl GrpcTransport {
         async move {
             let unknown = || QuestionError::Failed(format!("node {peer} is not a peer"));
             let peer = shared.peer(peer).ok_or_else(unknown)?;
-            let client = client(&shared, &peer).await?;
-            let answer = call(&shared, &peer, client, Some(question)).await;
+            let channel = channel(&shared, &peer).await?;
+            let answer = call(&shared, &peer, channel, Some(question)).await;
             if answer.is_err() {
                 *peer.questions.0.lock().await = None;
             }
@@ -95,39 +97,41 @@ impl fmt::Debug for Answerer {
 /// The connection for questions to a peer, and the number of the control stream that was open when
 /// it was made.
 #[derive(Debug, Default)]
-pub(crate) struct QuestionConnection(Mutex<Option<(u64, QuestionsClient<Channel>)>>);
+pub(crate) struct QuestionConnection(Mutex<Option<(u64, Channel)>>);
 
-/// Returns the client for questions to `peer`.
+/// Returns the connection for questions to `peer`.
 ///
 /// The connection follows the control stream, which has found the right address, and which is
 /// reopened when the peer restarts or moves.
-async fn client(shared: &Shared, peer: &Peer) -> Result<QuestionsClient<Channel>, QuestionError> {
+async fn channel(shared: &Shared, peer: &Arc<Peer>) -> Result<Channel, QuestionError> {
     let mut connection = peer.questions.0.lock().await;
     let (stream, address) = peer.control_stream().map_err(QuestionError::Failed)?;
     if peer.is_older_than(QUESTIONS_REVISION) {
         return Err(QuestionError::Unsupported);
     }
-    if let Some((_, client)) = connection.as_ref().filter(|(made_in, _)| *made_in == stream) {
-        return Ok(client.clone());
+    if let Some((made_in, channel)) = &*connection
+        && *made_in == stream
+        && !channel.is_closed()
+    {
+        return Ok(channel.clone());
     }
-    let channel =
-        connect(&shared.runtime, &shared.config, shared.tls.as_ref(), Some(peer.id), &address)
-            .await?;
-    let client = QuestionsClient::new(channel)
-        .max_encoding_message_size(shared.config.message_bytes_max)
-        .max_decoding_message_size(shared.config.message_bytes_max);
-    call(shared, peer, client.clone(), None).await?;
-    *connection = Some((stream, client.clone()));
-    Ok(client)
+    let watchdog = Watchdog::beside_control(&shared.config, peer);
+    let channel = shared.dialer(PATIENCE_MAX).keep(peer.id, &address, watchdog).await?;
+    call(shared, peer, channel.clone(), None).await?;
+    *connection = Some((stream, channel.clone()));
+    Ok(channel)
 }
 
 /// Performs the handshake, and sends the question if there is one.
 async fn call(
     shared: &Shared,
     peer: &Peer,
-    mut client: QuestionsClient<Channel>,
+    channel: Channel,
     question: Option<Bytes>,
 ) -> Result<Bytes, QuestionError> {
+    let mut client = QuestionsClient::new(channel)
+        .max_encoding_message_size(shared.config.message_bytes_max)
+        .max_decoding_message_size(shared.config.message_bytes_max);
     let question = question.map(|payload| proto::Question { payload });
     let mut request = Request::new(tokio_stream::iter(question));
     shared.hello(peer, STREAM).write(request.metadata_mut());

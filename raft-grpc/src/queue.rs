@@ -6,7 +6,8 @@
 //!   Closed ─────────► Opening ─────────► Open ─────────► Closed
 //! ```
 //! Without an open connection, the queue keeps only recent messages. A vote request to a peer that
-//! has just started is therefore not lost, and the peer is not flooded with outdated messages.
+//! has just started is therefore not lost, and the peer is not flooded with outdated messages. If
+//! any were dropped, large appends go too: the peer would reject them, after they have taken the link.
 //!
 //! The messages of a [host](crate::host) wait apart from those of the root group, and are sent when
 //! none of those waits.
@@ -18,13 +19,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use kontiki_core::{Envelope, HostMessage, Lane};
+use kontiki_core::{Envelope, HostMessage, Lane, Message};
 use tokio::time::Instant;
 use tokio_stream::Stream;
 
 use crate::host::{self, HostQueue};
 use crate::split::{self, size_bytes};
 use crate::{Config, encode, proto};
+
+/// The size of a message that fits into one packet.
+const SMALL_BYTES: usize = 1400;
 
 /// The limits of a queue and of the gRPC messages taken from it.
 #[derive(Clone, Copy, Debug)]
@@ -92,19 +96,23 @@ impl Counts {
         true
     }
 
-    /// Drops the messages that have waited longer than `stale_after`. Returns their size.
-    pub(crate) fn drop_stale<M>(
+    /// Drops the messages for which `is_useless` returns true. Returns their size.
+    pub(crate) fn drop_if<M>(
         &mut self,
         waiting: &mut VecDeque<Waiting<M>>,
-        now: Instant,
-        stale_after: Duration,
+        is_useless: impl Fn(&Waiting<M>) -> bool,
     ) -> usize {
-        let stale = waiting.partition_point(|it| now.duration_since(it.since) > stale_after);
-        let bytes = waiting.drain(..stale).map(|it| it.bytes).sum();
-        self.dropped_messages += stale as u64;
-        self.queued_messages -= stale;
-        self.queued_bytes -= bytes;
-        bytes
+        let before = self.queued_bytes;
+        waiting.retain(|it| {
+            let is_dropped = is_useless(it);
+            if is_dropped {
+                self.dropped_messages += 1;
+                self.queued_messages -= 1;
+                self.queued_bytes -= it.bytes;
+            }
+            !is_dropped
+        });
+        before - self.queued_bytes
     }
 
     /// Counts all queued messages as dropped.
@@ -146,6 +154,7 @@ pub(crate) struct State {
     /// The number of the current connection. Streams of earlier connections end.
     session: u64,
     open: bool,
+    was_open: bool,
     /// The last connection on which the peer has said that it is a host.
     host_session: Option<u64>,
     /// The last time at which stale messages were dropped.
@@ -191,7 +200,11 @@ impl Queue {
     pub(crate) fn open(&self) {
         let mut state = self.lock();
         state.drop_stale(Instant::now(), self.limits.stale_after);
+        if state.was_open || (state.counts + state.for_host.counts()).dropped_messages > 0 {
+            state.drop_large_appends();
+        }
         state.open = true;
+        state.was_open = true;
         wake(state);
     }
 
@@ -272,9 +285,19 @@ impl Pusher<'_> {
 
 impl State {
     fn drop_stale(&mut self, now: Instant, stale_after: Duration) {
-        self.counts.drop_stale(&mut self.waiting, now, stale_after);
-        self.for_host.drop_stale(now, stale_after);
+        self.counts.drop_if(&mut self.waiting, |it| now - it.since > stale_after);
+        self.for_host.drop_if(|it| now - it.since > stale_after);
         self.swept_at = Some(now);
+    }
+
+    fn drop_large_appends(&mut self) {
+        let is_large = |it: &Envelope| {
+            matches!(it.message, Message::Append(_)) && size_bytes(it) > SMALL_BYTES
+        };
+        self.counts.drop_if(&mut self.waiting, |it| is_large(&it.message));
+        self.for_host.drop_if(
+            |it| matches!(&it.message, HostMessage::Raft { envelope, .. } if is_large(envelope)),
+        );
     }
 
     /// Moves messages for one gRPC message to `taken`.

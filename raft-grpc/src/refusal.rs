@@ -33,6 +33,21 @@ pub enum Refused {
     Twin,
     /// Another reason, which may be temporary. See the error message.
     Other,
+    /// The node at the peer's address belongs to another group with the same cluster id.
+    Stranger,
+    /// This node founds a group with the peer, which already belongs to a group without this node.
+    NotMember,
+    /// The peer's port is shared with other services, and its node does not run.
+    Stopped,
+}
+
+/// A rejection as the caller receives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Rejection {
+    pub(crate) reason: Refused,
+    /// Whether its sender has the disk that the caller has named. `None` if the caller has named
+    /// none, or if the sender runs an earlier release.
+    pub(crate) is_named_disk: Option<bool>,
 }
 
 /// A failed handshake. The messages name both nodes and the action to take.
@@ -88,7 +103,7 @@ pub(crate) enum HandshakeError {
     #[error(
         "node {from} has another data directory than before, says node {node}: incarnation \
          {theirs} instead of {known}; its data was lost or it runs twice: replace it with a new \
-         member (in the key-value store: kontiki member replace)"
+         member: call Handle::replace_member, or run kontiki member replace"
     )]
     Incarnation { from: NodeId, known: Incarnation, theirs: Incarnation, node: NodeId },
     #[error(
@@ -97,9 +112,23 @@ pub(crate) enum HandshakeError {
     )]
     Twin { from: NodeId, node: NodeId },
     #[error(
+        "node {from} and node {node} belong to different groups, which were founded apart and have \
+         different data; find out which group is yours, then stop the nodes of the other one, or \
+         correct their addresses"
+    )]
+    Stranger { from: NodeId, node: NodeId },
+    #[error(
+        "node {from} cannot found a group with node {node}, which belongs to one already; add node \
+         {from} to that group first: call Handle::change_membership, or run kontiki member add"
+    )]
+    NotMember { from: NodeId, node: NodeId },
+    #[error("the server runs, but its node does not")]
+    Stopped,
+    #[error(
         "the caller's certificate is for {named}, not for node {from}, says node {node}; start \
          each node with its own certificate"
     )]
+    #[cfg(feature = "tls")]
     Certificate { from: NodeId, named: String, node: NodeId },
     #[error(
         "the caller's certificate names neither node {from} nor the host of its peer addresses \
@@ -115,46 +144,53 @@ impl From<&HandshakeError> for Refused {
             HandshakeError::Incarnation { known, .. } => Self::Incarnation { known },
             HandshakeError::Cluster { ours, .. } => Self::Cluster { theirs: ours },
             HandshakeError::Twin { .. } => Self::Twin,
+            HandshakeError::Stranger { .. } => Self::Stranger,
+            HandshakeError::NotMember { .. } => Self::NotMember,
+            HandshakeError::Stopped => Self::Stopped,
             _ => Self::Other, // A program cannot resolve these.
         }
     }
 }
 
-impl From<HandshakeError> for Status {
-    fn from(error: HandshakeError) -> Self {
+impl HandshakeError {
+    /// Returns the response that carries this error; see [`Rejection::is_named_disk`].
+    pub(crate) fn into_status(self, is_named_disk: Option<bool>) -> Status {
+        let (reason, known) = match Refused::from(&self) {
+            Refused::Removed => (Reason::Removed, 0),
+            Refused::Incarnation { known } => (Reason::Incarnation, known.get()),
+            Refused::Cluster { theirs } => (Reason::Cluster, theirs.0),
+            Refused::Twin => (Reason::Twin, 0),
+            Refused::Stranger => (Reason::Stranger, 0),
+            Refused::NotMember => (Reason::NotMember, 0),
+            Refused::Stopped => (Reason::Stopped, 0),
+            Refused::Other => (Reason::Unspecified, 0),
+        };
+        let wire = proto::Refused { reason: reason.into(), known, is_named_disk };
         let mut metadata = MetadataMap::new();
-        Refused::from(&error).write(&mut metadata);
-        Self::with_metadata(Code::FailedPrecondition, error.to_string(), metadata)
+        metadata.insert_bin(KEY, MetadataValue::from_bytes(&wire.encode_to_vec()));
+        Status::with_metadata(Code::FailedPrecondition, self.to_string(), metadata)
     }
 }
 
-impl Refused {
-    fn write(self, metadata: &mut MetadataMap) {
-        let (reason, known) = match self {
-            Self::Removed => (Reason::Removed, 0),
-            Self::Incarnation { known } => (Reason::Incarnation, known.get()),
-            Self::Cluster { theirs } => (Reason::Cluster, theirs.0),
-            Self::Twin => (Reason::Twin, 0),
-            Self::Other => (Reason::Unspecified, 0),
-        };
-        let wire = proto::Refused { reason: reason.into(), known };
-        metadata.insert_bin(KEY, MetadataValue::from_bytes(&wire.encode_to_vec()));
-    }
-
-    /// Reads the reason from the status of a rejected handshake. Returns `None` for other errors.
+impl Rejection {
+    /// Reads the status of a rejected handshake. Returns `None` for other errors.
     pub(crate) fn read(status: &Status) -> Option<Self> {
         let bytes = status.metadata().get_bin(KEY)?.to_bytes().ok()?;
         let wire = proto::Refused::decode(bytes).ok()?;
-        Some(match Reason::try_from(wire.reason) {
-            Ok(Reason::Removed) => Self::Removed,
-            Ok(Reason::Incarnation) => match Incarnation::new(wire.known) {
-                Some(known) => Self::Incarnation { known },
-                None => Self::Other,
+        let reason = match wire.reason() {
+            Reason::Removed => Refused::Removed,
+            Reason::Incarnation => match Incarnation::new(wire.known) {
+                Some(known) => Refused::Incarnation { known },
+                None => Refused::Other,
             },
-            Ok(Reason::Cluster) => Self::Cluster { theirs: ClusterId(wire.known) },
-            Ok(Reason::Twin) => Self::Twin,
-            Ok(Reason::Unspecified) | Err(_) => Self::Other,
-        })
+            Reason::Cluster => Refused::Cluster { theirs: ClusterId(wire.known) },
+            Reason::Twin => Refused::Twin,
+            Reason::Stranger => Refused::Stranger,
+            Reason::NotMember => Refused::NotMember,
+            Reason::Stopped => Refused::Stopped,
+            Reason::Unspecified => Refused::Other,
+        };
+        Some(Self { reason, is_named_disk: wire.is_named_disk })
     }
 }
 

@@ -10,20 +10,15 @@ use std::sync::Arc;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use kontiki_platform::{JoinSet, Listener};
 use tokio::sync::Semaphore;
-use tonic::service::Routes;
-use tower::ServiceExt;
+use tonic::body::Body;
 
 use crate::caller::{Caller, Connection};
-use crate::discovery::DiscoveryService;
-use crate::operator::{self, OperatorService};
-use crate::proto::discovery_server::DiscoveryServer;
-use crate::proto::operator_server::OperatorServer;
-use crate::proto::peer_server::PeerServer;
-use crate::proto::questions_server::QuestionsServer;
+use crate::liveness::{self, Watchdog};
+use crate::routes::route;
 use crate::service::PeerService;
 use crate::shared::Shared;
 use crate::sockets::Runtime;
@@ -33,20 +28,19 @@ use crate::tls::Tls;
 /// The largest HTTP/2 frame that is accepted. Larger than the default, so that a full batch takes a
 /// few frames instead of dozens.
 const FRAME_BYTES: u32 = 128 << 10;
-/// The most streams on one connection. Peers open one, or one for each question.
-const STREAMS_MAX: u32 = 32;
+/// The most streams on one connection. Peers open one for ticks, and one for messages or for each
+/// question.
+const STREAMS_MAX: u32 = 33;
 /// The most streams on one connection that are reset before this node has seen them. A peer cancels
 /// its questions if this node is paused. More resets close the connection.
 const RESETS_MAX: usize = 4 * STREAMS_MAX as usize;
 /// The size limit of a request's headers. Those of a peer take a few hundred bytes.
 const HEADER_BYTES_MAX: u32 = 8 << 10;
-/// The size limit of a request to the discovery service.
-const DISCOVERY_REQUEST_BYTES_MAX: usize = 1 << 10;
 
 /// The server behind one listener.
 pub(crate) struct Server {
     shared: Arc<Shared>,
-    routes: Routes,
+    service: Arc<PeerService>,
     /// `None`: connections are not encrypted.
     tls: Option<Tls>,
     /// Has no permits, and is closed when the shutdown begins.
@@ -54,18 +48,9 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn new(service: PeerService, tls: Option<Tls>) -> Arc<Self> {
+    pub(crate) fn new(service: Arc<PeerService>, tls: Option<Tls>) -> Arc<Self> {
         let shared = Arc::clone(&service.shared);
-        let bytes_max = shared.config.message_bytes_max;
-        let discovery = DiscoveryServer::new(DiscoveryService { shared: Arc::clone(&shared) })
-            .max_decoding_message_size(DISCOVERY_REQUEST_BYTES_MAX);
-        let operator = OperatorServer::new(OperatorService { shared: Arc::clone(&shared) })
-            .max_decoding_message_size(operator::REQUEST_BYTES_MAX);
-        let questions = QuestionsServer::new(service.clone()).max_decoding_message_size(bytes_max);
-        let peer = PeerServer::new(service).max_decoding_message_size(bytes_max);
-        let routes =
-            Routes::new(peer).add_service(questions).add_service(discovery).add_service(operator);
-        Arc::new(Self { shared, routes: routes.prepare(), tls, closing: Semaphore::new(0) })
+        Arc::new(Self { shared, service, tls, closing: Semaphore::new(0) })
     }
 
     /// Accepts connections until `shutdown` resolves, then waits for their open requests. Dropping
@@ -83,6 +68,7 @@ impl Server {
                 () = &mut shutdown => break,
                 Some(_) = connections.join_next() => {}
                 (socket, remote) = poll_fn(|context| listener.poll_accept(context)) => {
+                    let socket = Watchdog::patient(&self.shared.config).watch(socket);
                     let connection = self.shared.callers.receive(socket, remote);
                     connections.spawn(Arc::clone(&self).serve(connection));
                 }
@@ -102,11 +88,9 @@ impl Server {
             accepted = self.encrypt(connection) => accepted,
         };
         let Some((stream, caller)) = accepted else { return };
-        let service = self.routes.clone().map_request(move |mut request: Request<Incoming>| {
-            request.extensions_mut().insert(caller.clone());
-            request
+        let service = service_fn(|request: Request<Incoming>| {
+            route(&self.service, caller.clone(), request.map(Body::new))
         });
-        let service = TowerToHyperService::new(service);
         let mut serving = pin!(self.http2().serve_connection(TokioIo::new(stream), service));
         let served = tokio::select! {
             biased;
@@ -127,13 +111,12 @@ impl Server {
         let Some(tls) = &self.tls else { return Some((Stream::new(connection, None), caller)) };
         match tls.accept(connection).await {
             Ok((stream, certificate)) => {
-                let revocation = certificate.clone().map(|it| tls.acceptor.revocation_check(it));
                 caller.certificate = certificate.map(Arc::new);
-                Some((Stream::new(stream, revocation), caller))
+                Some((stream, caller))
             }
             Err(error) => {
                 if self.shared.should_log(&error.to_string()) {
-                    let remote = caller.remote.to_string();
+                    let remote = caller.remote();
                     tracing::warn!(remote, %error, "TLS handshake of a peer failed");
                 }
                 None
@@ -147,8 +130,8 @@ impl Server {
         http2
             .timer(TokioTimer::new())
             .auto_date_header(false)
-            .keep_alive_interval(config.keepalive_interval)
-            .keep_alive_timeout(config.keepalive_timeout)
+            .keep_alive_interval(liveness::ping_interval(config))
+            .keep_alive_timeout(liveness::PING_TIMEOUT)
             .initial_stream_window_size(config.window_bytes)
             .initial_connection_window_size(config.window_bytes)
             .max_frame_size(FRAME_BYTES)

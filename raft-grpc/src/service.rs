@@ -12,8 +12,9 @@ use std::task::{Context, Poll};
 
 use kontiki_core::{Envelope, Lane, NodeId, SnapshotStore};
 use tokio::sync::{mpsc, oneshot};
-use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
+use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::decode;
@@ -21,6 +22,7 @@ use crate::event::PeerEvent;
 use crate::hello::StreamKind;
 use crate::host::{self, Backlog};
 use crate::inbound_streams::Received;
+use crate::liveness::{Ticks, drain};
 use crate::peer::Peer;
 use crate::proto;
 use crate::shared::Shared;
@@ -57,8 +59,25 @@ pub(crate) struct PeerService {
 
 #[tonic::async_trait]
 impl proto::peer_server::Peer for PeerService {
+    type KeepAliveStream = BoxStream<proto::Tick>;
     type TalkStream = TalkResponse;
     type ShipStream = ReceiverStream<Result<proto::SnapshotReceipt, Status>>;
+
+    async fn keep_alive(
+        &self,
+        request: Request<Streaming<proto::Tick>>,
+    ) -> Result<Response<Self::KeepAliveStream>, Status> {
+        let closing = Arc::clone(&self.shared.closing).notified_owned();
+        self.shared.check_open()?;
+        let ticks = Ticks::until(&self.shared.config, async {
+            tokio::select! {
+                biased;
+                () = closing => {}
+                () = drain(request.into_inner()) => {}
+            }
+        });
+        Ok(Response::new(Box::pin(ticks.map(Ok))))
+    }
 
     async fn talk(
         &self,
@@ -238,7 +257,7 @@ mod tests {
         let inbound = Inbound { control, bulk, events, snapshots: None };
         let transport = GrpcTransport::start(identity(2), config, &peers, inbound).expect("valid");
         let peer = transport.shared.peer(identity(1).node).expect("a peer");
-        peer.on_confirmed(1, tonic::transport::Uri::from_static("http://nowhere:1"));
+        peer.on_confirmed(1, http::Uri::from_static("http://nowhere:1"));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
         let address = listener.local_addr().expect("bound");
         tokio::spawn(transport.serve(listener, std::future::pending()));
@@ -258,6 +277,7 @@ mod tests {
             reason: ConnectReason::Peer,
             revision: REVISION,
             is_host: true,
+            claim: Default::default(),
         };
         hello.write(request.metadata_mut());
         let path = PathAndQuery::from_static("/kontiki.raft.v1.Peer/Talk");

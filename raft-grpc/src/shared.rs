@@ -4,19 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
+use http::Uri;
 use kontiki_core::{Index, Lane, Membership, NodeId};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
-use tonic::transport::Uri;
 
 use crate::address;
 use crate::caller::Callers;
-use crate::config::{Config, ConfigError, Identity};
+use crate::channel::Dialer;
+use crate::config::{CONNECT_PATIENCE_MAX, Config, ConfigError, Identity, PATIENCE_MAX};
 use crate::event::PeerEvent;
 use crate::hello::{ConnectReason, Hello, REVISION, StreamKind};
 use crate::host::HostInbound;
+use crate::kinship::{Claim, Kinship};
 use crate::log_limit::LogLimiter;
+use crate::moved::Whereabouts;
 use crate::operator::OperatedNode;
 use crate::peer::{CONFIRMING_MAX, Kind, Peer};
 use crate::questions::Answerer;
@@ -52,6 +55,10 @@ pub(crate) struct Shared {
     pub(crate) rate_limit: RateLimit,
     pub(crate) answerer: Answerer,
     pub(crate) operated: OperatedNode,
+    pub(crate) kinship: Kinship,
+    pub(crate) whereabouts: Whereabouts,
+    /// Notified when the streams from other nodes must end.
+    pub(crate) closing: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -88,8 +95,7 @@ impl Shared {
             tls,
             seeds,
             confirming: Arc::new(Semaphore::new(CONFIRMING_MAX)),
-            // Half of it for the TLS handshake.
-            callers: Callers::new(config.handshake_timeout * 2),
+            callers: Callers::new(config.handshake_timeout * PATIENCE_MAX),
             runtime: Runtime::current(),
             events,
             groups,
@@ -99,6 +105,9 @@ impl Shared {
             rate_limit: RateLimit::new(config.snapshot_bytes_per_second),
             answerer: Answerer::default(),
             operated: OperatedNode::default(),
+            kinship: Kinship::default(),
+            whereabouts: Whereabouts::new(),
+            closing: Arc::default(),
             config,
         })
     }
@@ -107,8 +116,16 @@ impl Shared {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the settings for a new connection. `patience` multiplies its timeout.
+    pub(crate) fn dialer(&self, patience: u32) -> Dialer<'_> {
+        let Self { runtime, config, tls, .. } = self;
+        let patience = config.connect_timeout * patience.min(CONNECT_PATIENCE_MAX);
+        Dialer { runtime, config, tls: tls.as_ref(), patience }
+    }
+
     /// Closes every stream from every peer.
     pub(crate) fn close_inbound_streams(&self) {
+        self.closing.notify_waiters();
         self.incoming.end();
         for peer in self.peers().by_id.values() {
             peer.inbound.end();
@@ -144,6 +161,7 @@ impl Shared {
             reason,
             revision: REVISION,
             is_host: self.groups.is_some(),
+            claim: Claim { standing: self.kinship.standing(), your_disk: peer.disk() },
         }
     }
 

@@ -6,7 +6,7 @@
 //!    ◄────────── received: 0, or the offset to resume at ──────  sink.offset
 //!    ── chunk at that offset, with its checksum ──────────────►  sink.write
 //!    ◄────────── received: offset of the next chunk ───────────
-//!      … at most two chunks in flight …
+//!      … a window of chunks in flight …
 //!    ◄────────── delivered ────────────────────────────────────  sink.publish: checked, durable
 //! ```
 //! After a broken connection, the sender repeats its offer and the receiver replies with the offset
@@ -27,6 +27,7 @@ use crate::decode::{DecodeError, index, number, position, term};
 use crate::proto;
 use crate::stats::TransferStats;
 
+mod chunks;
 mod incoming;
 mod outgoing;
 mod rate_limit;
@@ -38,8 +39,9 @@ pub(crate) use outgoing::{OutgoingTransfer, send};
 pub use outgoing::{SnapshotSendError, SnapshotSending};
 pub(crate) use rate_limit::RateLimit;
 
-/// The most chunks in flight, including the one that the receiver writes.
-const CHUNKS_IN_FLIGHT: u64 = 2;
+/// The most chunks in flight, including the one that the receiver writes. By default they fill the
+/// window of HTTP/2, so that a long round trip does not leave the link idle.
+const CHUNKS_IN_FLIGHT: u64 = 16;
 
 /// The progress of a transfer.
 #[derive(Debug)]

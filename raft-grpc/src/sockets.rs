@@ -3,13 +3,13 @@
 use std::io;
 use std::time::Duration;
 
+use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use kontiki_platform::{Listener, Platform, Socket};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tonic::transport::Uri;
-use tower::{BoxError, ServiceExt};
+use tonic::codegen::{Service, StdError};
 
 use crate::accept::{Connections, listen};
 use crate::address;
@@ -17,7 +17,10 @@ use crate::address;
 /// Listens on `host:port` of the current platform; see [`listen`].
 pub async fn listen_on_platform(address: &str) -> io::Result<Box<dyn Listener>> {
     match Platform::current().simulated() {
-        Some(process) => process.listen(address),
+        Some(process) => {
+            let (host, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+            process.listen(&format!("{}:{port}", process.resolve(host).await?))
+        }
         None => Ok(Box::new(Connections::from(listen(address).await?))),
     }
 }
@@ -42,20 +45,22 @@ impl Runtime {
         self.platform.spawn(future)
     }
 
-    /// Opens a connection. The time for resolving a real name does not count towards `patience`.
+    /// Opens a connection. The time for resolving a name does not count towards `patience`.
     pub(crate) async fn connect(
         &self,
         address: &Uri,
         patience: Duration,
-    ) -> Result<Box<dyn Socket>, BoxError> {
+    ) -> Result<Box<dyn Socket>, StdError> {
         if let Some(process) = self.platform.simulated() {
             let port = address.port_u16().unwrap_or_default();
-            return Ok(timeout(patience, process.connect(address::host(address), port)).await??);
+            let host = process.resolve(address::host(address)).await?;
+            return Ok(timeout(patience, process.connect(&host, port)).await??);
         }
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(patience));
-        Ok(Box::new(connector.oneshot(address.clone()).await?.into_inner()))
+        connector.enforce_http(false);
+        Ok(Box::new(connector.call(address.clone()).await?.into_inner()))
     }
 }
 

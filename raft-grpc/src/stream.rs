@@ -4,8 +4,9 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use kontiki_tls::RevocationCheck;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::tls::RevocationCheck;
 
 trait Duplex: AsyncRead + AsyncWrite + Send {}
 

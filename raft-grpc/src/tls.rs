@@ -17,18 +17,22 @@ use std::sync::Arc;
 
 use kontiki_core::NodeId;
 use kontiki_platform::Socket;
+use kontiki_tls::rustls::pki_types::CertificateDer;
 use kontiki_tls::rustls::{Error, InvalidMessage};
-use kontiki_tls::tokio_rustls::server::TlsStream;
 use kontiki_tls::{
-    Acceptor, Authority, ClientTls, Connector, Expiry, Identity, PeerCertificate, Pem, Protocol,
-    ServerTls, TlsError,
+    Acceptor, Authority, ClientTls, Connector, Expiry, Identity, Pem, Protocol, ServerTls, TlsError,
 };
-use tokio::io::{AsyncRead, AsyncWrite};
+pub(crate) use kontiki_tls::{PeerCertificate, RevocationCheck};
 
+use crate::channel::Expected;
 use crate::refusal::HandshakeError;
 use crate::stream::Stream;
 
 const NODE_URI: &str = "urn:kontiki:node:";
+
+/// Returns the certificates that the caller has presented to another server.
+pub(crate) type ReadCertificates =
+    fn(&tonic::Request<()>) -> Option<Arc<Vec<CertificateDer<'static>>>>;
 
 /// Returns the URI with which a certificate names a node.
 pub fn node_uri(node: NodeId) -> String {
@@ -107,7 +111,8 @@ impl PeerTls {
 /// The loaded certificates.
 #[derive(Clone, Debug)]
 pub(crate) struct Tls {
-    pub(crate) acceptor: Acceptor,
+    acceptor: Acceptor,
+    has_authority: bool,
     connector: Connector,
     allowed: Arc<AllowedNames>,
     check_caller_host: bool,
@@ -132,6 +137,7 @@ impl Tls {
         Ok(Self {
             acceptor: Acceptor::new_if(server, is_own)?,
             connector: Connector::new_if(client, is_own)?,
+            has_authority: settings.authority.is_some(),
             allowed: Arc::new(settings.allowed.clone()),
             check_caller_host: settings.check_caller_host,
         })
@@ -147,40 +153,56 @@ impl Tls {
 
     /// Performs the server's side of the TLS handshake. Returns the certificate of the caller,
     /// which has one if there is an authority.
-    pub(crate) async fn accept<S>(
+    pub(crate) async fn accept(
         &self,
-        stream: S,
-    ) -> io::Result<(TlsStream<S>, Option<PeerCertificate>)>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+        stream: impl Socket + 'static,
+    ) -> io::Result<(Stream, Option<PeerCertificate>)> {
         let stream = self.acceptor.accept(stream).await?;
         let certificate = PeerCertificate::of(stream.get_ref().1);
         if let Some(certificate) = &certificate {
             self.check_allowed(certificate).map_err(io::Error::other)?;
         }
-        Ok((stream, certificate))
+        let revocation = certificate.clone().map(|it| self.acceptor.revocation_check(it));
+        Ok((Stream::new(stream, revocation), certificate))
     }
 
-    /// Connects to `node` at `host`. Without an id, the certificate must name the host.
+    /// Verifies the certificate of a caller whose TLS handshake another server has performed.
+    pub(crate) fn verify_caller(
+        &self,
+        read: ReadCertificates,
+        request: &tonic::Request<()>,
+    ) -> Result<PeerCertificate, String> {
+        let chain =
+            read(request).ok_or("the caller has no certificate; let the server ask for one")?;
+        let certificate = self.acceptor.verify(&chain).map_err(|error| error.to_string())?;
+        self.check_allowed(&certificate)?;
+        Ok(certificate)
+    }
+
+    /// Returns whether callers need a certificate.
+    pub(crate) fn has_authority(&self) -> bool {
+        self.has_authority
+    }
+
+    /// Performs the client's side of the TLS handshake.
     pub(crate) async fn connect(
         &self,
-        node: Option<NodeId>,
+        expected: Expected,
         host: &str,
         stream: Box<dyn Socket>,
     ) -> io::Result<Stream> {
         let check = |certificate: &PeerCertificate| {
             self.check_allowed(certificate)?;
             let named = nodes(certificate);
-            match node.map(node_uri) {
-                Some(wanted) if !named.is_empty() => match named.contains(&wanted) {
-                    true => Ok(()),
-                    false => Err(format!(
-                        "the server's certificate is for {}, not for {wanted}; correct the peer \
-                         address, or start the node with its own certificate",
-                        named.join(", ")
-                    )),
-                },
+            match expected {
+                Expected::AnyNode if !named.is_empty() => Ok(()),
+                Expected::Node(node) if named.contains(&node_uri(node)) => Ok(()),
+                Expected::Node(node) if !named.is_empty() => Err(format!(
+                    "the server's certificate is for {}, not for {}; correct the peer address, or \
+                     start the node with its own certificate",
+                    named.join(", "),
+                    node_uri(node)
+                )),
                 _ => certificate.check_host(host).map_err(|error| error.to_string()),
             }
         };

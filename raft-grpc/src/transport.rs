@@ -9,6 +9,7 @@ use kontiki_core::{
     Term, Transport,
 };
 use kontiki_platform::{JoinSet, Listener};
+#[cfg(feature = "tls")]
 use kontiki_tls::{Expiry, warn_before_expiry};
 use tokio::net::TcpListener;
 
@@ -17,6 +18,7 @@ use crate::address;
 use crate::config::{Config, ConfigError, Identity};
 use crate::hello::ADMIN_REVISION;
 use crate::host::HostInbound;
+use crate::kinship::Standing;
 use crate::link;
 use crate::peer::{Kind, Peer};
 use crate::server::Server;
@@ -24,15 +26,14 @@ use crate::service::{Inbound, PeerService};
 use crate::shared::Shared;
 use crate::snapshot::{self, SnapshotSending};
 use crate::stats::{PeerStats, TransferStats};
-use crate::tls::Tls;
 
 /// The transport of one node. Dropping it closes all streams.
 #[derive(Debug)]
 pub struct GrpcTransport {
     pub(crate) shared: Arc<Shared>,
-    inbound: Inbound,
-    /// The task that warns before certificates expire. Dropping the set ends it.
-    _warnings: JoinSet<()>,
+    pub(crate) service: Arc<PeerService>,
+    /// The tasks that look for peers, and warn before certificates expire. Dropping the set ends them.
+    _tasks: JoinSet<()>,
 }
 
 /// Peers and membership.
@@ -66,11 +67,16 @@ impl GrpcTransport {
     ) -> Result<Self, ConfigError> {
         config.validate()?;
         let shared = Arc::new(Shared::new(identity, config, inbound.events.clone(), groups)?);
-        let mut warnings = JoinSet::new();
-        if let Some(tls) = shared.tls.clone() {
-            warnings.spawn(warn_before_expiry("peer", move || tls.expiries()));
+        let mut tasks = JoinSet::new();
+        if !shared.seeds.is_empty() {
+            tasks.spawn(Arc::clone(&shared).look_for_peers());
         }
-        let transport = Self { shared, inbound, _warnings: warnings };
+        #[cfg(feature = "tls")]
+        if let Some(tls) = shared.tls.clone() {
+            tasks.spawn(warn_before_expiry("peer", move || tls.expiries()));
+        }
+        let service = Arc::new(PeerService { shared: Arc::clone(&shared), inbound });
+        let transport = Self { shared, service, _tasks: tasks };
         for (&node, address) in peers {
             transport.set_peer(node, address)?;
         }
@@ -151,6 +157,10 @@ impl GrpcTransport {
         for &removed in membership.removed() {
             self.mark_removed(removed);
         }
+        let Identity { node, incarnation, .. } = self.shared.identity;
+        if membership.member(node).is_some_and(|own| own.incarnation == Some(incarnation)) {
+            self.set_standing(Standing::Recorded);
+        }
         self.shared.peers().membership = Some((index, membership));
     }
 }
@@ -222,8 +232,7 @@ impl GrpcTransport {
         is_encrypted: bool,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        let service =
-            PeerService { shared: Arc::clone(&self.shared), inbound: self.inbound.clone() };
+        let service = Arc::clone(&self.service);
         let server = Server::new(service, self.shared.tls.clone().filter(|_| is_encrypted));
         async move {
             server.run(listener, shutdown).await;
@@ -238,8 +247,9 @@ impl GrpcTransport {
     }
 
     /// Returns the validity of the certificates and revocation lists that are in use.
+    #[cfg(feature = "tls")]
     pub fn expiries(&self) -> Vec<Expiry> {
-        self.shared.tls.as_ref().map(Tls::expiries).unwrap_or_default()
+        self.shared.tls.as_ref().map(|tls| tls.expiries()).unwrap_or_default()
     }
 
     /// Returns the number of messages dropped because the receiver is not a peer or the sender is
@@ -255,7 +265,7 @@ impl GrpcTransport {
         peers.closed = true;
         let removed = std::mem::take(&mut peers.by_id);
         drop(peers);
-        self.shared.incoming.end();
+        self.shared.close_inbound_streams();
         for peer in removed.values() {
             peer.close();
         }
@@ -283,7 +293,7 @@ impl GrpcTransport {
             let message = Message::ProposeReply { requests: Requests::one(request), outcome };
             // If the queue is full, the request ends with an unknown outcome.
             let reply = vec![Envelope { from: to, to: from, term, message }];
-            let _ = self.inbound.bulk.try_send(reply);
+            let _ = self.service.inbound.bulk.try_send(reply);
         }
     }
 }

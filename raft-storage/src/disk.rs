@@ -65,6 +65,12 @@ pub trait DiskFile: Debug + Send + Sync {
     }
     /// Truncates the file or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
+
+    /// Returns whether `path` still leads to this file. The default assumes that it does.
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        let _ = path;
+        Ok(true)
+    }
 }
 
 /// A file lock, released when dropped.

@@ -10,7 +10,7 @@ use crate::{Identity, Owner};
 
 /// A failed file operation.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("cannot {verb} {} at byte {offset}: {source}", file.display())]
+#[error("cannot {verb} {}{}: {source}{}", file.display(), self.place(), self.advice())]
 pub struct DiskError {
     /// The operation, as a verb.
     pub verb: &'static str,
@@ -31,6 +31,19 @@ impl DiskError {
         source: io::Error,
     ) -> Self {
         Self { verb, file: file.into(), offset, source: Arc::new(source) }
+    }
+
+    fn place(&self) -> String {
+        let has_place = self.offset > 0 || ["read", "write"].contains(&self.verb);
+        if has_place { format!(" at byte {}", self.offset) } else { String::new() }
+    }
+
+    fn advice(&self) -> &'static str {
+        match self.source.raw_os_error() {
+            // ENFILE and EMFILE, which have no `ErrorKind`.
+            Some(23 | 24) if cfg!(unix) => "; the files are intact, so raise the limit (ulimit -n)",
+            _ => "",
+        }
     }
 }
 
@@ -146,7 +159,8 @@ pub enum OpenError {
     #[error(
         "{0}; this is corruption of synced data, and the newest vote of this node may be lost, so \
          the node must not vote again; nothing was changed. Check the disk, then replace this \
-         member with a new one that has an empty directory (kontiki member replace)"
+         member (Handle::replace_member) with a new one that has an empty directory \
+         (kontiki member replace)"
     )]
     VoteLost(Damage),
     /// The snapshot that the log needs is unusable.

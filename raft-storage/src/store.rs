@@ -1,5 +1,6 @@
 //! The files that both formats of a log use alike: the lock, the meta files and the newest segment.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -50,6 +51,7 @@ impl Store {
     }
 
     pub(crate) fn write_meta(&mut self) -> Result<(), DiskError> {
+        self.check_presence()?; // The path may lead to the files of another log by now.
         self.meta.generation += 1;
         self.meta.write(&*self.disk, &self.dir)
     }
@@ -63,7 +65,19 @@ impl Store {
         let began = Instant::now();
         segment.file.sync_data().map_err(|error| segment.error("sync", offset, error))?;
         self.meter.on_synced(began.elapsed());
-        Ok(())
+        self.check_presence()
+    }
+
+    /// Fails if the path of the newest segment no longer leads to it. Writes to an open file succeed
+    /// even then, but a restart would not find them.
+    pub(crate) fn check_presence(&self) -> Result<(), DiskError> {
+        let failed = |error| DiskError::new("use", &self.dir, 0, error);
+        if self.segment.file.is_at(&self.segment.path).map_err(failed)? {
+            return Ok(());
+        }
+        let reason = "the log was removed, moved or replaced while it was in use; put it back \
+                      before the next start, or the node has lost its disk";
+        Err(failed(io::Error::new(io::ErrorKind::NotFound, reason)))
     }
 
     /// Removes the repair target of the root once its log has reached it.

@@ -221,6 +221,11 @@ impl LogStore for Wal {
         knowledge
     }
 
+    fn check_presence(&mut self) -> Result<(), WalError> {
+        let checked = self.store.check_presence().map_err(WalError::from);
+        self.poison_on_error(checked)
+    }
+
     fn close(self) -> Result<(), WalError> {
         Self::close(self)
     }

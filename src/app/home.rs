@@ -8,7 +8,7 @@ use super::registry::RootRegistry;
 use crate::error::NotExecuted;
 
 /// The surroundings of a replica of an `App`.
-#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 pub(crate) enum Home {
     /// The replica is a node, or the root of a host.
     Own(OldEntries),
@@ -38,7 +38,7 @@ impl Home {
 
 /// The treatment of the entries before a change of the format or the version.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 pub(crate) enum OldEntries {
     /// The entries are removed at once. Every node must then start from a snapshot, at which a release
     /// of Kontiki without versions stops; it would skip the entries that it does not know.

@@ -29,7 +29,7 @@ trait Root: Send + Sync {
     fn link(&self) -> &Link<Answer>;
 }
 
-#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 impl RootRegistry {
     pub(crate) fn of<R: App>(root: &Node<R>) -> Self {
         Self(root.service.clone())

@@ -283,7 +283,8 @@ impl<R: Send + 'static> Link<R> {
     }
 
     pub(crate) fn current_status(&self) -> Status {
-        lock(&self.status).clone()
+        let conflicts = self.metrics.conflicts();
+        Status { conflicts, ..lock(&self.status).clone() }
     }
 
     /// Returns the members after all changes that were committed before this call.

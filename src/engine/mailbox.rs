@@ -25,7 +25,7 @@ pub(crate) struct Mailbox<T> {
 }
 
 impl Bell {
-    #[cfg(all(feature = "wal", feature = "grpc"))]
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn take_replicas(&self) -> Vec<ReplicaId> {
         mem::take(&mut lock(&self.replicas))
     }

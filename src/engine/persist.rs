@@ -1,10 +1,12 @@
 //! The storage thread. All writes that arrive during one sync are made durable by the next.
 
+use std::convert::Infallible;
 use std::mem;
 use std::sync::{Arc, Mutex};
 
 use kontiki_core::{GroupWrite, Knowledge, LogStore, Write};
 use kontiki_platform::{Pool, Threads, Work};
+use tokio::sync::oneshot;
 
 use crate::engine::completion::{Completion, Completions};
 use crate::sync::lock;
@@ -35,8 +37,10 @@ pub(crate) enum Job {
     Write(Vec<Write>),
     /// Stores the knowledge after all earlier writes.
     Remember(Knowledge),
+    /// Checks that the log is still in its place.
+    CheckPresence,
     /// Calls the function once these writes are durable, unless later ones are by then.
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     Groups(Vec<GroupWrite>, Box<dyn FnOnce() + Send>),
 }
 
@@ -49,7 +53,7 @@ struct Writer<S: LogStore, A> {
 }
 
 impl Writes {
-    /// Starts the thread, if the log needs one. Dropping the result closes the log, and ends it.
+    /// Starts the thread, if the log needs one. It ends when the result is dropped.
     pub(crate) fn start<S: LogStore, A: Send + 'static>(
         store: S,
         persist: Persist<S>,
@@ -64,20 +68,30 @@ impl Writes {
 
     pub(crate) fn send(&self, job: Job) {
         if self.log.push(job) {
-            self.run(|log| log.flush());
+            let Some(thread) = &self.thread else { return self.log.flush() };
+            let log = Arc::clone(&self.log);
+            thread.run(move || log.flush());
         }
     }
 
-    fn run(&self, step: fn(&dyn Log)) {
-        let Some(thread) = &self.thread else { return step(&*self.log) };
+    /// Closes the log after the waiting jobs.
+    pub(crate) async fn close(self) {
+        let Some(thread) = &self.thread else { return };
         let log = Arc::clone(&self.log);
-        thread.run(move || step(&*log));
+        let (closing, closed) = oneshot::channel::<Infallible>();
+        thread.run(move || {
+            log.close();
+            drop(closing);
+        });
+        drop(closed.await);
     }
 }
 
+/// Closes the log on this thread if the engine is dropped with its runtime, so that the directory is
+/// free at once. That waits for at most one write.
 impl Drop for Writes {
     fn drop(&mut self) {
-        self.run(|log| log.close());
+        self.log.close();
     }
 }
 
@@ -91,13 +105,16 @@ impl<S: LogStore, A: Send> Log for Writer<S, A> {
     fn flush(&self) {
         let jobs = mem::take(&mut *lock(&self.jobs));
         // Taken, so that a log that fails or panics is not closed as if it were intact.
-        let Some(mut store) = lock(&self.store).take() else { return };
+        let mut place = lock(&self.store);
+        let Some(mut store) = place.take() else { return };
         let (mut writes, mut groups, mut knowledge, mut tell_groups) = (vec![], vec![], None, None);
+        let mut presence = Ok(());
         for job in jobs {
             match job {
                 Job::Write(more) if writes.is_empty() => writes = more,
                 Job::Write(more) => writes.extend(more),
                 Job::Remember(newest) => knowledge = Some(newest),
+                Job::CheckPresence => presence = presence.and(store.check_presence()),
                 Job::Groups(more, tell) => {
                     groups.extend(more);
                     tell_groups = Some(tell);
@@ -105,14 +122,17 @@ impl<S: LogStore, A: Send> Log for Writer<S, A> {
             }
         }
         let is_empty = writes.is_empty() && groups.is_empty();
-        let persisted =
-            if is_empty { Ok(()) } else { (self.persist)(&mut store, &writes, &groups) };
+        let persisted = if is_empty || presence.is_err() {
+            presence
+        } else {
+            (self.persist)(&mut store, &writes, &groups)
+        };
         let remember = |()| knowledge.map_or(Ok(()), |it| store.remember(&it));
         if let Err(error) = persisted.and_then(remember) {
             self.root.send(Completion::StorageFailed(error.to_string()));
             return;
         }
-        *lock(&self.store) = Some(store);
+        *place = Some(store);
         if let Some(newest) = writes.last() {
             self.root.send(Completion::Persisted(newest.ticket));
         }

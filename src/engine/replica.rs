@@ -205,11 +205,20 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     }
 }
 
-/// A replica is also dropped with its runtime. Its callers and its snapshot must not outlive it.
+/// A replica is also dropped with its runtime. Its callers, its snapshot and its leadership must not
+/// outlive it.
 impl<S: StateMachine, L, T> Drop for Replica<S, L, T> {
     fn drop(&mut self) {
         self.worker.is_stopping.store(true, Ordering::Relaxed);
         self.facilities.room.add_permits(self.requests.close().len());
         self.worker.completions.close();
+        let mut status = lock(&self.views.status);
+        status.leadership =
+            Leadership { role: RoleKind::Follower, leader: None, ..status.leadership };
+        // Waiters learn of the end instead, when the channel closes.
+        self.views.leadership.send_if_modified(|leadership| {
+            *leadership = status.leadership;
+            false
+        });
     }
 }

@@ -12,16 +12,25 @@ pub(crate) struct Sources {
     /// Set for a group of a host, except the root.
     pub(crate) group: OnceLock<GroupId>,
     /// Set if the node runs on the log and the transport of this crate.
-    #[cfg(all(feature = "wal", feature = "grpc"))]
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) meters: OnceLock<crate::engine::meters::Meters>,
 }
 
 impl Sources {
+    /// Describes the nodes of other groups that the transport has met.
+    pub(crate) fn conflicts(&self) -> Vec<String> {
+        #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+        if let Some(transport) = self.meters.get().and_then(|it| it.transport.upgrade()) {
+            return transport.conflicts();
+        }
+        Vec::new()
+    }
+
     pub(crate) fn new(commits: &CommitTimer) -> Self {
         Self {
             commits: commits.histogram(),
             group: OnceLock::new(),
-            #[cfg(all(feature = "wal", feature = "grpc"))]
+            #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
             meters: OnceLock::new(),
         }
     }

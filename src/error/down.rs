@@ -27,7 +27,7 @@ pub struct ReplicaDown {
     pub(crate) awaits_repair: bool,
 }
 
-#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 impl ReplicaDown {
     pub(crate) fn new(replica: ReplicaId, reason: String) -> Box<Self> {
         let host = replica.member.host().get();
@@ -105,7 +105,7 @@ macro_rules! symptoms {
 }
 
 symptoms!(
-    NotExecuted: Stopped | Unavailable | Overloaded,
+    NotExecuted: Stopped | Unavailable | Overloaded | Behind,
     ProposeError: Stopped | NotLeader,
     ReadError: Stopped | NoLeader | TimedOut,
     ChangeMembershipError: Stopped | NotLeader,

@@ -7,7 +7,7 @@ use kontiki_core::{ConfigError, Contradiction, Index, RestoreError};
 use kontiki_driver::codec::CodecError;
 
 pub use kind::StartErrorKind;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) use textual::advice;
 
 /// The reason why a node cannot start. [`kind`](Self::kind) tells the causes apart.
@@ -38,8 +38,8 @@ pub enum StartError {
     /// The log needs a snapshot that is missing or damaged.
     #[error(
         "the state machine has applied index {applied}, but the log begins after index {base}; the \
-         entries in between are in a snapshot {reason}; restore the file, or replace this node \
-         with a new member, which receives the state from the others"
+         entries in between are in a snapshot {reason}; if the file is lost, restore it, or \
+         replace this node with a new member, which receives the state from the others"
     )]
     Snapshot {
         /// The applied index of the state machine.

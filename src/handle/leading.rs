@@ -29,7 +29,7 @@ where
             finished = Some(term);
         }
     };
-    // A node that stops keeps its last role, and may take long to close its log.
+    // A node that stops announces no new role, and may take long to close its log.
     let mut running = link.leadership();
     tokio::select! {
         biased;

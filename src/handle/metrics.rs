@@ -4,10 +4,10 @@
 //! in between. The store publishes the same values under etcd's names. This module is public only
 //! for that purpose, and is not part of the stable API.
 
-#[cfg(feature = "grpc")]
+#[cfg(feature = "tls")]
 pub mod certificates;
 pub mod family;
-#[cfg(all(feature = "wal", feature = "grpc"))]
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 mod meters;
 
 use prometheus::TextEncoder;
@@ -38,7 +38,7 @@ pub(crate) fn of_link<R: Send + 'static>(link: &Link<R>) -> Vec<MetricFamily> {
             metric.set_label(labels.collect());
         }
     }
-    #[cfg(all(feature = "wal", feature = "grpc"))]
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     families.extend(link.metrics.meters.get().into_iter().flat_map(meters::families));
     // The encoder rejects a family without metrics, such as that of the peers of a single node.
     families.retain(|family| !family.get_metric().is_empty());

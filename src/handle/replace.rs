@@ -17,8 +17,8 @@ impl<R: Send + 'static> Handle<R> {
     /// priority, in one atomic change. Returns the new id, which is the previous one plus 2^32.
     /// Any node accepts the call; a majority of the voters must be running.
     ///
-    /// Start the node with its former settings, an empty directory, and
-    /// [`never_found`](crate::Builder::never_found). It takes the new id by itself, and the old
+    /// Start the node with its former [`members`](crate::Builder::members) and an empty directory.
+    /// It takes the new id by itself, and the old
     /// member leaves when it has caught up. [`rejoin`](crate::Builder::rejoin) makes this call
     /// automatically.
     ///

@@ -73,6 +73,8 @@ use tokio::time::{self, Instant};
 use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::Handle;
+use crate::status::Status;
+use crate::sync::lock;
 use calls::no_answer;
 pub(crate) use calls::{Calls, Route};
 
@@ -114,7 +116,7 @@ impl Session {
         Self(Arc::new(Shared { link, calls: Calls::new() }))
     }
 
-    #[cfg(all(feature = "wal", feature = "grpc"))]
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn link(&self) -> &Link<Answer> {
         &self.0.link
     }
@@ -150,8 +152,13 @@ impl Session {
         calls.run(link, call, deadline).await.map_err(|error| link.explain(error))
     }
 
+    /// Returns the reason why a call has waited for this node's state until it timed out.
     pub(crate) fn delay(&self) -> NotExecuted {
-        self.0.link.delay()
+        let Status { applied, committed, leadership, .. } = *lock(&self.0.link.status);
+        match leadership.leader {
+            Some(_) => NotExecuted::Behind { applied, committed },
+            None => NotExecuted::Unavailable,
+        }
     }
 
     /// Returns an estimate of the replicated clock, which is never ahead of it.
@@ -184,9 +191,11 @@ impl Route for Link<Answer> {
         self.host.get()?.clock_ms()
     }
 
-    /// Calls also pile up while there is no leader, and that is not overload.
+    /// Calls also pile up while there is no leader, or during a replay, and that is not overload.
     fn delay(&self) -> NotExecuted {
-        match self.leadership().current().leader {
+        let Status { applied, committed, leadership, replay_target, .. } = *lock(&self.status);
+        match leadership.leader {
+            Some(_) if replay_target.is_some() => NotExecuted::Behind { applied, committed },
             Some(_) => NotExecuted::Overloaded,
             None => NotExecuted::Unavailable,
         }

@@ -189,12 +189,12 @@ impl Questions {
     }
 
     /// Answers the questions of other hosts until `function` is dropped.
-    #[cfg(all(feature = "wal", feature = "grpc"))]
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn answer_for_host(&self, function: &Arc<AnswerFn>) {
         *lock(&self.answerer.0.host) = Some(Arc::downgrade(function));
     }
 
-    #[cfg(all(feature = "wal", feature = "grpc"))]
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn answerer(&self) -> &Answerer {
         &self.answerer
     }

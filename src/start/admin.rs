@@ -144,6 +144,8 @@ pub fn describe(cluster: u64, status: &Status) -> NodeState {
         awaited_voters: status.awaited_voters.iter().flatten().map(|id| id.get()).collect(),
         app: status.app.as_ref().map(app_state),
         host: None,
+        conflicts: status.conflicts.clone(),
+        replay_target: status.replay_target.map(|index| index.0),
     }
 }
 

@@ -1,9 +1,9 @@
-//! Decides whether a node without a log founds a group or joins one, and under which id.
+//! Finds the place of a node without a log in an existing group, and its id there.
 
 use std::time::Duration;
 
-use kontiki_core::NodeId;
-use kontiki_grpc::{ClusterId, DiscoverError, Discovered, discover};
+use kontiki_core::{Membership, NodeId};
+use kontiki_grpc::{ClusterId, DiscoverError, Discovered, survey};
 use tokio::time::{Instant, sleep};
 
 use super::Builder;
@@ -11,8 +11,6 @@ use super::rejoin::Knocking;
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 use crate::handle::replace::{ID_STEP, current_id};
 
-/// The time within which the group must answer a node that joins, and have a place for it.
-const JOIN_PATIENCE: Duration = Duration::from_secs(10);
 /// The pause between two attempts to join.
 const JOIN_PAUSE: Duration = Duration::from_millis(250);
 
@@ -29,8 +27,8 @@ impl Builder {
     /// Forbids this node to found a group. With an empty directory, it joins the group at the other
     /// addresses in [`members`](Self::members) or [`join`](Self::join), or fails to start.
     ///
-    /// Set this once the group exists. Otherwise a majority of nodes that start with empty
-    /// directories, for example on the wrong volumes, founds a second, empty group.
+    /// A founder asks the others anyway. This setting also covers a majority that starts with empty
+    /// directories while no other member answers.
     #[must_use]
     pub fn never_found(mut self) -> Self {
         self.may_found = false;
@@ -55,7 +53,16 @@ impl Builder {
 
     /// Returns whether this node takes the id of its replacement.
     fn follows_replacements(&self) -> bool {
-        self.rejoins || !self.may_found
+        // Ids of the user's own choice may look like replacements of each other.
+        let is_alike = |id: u64| id.wrapping_sub(self.id).is_multiple_of(ID_STEP);
+        self.rejoins
+            || !self.may_found
+            || self.founders.iter().filter(|it| is_alike(it.0)).count() == 1
+    }
+
+    /// Returns the id that this node would have in `group` with an empty directory.
+    pub(super) fn id_in(&self, group: &Membership, id: NodeId) -> NodeId {
+        if self.follows_replacements() { current_id(group, id) } else { id }
     }
 
     /// Returns whether a log of the node `found` is this node's.
@@ -64,48 +71,13 @@ impl Builder {
         found.get() == self.id || (is_replacement && self.follows_replacements())
     }
 
-    /// Returns the addresses at which to find the group, separated by commas.
-    pub(super) fn seeds(&self) -> String {
-        let others = self.founders.iter().filter(|(id, _)| *id != self.id);
-        let others = others.filter(|_| self.follows_replacements()).map(|(_, address)| address);
-        self.join.iter().chain(others).cloned().collect::<Vec<_>>().join(",")
-    }
-
-    /// Returns whether a node with an empty directory founds the group.
-    pub(super) async fn should_found(&self, id: NodeId) -> Result<bool, StartError> {
-        if !self.join.is_empty() {
-            return Ok(false);
-        }
-        // The other nodes of a recovery would otherwise found the lost group again.
-        if !self.may_found || self.recovery.is_some() {
-            if self.seeds().is_empty() {
-                let dir = self.data_dir.display();
-                let reason = format!("{dir} contains no log, and this node must not found a group");
-                return Err(Kind::NoLog.error(format!("{reason}; {}", advice::NO_LOG)));
-            }
-            return Ok(false);
-        }
-        if !self.rejoins {
-            return Ok(true);
-        }
-        let Ok(found) = self.ask_group().await else { return Ok(true) };
-        let is_awaited = found.membership.member(id).is_some() && !found.joined.contains(&id);
-        Ok(is_awaited && current_id(&found.membership, id) == id)
-    }
-
-    /// Returns whether the group says that the member `id` has been replaced.
-    pub(super) async fn is_replaced(&self, id: NodeId) -> bool {
-        let is_replaced = |found: Discovered| current_id(&found.membership, id) != id;
-        self.follows_replacements() && self.ask_group().await.is_ok_and(is_replaced)
-    }
-
     /// Waits until the group has a place for this node. Returns the group and the node's id in it.
     pub(super) async fn find_place(
         &self,
         id: NodeId,
         disk: Disk,
     ) -> Result<(Discovered, NodeId), StartError> {
-        let deadline = Instant::now() + JOIN_PATIENCE;
+        let deadline = Instant::now() + self.config.start_patience();
         let mut knocking = None;
         let outcome = loop {
             let attempt = self.try_place(id, disk, &mut knocking).await;
@@ -128,8 +100,8 @@ impl Builder {
         disk: Disk,
         knocking: &mut Option<Knocking>,
     ) -> Result<Result<(Discovered, NodeId), StartError>, StartError> {
-        let found = match self.ask_group().await {
-            Ok(found) => found,
+        let groups = match self.survey(id).await? {
+            Ok(groups) => groups,
             Err(error) => {
                 let hint = match self.backup {
                     Some(_) => "remove never_found to found a group from the backup, or ",
@@ -141,55 +113,74 @@ impl Builder {
                 ))));
             }
         };
-        let (cluster, group) = (found.cluster, &found.membership);
-        let id = match disk {
-            Disk::Empty if self.follows_replacements() => current_id(group, id),
-            Disk::Empty | Disk::Joined => id,
-        };
-        let wrong = |kind: Kind, reason: String| Err(kind.error(reason));
-        if group.was_removed(id) {
-            return wrong(
-                Kind::Removed,
-                format!("node {id} was removed from cluster {cluster}, {}", advice::REMOVED),
-            );
+        // A stranger may answer too, so take the most hopeful answer.
+        let places = groups.into_iter().map(|group| (self.place_in(&group, id, disk), group));
+        let rank =
+            |place: &Result<NodeId, StartError>| match place.as_ref().map_err(StartError::kind) {
+                Ok(_) => 0,
+                Err(Kind::DiskLost) if self.rejoins => 1,
+                Err(Kind::NotMember) => 2,
+                Err(_) => 3,
+            };
+        let (place, group) = places.min_by_key(|(place, _)| rank(place)).expect("one has answered");
+        match place {
+            Ok(id) => Ok(Ok((group, id))),
+            Err(error) if error.kind() == Kind::NotMember => Ok(Err(error)),
+            Err(error) if error.kind() == Kind::DiskLost && self.rejoins => {
+                if knocking.is_none() {
+                    let lost = self.id_in(&group.membership, id);
+                    *knocking = Some(Knocking::begin(self, lost, &group).await?);
+                }
+                Ok(Err(Kind::DiskLost.error(format!(
+                    "the leader has not replaced this node, and needs rejoin too: {error}"
+                ))))
+            }
+            Err(error) => Err(error),
         }
-        if group.member(id).is_none() {
-            let (node, advice) = (found.node, advice::NOT_MEMBER);
-            return Ok(Err(Kind::NotMember.error(format!(
-                "node {id} is not a member of cluster {cluster}, according to node {node}; {advice}"
-            ))));
-        }
-        let ClusterId(theirs) = cluster;
-        if !self.accepts_cluster(theirs) {
-            let (addresses, advice) = (self.seeds(), advice::WRONG_CLUSTER);
-            return wrong(
-                Kind::WrongCluster,
-                format!(
-                    "the group at {addresses} has cluster id {theirs:x}, not the given one; {advice}"
-                ),
-            );
-        }
-        if disk != Disk::Empty || !found.joined.contains(&id) {
-            return Ok(Ok((found, id)));
-        }
-        let reason = format!(
-            "member {id} has already joined with another disk, and {} is empty. {}",
-            self.data_dir.display(),
-            advice::DISK_LOST
-        );
-        if !self.rejoins {
-            return wrong(Kind::DiskLost, reason);
-        }
-        if knocking.is_none() {
-            *knocking = Some(Knocking::begin(self, id, &found).await?);
-        }
-        Ok(Err(Kind::DiskLost.error(format!(
-            "the leader has not replaced this node, and needs rejoin too: {reason}"
-        ))))
     }
 
-    async fn ask_group(&self) -> Result<Discovered, DiscoverError> {
-        let settings = kontiki_grpc::Config { tls: self.tls.clone(), ..Default::default() };
-        discover(&self.seeds(), &settings).await
+    /// Returns the id under which a group expects this node.
+    fn place_in(&self, found: &Discovered, id: NodeId, disk: Disk) -> Result<NodeId, StartError> {
+        let Discovered { cluster, membership, node, .. } = found;
+        let id = if disk == Disk::Empty { self.id_in(membership, id) } else { id };
+        if membership.was_removed(id) {
+            return Err(Kind::Removed.error(format!(
+                "node {id} was removed from cluster {cluster}, {}",
+                advice::REMOVED
+            )));
+        }
+        if membership.member(id).is_none() {
+            return Err(Kind::NotMember.error(format!(
+                "node {id} is not a member of cluster {cluster}, according to node {node}, and only \
+                 Handle::change_membership or kontiki member add changes the members of an \
+                 existing group; {}",
+advice::NOT_MEMBER)));
+        }
+        let ClusterId(theirs) = *cluster;
+        if !self.accepts_cluster(theirs) {
+            return Err(Kind::WrongCluster.error(format!(
+                "the group at {} has cluster id {theirs:x}, not the given one; {}",
+                self.seeds(),
+                advice::WRONG_CLUSTER
+            )));
+        }
+        if disk == Disk::Empty && found.joined.contains(&id) {
+            return Err(Kind::DiskLost.error(format!(
+                "member {id} has already joined with another disk, says node {node}, and {} is \
+                 empty. Mount its volume, if it still exists. {}",
+                self.data_dir.display(),
+                advice::DISK_LOST
+            )));
+        }
+        Ok(id)
+    }
+
+    /// Asks the nodes at the seeds for their groups. The outer error is one of the settings.
+    pub(super) async fn survey(
+        &self,
+        id: NodeId,
+    ) -> Result<Result<Vec<Discovered>, DiscoverError>, StartError> {
+        let settings = self.transport(id)?;
+        Ok(survey(&settings.seeds, &settings).await)
     }
 }

@@ -58,6 +58,9 @@ impl Opened {
         }
         let snapshots = self.log.snapshots();
         let Err(error) = snapshots.verify(last) else { return Ok(self) };
+        if let SnapshotError::Disk(error) = error {
+            return Err(storage_error(error));
+        }
         if let (SnapshotError::Missing { .. }, Some(_)) = (&error, kept) {
             return Err(StartError::StateLost { applied, base });
         }
@@ -65,17 +68,19 @@ impl Opened {
         if let SnapshotError::Damaged(_) = error {
             snapshots.set_aside(last).map_err(storage_error)?;
         }
-        let Self { dir, mut options, log, recovered, seeds, .. } = self;
+        let Self { dir, mut options, log, recovered, mut network, .. } = self;
         // The new log may not name the current members, who must be able to vouch for each other.
         let members = recovered.memberships.last().map_or(&[][..], |(_, newest)| newest.members());
         let others = members.iter().filter(|member| member.id != recovered.identity.node_id);
-        let seeds = others.map(|member| member.address.as_str()).chain([seeds.as_str()]);
-        let seeds = seeds.filter(|address| !address.is_empty()).collect::<Vec<_>>().join(",");
+        let seeds =
+            others.map(|member| member.address.as_str()).chain([network.settings.seeds.as_str()]);
+        network.settings.seeds =
+            seeds.filter(|address| !address.is_empty()).collect::<Vec<_>>().join(",");
         log.close().map_err(storage_error)?;
         options.state_kept = StateKept::InSnapshot;
         let opened = Wal::open(&dir, recovered.identity.owner(), &options);
         let (log, recovered) = opened.map_err(open_error)?;
-        Ok(Self { dir, options, log, recovered, seeds, ..self })
+        Ok(Self { dir, options, log, recovered, network, ..self })
     }
 }
 

@@ -2,27 +2,40 @@
 //! the existing log, from the group that the node joins, or from the settings of a new group.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 
-use kontiki_core::{Change, Incarnation, LogStore, Membership, NodeId};
-use kontiki_grpc::PeerTls;
+use kontiki_core::{Incarnation, Index, LogStore, Membership, NodeId};
+use kontiki_grpc::Standing;
 use kontiki_storage::{
     Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
 };
 
 use super::causes::{create_error, open_error, storage_error};
+use super::connect::Network;
+use super::founding::Beginning;
 use super::join::Disk;
+use super::listen::address_in;
 use super::servers::PeerListener;
 use super::{Builder, Opened};
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 
-/// A log, and the addresses of the members if the log does not contain them yet.
-type Begun = (Wal, Recovered, BTreeMap<NodeId, String>);
+/// The log of a node, and its way into the group.
+struct Begun {
+    log: Wal,
+    recovered: Recovered,
+    listeners: Vec<PeerListener>,
+    standing: Standing,
+    /// The addresses of the members, if the log does not contain them yet.
+    others: BTreeMap<NodeId, String>,
+}
 
-pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
+pub(super) async fn open(mut builder: Builder) -> Result<Opened, StartError> {
     let id = node_id(builder.id)?;
     let mut config = builder.config.config(id)?;
-    builder.tls_for(id)?;
+    builder.transport(id)?;
+    if builder.platform.simulated().is_none() {
+        // The program may change its working directory later.
+        builder.data_dir = std::path::absolute(&builder.data_dir).unwrap_or(builder.data_dir);
+    }
     let mut options = builder.platform.log_options();
     options.segment_bytes = builder.segment_bytes.unwrap_or(options.segment_bytes);
     // `Opened` checks later whether the state machine needs the snapshot.
@@ -36,17 +49,9 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
             advice::NO_LOG
         )));
     }
-    let founders = if found.is_some() { None } else { builder.founders(id)? };
-    // Bind the known addresses first, so that a failure leaves the disk unchanged.
-    let mut listeners = bind(&builder.listen, builder.tls.is_some()).await?;
-    let owner = found.map(|found| found.node_id).filter(|found| builder.accepts_node(*found));
-    builder.recover_log(found, owner.unwrap_or(id), &options).await?;
-    let (mut log, recovered, others) = match found {
-        Some(_) => builder.resume(owner.unwrap_or(id), &mut listeners, &options).await?,
-        None if builder.should_found(id).await? => {
-            builder.found(id, founders, &mut listeners, &options).await?
-        }
-        None => builder.enter(id, None, &mut listeners, &options).await?,
+    let Begun { mut log, recovered, listeners, standing, others } = match found {
+        Some(found) => builder.resume(found, id, &options).await?,
+        None => builder.begin(id, &options).await?,
     };
     // Refuse before the state machine is opened, so that nothing on this disk changes.
     if let Some(contradiction) = log.knowledge().contradiction {
@@ -63,16 +68,22 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
     let incarnation = incarnation.ok_or_else(|| {
         storage_error("the identity file has incarnation 0, which is invalid; restore the file")
     })?;
+    let stored = stored_address(&recovered);
+    let network = Network {
+        settings: builder.transport(config.raft.id)?,
+        listeners,
+        listens_as_member: builder.listens_as_member(),
+        moved_to: builder.given_address().filter(|it| Some(*it) != stored).map(str::to_owned),
+        port: builder.port,
+        standing,
+        others,
+    };
     Ok(Opened {
-        tls: builder.tls_for(config.raft.id)?,
         config,
         incarnation,
-        listeners,
-        others,
-        seeds: builder.seeds(),
+        network,
         has_open_admin: builder.has_open_admin,
         rejoins: builder.rejoins,
-        limit: builder.snapshot_bytes_per_second,
         dir: builder.data_dir,
         report: builder.report,
         platform: builder.platform,
@@ -82,29 +93,35 @@ pub(super) async fn open(builder: Builder) -> Result<Opened, StartError> {
     })
 }
 
-/// The three ways to begin. Each binds the node's own address unless `listeners` has others.
+/// The ways to begin. Each binds the known addresses first, so that a failure leaves the disk unchanged.
 impl Builder {
-    /// Continues with the existing log of the node `id`.
+    /// Continues with the existing log.
     async fn resume(
         &self,
+        found: Identity,
         id: NodeId,
-        listeners: &mut Vec<PeerListener>,
         options: &Options,
     ) -> Result<Begun, StartError> {
+        let id = if self.accepts_node(found.node_id) { found.node_id } else { id };
+        let mut listeners = self.bind_given().await?;
+        self.recover_log(Some(found), id, options).await?;
         let (log, recovered) = self.open_log(id, options)?;
-        // A node that has lost its disk founds the group again if no member answers it. The group
-        // has refused that log, and may have replaced the member since.
-        if log.is_unused() && self.is_replaced(id).await {
+        let is_founding = log.is_unused() && !recovered.founders.members().is_empty();
+        // A restored log is unused too, but has a state that must stay.
+        let is_blank = log.is_unused() && recovered.snapshot.index == Index::ZERO;
+        if is_blank && self.is_log_in_vain(id, is_founding).await? {
+            drop(listeners);
             log.discard().map_err(storage_error)?;
-            return self.enter(id, None, listeners, options).await;
+            return self.enter(id, None, options).await;
         }
         let known = || recovered.memberships.iter().map(|(_, it)| it);
         let knows_members = known().any(|it| !it.members().is_empty());
         // A new member first receives the log or a snapshot from before its own entry.
-        let lacks_address = listeners.is_empty()
+        let lacks_address = self.listens_as_member()
             && !known().any(|it| it.member(id).is_some() || it.was_removed(id));
         if (!knows_members || lacks_address) && !self.seeds().is_empty() {
-            return self.enter(id, Some((log, recovered)), listeners, options).await;
+            drop(listeners);
+            return self.enter(id, Some((log, recovered)), options).await;
         }
         if lacks_address {
             return Err(StartError::Settings(format!(
@@ -113,31 +130,31 @@ impl Builder {
             )));
         }
         self.note_founders(&recovered);
-        if listeners.is_empty() {
-            *listeners = bind_known(&recovered, id, self.tls.is_some()).await?;
+        if self.listens_as_member() {
+            listeners = self
+                .bind_newer(address_in(&recovered.founders, id), stored_address(&recovered))
+                .await?;
         }
-        Ok((log, recovered, BTreeMap::new()))
+        let standing = if is_founding { Standing::Founding } else { Standing::Expected };
+        Ok(Begun { log, recovered, listeners, standing, others: BTreeMap::new() })
     }
 
-    /// Creates the log of a founder.
-    async fn found(
-        &self,
-        id: NodeId,
-        founders: Option<Membership>,
-        listeners: &mut Vec<PeerListener>,
-        options: &Options,
-    ) -> Result<Begun, StartError> {
-        let alone = || Membership::founded([(id, "")]);
-        let founders = founders.or_else(alone).ok_or_else(zero_members)?;
-        if listeners.is_empty() {
-            *listeners = bind_own(&founders, id, self.tls.is_some()).await?;
-        }
+    /// Begins with an empty directory. The node listens only after it has asked the others, so that
+    /// founders which start together do not wait for each other's answers.
+    async fn begin(&self, id: NodeId, options: &Options) -> Result<Begun, StartError> {
+        let alone = || Membership::founded([(id, self.given_address().unwrap_or_default())]);
+        let founders = self.founders(id)?.or_else(alone).ok_or_else(zero_members)?;
+        self.recover_log(None, id, options).await?;
+        let Beginning::Found(standing) = self.beginning(id).await? else {
+            return self.enter(id, None, options).await;
+        };
+        let listeners = self.bind_as(id, &founders).await?;
         let identity = new_identity(id, self.cluster_id.unwrap_or_default());
         let (log, recovered) = match &self.backup {
             Some(backup) => self.restore_log(backup, identity, founders, options).await?,
             None => self.create_log(identity, &founders, options)?,
         };
-        Ok((log, recovered, BTreeMap::new()))
+        Ok(Begun { log, recovered, listeners, standing, others: BTreeMap::new() })
     }
 
     /// Joins as a new member, or as one that has `begun` but not received the members.
@@ -145,67 +162,24 @@ impl Builder {
         &self,
         id: NodeId,
         begun: Option<(Wal, Recovered)>,
-        listeners: &mut Vec<PeerListener>,
         options: &Options,
     ) -> Result<Begun, StartError> {
-        if self.rejoins {
-            listeners.clear(); // The node listens by itself while it waits for its replacement.
-        }
         let disk = if begun.is_some() { Disk::Joined } else { Disk::Empty };
         let (found, id) = self.find_place(id, disk).await?;
-        self.tls_for(id)?;
-        if listeners.is_empty() {
-            *listeners = self.bind_as(id, &found.membership).await?;
-        }
+        self.transport(id)?;
+        let listeners = self.bind_as(id, &found.membership).await?;
         let (log, recovered) = match begun {
             Some(begun) => begun,
             None => {
                 self.create_log(new_identity(id, found.cluster.0), &Membership::unknown(), options)?
             }
         };
-        Ok((log, recovered, addresses(&found.membership)))
+        let others = addresses(&found.membership);
+        Ok(Begun { log, recovered, listeners, standing: Standing::Expected, others })
     }
 }
 
 impl Builder {
-    /// Returns the configuration of a new group, or `None` if no members were given.
-    fn founders(&self, id: NodeId) -> Result<Option<Membership>, StartError> {
-        let wrong = |reason: String| Err(StartError::Settings(reason));
-        let mut addresses = BTreeMap::new();
-        for (member, address) in &self.founders {
-            let member = node_id(*member)?;
-            if let Some((other, _)) = addresses.iter().find(|(_, known)| *known == address)
-                && self.founders.len() > 1
-            {
-                return wrong(format!(
-                    "members {other} and {member} have the same address, {address:?}; give each \
-                     its own"
-                ));
-            }
-            if addresses.insert(member, address.as_str()).is_some() {
-                return wrong(format!("two members have the id {member}; give each its own"));
-            }
-        }
-        if !addresses.is_empty() && !addresses.contains_key(&id) {
-            return wrong(format!("this node, {id}, is not among the members; add it to them"));
-        }
-        if !addresses.is_empty() && !self.join.is_empty() {
-            return wrong("both members and join were given; a node does only one of them".into());
-        }
-        let Some(founders) = Membership::founded(addresses) else { return Ok(None) };
-        let mut changes = Vec::new();
-        for (member, metadata) in &self.metadata {
-            changes.push(Change::SetMetadata(node_id(*member)?, metadata.clone()));
-        }
-        if changes.is_empty() {
-            return Ok(Some(founders));
-        }
-        let founders = founders.changed(&changes, |_| false);
-        founders
-            .map(Some)
-            .map_err(|error| StartError::Settings(format!("invalid metadata of a member: {error}")))
-    }
-
     /// Logs a difference between the members in the settings and those in the log.
     fn note_founders(&self, recovered: &Recovered) {
         let Some((_, newest)) = recovered.memberships.last() else { return };
@@ -215,28 +189,7 @@ impl Builder {
         let members = members.map(|member| (member.id.get(), member.address.as_str())).collect();
         if !given.is_empty() && given != members {
             tracing::info!(dir = %self.data_dir.display(), ?members, ?given,
-                "the members in the log differ from the settings; using those in the log");
-        }
-    }
-
-    /// Returns the checked TLS settings of the node `id`.
-    pub(super) fn tls_for(&self, id: NodeId) -> Result<Option<PeerTls>, StartError> {
-        let tls = self.tls.clone().map(|tls| PeerTls { node: Some(id), ..tls });
-        if let Some(tls) = &tls {
-            tls.check().map_err(|error| StartError::Settings(error.to_string()))?;
-        }
-        Ok(tls)
-    }
-
-    /// Binds the addresses in the settings, or else that of the member `id`.
-    pub(super) async fn bind_as(
-        &self,
-        id: NodeId,
-        group: &Membership,
-    ) -> Result<Vec<PeerListener>, StartError> {
-        match self.listen.is_empty() {
-            true => bind_own(group, id, self.tls.is_some()).await,
-            false => bind(&self.listen, self.tls.is_some()).await,
+                "the members in the log differ from the settings, which only give addresses");
         }
     }
 
@@ -280,7 +233,7 @@ pub(super) fn addresses(membership: &Membership) -> BTreeMap<NodeId, String> {
     members.map(|member| (member.id, member.address.clone())).collect()
 }
 
-fn node_id(id: u64) -> Result<NodeId, StartError> {
+pub(super) fn node_id(id: u64) -> Result<NodeId, StartError> {
     let zero = || StartError::Settings("0 is not a valid node id; use another number".into());
     NodeId::new(id).ok_or_else(zero)
 }
@@ -289,54 +242,10 @@ fn zero_members() -> StartError {
     StartError::Settings("a group needs at least one member".into())
 }
 
-/// Binds this node's address from the newest configuration that contains it. A removed node also
-/// does this, so that a member can tell it of its removal.
-async fn bind_known(
-    recovered: &Recovered,
-    id: NodeId,
-    has_tls: bool,
-) -> Result<Vec<PeerListener>, StartError> {
-    let memberships = recovered.memberships.iter().rev();
-    match memberships.map(|(_, known)| known).find(|known| known.member(id).is_some()) {
-        Some(known) => bind_own(known, id, has_tls).await,
-        None => Ok(Vec::new()),
-    }
-}
-
-/// Binds the address at which other members reach this node. A single member needs none.
-async fn bind_own(
-    membership: &Membership,
-    id: NodeId,
-    has_tls: bool,
-) -> Result<Vec<PeerListener>, StartError> {
-    let own = membership.member(id).map_or("", |member| member.address.as_str());
-    if own.is_empty() && membership.members().len() <= 1 {
-        return Ok(Vec::new());
-    }
-    bind(&own.split(',').map(|it| it.trim().to_owned()).collect::<Vec<_>>(), has_tls).await
-}
-
-/// Binds addresses of the form `host:port`, with an optional scheme.
-async fn bind(addresses: &[String], has_tls: bool) -> Result<Vec<PeerListener>, StartError> {
-    let mut listeners = Vec::new();
-    for address in addresses {
-        let (scheme, authority) = match address.split_once("://") {
-            Some((scheme, rest)) => (Some(scheme), rest.trim_end_matches('/')),
-            None => (None, address.as_str()),
-        };
-        if scheme == Some("https") && !has_tls {
-            let reason = format!("cannot listen on {address}: https needs certificates; call tls");
-            return Err(StartError::Settings(reason));
-        }
-        let bound = kontiki_grpc::listen_on_platform(authority).await.map_err(|error| {
-            let (kind, hint) = match error.kind() {
-                ErrorKind::AddrInUse => (Kind::AddressInUse, advice::ADDRESS_IN_USE),
-                _ => (Kind::Transport, "choose an address of this machine"),
-            };
-            kind.error(format!("cannot listen on {address} for peers: {error}; {hint}"))
-        })?;
-        let is_encrypted = has_tls && scheme != Some("http");
-        listeners.push(PeerListener { listener: bound, is_encrypted });
-    }
-    Ok(listeners)
+/// Returns this node's address in the newest configuration that contains it. A removed node listens
+/// too, so that a member can tell it of its removal.
+fn stored_address(recovered: &Recovered) -> Option<&str> {
+    let id = recovered.identity.node_id;
+    let (_, newest) = recovered.memberships.iter().rfind(|(_, it)| it.member(id).is_some())?;
+    address_in(newest, id)
 }

@@ -1,31 +1,30 @@
 //! A node that has opened its log and bound its address, but does not take part in the group yet.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kontiki_core::{Incarnation, LogStore, NodeId, SnapshotStore};
+use kontiki_core::{Incarnation, LogStore, SnapshotStore};
 use kontiki_driver::StateMachine;
 use kontiki_grpc::operator::Access;
-use kontiki_grpc::{
-    ClusterId, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerTls, Refused,
-};
+use kontiki_grpc::{ClusterId, HostInbound, Identity, Inbound};
 use kontiki_platform::Platform;
 use kontiki_storage::{Options, Recovered, Wal};
 use tokio::sync::mpsc;
 
+use super::addresses::Addresses;
 use super::causes::Report;
+use super::connect::{Network, pass_on};
 use super::lost_state::usable_groups;
-use super::servers::{PeerListener, Servers};
+use super::servers::Servers;
 use crate::engine::Groups;
 use crate::engine::config::Config;
 use crate::engine::meters::Meters;
 use crate::engine::replica::Facilities;
-use crate::error::{StartError, StartErrorKind as Kind};
+use crate::error::StartError;
 use crate::handle::Handle;
 use crate::handle::launch::{self, Parts};
 use crate::host::{Factory, HostGroups, HostLimits, Setup, Shared};
-use crate::peers::{Inbox, Notice};
+use crate::peers::Inbox;
 use crate::start::admin::Admin;
 use crate::start::scrub;
 
@@ -47,15 +46,9 @@ pub struct Opened {
     pub(super) platform: Platform,
     pub(super) config: Config,
     pub(super) incarnation: Incarnation,
-    pub(super) listeners: Vec<PeerListener>,
-    /// The addresses of the members, if the node has just joined the group.
-    pub(super) others: BTreeMap<NodeId, String>,
-    /// The addresses given to [`Builder::join`](super::Builder::join), separated by commas.
-    pub(super) seeds: String,
-    pub(super) tls: Option<PeerTls>,
+    pub(super) network: Network,
     pub(super) has_open_admin: bool,
     pub(super) rejoins: bool,
-    pub(super) limit: Option<u64>,
     pub(super) report: Report,
     pub(super) dir: PathBuf,
     pub(super) options: Options,
@@ -187,18 +180,12 @@ impl Opened {
         }
         let opened = self.with_snapshot_for(machine.applied(), machine.durable())?;
         let snapshots = snapshots.unwrap_or_else(|| opened.snapshots());
-        let Self { config, incarnation, listeners, others, seeds, tls, .. } = opened;
-        let Self { limit, mut log, recovered, .. } = opened;
+        let Self { config, incarnation, network, mut log, recovered, .. } = opened;
         let raft = &config.raft;
         let cluster = ClusterId(recovered.identity.cluster_id);
         let identity = Identity { cluster, node: raft.id, incarnation };
-        let mut settings =
-            kontiki_grpc::Config::for_timing(raft.heartbeat_interval, raft.election_timeout);
-        // Leave room for the largest entry and its envelope.
-        settings.message_bytes_max = settings.message_bytes_max.max(raft.entry_bytes_max * 2);
-        settings.snapshot_bytes_per_second = limit;
-        settings.seeds = seeds;
-        settings.tls = tls;
+        let limit = network.settings.snapshot_bytes_per_second;
+        let pause = raft.election_timeout;
 
         let (control, urgent) = mpsc::channel(CONTROL_MESSAGES_MAX);
         let (bulk, bulky) = mpsc::channel(BULK_MESSAGES_MAX);
@@ -207,14 +194,8 @@ impl Opened {
         let inbound = Inbound { control, bulk, events, snapshots: Some(snapshots.clone()) };
         let (groups_control, control) = mpsc::channel(GROUP_BATCHES_MAX);
         let (groups_bulk, bulk) = mpsc::channel(GROUP_BATCHES_MAX);
-        let transport = match host {
-            Some(_) => {
-                let groups = HostInbound::new(groups_control, groups_bulk);
-                GrpcTransport::start_host(identity, settings, &others, inbound, groups)
-            }
-            None => GrpcTransport::start(identity, settings, &others, inbound),
-        };
-        let transport = Arc::new(transport.map_err(transport_error)?);
+        let groups = host.is_some().then(|| HostInbound::new(groups_control, groups_bulk));
+        let transport = Arc::new(network.connect(identity, &recovered, inbound, groups)?);
         let meters = Meters { log: log.meter(), transport: Arc::downgrade(&transport) };
         let setup = host.map(|(factory, limits)| {
             let transport = Arc::downgrade(&transport);
@@ -240,66 +221,43 @@ impl Opened {
         if let Some(access) = operators {
             transport.serve_operators(access, admin.clone());
         }
-        let servers = Servers::start(&transport, listeners);
+        network.port.iter().for_each(|port| transport.mount(port));
+        let servers = Servers::start(&transport, network.listeners);
         let groups = |root: &Facilities| {
             let groups = setup.map(|setup| HostGroups::start(setup, root)).transpose()?;
             Ok(groups.map(|groups| Box::new(groups) as Box<dyn Groups>))
         };
-        let node =
-            launch::start_with(config, saved, parts, Wal::persist_groups, groups, servers.close())?;
+        let node = launch::start_with(
+            config,
+            saved,
+            parts,
+            Wal::persist_groups,
+            groups,
+            servers.clone().close(),
+        )?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
         if opened.rejoins {
             super::rejoin::watch_disks(&node, meters.clone());
         }
+        let addresses = Addresses {
+            id: identity.node,
+            link: node.link(),
+            transport: Arc::downgrade(&transport),
+            moved_to: network.moved_to,
+            servers: network.listens_as_member.then_some(servers),
+            has_tls: network.settings.tls.is_some(),
+            pause,
+        };
+        let duties = async { tokio::join!(pass_on(happened, notices), scrubbing, addresses.run()) };
         let stopped = node.stopped();
         kontiki_platform::spawn(async move {
             tokio::select! {
                 biased;
-                _ = async { tokio::join!(pass_on(happened, notices), scrubbing) } => {}
+                _ = duties => {}
                 _ = stopped => {}
             }
         });
         Ok((node, meters, shared))
     }
-}
-
-/// Forwards the events that concern the node, and logs the others.
-async fn pass_on(mut events: mpsc::Receiver<PeerEvent>, notices: mpsc::Sender<Notice>) {
-    while let Some(event) = events.recv().await {
-        let notice = match event {
-            PeerEvent::Identified { peer, incarnation } => Notice::Identified { peer, incarnation },
-            PeerEvent::Gone { peer } => Notice::PeerGone(peer),
-            PeerEvent::SnapshotReceived { from, term, snapshot } => {
-                Notice::SnapshotReceived { from, term, snapshot }
-            }
-            PeerEvent::RefusedUs { reason: Refused::Removed, .. } => Notice::Removed,
-            PeerEvent::RefusedUs { reason: Refused::Incarnation { .. }, message, .. } => {
-                Notice::WrongDisk(message)
-            }
-            PeerEvent::RefusedUs { peer, message, .. } => {
-                tracing::warn!(%peer, message, "a peer refused this node");
-                continue;
-            }
-            PeerEvent::Unknown { node, address } => {
-                tracing::info!(%node, address, "admitted a member that this node does not know yet");
-                continue;
-            }
-            PeerEvent::Twins { peer } => {
-                tracing::error!(%peer, "two processes run as this member; stop one of them");
-                continue;
-            }
-            other => {
-                tracing::debug!(?other, "ignored a peer event");
-                continue;
-            }
-        };
-        if notices.send(notice).await.is_err() {
-            return;
-        }
-    }
-}
-
-fn transport_error(error: impl std::fmt::Display) -> StartError {
-    Kind::Transport.error(error)
 }

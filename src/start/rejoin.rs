@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki_core::{Incarnation, NodeId};
-use kontiki_grpc::{Config, Discovered, GrpcTransport, Identity, Inbound};
+use kontiki_grpc::{Discovered, GrpcTransport, Identity, Inbound};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -38,18 +38,18 @@ impl Knocking {
         group: &Discovered,
     ) -> Result<Self, StartError> {
         // Fail before the member is replaced if its certificate names the old id.
-        next_id(node).map(|next| builder.tls_for(next)).transpose()?;
+        next_id(node).map(|next| builder.transport(next)).transpose()?;
         tracing::warn!(%node, "this member has lost its disk; waiting for the leader to replace it");
         let listeners = builder.bind_as(node, &group.membership).await?;
         let incarnation = Incarnation::new(kontiki_platform::random() | 1).expect("an odd number");
         let identity = Identity { cluster: group.cluster, node, incarnation };
-        let tls = builder.tls_for(node)?;
         let (control, bulk, events) = (mpsc::channel(1).0, mpsc::channel(1).0, mpsc::channel(1).0);
         let inbound = Inbound { control, bulk, events, snapshots: None };
-        let settings = Config { tls, ..Config::default() };
+        let settings = builder.transport(node)?;
         let transport =
             GrpcTransport::start(identity, settings, &addresses(&group.membership), inbound);
         let transport = transport.map_err(|error| Kind::Transport.error(error))?;
+        builder.port.iter().for_each(|port| transport.mount(port));
         let servers = Servers::start(&transport, listeners);
         Ok(Self { transport, servers })
     }

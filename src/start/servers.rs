@@ -1,13 +1,14 @@
 //! Serves the peers at the addresses of a node.
 
 use std::io;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kontiki_grpc::GrpcTransport;
 use kontiki_platform::{JoinSet, Listener};
 use tokio::time::timeout;
 
-use crate::sync::watch;
+use crate::sync::{lock, watch};
 
 /// The longest wait for peers to close their connections when the node stops.
 const CLOSING_MAX: Duration = Duration::from_millis(500);
@@ -19,32 +20,44 @@ pub(super) struct PeerListener {
     pub(super) is_encrypted: bool,
 }
 
-/// The servers for the peers, one task for each address.
+/// The servers for the peers, one task for each address. Clones share them.
+#[derive(Clone)]
 pub(super) struct Servers {
-    closing: watch::Sender<bool>,
-    tasks: JoinSet<()>,
+    closing: Arc<watch::Sender<bool>>,
+    /// `None` once they are closed.
+    tasks: Arc<Mutex<Option<JoinSet<()>>>>,
 }
 
 impl Servers {
     pub(super) fn start(transport: &GrpcTransport, listeners: Vec<PeerListener>) -> Self {
-        let (closing, seen) = watch::channel(false);
-        let mut tasks = JoinSet::new();
+        let servers =
+            Self { closing: Arc::default(), tasks: Arc::new(Mutex::new(Some(JoinSet::new()))) };
+        servers.add(transport, listeners);
+        servers
+    }
+
+    pub(super) fn add(&self, transport: &GrpcTransport, listeners: Vec<PeerListener>) {
+        let Some(tasks) = &mut *lock(&self.tasks) else { return };
         for PeerListener { listener, is_encrypted } in listeners {
-            let mut closing = seen.clone();
+            let mut closing = self.closing.subscribe();
             let closed = async move { drop(closing.wait_for(|closing| *closing).await) };
             tasks.spawn(log_error(transport.serve_on_platform(listener, is_encrypted, closed)));
         }
-        Self { closing, tasks }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.tasks).as_ref().is_none_or(|tasks| tasks.is_empty())
     }
 
     /// Closes the connections, by force after [`CLOSING_MAX`], and frees the addresses.
-    pub(super) async fn close(mut self) {
+    pub(super) async fn close(self) {
         self.closing.send_replace(true);
-        let ended = async { while self.tasks.join_next().await.is_some() {} };
+        let Some(mut tasks) = lock(&self.tasks).take() else { return };
+        let ended = async { while tasks.join_next().await.is_some() {} };
         if timeout(CLOSING_MAX, ended).await.is_err() {
             tracing::debug!("connections of peers are still open");
         }
-        self.tasks.shutdown().await;
+        tasks.shutdown().await;
     }
 }
 

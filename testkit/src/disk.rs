@@ -317,6 +317,10 @@ impl DiskFile for SimFile {
         state.image.set_len(self.inode, len);
         Ok(())
     }
+
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.disk.lock().image.inode(path).is_ok_and(|inode| inode == self.inode))
+    }
 }
 
 #[derive(Debug)]

@@ -32,7 +32,9 @@
 //! them in a random order. A state machine runs on the world's thread, so it must not wait for a task.
 
 mod faults;
+mod link;
 mod machine;
+mod names;
 mod network;
 mod process;
 mod run;

@@ -426,3 +426,11 @@ async fn meters_count_disk_writes_and_do_not_keep_the_node_running() {
     eventually("the transport is dropped", || meters.peers().is_empty()).await;
     assert!(meters.log().syncs >= after.syncs);
 }
+
+#[tokio::test]
+async fn large_commands_need_one_setting() {
+    let site = Site::new(1);
+    let refused = site.node(1).entry_bytes_max(usize::MAX).open().await.expect_err("too large");
+    assert_eq!(refused.kind(), kontiki::StartErrorKind::Settings);
+    Running::start(site.node(1).entry_bytes_max(1000 << 20)).await.add("a").await;
+}

@@ -42,6 +42,11 @@ pub fn simulate(test: impl Future<Output = ()>) {
     run.expect("the test passes");
 }
 
+/// Returns the world of a [simulated](simulate) test.
+pub fn world() -> World {
+    WORLD.with_borrow(Clone::clone).expect("the test is simulated")
+}
+
 pub fn id(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
 }

@@ -1,21 +1,28 @@
 //! Tests of the engine with real nodes. Time is virtual, except in tests of ports, of
 //! files, and of threads that block or race.
 
+mod addresses;
 mod apps;
 mod backup;
 mod builder;
 mod crowds;
+#[cfg(unix)]
+mod directory;
 mod durable;
 mod hosts;
+mod identity;
 mod in_memory;
 mod kit;
 mod leader_tasks;
 mod leadership;
 mod members;
 mod metrics;
+mod mounted;
 mod node;
 mod reacting;
 mod rejoin;
+mod replay;
+mod slow_links;
 mod snapshots;
 mod start;
 mod values;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -96,6 +98,19 @@ impl Acceptor {
     /// Returns a check that notices when the certificate of a client is revoked.
     pub fn revocation_check(&self, certificate: PeerCertificate) -> RevocationCheck {
         RevocationCheck::new(Arc::clone(&self.loaded), certificate)
+    }
+
+    /// Verifies the chain of a client whose handshake another server has performed.
+    ///
+    /// # Errors
+    /// Fails if [`accept`](Self::accept) would not accept the chain.
+    pub fn verify(
+        &self,
+        chain: &[CertificateDer<'static>],
+    ) -> Result<PeerCertificate, rustls::Error> {
+        let (own, others) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        self.loaded.current().1.verify_client_cert(own, others, UnixTime::now())?;
+        Ok(PeerCertificate::new(chain.to_vec()))
     }
 
     /// Performs the server's side of the handshake. The caller limits its duration.

@@ -5,6 +5,10 @@ use crate::node::Node;
 use crate::progress::{Progress, ProgressState};
 use crate::{Append, Effect, Entries, Index, LogPosition, Message, NodeId};
 
+/// The largest size of the entries in a probe. A probe is repeated with each heartbeat, and may be
+/// rejected, so larger entries wait until the logs are known to agree. They are then sent once.
+const PROBE_BYTES_MAX: usize = 1 << 10;
+
 pub(super) fn has_room(node: &Node, progress: &Progress) -> bool {
     let config = &node.config;
     match &progress.state {
@@ -29,7 +33,9 @@ fn fill_window(node: &mut Node, peer: NodeId, progress: &mut Progress) {
     let last = node.log.last_index();
     while has_room(node, progress) && !progress.loading {
         let probing = matches!(progress.state, ProgressState::Probe { .. });
-        let (first, bytes_max) = (progress.next, node.config.append_bytes_max);
+        let first = progress.next;
+        let bytes_max =
+            node.config.append_bytes_max.min(if probing { PROBE_BYTES_MAX } else { usize::MAX });
         if first <= node.log.base().index {
             return send_snapshot(node, peer, progress);
         }
@@ -101,6 +107,9 @@ pub(super) fn send_append(
     let Some(previous) = node.log.position_at(progress.next.prev()) else {
         return send_snapshot(node, peer, progress);
     };
+    let is_probe = matches!(progress.state, ProgressState::Probe { .. });
+    let entries =
+        if is_probe && entries.size_bytes() > PROBE_BYTES_MAX { Entries::EMPTY } else { entries };
     let commit = node.commit;
     let append = Append { previous, entries, commit };
     let covered = append.last_covered();

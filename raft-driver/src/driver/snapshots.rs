@@ -67,7 +67,7 @@ impl DurableState {
         });
         let file = match newest {
             Ok(newest) => newest.map(|source| source.snapshot().last),
-            Err(error) if applied < base => return Err(format!("that is damaged ({error})")),
+            Err(error) if applied < base => return Err(format!("that cannot be read ({error})")),
             Err(error) => {
                 tracing::error!(%error, "a snapshot is damaged, but not needed now");
                 None

@@ -2,7 +2,6 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
-use std::time::Duration;
 
 use kontiki_core::{GroupId, HostMessage};
 use tokio::time::Instant;
@@ -52,9 +51,8 @@ impl HostQueue {
         self.notes.counts + self.groups.counts
     }
 
-    /// Drops the messages that have waited longer than `stale_after`.
-    pub(crate) fn drop_stale(&mut self, now: Instant, stale_after: Duration) {
-        self.parts().for_each(|part| part.drop_stale(now, stale_after));
+    pub(crate) fn drop_if(&mut self, is_useless: impl Fn(&Waiting<HostMessage>) -> bool) {
+        self.parts().for_each(|part| part.drop_if(&is_useless));
     }
 
     pub(crate) fn drop_all(&mut self) {
@@ -133,9 +131,9 @@ impl RoundRobin {
         batch.messages
     }
 
-    fn drop_stale(&mut self, now: Instant, stale_after: Duration) {
+    fn drop_if(&mut self, is_useless: &impl Fn(&Waiting<HostMessage>) -> bool) {
         self.by_group.retain(|_, group| {
-            group.bytes -= self.counts.drop_stale(&mut group.messages, now, stale_after);
+            group.bytes -= self.counts.drop_if(&mut group.messages, is_useless);
             !group.messages.is_empty()
         });
         self.turns.retain(|id| self.by_group.contains_key(id));

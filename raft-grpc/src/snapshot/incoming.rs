@@ -10,6 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::{Progress, blocking, check, decode_offer};
+use crate::config::PATIENCE_MAX;
 use crate::event::PeerEvent;
 use crate::proto::{self, snapshot_part::Part, snapshot_receipt::State};
 use crate::service::Inbound;
@@ -167,7 +168,7 @@ impl Receiver {
     }
 
     async fn read_offer(&mut self, from: NodeId) -> Result<SnapshotOffer, Status> {
-        let max_wait = self.shared.config.handshake_timeout;
+        let max_wait = self.shared.config.handshake_timeout * PATIENCE_MAX;
         let late = |_| Status::deadline_exceeded("no offer received in time");
         match timeout(max_wait, self.parts.message()).await.map_err(late)??.and_then(|it| it.part) {
             Some(Part::Offer(offer)) => Ok(decode_offer(&offer, from)?),

@@ -1,20 +1,24 @@
 //! Sends snapshots: one transfer to each peer, retried until it succeeds or fails for good.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
+use http::Uri;
 use kontiki_core::{LogPosition, NodeId, SnapshotOffer, SnapshotSource, Term};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Uri;
-use tonic::{Request, Status, Streaming};
+use tonic::{Request, Streaming};
 
-use super::{CHUNKS_IN_FLIGHT, Progress, blocking, check, encode_offer};
+use super::chunks::Chunks;
+use super::{Progress, encode_offer};
+use crate::config::PATIENCE_MAX;
+use crate::failure::Failure;
 use crate::hello::StreamKind;
-use crate::link::{Backoff, Failure, call};
+use crate::link::{Backoff, client};
+use crate::liveness::Watchdog;
 use crate::peer::Peer;
 use crate::proto::{self, snapshot_part::Part, snapshot_receipt::State};
 use crate::refusal::Refused;
@@ -225,11 +229,15 @@ impl Transfer {
 
     /// Connects and sends the bytes that the receiver does not have yet.
     async fn attempt(&mut self, address: &Uri) -> Result<(), AttemptError> {
-        let mut client = call(&self.shared, self.peer.id, address).await?;
-        let (parts, outgoing) = mpsc::channel(CHUNKS_IN_FLIGHT as usize);
+        let config = &self.shared.config;
+        let watchdog = Watchdog::beside_control(config, &self.peer);
+        let channel =
+            self.shared.dialer(PATIENCE_MAX).keep(self.peer.id, address, watchdog).await?;
+        let mut client = client(config, channel);
+        let (parts, outgoing) = mpsc::channel(1);
         let mut request = Request::new(ReceiverStream::new(outgoing));
         self.shared.hello(&self.peer, StreamKind::Snapshot).write(request.metadata_mut());
-        let handshake = timeout(self.shared.config.handshake_timeout, client.ship(request));
+        let handshake = timeout(config.handshake_timeout * PATIENCE_MAX, client.ship(request));
         let response =
             handshake.await.map_err(|_| "connected, but the handshake timed out".to_owned())??;
         self.shared.check_hello_reply(&self.peer, response.metadata())?;
@@ -246,49 +254,45 @@ impl Transfer {
         mut receipts: Streaming<proto::SnapshotReceipt>,
     ) -> Result<(), AttemptError> {
         let len = self.offer.len_bytes;
-        let chunk_bytes =
-            self.shared.rate_limit.chunk_bytes(self.shared.config.snapshot_chunk_bytes);
         let Some(mut received) = self.receipt(&mut receipts, len).await? else { return Ok(()) };
         self.progress.resume(received);
-        let mut sent = received;
+        let has_advanced = Notify::new();
+        let chunks = Chunks {
+            shared: Arc::clone(&self.shared),
+            source: Arc::clone(&self.source),
+            progress: Arc::clone(&self.progress),
+        };
+        let mut sending = pin!(chunks.send(parts, &has_advanced));
         loop {
-            while sent < len && sent - received < CHUNKS_IN_FLIGHT * chunk_bytes as u64 {
-                let bytes = self.read(sent, chunk_bytes).await?;
-                self.shared.rate_limit.acquire(bytes.len() as u64).await;
-                let next = sent + bytes.len() as u64;
-                let chunk = proto::SnapshotChunk {
-                    offset: sent,
-                    check: check(&bytes),
-                    bytes: bytes.into(),
-                };
-                let part = proto::SnapshotPart { part: Some(Part::Chunk(chunk)) };
-                match timeout_at(self.deadline(), parts.send(part)).await {
-                    Ok(Ok(())) => sent = next,
-                    // Read the receipts, which contain the reason.
-                    Ok(Err(_)) | Err(_) => break,
+            let receipt = tokio::select! {
+                biased;
+                receipt = self.receipt(&mut receipts, len) => receipt?,
+                Err(reason) = &mut sending => {
+                    return Err(AttemptError::Permanent(SnapshotSendError::Source(reason)));
                 }
-            }
-            let Some(now) = self.receipt(&mut receipts, sent).await? else { return Ok(()) };
+            };
+            let Some(now) = receipt else { return Ok(()) };
             if now > received {
+                received = now;
                 self.last_progress = Instant::now();
+                self.progress.bytes.store(received, Relaxed);
+                has_advanced.notify_one();
             }
-            received = received.max(now);
-            self.progress.bytes.store(received, Relaxed);
         }
     }
 
-    /// Reads the next receipt. Returns the number of bytes that the receiver has, at most `sent`,
+    /// Reads the next receipt. Returns the number of bytes that the receiver has, at most `len`,
     /// or `None` once the whole snapshot is durable.
     async fn receipt(
         &mut self,
         receipts: &mut Streaming<proto::SnapshotReceipt>,
-        sent: u64,
+        len: u64,
     ) -> Result<Option<u64>, AttemptError> {
         let Ok(receipt) = timeout_at(self.deadline(), receipts.message()).await else {
             return Err("the receiver does not respond".to_owned().into());
         };
         match receipt?.map(|receipt| receipt.state) {
-            Some(Some(State::Received(bytes))) if bytes <= sent => Ok(Some(bytes)),
+            Some(Some(State::Received(bytes))) if bytes <= len => Ok(Some(bytes)),
             Some(Some(State::Delivered(proto::Delivered {}))) => {
                 self.progress.bytes.store(self.offer.len_bytes, Relaxed);
                 Ok(None)
@@ -303,34 +307,16 @@ impl Transfer {
             None => Err("the receiver closed the stream".to_owned().into()),
         }
     }
-
-    /// Reads a chunk of at least one byte.
-    async fn read(&self, offset: u64, bytes_max: usize) -> Result<Vec<u8>, AttemptError> {
-        let failed = |reason| AttemptError::Permanent(SnapshotSendError::Source(reason));
-        let rest = self.offer.len_bytes - offset;
-        let size = usize::try_from(rest).map_or(bytes_max, |rest| rest.min(bytes_max));
-        let source = Arc::clone(&self.source);
-        let read = move || {
-            let mut bytes = vec![0; size];
-            let count = source.read_at(offset, &mut bytes).map_err(|error| error.to_string())?;
-            bytes.truncate(count);
-            Ok(bytes)
-        };
-        match blocking(read).await.map_err(|status: Status| status.message().to_owned()) {
-            Ok(Ok(bytes)) if !bytes.is_empty() => Ok(bytes),
-            Ok(Ok(_)) => Err(failed(format!("it ends at byte {offset}, {rest} bytes too early"))),
-            Ok(Err(reason)) | Err(reason) => Err(failed(reason)),
-        }
-    }
 }
 
 /// Returns the error message if the transfer can be retried, or the permanent error.
 fn check_retryable(failure: Failure) -> Result<String, SnapshotSendError> {
-    let Failure { message, refused, .. } = failure;
+    let refused = failure.refused();
+    let message = failure.message;
     match refused {
         Some(
             reason @ (Refused::Removed | Refused::Incarnation { .. } | Refused::Cluster { .. }),
         ) => Err(SnapshotSendError::Refused { reason, message }),
-        Some(Refused::Twin | Refused::Other) | None => Ok(message),
+        Some(_) | None => Ok(message),
     }
 }

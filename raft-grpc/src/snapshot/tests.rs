@@ -100,7 +100,7 @@ impl Receiver {
         let transport =
             GrpcTransport::start(identity(2), Config::default(), &peers, inbound).expect("valid");
         for peer in transport.shared.peers().by_id.values() {
-            peer.on_confirmed(1, tonic::transport::Uri::from_static("http://nowhere:1"));
+            peer.on_confirmed(1, http::Uri::from_static("http://nowhere:1"));
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
         let address = format!("http://{}", listener.local_addr().expect("bound"));
@@ -126,10 +126,12 @@ impl Receiver {
             reason: ConnectReason::Peer,
             revision: REVISION,
             is_host: false,
+            claim: Default::default(),
         };
         hello.write(request.metadata_mut());
-        let client = PeerClient::connect(self.address.clone()).await;
-        let response = client.expect("the server listens").ship(request).await.expect("accepted");
+        let endpoint = tonic::transport::Endpoint::new(self.address.clone()).expect("an address");
+        let channel = endpoint.connect().await.expect("the server listens");
+        let response = PeerClient::new(channel).ship(request).await.expect("accepted");
         Sender { parts, receipts: response.into_inner() }
     }
 

@@ -61,6 +61,7 @@ impl Disk for RealDisk {
         if dir.is_dir() {
             return Ok(());
         }
+        check_vacant(dir)?;
         let parent = match dir.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             Some(_) | None => Path::new("."),
@@ -91,6 +92,18 @@ impl Disk for RealDisk {
     }
 }
 
+/// Fails if a link stands in the place of a directory that does not exist.
+fn check_vacant(dir: &Path) -> io::Result<()> {
+    // The components lack a trailing slash, with which the link would be followed.
+    let Ok(target) = fs::read_link(dir.components().as_path()) else { return Ok(()) };
+    let reason = format!(
+        "{} is a link to {}, which is no directory; mount that volume, or correct the link",
+        dir.display(),
+        target.display()
+    );
+    Err(io::Error::new(io::ErrorKind::NotFound, reason))
+}
+
 #[derive(Debug)]
 struct RealFile(File);
 
@@ -113,6 +126,13 @@ impl DiskFile for RealFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.0.set_len(len)
+    }
+
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        match fs::metadata(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            found => Ok(os::is_same_file(&self.0.metadata()?, &found?)),
+        }
     }
 }
 

@@ -30,7 +30,7 @@ impl<S: StateMachine, L: LogReader> Worker<S, L> {
     }
 
     fn perform(&self, task: Task<CallerOf<S>>) {
-        if !self.has_failed.load(Ordering::Relaxed) {
+        if !self.has_failed.load(Ordering::Relaxed) && !self.is_given_up() {
             let done = self.applier.perform(task);
             self.has_failed.store(done.is_err(), Ordering::Relaxed);
             self.completions.send(Completion::Task(done));

@@ -15,7 +15,7 @@ pub(crate) mod advice {
     pub(crate) const NOT_MEMBER: &str = "add it first";
     pub(crate) const REMOVED: &str = "and removed ids cannot be used again; add this node with \
         another id and an empty directory";
-    pub(crate) const DISK_LOST: &str = "Its vote and its log are lost, so replace it with a new \
+    pub(crate) const DISK_LOST: &str = "If its vote and its log are lost, replace it with a new \
         member: call `Handle::replace_member`, or run `kontiki member replace`";
 }
 
@@ -47,7 +47,7 @@ pub(super) fn kind_of(message: &str) -> Option<StartErrorKind> {
     ENDINGS.iter().find(|(end, _)| message.ends_with(end)).map(|(_, kind)| *kind)
 }
 
-#[cfg_attr(not(all(feature = "wal", feature = "grpc")), allow(dead_code))]
+#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 impl StartError {
     /// Returns the variant with which earlier releases reported this error.
     pub(crate) fn into_textual(self) -> Self {

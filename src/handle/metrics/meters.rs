@@ -4,14 +4,22 @@ use kontiki_grpc::{LaneStats, PeerStats};
 use kontiki_storage::WriteCounts;
 use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 
-use super::family::{counted, counter, distribution, family, gauged, pair};
-use super::{certificates, flag};
+use super::family::{counted, counter, distribution, family, gauge, gauged, pair};
+use super::flag;
 use crate::engine::meters::Meters;
 
-pub(super) fn families(meters: &Meters) -> impl Iterator<Item = MetricFamily> {
-    let expiries = meters.transport.upgrade().map(|it| it.expiries()).unwrap_or_default();
-    let certificates = certificates::families("peer", expiries);
-    log(&meters.log()).into_iter().chain(peers(meters)).chain(certificates)
+pub(super) fn families(meters: &Meters) -> Vec<MetricFamily> {
+    let mut families: Vec<_> = log(&meters.log()).into_iter().chain(peers(meters)).collect();
+    if let Some(transport) = meters.transport.upgrade() {
+        families.push(gauge(
+            "kontiki_conflicts",
+            "The number of nodes of other groups that this node has met lately.",
+            transport.conflicts().len() as f64,
+        ));
+        #[cfg(feature = "tls")]
+        families.extend(super::certificates::families("peer", transport.expiries()));
+    }
+    families
 }
 
 fn log(counts: &WriteCounts) -> [MetricFamily; 2] {

@@ -36,6 +36,10 @@ pub enum Fault {
     FullDisk,
     /// A machine restarts with a clock that is up to 1 % fast or slow.
     ClockDrift,
+    /// A link carries only 1 to 10 Mbit/s.
+    SlowLink,
+    /// Each look-up of a name takes up to a second.
+    SlowNames,
 }
 
 impl Fault {
@@ -53,6 +57,8 @@ impl Fault {
         Self::DiskError,
         Self::FullDisk,
         Self::ClockDrift,
+        Self::SlowLink,
+        Self::SlowNames,
     ];
 }
 
@@ -102,6 +108,8 @@ impl World {
                 _ => network.isolate(one),
             },
             Fault::Delay => network.delay(one, other, Duration::from_millis(dice.below(300))),
+            Fault::SlowLink => network.throttle(one, other, 125_000 * (1 + dice.below(10))),
+            Fault::SlowNames => network.delay_names(Duration::from_millis(dice.below(1000))),
             Fault::Reset => network.reset(one, other),
             Fault::HalfOpen => network.leave_half_open(one, other),
             Fault::Shutdown => drop(self.spawn(async move { machine.stop().await })),

@@ -10,7 +10,7 @@ use kontiki_platform::{Boxed, Platform};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::network::NAME_PREFIX;
+use super::names::NAME_PREFIX;
 use super::process::{Process, Shared};
 use super::service::{Goal, Service, Supervised};
 use crate::disk::{Image, SimDisk};

@@ -1,4 +1,4 @@
-//! The names, links and ports of a world. The machine with the id 3 has the name `machine3`.
+//! The links and ports of a world.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,15 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
+use super::link::Link;
+use super::names::{Names, machine_of};
 use super::socket::{Endpoint, Port, Stream};
 use super::timeline::Timeline;
 use crate::seeded::lock;
 
-pub(super) const NAME_PREFIX: &str = "machine";
-/// The time that a byte takes on a sound link.
-const LATENCY: Duration = Duration::from_millis(1);
 /// The longest delay of a link, which the clock can still represent.
 const DELAY_MAX: Duration = Duration::from_secs(1 << 24);
 /// The pause before an unanswered attempt to connect is repeated.
@@ -26,7 +25,7 @@ const CONNECT_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Network {
     state: Arc<Mutex<State>>,
-    timeline: Arc<Timeline>,
+    pub(super) timeline: Arc<Timeline>,
 }
 
 #[derive(Default)]
@@ -39,15 +38,7 @@ pub(super) struct State {
     /// The open ends of connections. The numbers of the two ends differ in the lowest bit.
     pub(super) endpoints: BTreeMap<u64, Endpoint>,
     connections: u64,
-}
-
-/// One direction between two machines.
-#[derive(Default)]
-struct Link {
-    is_cut: bool,
-    delay: Duration,
-    bytes_per_second: Option<u64>,
-    busy_until: Option<Instant>,
+    pub(super) names: Names,
 }
 
 impl Network {
@@ -101,11 +92,23 @@ impl Network {
         }
     }
 
+    /// Returns the number of bytes that one machine has sent to another, on all connections.
+    pub fn bytes_sent(&self, from: u64, to: u64) -> u64 {
+        self.state_of([from, to]).link(from, to).bytes_sent
+    }
+
     /// Restores all links, with their usual speed.
     pub fn heal(&self) {
         self.timeline.note("heal the network");
         let mut state = self.state();
-        state.links.clear();
+        let healed: Vec<_> =
+            state.links.iter_mut().map(|(ends, link)| (*ends, link.heal())).collect();
+        for ((from, to), waiting) in healed {
+            for (number, packets) in waiting {
+                packets.into_iter().for_each(|packet| state.deliver(from, to, number, packet));
+            }
+        }
+        state.names.delay = Duration::ZERO;
         state.isolated.clear();
         state.endpoints.values_mut().for_each(Endpoint::wake);
     }
@@ -118,7 +121,7 @@ impl Network {
         lock(&self.state)
     }
 
-    fn state_of<const N: usize>(&self, machines: [u64; N]) -> MutexGuard<'_, State> {
+    pub(super) fn state_of<const N: usize>(&self, machines: [u64; N]) -> MutexGuard<'_, State> {
         let state = self.state();
         for id in machines {
             let exists = id != 0 && state.has_power.contains_key(&id);
@@ -143,7 +146,7 @@ impl Network {
         let mut state = self.state();
         let own = state.endpoints.iter().filter(|(_, it)| it.machine == id);
         for number in own.map(|(number, _)| *number).collect::<Vec<_>>() {
-            state.close(number);
+            self.close(&mut state, number);
         }
         state.ports.retain(|(machine, _), _| *machine != id);
     }
@@ -151,7 +154,7 @@ impl Network {
     pub(super) fn listen(&self, machine: u64, address: &str) -> io::Result<Port> {
         let (host, port) = address.rsplit_once(':').ok_or(ErrorKind::InvalidInput)?;
         let port = port.parse().map_err(|_| ErrorKind::InvalidInput)?;
-        if !matches!(host, "0.0.0.0" | "[::]") && resolve(host)? != machine {
+        if !matches!(host, "0.0.0.0" | "[::]") && machine_of(host)? != machine {
             return Err(ErrorKind::AddrNotAvailable.into());
         }
         let mut state = self.state();
@@ -164,7 +167,7 @@ impl Network {
     }
 
     pub(super) async fn connect(&self, from: u64, host: &str, port: u16) -> io::Result<Stream> {
-        let to = resolve(host)?;
+        let to = machine_of(host)?;
         let round_trip = self.state().round_trip(from, to);
         sleep(round_trip).await;
         while !self.state().answers(from, to) {
@@ -184,8 +187,7 @@ impl Network {
 
 impl State {
     pub(super) fn is_cut(&self, from: u64, to: u64) -> bool {
-        self.isolated.contains(&from)
-            || self.isolated.contains(&to)
+        from != to && (self.isolated.contains(&from) || self.isolated.contains(&to))
             || self.links.get(&(from, to)).is_some_and(|link| link.is_cut)
     }
 
@@ -194,23 +196,11 @@ impl State {
         self.has_power.get(&to) == Some(&true) && !self.is_cut(from, to) && !self.is_cut(to, from)
     }
 
-    /// Puts bytes on a link, and returns the time of their arrival.
-    pub(super) fn transmit(&mut self, from: u64, to: u64, bytes: usize) -> Instant {
-        let link = self.link(from, to);
-        let mut sent = Instant::now();
-        if let Some(rate) = link.bytes_per_second {
-            sent = sent.max(link.busy_until.unwrap_or(sent));
-            sent += Duration::from_secs_f64(bytes as f64 / rate as f64);
-            link.busy_until = Some(sent);
-        }
-        sent + LATENCY + link.delay
-    }
-
     pub(super) fn round_trip(&mut self, from: u64, to: u64) -> Duration {
-        2 * LATENCY + self.link(from, to).delay + self.link(to, from).delay
+        self.link(from, to).latency() + self.link(to, from).latency()
     }
 
-    fn link(&mut self, from: u64, to: u64) -> &mut Link {
+    pub(super) fn link(&mut self, from: u64, to: u64) -> &mut Link {
         self.links.entry((from, to)).or_default()
     }
 
@@ -224,13 +214,6 @@ impl State {
             endpoint.wake();
         }
     }
-}
-
-fn resolve(host: &str) -> io::Result<u64> {
-    host.strip_prefix(NAME_PREFIX).and_then(|id| id.parse().ok()).ok_or_else(|| {
-        let reason = format!("the world has no machine named {host:?}; use Machine::address");
-        io::Error::new(ErrorKind::NotFound, reason)
-    })
 }
 
 impl fmt::Debug for Network {

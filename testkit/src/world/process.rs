@@ -206,6 +206,10 @@ impl Simulated for Process {
         })
     }
 
+    fn resolve<'a>(&'a self, name: &'a str) -> Boxed<'a, io::Result<String>> {
+        Box::pin(self.world.network.resolve(name))
+    }
+
     fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         self.check_running()?;
         Ok(Box::new(self.world.network.listen(self.machine, address)?))

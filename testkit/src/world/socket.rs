@@ -15,9 +15,9 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::network::{Network, State};
 
 /// The most bytes of one direction that are written but not read. A writer waits for room.
-const BUFFER_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: usize = 4 << 20;
 /// The most bytes that arrive together.
-const PACKET_BYTES: usize = 16 << 10;
+const PACKET_BYTES: usize = 4 << 10;
 
 /// A bound port, with the connections that wait to be accepted.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct Stream {
 #[derive(Default)]
 pub(super) struct Endpoint {
     pub(super) machine: u64,
-    peer: u64,
+    pub(super) peer: u64,
     /// True if the other end is gone, and this one will never hear of it.
     pub(super) is_half_open: bool,
     incoming: VecDeque<(Instant, Packet)>,
@@ -46,10 +46,16 @@ pub(super) struct Endpoint {
     writer: Option<Waker>,
 }
 
-enum Packet {
+pub(super) enum Packet {
     Data(Bytes),
     Close,
     Reset,
+}
+
+impl Packet {
+    pub(super) fn len(&self) -> usize {
+        if let Self::Data(data) = self { data.len() } else { 0 }
+    }
 }
 
 impl Endpoint {
@@ -73,21 +79,20 @@ impl Endpoint {
     }
 }
 
-impl State {
-    pub(super) fn close(&mut self, number: u64) {
-        self.send(number, Packet::Close);
-        if let Some(mut endpoint) = self.endpoints.remove(&number) {
+impl Network {
+    pub(super) fn close(&self, state: &mut State, number: u64) {
+        self.transmit(state, number, Packet::Close);
+        if let Some(mut endpoint) = state.endpoints.remove(&number) {
             endpoint.wake();
         }
     }
+}
 
-    fn send(&mut self, number: u64, packet: Packet) {
-        let Some(&Endpoint { machine, peer, is_half_open, .. }) = self.endpoints.get(&number)
-        else {
-            return;
-        };
-        let bytes = if let Packet::Data(data) = &packet { data.len() } else { 0 };
-        let at = self.transmit(machine, peer, bytes);
+impl State {
+    /// Passes a packet that has left the endpoint `number` to the other end.
+    pub(super) fn deliver(&mut self, machine: u64, peer: u64, number: u64, packet: Packet) {
+        let is_half_open = self.endpoints.get(&number).is_some_and(|it| it.is_half_open);
+        let at = Instant::now() + self.link(machine, peer).latency();
         if let Some(other) = self.endpoints.get_mut(&(number ^ 1)) {
             other.receive(at, packet);
         } else if self.answers(machine, peer) && !is_half_open {
@@ -164,7 +169,11 @@ impl AsyncWrite for Stream {
         let count = bytes.len().min(BUFFER_BYTES - own.unread);
         own.unread += count;
         for part in bytes[..count].chunks(PACKET_BYTES) {
-            state.send(self.number, Packet::Data(Bytes::copy_from_slice(part)));
+            self.network.transmit(
+                &mut state,
+                self.number,
+                Packet::Data(Bytes::copy_from_slice(part)),
+            );
         }
         Poll::Ready(Ok(count))
     }
@@ -174,14 +183,14 @@ impl AsyncWrite for Stream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.network.state().send(self.number, Packet::Close);
+        self.network.transmit(&mut self.network.state(), self.number, Packet::Close);
         Poll::Ready(Ok(()))
     }
 }
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        self.network.state().close(self.number);
+        self.network.close(&mut self.network.state(), self.number);
     }
 }
 

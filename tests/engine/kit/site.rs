@@ -87,6 +87,20 @@ impl Site {
         nodes
     }
 
+    /// Starts all founders, adds this text, and waits until each has stored the disks of all.
+    pub async fn establish(
+        &self,
+        text: &'static str,
+        with: impl Fn(Builder) -> Builder,
+    ) -> Vec<Running> {
+        let nodes = self.found(with).await;
+        nodes[0].add(text).await;
+        for running in &nodes {
+            running.settle(nodes.len()).await;
+        }
+        nodes
+    }
+
     /// Deletes the directory of a node. Backups beside it stay.
     pub fn lose_disk(&self, number: u64) {
         let dir = self.path(number);

@@ -63,6 +63,10 @@ fn free_in_steps(file: &File) -> io::Result<()> {
     Ok(())
 }
 
+pub(super) fn is_same_file(one: &fs::Metadata, other: &fs::Metadata) -> bool {
+    (one.dev(), one.ino()) == (other.dev(), other.ino())
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

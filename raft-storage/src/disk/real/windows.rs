@@ -5,7 +5,7 @@
 //! is still open, also needs a file system with POSIX semantics, such as NTFS on a current Windows.
 //! Elsewhere these operations return an error.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
 use std::os::windows::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
@@ -43,4 +43,9 @@ pub(super) fn write_at(file: &File, buffer: &[u8], offset: u64) -> io::Result<us
 /// Frees the file at once. Without a lock, truncating it in steps could take data from a reader.
 pub(super) fn remove_slowly(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
+}
+
+/// Compares the times of creation, because the standard library has no stable id of a file here.
+pub(super) fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+    one.created().ok() == other.created().ok()
 }

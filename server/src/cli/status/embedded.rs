@@ -38,6 +38,10 @@ fn problems(node: &NodeState) -> Vec<String> {
         let voters: Vec<String> = node.awaited_voters.iter().map(|id| format!("{id:x}")).collect();
         problems.push(format!("restored, and waiting for the voters {}", voters.join(", ")));
     }
+    if let Some(target) = node.replay_target {
+        problems.push(format!("replaying its log, at entry {} of {target}", node.applied));
+    }
+    problems.extend(node.conflicts.iter().cloned());
     problems.extend(node.app.as_ref().and_then(|app| app.divergence.clone()));
     problems.extend(node.host.iter().flat_map(groups::problems));
     problems

@@ -202,6 +202,7 @@ fn errors(status: &kontiki::status::Status) -> Vec<String> {
         errors
             .push(format!("the log is corrupt or an old copy, repairing entries up to {missing}"));
     }
+    errors.extend(status.conflicts.iter().cloned());
     if let Some(voters) = &status.awaited_voters {
         let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         errors.push(format!(

@@ -32,7 +32,7 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
-    /// Determines the node id. The settings for the initial cluster are used only without a log.
+    /// Determines the node id. With a log, the settings for the initial cluster give only addresses.
     pub(crate) async fn find(config: &ServeConfig) -> Result<Self, ServeError> {
         let options = kontiki_storage::Options::default();
         let identity = Wal::identity_in(&log_dir(config), &options)
@@ -54,11 +54,15 @@ impl Origin {
     /// Returns the engine builder for this node.
     pub(crate) fn builder(&self, config: &ServeConfig) -> Builder {
         match self {
-            Self::Log(id) => match config.initial_cluster_state {
-                ClusterState::New => Node::builder(id.get()),
-                // The node may have joined, but not received the membership yet.
-                ClusterState::Existing => Node::builder(id.get()).join(others(config)),
-            },
+            // The settings say where the members are now.
+            Self::Log(id) => {
+                let own = UrlList(config.initial_advertise_peer_urls.clone()).to_string();
+                let is_usable =
+                    |url: &String| kontiki_grpc::is_address(url, config.peer_tls.is_some());
+                let builder =
+                    Node::builder(id.get()).join(others(config).into_iter().filter(is_usable));
+                if is_usable(&own) { builder.address(own) } else { builder }
+            }
             Self::Initial(id) => {
                 let members = config
                     .initial_cluster
@@ -109,7 +113,7 @@ pub(crate) async fn check_peer_urls(backend: &Backend) {
         (!is_same).then(|| {
             format!(
                 "the cluster knows this member at {known}, but its peer URL is set to {given}; if \
-                 it has moved, run kontiki member update {id} --peer-urls={given}"
+                 it has moved, and the old URL still leads to it, run kontiki member update {id} --peer-urls={given}"
             )
         })
     };
@@ -141,7 +145,9 @@ pub(crate) async fn check_cluster(backend: &Backend) {
 
 /// Returns the settings with which this node asks other members.
 pub(crate) fn transport(config: &ServeConfig) -> kontiki_grpc::Config {
-    kontiki_grpc::Config { tls: config.peer_tls.clone(), ..kontiki_grpc::Config::default() }
+    let timing =
+        kontiki_grpc::Config::for_timing(config.heartbeat_interval, config.election_timeout);
+    kontiki_grpc::Config { tls: config.peer_tls.clone(), ..timing }
 }
 
 /// Returns the peer URLs of the other members in the initial cluster.
@@ -156,19 +162,17 @@ fn others(config: &ServeConfig) -> Vec<String> {
 /// because a member that lags behind may not know this node yet.
 async fn discover_id(addresses: &[String], config: &ServeConfig) -> Result<NodeId, ServeError> {
     let own = &config.initial_advertise_peer_urls;
-    let deadline = Instant::now() + JOIN_TIMEOUT;
-    let mut attempt = 0;
+    let deadline = Instant::now() + JOIN_TIMEOUT.max(config.election_timeout * 10);
     loop {
-        // Start with a different member each time, because the first one may be lagging.
-        let mut rotated = addresses.to_vec();
-        rotated.rotate_left(attempt % addresses.len().max(1));
-        attempt += 1;
-        let found = kontiki_grpc::discover(&rotated.join(","), &transport(config)).await;
-        let failed = match found {
-            Ok(found) => match find(&found.membership, own).await {
-                Some(id) => return Ok(id),
-                None => not_added(&found, own, &config.name),
-            },
+        let failed = match kontiki_grpc::survey(&addresses.join(","), &transport(config)).await {
+            Ok(clusters) => {
+                for found in &clusters {
+                    if let Some(id) = find(&found.membership, own).await {
+                        return Ok(id);
+                    }
+                }
+                not_added(&clusters[0], own, &config.name)
+            }
             Err(error) => ServeError::Join(format!(
                 "cannot join the cluster: {error}; list running members in --initial-cluster"
             )),

@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use kontiki::kontiki_storage::{self, Wal};
+use kontiki::kontiki_storage::{Disk, RealDisk};
 use kontiki::{NodeId, StartError};
 
 use crate::config::{ConfigError, ServeConfig};
@@ -20,13 +21,7 @@ pub(crate) fn create(config: &ServeConfig) -> Result<(), ServeError> {
 }
 
 fn make(path: &Path) -> io::Result<()> {
-    let path = &std::path::absolute(path)?;
-    let missing: Vec<&Path> = path.ancestors().take_while(|dir| !dir.is_dir()).collect();
-    for dir in missing.into_iter().rev() {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        // Otherwise a power cut could remove the directory, with the votes in it.
-        File::open(dir.parent().unwrap_or(dir))?.sync_all()?;
-    }
+    RealDisk.create_dir(path)?;
     let mode = path.metadata()?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
         tracing::warn!(path = %path.display(), mode = format!("{mode:o}"), "other users can access \

@@ -1,0 +1,178 @@
+//! Tells the nodes of this group from *strangers*: nodes of another group, which may have the same
+//! ids, addresses and cluster id.
+//!
+//! The identity of a group is the set of its disks. Each disk has a random incarnation, which the
+//! leader records in the membership. Of two members whose own disks are committed, the one with the
+//! newer membership has the disk of the other, or has removed it. So two such nodes are strangers if
+//! neither knows the other's disk.
+//!
+//! A stranger is refused and reported. Its word changes nothing: a rejection that stops a node for good
+//! must come from a disk that the node knows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use http::Uri;
+use kontiki_core::{Incarnation, NodeId};
+use tokio::time::Instant;
+
+use crate::failure::Failure;
+use crate::hello::{Hello, KINSHIP_REVISION};
+use crate::peer::{Kind, Peer};
+pub use crate::proto::Standing;
+use crate::refusal::{HandshakeError, Refused};
+use crate::shared::Shared;
+use crate::transport::GrpcTransport;
+
+/// The most strangers that are reported.
+const CONFLICTS_MAX: usize = 16;
+/// The time for which a stranger is reported after it was last met, in handshake timeouts.
+const CONFLICT_MEMORY: u32 = 20;
+
+/// The statement of a handshake about the sender's group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub(crate) standing: Standing,
+    /// The disk with which the sender knows the receiver.
+    pub(crate) your_disk: Option<Incarnation>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Kinship(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    standing: Standing,
+    /// The peers that reject this node for good, but cannot prove that they belong to its group.
+    unproven: BTreeSet<NodeId>,
+    /// The description of each stranger, and the end of its report.
+    conflicts: BTreeMap<NodeId, (String, Instant)>,
+}
+
+/// Returns enough of an incarnation to tell disks apart, but too little to pose as one.
+pub(crate) fn mark(disk: Incarnation) -> u32 {
+    (disk.get() & 0xffff) as u32
+}
+
+/// Other groups.
+impl GrpcTransport {
+    /// Describes the nodes of other groups that have called this one, or have answered at a member's
+    /// address, within the last 20 handshake timeouts. At most 16 are listed.
+    pub fn conflicts(&self) -> Vec<String> {
+        let conflicts = &mut self.shared.kinship.lock().conflicts;
+        conflicts.retain(|_, (_, until)| Instant::now() < *until);
+        conflicts.values().map(|(text, _)| text.clone()).collect()
+    }
+
+    /// Sets the standing of this node. Call this before it has peers.
+    #[doc(hidden)]
+    pub fn set_standing(&self, standing: Standing) {
+        self.shared.kinship.lock().standing = standing;
+    }
+}
+
+impl Kinship {
+    pub(crate) fn standing(&self) -> Standing {
+        self.lock().standing
+    }
+
+    pub(crate) fn on_accepted_by(&self, peer: NodeId) {
+        self.lock().unproven.remove(&peer);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Shared {
+    /// Returns whether the caller knows this node by its present disk, if it knows any.
+    pub(crate) fn is_named_disk(&self, hello: &Hello) -> Option<bool> {
+        hello.claim.your_disk.map(|disk| disk == self.identity.incarnation)
+    }
+
+    /// Refuses a caller that belongs to another group, or is about to found one.
+    pub(crate) fn check_kinship(&self, hello: &Hello) -> Result<(), HandshakeError> {
+        use Standing::{Expected, Founding, Recorded};
+
+        let from = hello.from.node;
+        let node = self.identity.node;
+        let peer = self.peer(from);
+        let is_removed = self.peers().removed.contains(&from);
+        // The caller has named the disk of the node that it wanted to reach.
+        let knows_us = self.is_named_disk(hello).filter(|_| hello.to == node);
+        let is_known =
+            peer.as_ref().and_then(|it| it.disk()).map(|it| it == hello.from.incarnation);
+        let is_unrelated = knows_us.is_none() && is_known.is_none() && !is_removed;
+        let error = match (self.kinship.standing(), hello.claim.standing) {
+            // Every membership names all founders of its group, as members or as removed.
+            (Recorded, Founding) if hello.to == node && peer.is_none() && !is_removed => {
+                HandshakeError::NotMember { from, node }
+            }
+            _ if hello.from.cluster != self.identity.cluster => HandshakeError::Cluster {
+                from,
+                theirs: hello.from.cluster,
+                node,
+                ours: self.identity.cluster,
+            },
+            (Expected | Recorded, _) if knows_us == Some(false) => {
+                HandshakeError::Stranger { from, node }
+            }
+            (Recorded, Recorded) if is_known == Some(false) || is_unrelated => {
+                HandshakeError::Stranger { from, node }
+            }
+            _ => return Ok(()),
+        };
+        self.report_conflict(from, error.to_string());
+        Err(error)
+    }
+
+    /// Reports the rejection of a stranger, and takes away its power to stop this node.
+    pub(crate) fn judge(&self, peer: &Peer, address: &Uri, mut failure: Failure) -> Failure {
+        let Some(rejection) = &mut failure.rejection else { return failure };
+        match rejection.reason {
+            Refused::Removed | Refused::Incarnation { .. } | Refused::NotMember
+                if !self.believes(peer, rejection.is_named_disk) =>
+            {
+                rejection.reason = Refused::Other;
+                failure.message = format!(
+                    "a node that is not known to belong to this group rejects this node, which \
+                     keeps running; check which process has the address of member {}",
+                    peer.id
+                );
+            }
+            Refused::Stranger | Refused::Cluster { .. } => {}
+            _ => return failure,
+        }
+        self.report_conflict(peer.id, format!("at {address}: {}", failure.message));
+        failure
+    }
+
+    /// Returns whether a final rejection is the word of this node's group.
+    fn believes(&self, peer: &Peer, is_named_disk: Option<bool>) -> bool {
+        // A node without any evidence of a group has nothing to lose, and must not found a second one.
+        if matches!(self.kinship.standing(), Standing::Unspecified | Standing::Founding) {
+            return true;
+        }
+        is_named_disk.unwrap_or_else(|| {
+            // The peer cannot show its disk, or this node has never seen it.
+            let mut members = self.peers().by_id.clone();
+            members.retain(|_, it| it.kind() == Kind::Peer);
+            let was_met_as_old = peer.is_older_than(KINSHIP_REVISION);
+            let unproven = &mut self.kinship.lock().unproven;
+            unproven.insert(peer.id);
+            unproven.retain(|id| members.contains_key(id));
+            was_met_as_old || 2 * unproven.len() > members.len()
+        })
+    }
+
+    fn report_conflict(&self, stranger: NodeId, text: String) {
+        let now = Instant::now();
+        let conflicts = &mut self.kinship.lock().conflicts;
+        conflicts.retain(|id, (_, until)| *id != stranger && now < *until);
+        if conflicts.len() < CONFLICTS_MAX {
+            conflicts
+                .insert(stranger, (text, now + self.config.handshake_timeout * CONFLICT_MEMORY));
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Decides when a connection is dead: when no byte has arrived on it for some time.
+//!
+//! A ping cannot decide that, because it waits behind the data of its sender, on a slow link for many
+//! seconds. Instead, both ends send *ticks* that need no answer. Each end then receives either data
+//! or ticks, whatever the queues and the round trip are. Pings only provoke bytes from a program that
+//! sends no ticks.
+//!
+//! The control lane decides whether a peer lives. While it stays open, the other connections to the
+//! peer may be silent for longer: lost packets stall them, and closing one loses its data in flight.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use std::{io, mem};
+
+use kontiki_platform::{Boxed, Socket};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio_stream::Stream;
+use tonic::Streaming;
+
+use crate::channel::Channel;
+use crate::config::Config;
+use crate::peer::Peer;
+use crate::proto::{Tick, peer_client::PeerClient};
+use crate::sockets::Runtime;
+
+/// The time for the answer to a ping. HTTP/2 needs a limit, but the [`Watchdog`] decides earlier.
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The number of checks within the silence that the settings allow.
+const CHECKS: u32 = 4;
+/// The number of silent checks that end a connection in any case.
+const CHECKS_MAX: u32 = 4 * CHECKS;
+/// The number of checks before which a new connection is not ended. Its ticks take round trips to
+/// begin.
+const CHECKS_MIN: u32 = 3 * CHECKS;
+/// The size limit of a tick.
+const TICK_BYTES_MAX: usize = 64;
+
+/// Returns the silence after which a ping is sent. It does not occur while ticks arrive.
+pub(crate) fn ping_interval(config: &Config) -> Duration {
+    config.keepalive_interval + config.keepalive_timeout / 8
+}
+
+/// Counts the checks in which a connection has received nothing. A pause of this process counts once.
+#[derive(Debug)]
+pub(crate) struct Watchdog {
+    checks: Interval,
+    age: u32,
+    silent: u32,
+    silent_max: u32,
+    has_received: bool,
+    /// The peer whose control stream excuses a silence, and the number of that stream.
+    peer: Weak<Peer>,
+    control: Option<u64>,
+}
+
+impl Watchdog {
+    /// Returns the watchdog of the control lane.
+    pub(crate) fn strict(config: &Config) -> Self {
+        Self {
+            checks: every((config.keepalive_interval + config.keepalive_timeout) / CHECKS),
+            age: 0,
+            silent: 0,
+            silent_max: CHECKS,
+            has_received: true,
+            peer: Weak::new(),
+            control: None,
+        }
+    }
+
+    /// Returns the watchdog of another connection to `peer`.
+    pub(crate) fn beside_control(config: &Config, peer: &Arc<Peer>) -> Self {
+        Self { peer: Arc::downgrade(peer), ..Self::strict(config) }
+    }
+
+    /// Returns a watchdog that only frees resources, because another timeout decides first.
+    pub(crate) fn patient(config: &Config) -> Self {
+        Self { silent_max: 2 * CHECKS_MAX, ..Self::strict(config) }
+    }
+
+    pub(crate) fn watch(mut self, socket: Box<dyn Socket>) -> Box<dyn Socket> {
+        self.checks.reset();
+        Box::new(Watched { socket, watchdog: self })
+    }
+
+    fn poll_dead(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        loop {
+            ready!(self.checks.poll_tick(context));
+            let control = self.peer.upgrade().and_then(|peer| Some(peer.control_stream().ok()?.0));
+            self.age = self.age.saturating_add(1);
+            self.silent += 1;
+            if mem::take(&mut self.has_received) {
+                self.silent = 0;
+                self.control = control;
+            }
+            let is_excused = control.is_some() && control == self.control;
+            let silent_max = if is_excused { CHECKS_MAX } else { self.silent_max };
+            if self.silent >= silent_max && self.age >= CHECKS_MIN {
+                return Poll::Ready(());
+            }
+        }
+    }
+}
+
+/// A socket that fails when its watchdog says so.
+#[derive(Debug)]
+struct Watched {
+    socket: Box<dyn Socket>,
+    watchdog: Watchdog,
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.socket).poll_read(context, buffer);
+        if read.is_ready() {
+            self.watchdog.has_received = true;
+            return read;
+        }
+        ready!(self.watchdog.poll_dead(context));
+        Poll::Ready(Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "the connection has fallen silent",
+        )))
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(context, bytes)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}
+
+/// Ends the ticks of a connection when it is dropped.
+pub(crate) type Ticking = oneshot::Sender<Infallible>;
+
+/// Exchanges ticks with the server of `channel`.
+pub(crate) fn start_ticking(runtime: &Runtime, config: &Config, channel: Channel) -> Ticking {
+    let (ticking, dropped) = oneshot::channel();
+    let ticks = Ticks::until(config, async { _ = dropped.await });
+    let mut client = PeerClient::new(channel).max_decoding_message_size(TICK_BYTES_MAX);
+    runtime.spawn(async move {
+        // Ignore the error: the other calls fail too, or the server answers pings instead.
+        if let Ok(response) = client.keep_alive(ticks).await {
+            drain(response.into_inner()).await;
+        }
+    });
+    ticking
+}
+
+/// Reads ticks until they end.
+pub(crate) async fn drain(mut ticks: Streaming<Tick>) {
+    while let Ok(Some(Tick {})) = ticks.message().await {}
+}
+
+/// The ticks of one end.
+pub(crate) struct Ticks {
+    times: Interval,
+    end: Boxed<'static, ()>,
+}
+
+impl Ticks {
+    pub(crate) fn until(config: &Config, end: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self { times: every(config.keepalive_interval), end: Box::pin(end) }
+    }
+}
+
+impl Stream for Ticks {
+    type Item = Tick;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Tick>> {
+        match self.end.as_mut().poll(context) {
+            Poll::Ready(()) => Poll::Ready(None),
+            Poll::Pending => self.times.poll_tick(context).map(|_| Some(Tick {})),
+        }
+    }
+}
+
+fn every(period: Duration) -> Interval {
+    let mut times = interval_at(Instant::now() + period, period.max(Duration::from_millis(1)));
+    times.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    times
+}

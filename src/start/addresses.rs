@@ -1,0 +1,107 @@
+//! Keeps a running node reachable at its address in the membership. A node that has moved corrects
+//! that address, and one that does not listen there yet begins to.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use kontiki_core::{Change, ChangeSet, NodeId};
+use kontiki_grpc::GrpcTransport;
+use tokio::time::sleep;
+
+use super::listen::{address_in, bind};
+use super::servers::Servers;
+use crate::engine::link::Link;
+use crate::handle::replace::current_id;
+use crate::status::Members;
+
+/// The most times that a running node binds another address.
+const REBINDS_MAX: usize = 8;
+
+pub(super) struct Addresses<R> {
+    pub(super) id: NodeId,
+    pub(super) link: Link<R>,
+    pub(super) transport: Weak<GrpcTransport>,
+    /// The address in the settings, if the log had another one at the start.
+    pub(super) moved_to: Option<String>,
+    /// The servers of the node, if they listen on its address among the members.
+    pub(super) servers: Option<Servers>,
+    pub(super) has_tls: bool,
+    /// The time between two attempts.
+    pub(super) pause: Duration,
+}
+
+impl<R: Send + 'static> Addresses<R> {
+    /// Returns when nothing is left to do.
+    pub(super) async fn run(self) {
+        self.correct().await;
+        self.listen().await;
+    }
+
+    /// Replaces the stored address by the new one, if only that one leads here.
+    async fn correct(&self) -> Option<()> {
+        let new = self.moved_to.as_deref()?;
+        loop {
+            sleep(self.pause).await;
+            let members = self.link.members.borrow().clone();
+            let group = &members.membership;
+            let stored = address_in(group, self.id).unwrap_or_default();
+            // A member that is being replaced has passed its address on.
+            if stored == new || current_id(group, self.id) != self.id || self.is_at(stored).await? {
+                return None;
+            }
+            let is_proven = match group.members() {
+                [_] => self.is_at(new).await?,
+                _ => self.transport.upgrade()?.is_called_as_announced(),
+            };
+            if is_proven {
+                let result = self.link.change_membership(self.change(&members, new)).await;
+                tracing::info!(stored, new, ?result, "correcting the address of this node");
+            }
+        }
+    }
+
+    /// Returns the change that gives this node the address. A member that had it has moved too.
+    fn change(&self, members: &Members, address: &str) -> ChangeSet {
+        let former = members.membership.members().iter().filter(|it| it.address == address);
+        let mut changes: Vec<_> =
+            former.map(|it| Change::SetAddress(it.id, String::new())).collect();
+        changes.push(Change::SetAddress(self.id, address.to_owned()));
+        ChangeSet { changes, expected: Some(members.index), ..ChangeSet::default() }
+    }
+
+    /// Binds the stored address while no peer gets through. The node may have had no address at its
+    /// start, or its name may have led to another interface.
+    async fn listen(&self) -> Option<()> {
+        let servers = self.servers.as_ref()?;
+        let mut last_error = None;
+        let mut rebinds = 0;
+        while rebinds < REBINDS_MAX {
+            sleep(self.pause).await;
+            let group = self.link.members.borrow().membership.clone();
+            let Some(stored) = address_in(&group, self.id) else { continue };
+            let peers = self.transport.upgrade()?.stats();
+            let is_missed = !peers.is_empty() && peers.values().all(|it| !it.control.reading);
+            if !(is_missed || servers.is_empty()) || self.is_at(stored).await? {
+                continue;
+            }
+            match bind(stored, self.has_tls, Duration::ZERO).await.map_err(|it| it.to_string()) {
+                Ok(listeners) => {
+                    tracing::info!(address = stored, "listening for peers");
+                    servers.add(&*self.transport.upgrade()?, listeners);
+                    rebinds += 1;
+                }
+                Err(error) if last_error.as_ref() == Some(&error) => {}
+                Err(error) => {
+                    tracing::warn!(error, "the address of this node does not lead to it");
+                    last_error = Some(error);
+                }
+            }
+        }
+        None
+    }
+
+    async fn is_at(&self, address: &str) -> Option<bool> {
+        let asking = self.transport.upgrade()?.is_at(address);
+        Some(asking.await)
+    }
+}

@@ -1,0 +1,104 @@
+//! Starts the transport of a node, and passes its events on.
+
+use std::collections::BTreeMap;
+
+use kontiki_core::NodeId;
+use kontiki_grpc::{
+    Config, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerPort, Refused, Standing,
+};
+use kontiki_storage::Recovered;
+use tokio::sync::mpsc;
+
+use super::servers::PeerListener;
+use crate::error::{StartError, StartErrorKind as Kind};
+use crate::peers::{Notice, Peers};
+
+/// The connections that a node is about to have.
+#[derive(Debug)]
+pub(super) struct Network {
+    pub(super) settings: Config,
+    pub(super) listeners: Vec<PeerListener>,
+    pub(super) listens_as_member: bool,
+    pub(super) port: Option<PeerPort>,
+    /// The address in the settings, if the log has another one.
+    pub(super) moved_to: Option<String>,
+    pub(super) standing: Standing,
+    /// The addresses of the members, if the node has just joined the group.
+    pub(super) others: BTreeMap<NodeId, String>,
+}
+
+impl Network {
+    /// Starts a transport that knows its group before its first handshake.
+    pub(super) fn connect(
+        &self,
+        identity: Identity,
+        recovered: &Recovered,
+        inbound: Inbound,
+        groups: Option<HostInbound>,
+    ) -> Result<GrpcTransport, StartError> {
+        let settings = self.settings.clone();
+        let none = &BTreeMap::new();
+        let transport = match groups {
+            Some(groups) => GrpcTransport::start_host(identity, settings, none, inbound, groups),
+            None => GrpcTransport::start(identity, settings, none, inbound),
+        };
+        let transport = transport.map_err(transport_error)?;
+        transport.set_standing(self.standing);
+        self.moved_to.iter().for_each(|address| transport.announce(address));
+
+        let commit = recovered.hard_state.commit.max(recovered.snapshot.index);
+        let mut known = recovered.memberships.iter().filter(|(_, it)| !it.members().is_empty());
+        if let Some((index, committed)) = known.clone().rfind(|(index, _)| *index <= commit) {
+            transport.publish_membership(*index, committed.clone());
+        }
+        for (id, address) in &self.others {
+            transport.set_peer(*id, address).map_err(transport_error)?;
+        }
+        if let Some((_, newest)) = known.next_back() {
+            transport.on_membership_changed(newest);
+        }
+        Ok(transport)
+    }
+}
+
+/// Forwards the events that concern the node, and logs the others.
+pub(super) async fn pass_on(mut events: mpsc::Receiver<PeerEvent>, notices: mpsc::Sender<Notice>) {
+    while let Some(event) = events.recv().await {
+        let notice = match event {
+            PeerEvent::Identified { peer, incarnation } => Notice::Identified { peer, incarnation },
+            PeerEvent::Gone { peer } => Notice::PeerGone(peer),
+            PeerEvent::SnapshotReceived { from, term, snapshot } => {
+                Notice::SnapshotReceived { from, term, snapshot }
+            }
+            PeerEvent::RefusedUs { reason: Refused::Removed, .. } => Notice::Removed,
+            PeerEvent::RefusedUs {
+                reason: Refused::Incarnation { .. } | Refused::NotMember,
+                message,
+                ..
+            } => Notice::WrongDisk(message),
+            PeerEvent::RefusedUs { peer, message, .. } => {
+                tracing::warn!(%peer, message, "a peer refused this node");
+                continue;
+            }
+            PeerEvent::Unknown { node, address } => {
+                tracing::info!(%node, address, "admitted a member that this node does not know yet");
+                continue;
+            }
+            PeerEvent::Twins { peer } => {
+                tracing::error!(%peer, "two processes run as this member; stop one of them");
+                continue;
+            }
+            other => {
+                tracing::debug!(?other, "ignored a peer event");
+                continue;
+            }
+        };
+        if notices.send(notice).await.is_err() {
+            return;
+        }
+    }
+}
+
+fn transport_error(error: impl std::fmt::Display) -> StartError {
+    Kind::Transport.error(error)
+}

@@ -1,0 +1,122 @@
+//! The settings of a node's connections: its addresses, its port and its certificates.
+
+use kontiki_core::NodeId;
+use kontiki_grpc::{PeerPort, PeerTls, is_address};
+
+use super::Builder;
+use crate::error::StartError;
+
+/// Addresses and certificates.
+impl Builder {
+    /// Sets the address at which the other members reach this node now. By default, that is its entry in
+    /// [`members`](Self::members), so only a node that [joins](Self::join) needs this call.
+    ///
+    /// If the group knows the node at another address that no longer leads to it, the node has moved.
+    /// It tells the others, and corrects the membership once one of them has reached it.
+    #[must_use]
+    pub fn address(mut self, address: impl Into<String>) -> Self {
+        self.address = Some(address.into());
+        self
+    }
+
+    /// Serves the other members through your own tonic server, to which you add a clone of `port`. The
+    /// node then binds only the addresses in [`listen`](Self::listen). Its address among the members is
+    /// that of your server, which should run before the node starts.
+    #[must_use]
+    pub fn mount(mut self, port: &PeerPort) -> Self {
+        self.port = Some(port.clone());
+        self
+    }
+
+    /// Adds an address to listen on. By default the node listens on its address among the members.
+    #[must_use]
+    pub fn listen(mut self, address: impl Into<String>) -> Self {
+        self.listen.push(address.into());
+        self
+    }
+
+    /// Encrypts the connections to other nodes, and accepts only nodes with a certificate of the
+    /// given authority. The certificate names the node by its id, or by the host in its address.
+    /// Files are read again when they change.
+    ///
+    /// ```no_run
+    /// # async fn example(app: impl kontiki::App) -> Result<(), kontiki::StartError> {
+    /// use kontiki::{Node, PeerTls};
+    ///
+    /// // kontiki cert ca
+    /// // kontiki cert node --id=1 node1=https://10.0.0.1:7000
+    /// let node = Node::builder(1)
+    ///     .members([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "10.0.0.3:7000")])
+    ///     .tls(PeerTls::files("ca.crt", "node1.crt", "node1.key"))
+    ///     .start(app)
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// To introduce certificates without an interruption, first restart every node with `tls` while
+    /// all addresses begin with `http://`, which stays unencrypted. Then change one address after
+    /// the other to `https://`, and restart that node.
+    #[must_use]
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: PeerTls) -> Self {
+        self.tls = Some(tls);
+        self
+    }
+
+    /// Lets `kontiki status`, `member` and `snapshot` reach this node at a peer address without
+    /// [TLS](Self::tls). Anyone who can connect to it may then change the members and read the
+    /// state. With TLS, these commands always work, and need a certificate of the authority.
+    #[must_use]
+    pub fn admin_without_tls(mut self) -> Self {
+        self.has_open_admin = true;
+        self
+    }
+
+    /// Returns this node's address according to the settings.
+    pub(super) fn given_address(&self) -> Option<&str> {
+        let listed =
+            self.founders.iter().find(|(id, _)| *id == self.id).map(|(_, address)| address);
+        self.address.as_ref().or(listed).map(String::as_str).filter(|it| !it.is_empty())
+    }
+
+    /// Returns the addresses at which to find the group, separated by commas.
+    pub(super) fn seeds(&self) -> String {
+        let others =
+            self.founders.iter().filter(|(id, _)| *id != self.id).map(|(_, address)| address);
+        let others = others.filter(|address| is_address(address, self.tls.is_some()));
+        self.join.iter().chain(others).cloned().collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the settings of all connections of the node `id`, also of those before its start.
+    pub(super) fn transport(&self, id: NodeId) -> Result<kontiki_grpc::Config, StartError> {
+        if let Some(address) =
+            self.address.as_ref().filter(|it| !is_address(it, self.tls.is_some()))
+        {
+            return Err(StartError::Settings(format!(
+                "this node has the invalid address {address:?}; write it as host:port"
+            )));
+        }
+        let raft = self.config.config(id)?.raft;
+        let mut settings =
+            kontiki_grpc::Config::for_timing(raft.heartbeat_interval, raft.election_timeout);
+        // Leave room for the largest entry and its envelope.
+        settings.message_bytes_max = settings.message_bytes_max.max(raft.entry_bytes_max * 2);
+        settings.snapshot_bytes_per_second = self.snapshot_bytes_per_second;
+        settings.seeds = self.seeds();
+        settings.tls = self.tls.as_ref().map(|tls| checked(tls, id)).transpose()?;
+        Ok(settings)
+    }
+}
+
+#[cfg(feature = "tls")]
+fn checked(tls: &PeerTls, id: NodeId) -> Result<PeerTls, StartError> {
+    let tls = PeerTls { node: Some(id), ..tls.clone() };
+    tls.check().map_err(|error| StartError::Settings(error.to_string()))?;
+    Ok(tls)
+}
+
+#[cfg(not(feature = "tls"))]
+fn checked(tls: &PeerTls, _: NodeId) -> Result<PeerTls, StartError> {
+    match *tls {}
+}

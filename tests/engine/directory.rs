@@ -1,0 +1,69 @@
+//! Accidents of the data directory, on real files.
+
+use std::fs;
+use std::path::Path;
+
+use kontiki::StopReason;
+use tokio::time::timeout;
+
+use crate::kit::site::{Running, Site};
+use crate::kit::{LIMIT, command};
+
+fn replace_by_copy(dir: &Path) {
+    let original = dir.with_extension("original");
+    fs::rename(dir, &original).expect("renamed");
+    fs::create_dir(dir).expect("created");
+    for file in fs::read_dir(original).expect("listed").flatten() {
+        drop(fs::copy(file.path(), dir.join(file.file_name())));
+    }
+}
+
+#[tokio::test]
+async fn no_command_is_acknowledged_after_the_directory_was_replaced() {
+    let site = Site::new(1);
+    let one = site.establish("a", |it| it).await.remove(0);
+    replace_by_copy(&site.path(1));
+    one.node.propose(command("b")).await.expect_err("a restart would not find it");
+    let reason = one.node.stopped().await.to_string();
+    assert!(
+        reason.contains(&format!("{}: the log was removed", site.path(1).display())),
+        "{reason}"
+    );
+}
+
+#[tokio::test]
+async fn an_idle_node_notices_that_its_directory_is_gone() {
+    let site = Site::new(1);
+    let one = site.establish("a", |it| it).await.remove(0);
+    tokio::time::sleep(crate::kit::ELECTION).await; // The commit index is written late.
+    site.lose_disk(1);
+    assert!(matches!(timeout(LIMIT, one.node.stopped()).await, Ok(StopReason::Storage(_))));
+}
+
+#[tokio::test]
+async fn a_link_to_a_missing_volume_is_named() {
+    let site = Site::new(1);
+    std::os::unix::fs::symlink(site.path("volume"), site.path(1)).expect("linked");
+    for dir in ["1", "1/", "1/raft"] {
+        let refused = site.founder(1).data_dir(site.path(dir)).open().await.expect_err("refused");
+        assert!(refused.to_string().contains("mount that volume"), "{refused}");
+    }
+}
+
+#[test]
+fn a_node_ends_with_its_runtime() {
+    let site = Site::new(1);
+    for count in 1..=3 {
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        let one = runtime.block_on(async {
+            let one = Running::start(site.node(1)).await;
+            one.add("a").await;
+            one
+        });
+        drop(runtime);
+        let lock = fs::File::open(site.path("1/LOCK")).expect("opened");
+        lock.try_lock().expect("the directory is free");
+        lock.unlock().expect("unlocked");
+        assert_eq!((one.node.fencing_token(), one.list.contents().len()), (None, count));
+    }
+}
