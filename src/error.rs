@@ -485,7 +485,7 @@ mod tests {
     fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
         let mut expected = [
             variants!(ExecuteError: NotExecuted, Unknown, Executed),
-            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown),
+            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown, Behind),
             variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged, ReplicaDown),
         ]
         .concat();

@@ -30,6 +30,7 @@ mod registry;
 mod rejections;
 mod replica;
 mod runner;
+mod sample;
 mod savepoint;
 mod timers;
 

@@ -201,18 +201,21 @@ mod tests {
     #[test]
     fn reason_round_trips_through_metadata() {
         let known = Incarnation::new(7).expect("not zero");
-        for reason in [
-            Refused::Removed,
-            Refused::Incarnation { known },
-            Refused::Cluster { theirs: ClusterId(9) },
-            Refused::Twin,
-            Refused::Other,
+        let node = NodeId::new(1).expect("not zero");
+        let from = node;
+        for error in [
+            HandshakeError::Removed { from, node },
+            HandshakeError::Incarnation { from, known, theirs: known, node },
+            HandshakeError::Cluster { from, theirs: ClusterId(8), node, ours: ClusterId(9) },
+            HandshakeError::Twin { from, node },
+            HandshakeError::Stranger { from, node },
+            HandshakeError::NotMember { from, node },
+            HandshakeError::Stopped,
+            HandshakeError::Denied { from, node },
         ] {
-            let mut metadata = MetadataMap::new();
-            reason.write(&mut metadata);
-            let status = Status::with_metadata(Code::FailedPrecondition, "", metadata);
-            assert_eq!(Refused::read(&status), Some(reason));
+            let sent = Rejection { reason: Refused::from(&error), is_named_disk: Some(false) };
+            assert_eq!(Rejection::read(&error.into_status(Some(false))), Some(sent));
         }
-        assert_eq!(Refused::read(&Status::failed_precondition("removed")), None);
+        assert_eq!(Rejection::read(&Status::failed_precondition("removed")), None);
     }
 }

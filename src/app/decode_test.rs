@@ -3,7 +3,7 @@
 //! A member that cannot read a committed command must stop, so a new variant that is used too early
 //! could stop a majority. Only a command with a field or a variant that the members have not
 //! accepted since the last start of any of them is shown to them. A member that does not answer in
-//! time is left to stop.
+//! time is left to stop. Of a long command, the members see a short sample, unless one refuses that.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -69,8 +69,20 @@ impl<A: App> Service<A> {
         if self.decode_tests.is_accepted(command, starts) {
             return Ok(());
         }
-        let question =
-            ReplicaQuestion::DecodeTest([command.label(), &command.command].concat().into());
+        let is_sample_accepted = match command.sample::<A>() {
+            Some(sample) => self.show(&sample, patience).await.is_ok(),
+            None => false,
+        };
+        if !is_sample_accepted {
+            self.show(command, patience).await?;
+        }
+        self.decode_tests.accept(command, starts);
+        drop(turn);
+        Ok(())
+    }
+
+    async fn show(&self, command: &Prepared, patience: Duration) -> Result<(), NotExecuted> {
+        let question = ReplicaQuestion::DecodeTest(command.labelled());
         let mut answers = JoinSet::new();
         for node in self.peers() {
             let (link, question) = (self.link.clone(), question.clone());
@@ -85,8 +97,6 @@ impl<A: App> Service<A> {
                 return Err(self.home.unreadable(node, String::from_utf8_lossy(&reason)));
             }
         }
-        self.decode_tests.accept(command, starts);
-        drop(turn);
         Ok(())
     }
 }

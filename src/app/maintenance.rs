@@ -44,6 +44,7 @@ pub(super) async fn run<A: App>(service: Arc<Service<A>>) {
             let _ = service.blocking(move |view| view.change(|replica| replica.identify(id))).await;
             return Box::pin(service.perform_duties()).await;
         }
+        Box::pin(service.replay()).await; // Halfway, the replica seems to have duties that are done.
         loop {
             tokio::select! {
                 biased;
@@ -119,11 +120,16 @@ impl<A: App> Service<A> {
         let is_new = |it: &Overview| it.phase == Phase::New;
         self.wait_as_leader(is_new).await;
         // An old group looks like a new one until its log is replayed.
+        Box::pin(self.replay()).await;
+        self.wait_as_leader(is_new).await;
+    }
+
+    /// Waits until the facts show all entries that this node knows to be committed.
+    async fn replay(&self) {
         let at_least = self.link.current_status().committed;
         // Ignore the error: the replica has stopped.
-        let _ = Box::pin(self.link.read(Consistency::Stale { at_least })).await;
-        Box::pin(self.publish()).await;
-        self.wait_as_leader(is_new).await;
+        let _ = self.link.read(Consistency::Stale { at_least }).await;
+        self.publish().await;
     }
 
     /// Returns whether any duty has work, or a memory that it needs later.

@@ -387,7 +387,10 @@ fn a_member_with_an_empty_disk_is_rejected() {
         three.shutdown().await;
         site.lose_disk(3);
 
+        // No member answers its question, so it founds the group again.
+        crate::kit::world().network().isolate(3);
         let three = start(3).await;
+        crate::kit::world().network().heal();
         let reason = timeout(LIMIT, three.stopped()).await.expect("it is rejected");
         let StopReason::WrongDisk(reason) = reason else { panic!("{reason}") };
         assert!(reason.contains("replace it with a new member"), "{reason}");

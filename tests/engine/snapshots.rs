@@ -132,11 +132,7 @@ async fn an_unreadable_snapshot_is_reported_as_a_storage_error() {
     let reason = timeout(LIMIT, group[one].stopped()).await.expect("stops");
     let StopReason::Storage(reason) = reason else { panic!("{reason}") };
     assert!(reason.contains("cannot be read ("), "{reason}");
-    assert!(
-        reason.ends_with(
-            "replace the node with a new member, which receives the state from the others"
-        )
-    );
+    assert!(reason.ends_with("correct the cause, and start the node again"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,5 +154,5 @@ async fn a_missing_snapshot_is_reported_with_instructions() {
     lose_snapshots(&group).await;
     let refused = restart_empty(&mut group, one).await.expect_err("the snapshot is missing");
     assert!(matches!(refused, StartError::Snapshot { applied: Index::ZERO, .. }), "{refused}");
-    assert!(refused.to_string().contains("restore the file, or replace this node"), "{refused}");
+    assert!(refused.to_string().contains("restore it, or replace this node"), "{refused}");
 }

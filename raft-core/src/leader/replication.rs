@@ -7,7 +7,7 @@ use crate::{Append, Effect, Entries, Index, LogPosition, Message, NodeId};
 
 /// The largest size of the entries in a probe. A probe is repeated with each heartbeat, and may be
 /// rejected, so larger entries wait until the logs are known to agree. They are then sent once.
-const PROBE_BYTES_MAX: usize = 1 << 10;
+const PROBE_BYTES_MAX: usize = 2 << 10;
 
 pub(super) fn has_room(node: &Node, progress: &Progress) -> bool {
     let config = &node.config;

@@ -33,6 +33,7 @@ pub struct Prepared {
     /// `None` in format 1.
     label: Option<[u8; Label::BYTES]>,
     digest: Digest,
+    pub(super) format: Format,
 }
 
 impl Prepared {
@@ -59,15 +60,20 @@ impl Prepared {
         }
         let command = command.into();
         if format == Format::One {
-            return Ok(Ok(Self { command, label: None, digest: Digest::default() }));
+            return Ok(Ok(Self { command, label: None, digest: Digest::default(), format }));
         }
         let label = Label { encoding, version: A::VERSION, shape: shape(&survey.digest) };
-        Ok(Ok(Self { command, label: Some(label.encode()), digest: survey.digest }))
+        Ok(Ok(Self { command, label: Some(label.encode()), digest: survey.digest, format }))
     }
 
     /// Returns the bytes that precede the frame of the session in the entry.
     pub fn label(&self) -> &[u8] {
         self.label.as_ref().map_or(&[], |label| label)
+    }
+
+    /// Returns the input of [`decode_command`].
+    pub fn labelled(&self) -> Bytes {
+        [self.label(), &self.command].concat().into()
     }
 
     /// Returns the ids of the fields and variants that the command uses.

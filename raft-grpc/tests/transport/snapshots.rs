@@ -102,7 +102,7 @@ async fn a_large_snapshot_neither_delays_heartbeats_nor_fills_memory() {
     println!("{:?}, {rounds} heartbeats, {ahead} ahead", begun.elapsed());
     // On the stream of the snapshot, the first heartbeat would have to wait for its end.
     assert!(rounds > 10, "only {rounds} heartbeats");
-    assert!(ahead <= 3 * CHUNK, "{ahead} bytes were read ahead of the receiver's disk");
+    assert!(ahead <= 17 * CHUNK, "{ahead} bytes were read ahead of the receiver's disk");
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ use crate::config::{
 };
 use crate::server::{self, ServeError};
 use clap::{Args, CommandFactory};
-use kontiki::{StartError, StopReason};
+use kontiki::{StartError, StartErrorKind, StopReason};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncReadExt;
 
@@ -180,6 +180,11 @@ fn failure(error: ServeError) -> Failure {
         ServeError::Stopped(StopReason::WrongDisk(_))
         | ServeError::Start(StartError::Contradiction(_))
         | ServeError::Corrupt => Failure::new(error).with_code(REPLACE),
+        ServeError::Start(cause) => match cause.kind() {
+            StartErrorKind::Removed => Failure::new(error).with_code(REMOVED),
+            StartErrorKind::DiskLost => Failure::new(error).with_code(REPLACE),
+            _ => Failure::new(error),
+        },
         _ => Failure::new(error),
     }
 }

@@ -22,10 +22,11 @@ fn a_host_with_an_empty_disk_stops_and_accepts_no_invitation() {
         let (started, starts) = std::sync::mpsc::channel();
         let count =
             move |group| started.send(()).map_or_else(|_| unreachable!(), |()| start_group(group));
-        let reason = match site.founder(3).start_host(Root, count).await {
-            Ok(three) => three.root().stopped().await,
-            Err(error) => panic!("{error}"),
-        };
+        // No member answers its question, so it founds the root again.
+        crate::kit::world().network().isolate(3);
+        let three = site.founder(3).start_host(Root, count).await.expect("starts");
+        crate::kit::world().network().heal();
+        let reason = three.root().stopped().await;
         assert!(matches!(reason, StopReason::WrongDisk(_)), "{reason}");
         assert_eq!(starts.try_iter().count(), 0);
         stop([one, two]).await;

@@ -1,12 +1,10 @@
 //! The layout of the data directory, and its checks before a node starts.
 
-use std::fs::{DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use kontiki::kontiki_storage::{self, Wal};
-use kontiki::kontiki_storage::{Disk, RealDisk};
+use kontiki::kontiki_storage::{self, Disk, RealDisk, Wal};
 use kontiki::{NodeId, StartError};
 
 use crate::config::{ConfigError, ServeConfig};
