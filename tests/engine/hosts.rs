@@ -12,8 +12,12 @@ mod limits;
 mod losses;
 mod malformed;
 mod moves;
+mod naming;
 mod release;
 mod restarts;
+mod restored;
+mod silence;
+mod slow_links;
 mod values;
 mod versions;
 mod watching;
@@ -22,6 +26,7 @@ use std::time::Duration;
 
 use kontiki::host::{Group, GroupStatus, Started};
 use kontiki::{App, Builder, Context, GroupId, Host, Node, StartError};
+use kontiki_testkit::world::{Cluster, World};
 use serde::{Deserialize, Serialize};
 
 use crate::kit::LIMIT;
@@ -84,6 +89,17 @@ async fn found<const N: usize>(with: impl Fn(Builder) -> Builder) -> (Site, [Hos
         hosts.push(start(with(site.founder(number))).await);
     }
     (site, hosts.try_into().expect("N hosts"))
+}
+
+/// Runs a test with hosts that have the default timeouts, and keep no entries behind a snapshot.
+#[track_caller]
+fn on_hosts(count: u64, test: impl AsyncFnOnce(World, Cluster<Host<Root>>)) {
+    World::run(0, async |world| {
+        let program = |it: Builder| it.log_retention(Duration::ZERO).start_host(Root, start_group);
+        let hosts = world.start(count, program).await;
+        world.settle().await;
+        test(world, hosts).await;
+    });
 }
 
 async fn stop(hosts: impl IntoIterator<Item = Host<Root>>) {

@@ -1,0 +1,103 @@
+//! A host that does not answer is not taken for one without replicas.
+
+use std::time::Duration;
+
+use kontiki::membership::{Change, ChangeSet, NewMember};
+use kontiki::{GroupId, Host, NotExecuted};
+use kontiki_testkit::world::{Cluster, World};
+use tokio::time::sleep;
+
+use super::{Root, Texts, on_hosts, open, start_group, texts};
+use crate::kit::{eventually, id};
+
+const GROUP: GroupId = GroupId(7);
+const FAILOVER: Duration = Duration::from_secs(5);
+
+/// Gives host 3 the only replica of a group, and returns host 1.
+async fn only_on_three(hosts: &Cluster<Host<Root>>) -> Host<Root> {
+    let three = hosts.get(3).await;
+    three.create(GROUP, [3], "").await.expect("created");
+    open(&three, 7).await.execute("a".into()).await.expect("executed");
+    hosts.get(1).await
+}
+
+async fn assert_lost(host: &Host<Root>) {
+    let has_left = || host.root().status().members.membership.was_removed(id(3));
+    eventually("the host has left", has_left).await;
+    let called = host.remote::<Texts>(GROUP, []).execute("b".into()).await;
+    assert_eq!(called, Err(NotExecuted::Lost(GROUP).into()));
+}
+
+#[test]
+fn a_slow_or_silent_host_is_not_removed_with_an_only_replica() {
+    let faults: [fn(&World); 3] = [
+        |world| world.network().isolate(3),
+        |world| world.machine(3).freeze(),
+        |world| {
+            for (from, to) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
+                world.network().delay(from, to, Duration::from_millis(700));
+            }
+        },
+    ];
+    on_hosts(3, async |world, hosts| {
+        let one = only_on_three(&hosts).await;
+        for fault in faults {
+            fault(&world);
+            sleep(FAILOVER).await;
+            let removed = one.root().change_membership(Change::Remove(id(3)).into()).await;
+            let refusal = removed.expect_err("it has the only replica").to_string();
+            assert!(refusal.contains("host 3") && refusal.contains("group 7"), "{refusal}");
+            world.settle().await;
+        }
+        assert_eq!(texts(&hosts.get(3).await, 7).await, ["a"]);
+    });
+}
+
+#[test]
+fn a_silent_host_is_removed_if_others_have_all_groups() {
+    on_hosts(3, async |world, hosts| {
+        let one = hosts.get(1).await;
+        one.create(GROUP, [1, 2, 3], "").await.expect("created");
+        world.machine(3).cut_power();
+        sleep(FAILOVER).await;
+        one.root().change_membership(Change::Remove(id(3)).into()).await.expect("removed");
+    });
+}
+
+#[test]
+fn a_forced_removal_accepts_the_loss() {
+    on_hosts(3, async |world, hosts| {
+        let one = only_on_three(&hosts).await;
+        world.machine(3).cut_power();
+        sleep(FAILOVER).await;
+        let set = ChangeSet { force: true, ..Change::Remove(id(3)).into() };
+        one.root().change_membership(set).await.expect("removed");
+        assert_lost(&one).await;
+    });
+}
+
+#[test]
+fn a_dead_host_is_replaced_and_its_only_replica_is_reported_as_lost() {
+    on_hosts(3, async |world, hosts| {
+        let one = only_on_three(&hosts).await;
+        world.machine(3).cut_power();
+        sleep(FAILOVER).await;
+        let new = Change::AddVoter(NewMember { id: id(4), address: world.machine(4).address() });
+        let set = ChangeSet { changes: vec![Change::Remove(id(3)), new], ..ChangeSet::default() };
+        one.root().change_membership(set).await.expect("announced");
+        let builder = world.machine(4).builder(4).join([world.machine(1).address()]);
+        let _four = builder.start_host(Root, start_group).await.expect("starts");
+        assert_lost(&one).await;
+    });
+}
+
+#[test]
+fn the_remote_of_a_killed_host_says_that_it_has_stopped() {
+    on_hosts(3, async |world, hosts| {
+        let remote = only_on_three(&hosts).await.remote::<Texts>(GROUP, []);
+        remote.execute("b".into()).await.expect("executed");
+        world.machine(1).kill();
+        sleep(Duration::from_millis(1)).await;
+        assert_eq!(remote.execute("c".into()).await, Err(NotExecuted::Stopped.into()));
+    });
+}
