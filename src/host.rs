@@ -35,11 +35,12 @@ mod moving;
 mod peers;
 mod placement;
 mod question;
+mod receiving;
 mod remote;
 mod search;
+mod sending;
 mod shared;
 mod status;
-mod transfer;
 
 use std::any::type_name;
 use std::collections::BTreeSet;

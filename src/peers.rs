@@ -4,6 +4,7 @@
 mod grpc;
 mod questions;
 mod reports;
+pub(crate) mod transfer;
 pub(crate) mod wire;
 
 use std::fmt;

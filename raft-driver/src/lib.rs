@@ -30,6 +30,8 @@ mod source_reader;
 #[doc(hidden)]
 pub mod start;
 pub mod trace;
+#[doc(hidden)]
+pub mod transfer;
 mod waiters;
 
 #[doc(hidden)]

@@ -5,6 +5,7 @@
 //! and a restart proposes nothing: the replica is compared with its group before its first call.
 
 mod repair;
+mod source;
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -23,7 +24,7 @@ use super::{decode_test, versions};
 use crate::engine::reads::Consistency;
 use crate::peers::AnswerFn;
 use crate::peers::wire::ReplicaQuestion;
-use repair::Source;
+use source::Source;
 
 /// The pause after a proposal has failed.
 const RETRY_AFTER: Duration = Duration::from_millis(50);

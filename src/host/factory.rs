@@ -174,8 +174,14 @@ impl Launch {
         })?;
         let (replica, stopped) = created.expect("the node has started");
         let completions = Arc::clone(replica.completions());
-        let running =
-            Running { id, founding, link: node.link(), completions, service: Box::new(node) };
+        let running = Running {
+            id,
+            founding,
+            link: node.link(),
+            completions,
+            service: Box::new(node),
+            receiver: Default::default(),
+        };
         Ok(Launched { hosted: Box::new(replica), running, stopped })
     }
 }

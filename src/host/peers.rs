@@ -1,30 +1,34 @@
 //! The transport of one replica: the host's connections, addressed by member ids.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kontiki_core::{Envelope, Founding, GroupId, NodeId, ReplicaId, Transport};
+use kontiki_driver::transfer::Sender;
+use tokio::sync::oneshot;
 
 use super::question::{Address, Question, Reply};
+use super::sending;
 use super::shared::Shared;
-use super::transfer;
 use crate::peers::{AskError, Asking, OutgoingSnapshot, Peers};
+use crate::sync::lock;
 
 pub(super) struct GroupPeers {
     shared: Arc<Shared>,
     group: GroupId,
     member: NodeId,
     fingerprint: u64,
-    /// The number of times that all transfers were cancelled.
-    cancellations: Arc<AtomicU64>,
+    /// The last transfer to each host, which ends when its sender is dropped.
+    transfers: Mutex<BTreeMap<NodeId, oneshot::Sender<Infallible>>>,
 }
 
 impl GroupPeers {
     pub(super) fn new(shared: &Arc<Shared>, id: ReplicaId, founding: &Founding) -> Self {
         let ReplicaId { group, member } = id;
         let (shared, fingerprint) = (Arc::clone(shared), founding.fingerprint());
-        Self { shared, group, member, fingerprint, cancellations: Arc::default() }
+        Self { shared, group, member, fingerprint, transfers: Mutex::default() }
     }
 
     fn address(&self, to: NodeId) -> Address {
@@ -45,20 +49,18 @@ impl Transport for GroupPeers {
 impl Peers for GroupPeers {
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
         let (shared, address) = (Arc::clone(&self.shared), self.address(outgoing.peer));
-        let cancellations = Arc::clone(&self.cancellations);
-        let before = cancellations.load(Ordering::Relaxed);
+        let (running, cancelled) = oneshot::channel();
+        lock(&self.transfers).insert(outgoing.peer.host(), running);
+        let source = Arc::clone(&outgoing.source);
+        let sender = Sender::new(self.member, outgoing.term, kontiki_platform::random(), source);
         kontiki_platform::spawn(async move {
-            let is_cancelled = || cancellations.load(Ordering::Relaxed) != before;
-            let sent = transfer::send_snapshot(
-                &shared,
-                address,
-                outgoing.term,
-                &outgoing.source,
-                is_cancelled,
-            )
-            .await;
+            let sent = tokio::select! {
+                biased;
+                _ = cancelled => Err("it was cancelled".to_owned()),
+                sent = sending::send_snapshot(&shared, address, sender) => sent,
+            };
             if let Err(reason) = &sent {
-                tracing::warn!(group = %address.group, peer = %address.to, reason, "a snapshot transfer failed");
+                tracing::warn!(group = %address.group, peer = %address.to.host(), reason, "a snapshot transfer failed");
             }
             let last = outgoing.source.snapshot().last;
             outgoing.end(sent.ok().map(|()| last));
@@ -66,7 +68,7 @@ impl Peers for GroupPeers {
     }
 
     fn cancel_snapshots(&self) {
-        self.cancellations.fetch_add(1, Ordering::Relaxed);
+        lock(&self.transfers).clear();
     }
 
     fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
@@ -78,11 +80,5 @@ impl Peers for GroupPeers {
                 Err(reason) => Err(AskError::Unreachable { leader: peer, reason }),
             }
         })
-    }
-}
-
-impl Drop for GroupPeers {
-    fn drop(&mut self) {
-        self.cancel_snapshots();
     }
 }

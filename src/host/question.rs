@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::creating::{self, Presence};
 use super::departure;
 use super::lost;
+use super::receiving::Offer;
 use super::remote;
 use super::shared::Shared;
-use super::transfer::Offer;
 use crate::app::identity::AppId;
 use crate::app::relay::Attempt;
 use crate::peers::{AnswerFn, AskError, wire};
@@ -59,6 +59,11 @@ pub(super) enum Question {
     Member(GroupId),
     /// Asks whether the host refuses all further replicas of a group.
     HasBanned(GroupId),
+    /// An offer whose chunks do not wait for each other's replies, and may arrive in any order.
+    PipelinedOffer {
+        address: Address,
+        offer: Offer,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -155,7 +160,8 @@ impl Shared {
                     let answerer = member(address)?.answerer().clone();
                     Reply::OfReplica(answerer.answer(address.from, question).await)
                 }
-                Question::Offer { address, offer } => {
+                Question::Offer { address, offer }
+                | Question::PipelinedOffer { address, offer } => {
                     self.receiving.on_offer(member(address)?, address.from, offer).await?
                 }
                 Question::Chunk { transfer, offset, bytes } => {

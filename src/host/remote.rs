@@ -16,6 +16,7 @@ use kontiki_core::{GroupId, Instant, NodeId, ReplicaId};
 use kontiki_driver::protocol::{Format, Prepared, Registered};
 use kontiki_driver::sessions::client::{Call, NoAnswer};
 use kontiki_driver::sessions::{Answer, Outcome};
+use kontiki_driver::transfer::time_on_slow_link;
 use kontiki_driver::{App, Rejected};
 use tokio::time::{self, timeout_at};
 
@@ -31,7 +32,8 @@ use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
 use crate::handle::sessions::{Calls, Route};
 use crate::sync::lock;
 
-/// The time after which a call also tries other hosts, in election timeouts.
+/// The time after which a call also tries other hosts, in election timeouts. The time that its entry may
+/// need on the wire is added, because a second copy would slow the first one down.
 const PATIENCE_TIMEOUTS: u32 = 2;
 
 /// Executes commands in a group through any host that has a replica of it; see
@@ -218,7 +220,8 @@ impl Route for RemoteRoute<'_> {
     /// A host that is late may hang, or its group may just be slow. So the call keeps waiting for it,
     /// and tries the other hosts meanwhile. The first answer counts.
     async fn propose(&self, entry: Bytes, deadline: time::Instant) -> Result<Answer, NoAnswer> {
-        let patience = self.caller.shared.election_timeout * PATIENCE_TIMEOUTS;
+        let patience = self.caller.shared.election_timeout * PATIENCE_TIMEOUTS
+            + time_on_slow_link(entry.len());
         let mut rounds = Vec::new();
         let mut is_unknown = false;
         lock(&self.asked).clear();

@@ -8,6 +8,7 @@ use std::time::Duration;
 use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
 use kontiki_driver::protocol::Registered;
 use kontiki_driver::sessions::Answer;
+use kontiki_driver::transfer::Receiver;
 use kontiki_driver::{Applied, host};
 use kontiki_storage::GroupFiles;
 use tokio::sync::{mpsc, oneshot};
@@ -17,7 +18,7 @@ use super::HostError;
 use super::call_places::CallPlaces;
 use super::groups::HostGroups;
 use super::placement::RootRules;
-use super::transfer::Receiving;
+use super::receiving::Receiving;
 use super::{departure, doubt};
 use crate::app::RootRegistry;
 use crate::app::relay::Relay;
@@ -73,6 +74,8 @@ pub(super) struct Running {
     pub(super) link: Link<Answer>,
     pub(super) completions: Completions<(Caller<Answer>, Option<Applied<Answer>>)>,
     pub(super) service: Box<dyn Relay>,
+    /// Locked while the disk works.
+    pub(super) receiver: Mutex<Receiver>,
 }
 
 impl Running {

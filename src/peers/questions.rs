@@ -204,13 +204,20 @@ impl Questions {
         peer: NodeId,
         question: &ReplicaQuestion,
     ) -> Result<Bytes, AskError> {
+        let asking = self.ask_replica_without_timeout(peer, question);
+        timeout(self.answerer.0.call_timeout, asking).await.map_err(|_| AskError::TimedOut(peer))?
+    }
+
+    pub(crate) async fn ask_replica_without_timeout(
+        &self,
+        peer: NodeId,
+        question: &ReplicaQuestion,
+    ) -> Result<Bytes, AskError> {
         let question = question.encode();
         if question.len() > QUESTION_BYTES_MAX {
             return Err(AskError::TooLarge);
         }
-        let reply =
-            timeout(self.answerer.0.call_timeout, self.send(peer, Question::ForReplica(question)));
-        decode(peer, &reply.await.map_err(|_| AskError::TimedOut(peer))??)
+        decode(peer, &self.send(peer, Question::ForReplica(question)).await?)
     }
 
     pub(crate) async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {

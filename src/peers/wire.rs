@@ -24,13 +24,16 @@ pub(crate) enum ReplicaQuestion {
     /// Asks whether the replica can read this command with its header. The answer is empty, or the
     /// error.
     DecodeTest(Bytes),
-    /// Begins a snapshot that has reached this index, for a diverged replica.
+    /// Begins a snapshot that has reached this index, for a diverged replica. The answer is its index, and the
+    /// number of concurrent `FetchChunk`s as a `u8` if the replica knows those.
     BeginFetch(Index),
-    /// Asks for the part of that snapshot at this offset.
+    /// Asks for the part of that snapshot at this offset. An empty part is the end.
     FetchPart(u64),
     /// Asks for the version that the replica runs. The answer is a `u32`, and from format 3 on the
     /// number of the newest format that the replica knows.
     Version,
+    /// Asks for this many bytes of the snapshot of `BeginFetch`. A shorter chunk is the last.
+    FetchChunk { offset: u64, bytes: u32 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +79,9 @@ impl ReplicaQuestion {
             Self::BeginFetch(index) => tagged(1, &index.0.to_le_bytes()),
             Self::FetchPart(offset) => tagged(2, &offset.to_le_bytes()),
             Self::Version => tagged(3, &[]),
+            Self::FetchChunk { offset, bytes } => {
+                tagged(4, &[&offset.to_le_bytes()[..], &bytes.to_le_bytes()].concat())
+            }
         }
     }
 
@@ -86,6 +92,10 @@ impl ReplicaQuestion {
             1 => Self::BeginFetch(Index(number(&bytes)?)),
             2 => Self::FetchPart(number(&bytes)?),
             3 => Self::Version,
+            4 => Self::FetchChunk {
+                offset: bytes.try_get_u64_le().ok()?,
+                bytes: bytes.try_get_u32_le().ok()?,
+            },
             _ => return None,
         })
     }

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use kontiki_core::{GroupId, Instant, NodeId, SnapshotOffer, Term};
 
+use crate::transfer::STALL_TIMEOUT;
+
 /// The maximum number of transfers of a host, in each direction.
 const TRANSFERS_MAX: usize = 2;
-/// The time after which either side gives up a transfer that makes no progress.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before an offer to a busy host is repeated.
 pub const BUSY_PAUSE: Duration = Duration::from_millis(10);
 

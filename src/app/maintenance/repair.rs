@@ -1,36 +1,27 @@
-//! Fetches the state of a sound replica for one that has diverged, in questions over the peer port.
-//!
-//! ```text
-//!   answer:    0 │ the index of the snapshot, or the part; an empty part is the end
-//!              1 │ the reason for a refusal
-//! ```
+//! Fetches the state of a sound replica for one that has diverged, from its [source](super::source).
 
 use std::io::{self, Read};
-use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::App;
 use kontiki_driver::protocol::{Image, Remedy, Standing};
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use kontiki_driver::transfer::Window;
+use tokio::time::{Instant, timeout};
 
+use super::source::granted;
 use crate::app::service::{Facts, Service};
-use crate::engine::reads::Consistency;
 use crate::peers::QUESTION_BYTES_MAX;
+use crate::peers::transfer::{self, Asked, Chunks};
 use crate::peers::wire::ReplicaQuestion;
-
-const GRANTED: u8 = 0;
-const REFUSED: u8 = 1;
 
 /// The pause after no member has sent its state.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The least time between two repairs. A replica that diverges again has a cause that persists, and
 /// would give wrong answers after every repair.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
-/// The time after which a snapshot that is not fetched is dropped.
-const IDLE_MAX: Duration = Duration::from_secs(10);
 
 impl<A: App> Service<A> {
     /// Repairs this replica whenever it has diverged.
@@ -58,8 +49,9 @@ impl<A: App> Service<A> {
 
     /// Returns whether the state of a member was installed.
     async fn fetch_from_any(&self) -> bool {
-        for peer in self.peers() {
-            match self.fetch(peer).await {
+        for member in self.peers() {
+            let peer = self.home.process_of(member);
+            match self.fetch(member).await {
                 Ok(()) => {
                     tracing::warn!(%peer, "replaced the state of this node by that of a peer");
                     self.publish().await;
@@ -74,43 +66,75 @@ impl<A: App> Service<A> {
     }
 
     async fn fetch(&self, peer: NodeId) -> Result<(), String> {
-        let ask = async |question: ReplicaQuestion| {
-            let answer = self.link.questions.ask_replica(peer, &question).await;
-            let mut answer = answer.map_err(|error| error.to_string())?;
-            match answer.try_get_u8() {
-                Ok(GRANTED) => Ok(answer),
-                _ => Err(String::from_utf8_lossy(&answer).into_owned()),
-            }
-        };
         let at_least = self.blocking(|view| view.change(|replica| replica.begin_repair())).await?;
-        let index = ask(ReplicaQuestion::BeginFetch(at_least))
-            .await?
-            .try_get_u64_le()
-            .map_err(|it| it.to_string())?;
+        let begin = ReplicaQuestion::BeginFetch(at_least);
+        let mut begun = granted(self.link.questions.ask_replica(peer, &begin).await)?;
+        let index = begun.try_get_u64_le().map_err(|it| it.to_string())?;
+        let chunks_max = begun.try_get_u8().ok();
         let (sender, parts) = mpsc::sync_channel(2);
         let decode = move || Image::read(&mut Parts { parts, current: Bytes::new() });
         let decoder = kontiki_platform::spawn_pipe_thread("kontiki-decode", decode);
         let decoder = decoder.map_err(|it| it.to_string())?;
-        let download = async move {
-            let mut offset = 0;
-            loop {
-                let part = ask(ReplicaQuestion::FetchPart(offset)).await?;
-                offset += part.len() as u64;
-                if part.is_empty() {
-                    return Ok::<_, String>(());
-                }
-                // Ignore the error: the decoder has ended, and its result says why.
-                let sender = sender.clone();
-                self.blocking(move |_| drop(sender.send(part))).await?;
-            }
+        let fetch = Fetch {
+            service: self,
+            peer,
+            decoder: sender,
+            knows_chunks: chunks_max.is_some(),
+            received: 0,
         };
+        let window = Window::new(chunks_max.map_or(1, usize::from));
         // A snapshot that is cut short cannot be decoded, so only the decoder decides.
-        let downloaded = download.await;
+        let downloaded = transfer::run(fetch, window, 0).await.flatten();
         let install = self.blocking(move |view| {
             let image = decoder.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
             view.change(|replica| replica.finish_repair(Index(index), image))
         });
         install.await?.map_err(|error| downloaded.err().unwrap_or_else(|| error.to_string()))
+    }
+}
+
+/// Passes the chunks of a peer's state to the decoder.
+struct Fetch<'a, A> {
+    service: &'a Service<A>,
+    peer: NodeId,
+    decoder: mpsc::SyncSender<Bytes>,
+    /// False for a peer of an earlier release, which sends one part at a time, and chooses its size.
+    knows_chunks: bool,
+    received: u64,
+}
+
+impl<A: App> Chunks for Fetch<'_, A> {
+    /// A chunk, and whether it is the last.
+    type Answer = Result<(Bytes, bool), String>;
+    type End = Result<(), String>;
+
+    async fn ask(
+        &mut self,
+        offset: u64,
+        bytes: usize,
+    ) -> Result<Option<Asked<Self::Answer>>, String> {
+        let (question, sizes) = match self.knows_chunks {
+            true => (ReplicaQuestion::FetchChunk { offset, bytes: bytes as u32 }, bytes..=bytes),
+            false => (ReplicaQuestion::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
+        };
+        let link = self.service.link.clone();
+        let peer = self.peer;
+        let bytes = *sizes.end();
+        let answer = Box::pin(async move {
+            let chunk = granted(link.questions.ask_replica_without_timeout(peer, &question).await)?;
+            let is_last = !sizes.contains(&chunk.len());
+            Ok((chunk, is_last))
+        });
+        Ok(Some(Asked { bytes, answer }))
+    }
+
+    async fn on_answer(&mut self, answer: Self::Answer) -> Option<Self::End> {
+        let Ok((chunk, is_last)) = answer else { return Some(answer.map(drop)) };
+        self.received += chunk.len() as u64;
+        let decoder = self.decoder.clone();
+        // Ignore the error: the decoder has ended, and its result says why.
+        let passed = self.service.blocking(move |_| drop(decoder.send(chunk))).await;
+        (is_last || passed.is_err()).then_some(passed)
     }
 }
 
@@ -133,103 +157,5 @@ impl Read for Parts {
             self.current = self.parts.recv().unwrap_or_default();
         }
         (&mut self.current).reader().read(into)
-    }
-}
-
-/// The one snapshot that this node is sending to a diverged replica.
-#[derive(Default)]
-pub(super) struct Source {
-    transfer: Mutex<Option<Transfer>>,
-    was_used: Notify,
-}
-
-struct Transfer {
-    to: NodeId,
-    offset: u64,
-    /// `None` while it is being taken or read.
-    snapshot: Option<Box<dyn Read + Send>>,
-    used_at: Instant,
-}
-
-impl Source {
-    pub(super) async fn answer<A: App>(
-        &self,
-        service: &Service<A>,
-        from: NodeId,
-        question: Option<ReplicaQuestion>,
-    ) -> Bytes {
-        let answer = match question {
-            Some(ReplicaQuestion::BeginFetch(index)) => self.begin(service, from, index).await,
-            Some(ReplicaQuestion::FetchPart(offset)) => self.next(service, from, offset).await,
-            _ => Err("the question is unknown".into()),
-        };
-        match answer {
-            Ok(answer) => [&[GRANTED], &answer[..]].concat().into(),
-            Err(reason) => [&[REFUSED], reason.as_bytes()].concat().into(),
-        }
-    }
-
-    async fn begin<A: App>(
-        &self,
-        service: &Service<A>,
-        to: NodeId,
-        at_least: Index,
-    ) -> Result<Vec<u8>, String> {
-        service.link.read(Consistency::Stale { at_least }).await.map_err(|it| it.to_string())?;
-        if self.transfer().as_ref().is_some_and(|other| other.to != to) {
-            return Err("another member is fetching the state".into());
-        }
-        self.keep(to, 0, None);
-        let taken =
-            service.blocking(|view| view.look(|it| Ok((it.applied(), it.snapshot()?)))).await?;
-        let (index, snapshot) = taken.map_err(|error: kontiki_driver::codec::CodecError| {
-            *self.transfer() = None;
-            error.to_string()
-        })?;
-        self.keep(to, 0, Some(snapshot));
-        Ok(index.0.to_le_bytes().into())
-    }
-
-    async fn next<A: App>(
-        &self,
-        service: &Service<A>,
-        to: NodeId,
-        offset: u64,
-    ) -> Result<Vec<u8>, String> {
-        let snapshot = self
-            .transfer()
-            .as_mut()
-            .filter(|it| (it.to, it.offset) == (to, offset))
-            .and_then(|it| it.snapshot.take());
-        let mut snapshot = snapshot.ok_or("the transfer has ended")?;
-        let read = service.blocking(|_| {
-            let mut part = Vec::new();
-            snapshot.by_ref().take(QUESTION_BYTES_MAX as u64 - 1).read_to_end(&mut part)?;
-            Ok::<_, io::Error>((part, snapshot))
-        });
-        let (part, snapshot) = read.await?.map_err(|error| error.to_string())?;
-        match part.len() as u64 {
-            0 => *self.transfer() = None,
-            len => self.keep(to, offset + len, Some(snapshot)),
-        }
-        Ok(part)
-    }
-
-    /// Drops a snapshot whose receiver has gone.
-    pub(super) async fn expire(&self) {
-        loop {
-            self.was_used.notified().await;
-            sleep(IDLE_MAX).await;
-            self.transfer().take_if(|transfer| transfer.used_at.elapsed() >= IDLE_MAX);
-        }
-    }
-
-    fn keep(&self, to: NodeId, offset: u64, snapshot: Option<Box<dyn Read + Send>>) {
-        *self.transfer() = Some(Transfer { to, offset, snapshot, used_at: Instant::now() });
-        self.was_used.notify_one();
-    }
-
-    fn transfer(&self) -> MutexGuard<'_, Option<Transfer>> {
-        self.transfer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

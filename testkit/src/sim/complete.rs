@@ -10,7 +10,7 @@ use kontiki_core::{
 use kontiki_driver::{BuildFailed, Input, StateMachine, TaskError, TaskOutput, build_snapshot};
 
 use super::node::{Applying, FileJob};
-use super::transfer::{Next, Outgoing, Packet, PacketBody};
+use super::transfer::{Next, Outgoing, Packet, PacketBody, mark_of};
 use super::{Cluster, Mark, NodeEvent, Rejection};
 
 impl<S: StateMachine> Cluster<S> {
@@ -275,13 +275,13 @@ impl<S: StateMachine> Cluster<S> {
 
     fn transfer_to(&self, id: NodeId, peer: NodeId) -> u64 {
         let running = self.nodes[&id].running.as_ref();
-        running.and_then(|it| it.outgoing.get(&peer)).map_or(0, |it| it.offer.transfer)
+        running.and_then(|it| it.outgoing.get(&peer)).map_or(0, |it| it.transfer)
     }
 
     fn on_ack_timeout(&mut self, id: NodeId, peer: NodeId, transfer: u64, heard: u64) {
         let Some(running) = &mut self.node_mut(id).running else { return };
         let Some(outgoing) = running.outgoing.get_mut(&peer) else { return };
-        if outgoing.offer.transfer != transfer || outgoing.heard != heard {
+        if outgoing.transfer != transfer || outgoing.heard != heard {
             return;
         }
         let next = outgoing.on_ack_timeout();
@@ -309,11 +309,11 @@ impl<S: StateMachine> Cluster<S> {
 
     fn on_received(&mut self, id: NodeId, packet: Packet) {
         let Some(running) = &mut self.node_mut(id).running else { return };
-        let received = running.incoming.take(&packet, &running.snapshots);
-        if let Some(mark) = received.mark {
+        let received = packet.deliver(&mut running.incoming, &running.snapshots);
+        if let Some(mark) = received.incident.and_then(mark_of) {
             self.mark(mark);
         }
-        if let Some((term, snapshot)) = received.snapshot {
+        if let Some((term, snapshot)) = received.published {
             let from = packet.from;
             if self.network.is_any_cut() {
                 self.mark(Mark::SnapshotDuringPartition);
@@ -322,7 +322,7 @@ impl<S: StateMachine> Cluster<S> {
             self.monitor.lock().shadow(id).publish(snapshot.clone());
             self.input(id, Input::SnapshotReceived { from, term, snapshot });
         }
-        if let Some(state) = received.answer {
+        if let Some(state) = received.receipt {
             let transfer = packet.transfer();
             self.send_packet(id, packet.from, PacketBody::Ack { transfer, state });
         }

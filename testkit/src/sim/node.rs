@@ -12,6 +12,7 @@ use kontiki_core::{
     Membership, NodeId, Raft, Saved, Snapshot, Term, Write,
 };
 use kontiki_driver::start::{ReplicaKind, Start};
+use kontiki_driver::transfer::Receiver;
 use kontiki_driver::{Applier, Driver, Load, SnapshotPolicy, StateMachine, Task, TaskResult};
 use kontiki_storage::{
     Identity, OpenError, Options, Preparation, Recovered, SnapshotError, Snapshots, StateKept, Wal,
@@ -22,7 +23,7 @@ use super::Rejection;
 use super::machine::CheckedMachine;
 use super::rewind::DiskCopy;
 use super::state_disk::StateDisk;
-use super::transfer::{Incoming, Outgoing, Packet};
+use super::transfer::{Outgoing, Packet};
 use crate::clock::Clock;
 use crate::disk::SimDisk;
 
@@ -90,7 +91,7 @@ pub(super) struct Running<S: StateMachine> {
     pub(super) is_applying: bool,
     /// Pending file operations by number.
     pub(super) files: BTreeMap<u64, FileJob>,
-    pub(super) incoming: Incoming,
+    pub(super) incoming: Receiver,
     pub(super) outgoing: BTreeMap<NodeId, Outgoing>,
     /// The peers that were announced to the driver, with their disks.
     pub(super) identified: BTreeMap<NodeId, Incarnation>,
@@ -287,7 +288,7 @@ impl<S: StateMachine> Node<S> {
             tasks: VecDeque::new(),
             is_applying: false,
             files: BTreeMap::new(),
-            incoming: Incoming::default(),
+            incoming: Receiver::default(),
             outgoing: BTreeMap::new(),
             identified: BTreeMap::new(),
         })

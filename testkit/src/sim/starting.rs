@@ -208,7 +208,7 @@ impl<S: StateMachine> Cluster<S> {
                     let _ = kontiki_core::SnapshotStore::retain(&running.snapshots, last);
                 }
                 FileJob::Receive(packet) => {
-                    let _ = running.incoming.take(&packet, &running.snapshots);
+                    let _ = packet.deliver(&mut running.incoming, &running.snapshots);
                 }
                 FileJob::Open { .. } | FileJob::Load(_) => {}
             }

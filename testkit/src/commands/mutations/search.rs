@@ -53,6 +53,15 @@ const HOSTS: Crates = &[
 ];
 
 const ENGINE: Crates = &["src/", "raft-grpc/", "raft-driver/src/app/"];
+/// The search of the engine also has the only restored hosts, and real transfers.
+#[cfg(feature = "world")]
+const WORLD: Crates = &[
+    "src/",
+    "raft-grpc/",
+    "raft-driver/src/app/",
+    "raft-driver/src/driver/reports.rs",
+    "raft-driver/src/transfer/",
+];
 
 /// The quick ones first.
 const SEARCHERS: &[Searcher] = &[
@@ -65,7 +74,7 @@ const SEARCHERS: &[Searcher] = &[
     seeds("sim", sim, ALL, 1000),
     seeds("hosts", hosts, HOSTS, 1000),
     #[cfg(feature = "world")]
-    seeds("engine", engine, ENGINE, 500),
+    seeds("engine", engine, WORLD, 500),
     Searcher { name: "model", how: How::States, crates: CORE, most: u64::MAX },
 ];
 
@@ -178,7 +187,9 @@ pub(super) fn run(mutation: &str, arguments: &Arguments) -> ExitCode {
         // The other harnesses never run the code of hosts, or of the engine.
         let runs = |edit: &Mutation| {
             is_in(crates, edit.file)
-                && [HOSTS, ENGINE].iter().all(|own| crates == *own || !is_in(own, edit.file))
+                && [HOSTS, ENGINE]
+                    .iter()
+                    .all(|own| crates.starts_with(own) || !is_in(own, edit.file))
         };
         let is_reached = mutation == NONE || edits.iter().any(runs);
         if !is_reached || (arguments.smoke && first.is_some()) {

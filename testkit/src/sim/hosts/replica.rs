@@ -10,6 +10,7 @@ use kontiki_core::{
     Snapshot, SnapshotStore, Term,
 };
 use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
+use kontiki_driver::transfer::Receiver;
 use kontiki_driver::{
     Applier, BuildFailed, Driver, Input, Load, ReadKind, RequestResult, SnapshotJob,
     SnapshotPolicy, StateMachine, Task, TaskError, TaskOutput, Work, build_snapshot,
@@ -21,7 +22,7 @@ use super::{Event, GroupKey, HostCluster};
 use crate::cluster::Image;
 use crate::sim::node::entries;
 use crate::sim::shadow::Shadow;
-use crate::sim::transfer::{Incoming, Outgoing, Packet};
+use crate::sim::transfer::{Outgoing, Packet};
 use crate::sim::{Ended, Submission};
 
 pub(super) struct Replica<S: StateMachine> {
@@ -38,7 +39,7 @@ pub(super) struct Replica<S: StateMachine> {
     pub(super) open: BTreeSet<u64>,
     /// The time at which the state machine has performed all tasks so far.
     applied_at: Instant,
-    pub(super) incoming: Incoming,
+    pub(super) incoming: Receiver,
     pub(super) outgoing: BTreeMap<NodeId, Outgoing>,
     /// The transfers that wait for a place.
     pub(super) unsent: BTreeMap<NodeId, Term>,
@@ -141,7 +142,7 @@ impl<S: StateMachine> HostCluster<S> {
             jobs: Vec::new(),
             open: BTreeSet::new(),
             applied_at: self.now,
-            incoming: Incoming::default(),
+            incoming: Receiver::default(),
             outgoing: BTreeMap::new(),
             unsent: BTreeMap::new(),
         })

@@ -2,13 +2,14 @@
 
 use kontiki_core::{NodeId, ReplicaId, Term};
 use kontiki_driver::host::transfers::{BUSY_PAUSE, Receiving, Sending};
+use kontiki_driver::transfer::Receipt;
 use kontiki_driver::{Input, StateMachine};
 
 use super::Event;
 use super::process::Process;
 use super::replica::{Job, Turn};
 use crate::sim::dispatch::ACK_TIMEOUT;
-use crate::sim::transfer::{Next, Outgoing, Packet, PacketBody, TransferState};
+use crate::sim::transfer::{Next, Outgoing, Packet, PacketBody};
 
 /// The places of a host for transfers.
 #[derive(Default)]
@@ -63,9 +64,9 @@ impl<S: StateMachine> Turn<'_, S> {
         let (from, transfer) = (packet.from, packet.transfer());
         if let PacketBody::Ack { state, .. } = packet.body {
             let outgoing = self.replica.outgoing.get_mut(&from);
-            if let Some(outgoing) = outgoing.filter(|it| it.offer.transfer == transfer) {
+            if let Some(outgoing) = outgoing.filter(|it| it.transfer == transfer) {
                 let next = outgoing.on_ack(transfer, state);
-                if state == TransferState::Busy {
+                if state == Receipt::Busy {
                     let retry = Job::AckTimeout { peer: from, transfer, heard: outgoing.heard };
                     return self.schedule(self.cluster.now + BUSY_PAUSE, retry);
                 }
@@ -77,27 +78,26 @@ impl<S: StateMachine> Turn<'_, S> {
         if let PacketBody::Offer(offer) = &packet.body
             && places.admit(self.now, self.replica.id.group, offer, ()).is_none()
         {
-            return self
-                .send_packet(from, PacketBody::Ack { transfer, state: TransferState::Busy });
+            return self.send_packet(from, PacketBody::Ack { transfer, state: Receipt::Busy });
         }
         if places.on_chunk(self.now, from.host(), transfer).is_none() {
             return;
         }
-        let received = self.replica.incoming.take(packet, &*self.replica.snapshots);
-        if received.answer.is_some_and(|state| !matches!(state, TransferState::Received(_))) {
+        let received = packet.deliver(&mut self.replica.incoming, &*self.replica.snapshots);
+        if received.receipt.is_some_and(|state| !matches!(state, Receipt::Received(_))) {
             places.release(from.host(), transfer);
         }
-        if let Some((term, snapshot)) = received.snapshot {
+        if let Some((term, snapshot)) = received.published {
             self.publish(&snapshot);
             self.input(Input::SnapshotReceived { from, term, snapshot });
         }
-        if let Some(state) = received.answer {
+        if let Some(state) = received.receipt {
             self.send_packet(from, PacketBody::Ack { transfer, state });
         }
     }
 
     pub(super) fn on_ack_timeout(&mut self, peer: NodeId, transfer: u64, heard: u64) {
-        let is_waiting = |it: &&mut Outgoing| it.offer.transfer == transfer && it.heard == heard;
+        let is_waiting = |it: &&mut Outgoing| it.transfer == transfer && it.heard == heard;
         if let Some(outgoing) = self.replica.outgoing.get_mut(&peer).filter(is_waiting) {
             let next = outgoing.on_ack_timeout();
             self.continue_sending(peer, next);
@@ -113,8 +113,8 @@ impl<S: StateMachine> Turn<'_, S> {
                 return self.input(Input::SnapshotSent { peer, last });
             }
         }
-        let Outgoing { offer, heard, .. } = &self.replica.outgoing[&peer];
-        let timeout = Job::AckTimeout { peer, transfer: offer.transfer, heard: *heard };
+        let Outgoing { transfer, heard, .. } = self.replica.outgoing[&peer];
+        let timeout = Job::AckTimeout { peer, transfer, heard };
         self.schedule(self.cluster.now + ACK_TIMEOUT, timeout);
     }
 

@@ -1,0 +1,135 @@
+//! Passes the offers and chunks of other hosts to the [`Receiver`] of each replica, as far as this
+//! host has [places](transfers) for them.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use kontiki_core::{Index, LogPosition, Membership, NodeId, Snapshot, SnapshotOffer, Term};
+use kontiki_driver::host::transfers;
+use kontiki_driver::transfer::{Handled, Incident, Receipt, Receiver};
+use kontiki_platform::spawn_blocking;
+use serde::{Deserialize, Serialize};
+
+use super::question::Reply;
+use super::shared::Running;
+use crate::clock::Clock;
+use crate::engine::completion::Completion;
+use crate::peers::Notice;
+use crate::peers::transfer::Sequence;
+use crate::sync::lock;
+
+/// A [`SnapshotOffer`] on the wire.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Offer {
+    transfer: u64,
+    term: Term,
+    last: LogPosition,
+    membership: Vec<u8>,
+    membership_index: Index,
+    len_bytes: u64,
+    check: u32,
+}
+
+/// The snapshots that a host is receiving.
+pub(super) struct Receiving {
+    clock: Clock,
+    places: Mutex<transfers::Receiving<Arc<Incoming>>>,
+}
+
+struct Incoming {
+    replica: Arc<Running>,
+    offer: Arc<SnapshotOffer>,
+    sequence: Sequence,
+}
+
+impl Offer {
+    pub(super) fn of(offer: &SnapshotOffer) -> Self {
+        let SnapshotOffer { transfer, term, len_bytes, check, .. } = *offer;
+        let Snapshot { last, ref membership, membership_index } = offer.snapshot;
+        let membership = membership.encode();
+        Self { transfer, term, last, membership, membership_index, len_bytes, check }
+    }
+}
+
+impl Default for Receiving {
+    fn default() -> Self {
+        Self { clock: Clock::start(), places: Mutex::default() }
+    }
+}
+
+impl Receiving {
+    pub(super) async fn on_offer(
+        &self,
+        replica: Arc<Running>,
+        from: NodeId,
+        offer: Offer,
+    ) -> Result<Reply, String> {
+        let Offer { transfer, term, last, membership, membership_index, len_bytes, check } = offer;
+        let membership = Membership::decode(&membership).map_err(|error| error.to_string())?;
+        if term < replica.link.leadership().current().term || membership.voters().len() == 0 {
+            return Err("the offer is outdated or invalid".to_owned());
+        }
+        let snapshot = Snapshot { last, membership: Arc::new(membership), membership_index };
+        let offer = Arc::new(SnapshotOffer { from, term, transfer, snapshot, len_bytes, check });
+        let group = replica.id.group;
+        let incoming = Arc::new(Incoming { replica, offer, sequence: Sequence::default() });
+        let now = self.clock.now();
+        let admitted = lock(&self.places).admit(now, group, &incoming.offer, Arc::clone(&incoming));
+        let Some(replaced) = admitted else { return Ok(Reply::Busy) };
+        let accepted = spawn_blocking(move || {
+            replaced.iter().for_each(|old| lock(&old.replica.receiver).close(&old.offer));
+            incoming.handle(|it| it.on_offer(&incoming.offer, &*incoming.replica.link.snapshots))
+        });
+        let accepted = accepted.await.map_err(|error| error.to_string()).flatten();
+        accepted
+            .map(Reply::Received)
+            .inspect_err(|_| lock(&self.places).release(from.host(), transfer))
+    }
+
+    pub(super) async fn on_chunk(
+        &self,
+        host: NodeId,
+        transfer: u64,
+        offset: u64,
+        bytes: Bytes,
+    ) -> Result<Reply, String> {
+        let find = || {
+            let incoming = lock(&self.places).on_chunk(self.clock.now(), host, transfer).cloned();
+            incoming.ok_or_else(|| Incident::Ended.to_string())
+        };
+        let turn = find()?.sequence.turn_of(offset);
+        turn.await;
+        let incoming = find()?;
+        let SnapshotOffer { from, len_bytes, .. } = *incoming.offer;
+        let written = spawn_blocking(move || {
+            incoming.handle(|it| it.on_chunk(from, transfer, offset, &bytes))
+        });
+        let received = written.await.map_err(|error| error.to_string()).flatten();
+        if !received.as_ref().is_ok_and(|bytes| *bytes < len_bytes) {
+            lock(&self.places).release(host, transfer);
+        }
+        received.map(Reply::Received)
+    }
+}
+
+impl Incoming {
+    /// Calls the receiver, which blocks. Returns the number of bytes that it has afterwards.
+    fn handle(&self, step: impl FnOnce(&mut Receiver) -> Handled) -> Result<u64, String> {
+        let mut receiver = lock(&self.replica.receiver);
+        let Handled { receipt, published, incident } = step(&mut receiver);
+        if let Some((term, snapshot)) = published {
+            let notice = Notice::SnapshotReceived { from: self.offer.from, term, snapshot };
+            self.replica.completions.send(Completion::Notice(notice));
+        }
+        let received = match receipt {
+            Some(Receipt::Received(bytes)) => bytes,
+            Some(Receipt::Delivered) => self.offer.len_bytes,
+            _ => {
+                receiver.close(&self.offer);
+                return Err(incident.unwrap_or(Incident::Ended).to_string());
+            }
+        };
+        self.sequence.advance_to(received);
+        Ok(received)
+    }
+}

@@ -1,0 +1,90 @@
+//! Moves a state in questions, one for each chunk: the snapshot of a hosted group, whose chunks are in
+//! the questions, and the state for a diverged replica, whose chunks are in the answers.
+//!
+//! The side that asks calls [`run`]. Its questions may overtake each other, so the side that answers
+//! orders them with a [`Sequence`]. The rules are in [`kontiki_driver::transfer`].
+
+use std::collections::VecDeque;
+
+use kontiki_driver::transfer::Window;
+use kontiki_platform::{Boxed, JoinSet};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use crate::sync::watch;
+
+/// The questions of one transfer.
+pub(crate) trait Chunks: Send {
+    type Answer: Send + 'static;
+    type End;
+
+    /// Returns the question for the chunk at `offset`, or `None` after the last one.
+    fn ask(
+        &mut self,
+        offset: u64,
+        bytes_max: usize,
+    ) -> impl Future<Output = Result<Option<Asked<Self::Answer>>, String>> + Send;
+
+    /// Takes the answers in the order of the chunks, until it returns the end of the transfer.
+    fn on_answer(&mut self, answer: Self::Answer)
+    -> impl Future<Output = Option<Self::End>> + Send;
+}
+
+/// The question for one chunk.
+pub(crate) struct Asked<T> {
+    pub(crate) bytes: usize,
+    /// Sends the question, and waits without a timeout.
+    pub(crate) answer: Boxed<'static, T>,
+}
+
+/// Asks once for each chunk from `offset` on. Fails if a chunk cannot be read, or the peer stalls.
+pub(crate) async fn run<C: Chunks>(
+    mut chunks: C,
+    mut window: Window,
+    mut offset: u64,
+) -> Result<C::End, String> {
+    // Tasks measure the time of an answer, also while this loop waits for the disk.
+    let mut tasks = JoinSet::new();
+    let mut in_flight = VecDeque::new();
+    loop {
+        while let Some(bytes_max) = window.room() {
+            let Some(Asked { bytes, answer }) = chunks.ask(offset, bytes_max).await? else { break };
+            window.on_sent(bytes);
+            offset += bytes as u64;
+            let (done, answered) = oneshot::channel();
+            let sent_at = Instant::now();
+            tasks.spawn(async move { drop(done.send((answer.await, sent_at.elapsed()))) });
+            in_flight.push_back(answered);
+        }
+        let oldest = in_flight.pop_front().ok_or("the peer expects more than all chunks")?;
+        let answered = timeout(window.patience(), oldest).await.ok().and_then(Result::ok);
+        let (answer, took) = answered.ok_or("the peer does not answer")?;
+        window.on_answered(took);
+        while tasks.try_join_next().is_some() {}
+        if let Some(end) = chunks.on_answer(answer).await {
+            return Ok(end);
+        }
+    }
+}
+
+/// The offset of the chunk whose turn it is.
+#[derive(Default)]
+pub(crate) struct Sequence(watch::Sender<u64>);
+
+impl Sequence {
+    /// Waits until the chunks before `offset` are handled, the sequence is dropped, or the asking
+    /// side has given up. The caller must still check the offset.
+    pub(crate) fn turn_of(&self, offset: u64) -> impl Future<Output = ()> + use<> {
+        let mut next = self.0.subscribe();
+        let patience = Window::patience_after(Window::CHUNK_BYTES_MAX);
+        async move { _ = timeout(patience, next.wait_for(|next| *next >= offset)).await }
+    }
+
+    pub(crate) fn offset(&self) -> u64 {
+        *self.0.borrow()
+    }
+
+    pub(crate) fn advance_to(&self, offset: u64) {
+        self.0.send_replace(offset);
+    }
+}
