@@ -1,6 +1,7 @@
 //! The errors of calls on a node. Each variant says what to do next.
 
 mod down;
+mod hosted;
 mod start;
 
 use std::fmt;
@@ -13,6 +14,7 @@ use kontiki_driver::codec::CodecError;
 pub(crate) use down::RESTART;
 pub use down::ReplicaDown;
 pub(crate) use down::Symptom;
+pub(crate) use hosted::{InGroup, NamesMember};
 pub use start::*;
 
 /// Any error of this crate, for functions that pass errors on. `Debug` prints a sentence with all
@@ -348,6 +350,30 @@ pub enum ChangeMembershipError {
     /// The members were not changed, because the replica of this group on a host is down.
     #[error(transparent)]
     ReplicaDown(Box<ReplicaDown>),
+    /// The members of the root were not changed, because a host that would leave does not answer, and
+    /// may have the only replica of a group. Retry when it answers, or accept the loss with
+    /// [`force`](kontiki_core::ChangeSet::force).
+    #[error(
+        "host {host} does not answer, and may have the only replica of group {group}; retry when it \
+         answers, or force the change to accept the loss"
+    )]
+    HostSilent {
+        /// The host.
+        host: u64,
+        /// The lowest id of the groups that no answering host has.
+        group: GroupId,
+    },
+    /// A call of a hosted group has failed. Only replicas with `host::Group::named_errors` use this
+    /// variant, and they use it for all errors that do not name the group themselves.
+    #[error("in group {group}: {error}{}", hosted::place(*.host))]
+    InGroup {
+        /// The group.
+        group: GroupId,
+        /// The host of the member that the error names, if any.
+        host: Option<u64>,
+        /// The error, which says what was changed.
+        error: Box<Self>,
+    },
 }
 
 /// The reason why a leadership transfer failed. The leader stays, unless another one was elected.
@@ -390,6 +416,17 @@ pub enum TransferLeadershipError {
     /// On a host, the replica of this group is down, perhaps since the transfer began.
     #[error(transparent)]
     ReplicaDown(Box<ReplicaDown>),
+    /// A call of a hosted group has failed. Only replicas with `host::Group::named_errors` use this
+    /// variant, and they use it for all errors that do not name the group themselves.
+    #[error("in group {group}: {error}{}", hosted::place(*.host))]
+    InGroup {
+        /// The group.
+        group: GroupId,
+        /// The host of the member that the error names, if any.
+        host: Option<u64>,
+        /// The error, which says what was changed.
+        error: Box<Self>,
+    },
 }
 
 /// The reason why no snapshot was taken.

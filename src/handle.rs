@@ -167,7 +167,7 @@ impl<R: Send + 'static> Handle<R> {
     /// See [`ChangeMembershipError`]; only [`Unknown`](ChangeMembershipError::Unknown) leaves
     /// open whether the members were changed.
     pub async fn change_membership(&self, set: ChangeSet) -> Result<Index, ChangeMembershipError> {
-        self.link.change_membership(set).await
+        self.link.change_membership(set).await.map_err(|error| self.link.name_group(error))
     }
 
     /// Transfers leadership to this voter, or to the most suitable one, and returns the new leader.
@@ -180,7 +180,7 @@ impl<R: Send + 'static> Handle<R> {
         &self,
         to: Option<NodeId>,
     ) -> Result<NodeId, TransferLeadershipError> {
-        self.link.transfer_leadership(to).await
+        self.link.transfer_leadership(to).await.map_err(|error| self.link.name_group(error))
     }
 
     /// Takes a snapshot of this node's state machine, and returns the index of the last entry in

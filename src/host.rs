@@ -29,6 +29,7 @@ mod doubt;
 mod error;
 mod factory;
 mod groups;
+mod health;
 mod lost;
 mod metrics;
 mod moving;
@@ -37,6 +38,7 @@ mod placement;
 mod question;
 mod receiving;
 mod remote;
+mod restored;
 mod search;
 mod sending;
 mod shared;
@@ -89,7 +91,8 @@ impl<R: App> Host<R> {
     }
 
     /// Returns this host's node of the root group. Change its members to add or remove a host. A
-    /// host that answers and has replicas is not removed; move them first.
+    /// host that answers and has replicas is not removed; move them first. A silent one is
+    /// [not removed](crate::membership::ChangeMembershipError::HostSilent) with a group's only replica.
     pub fn root(&self) -> &Node<R> {
         &self.root
     }
@@ -103,7 +106,8 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// [`HostError::Conflict`] if the id was registered with other arguments,
-    /// [`HostError::Lost`] if no host has the group any more, [`HostError::TooManyGroups`], and others.
+    /// [`HostError::Lost`] if no host has the group any more, [`HostError::ReplicaDown`] if the
+    /// group exists and all its reachable replicas are down, [`HostError::TooManyGroups`], and others.
     pub async fn create(
         &self,
         group: GroupId,
@@ -254,7 +258,11 @@ impl<R: App> Host<R> {
             true => HostError::EarlierRelease,
             false => HostError::TimedOut(group),
         };
-        timeout_at(self.root.link().deadline(), call).await.map_err(late)?
+        let result = timeout_at(self.root.link().deadline(), call).await.map_err(late)?;
+        result.map_err(|error| match (error, self.shared.replica(group)) {
+            (HostError::Members(error), Some(Ok(replica))) => replica.link.name_group(error).into(),
+            (error, _) => error,
+        })
     }
 }
 

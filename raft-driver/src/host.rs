@@ -37,7 +37,7 @@ mod turn;
 mod waking;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
@@ -95,8 +95,8 @@ pub struct Host {
     /// The settings of the root's core.
     config: Config,
     limits: HostLimits,
-    /// True if this run began on a disk that was restored from a copy.
-    is_restored: bool,
+    /// The groups that existed when this run began on a restored disk, once they are known.
+    earlier_groups: BTreeSet<GroupId>,
     /// True while the restored disk may lack groups that this host has founded.
     lacks_groups: bool,
     /// True while the host takes no replica, because it may leave the root.
@@ -181,7 +181,7 @@ impl Host {
     pub fn new(config: Config, limits: HostLimits, run: u64, now: Instant) -> Self {
         Self {
             limits,
-            is_restored: false,
+            earlier_groups: BTreeSet::new(),
             lacks_groups: false,
             is_leaving: false,
             slots: BTreeMap::new(),

@@ -84,7 +84,8 @@ impl<A: App> Service<A> {
             let id = status.id;
             drop(status);
             if let Home::Hosted { .. } = home {
-                view.change(|replica| replica.identify(id.get())); // Its host does not run it yet.
+                // Its host does not run it yet.
+                view.change(|replica| replica.identify_on_host(id.get()));
             }
             let session = Session::idle(link.clone());
             let facts = watch::Sender::default();

@@ -35,6 +35,7 @@ impl Blocking {
     /// Runs a job that reports its own result.
     pub(crate) fn spawn(&self, job: impl FnOnce() + Send + 'static) {
         let this = self.clone();
-        self.platform.spawn(async move { this.run(job).await });
+        let span = tracing::Span::current(); // Names the group.
+        self.platform.spawn(async move { this.run(move || span.in_scope(job)).await });
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki_core::{ChangeSet, Index, NodeId, SnapshotStore};
+use kontiki_core::{ChangeSet, GroupId, Index, NodeId, SnapshotStore};
 use kontiki_driver::{Applied, ReadKind};
 use kontiki_platform::{Boxed, Platform};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError, oneshot};
@@ -20,8 +20,8 @@ use crate::engine::reads::{Consistency, ReadPermit};
 use crate::engine::removal;
 use crate::engine::sources::Sources;
 use crate::error::{
-    ChangeMembershipError, ProposeError, ReadError, Refused, ReplicaDown, SnapshotError,
-    StopReason, Symptom, TransferLeadershipError,
+    ChangeMembershipError, InGroup, NamesMember, ProposeError, ReadError, Refused, ReplicaDown,
+    SnapshotError, StopReason, Symptom, TransferLeadershipError,
 };
 use crate::peers::Questions;
 use crate::status::{FencingToken, Leadership, LeadershipWatch, Members, Status};
@@ -66,6 +66,16 @@ pub(crate) struct Shared<R> {
 pub(crate) trait HostRules: Send + Sync {
     /// Returns the replicated clock that the group follows, or `None` if it keeps its own.
     fn clock_ms(&self) -> Option<u64>;
+
+    /// Returns the id by which errors name a member.
+    fn process_of(&self, member: NodeId) -> NodeId {
+        member
+    }
+
+    /// Returns the group that the errors of changes and transfers name, if they do.
+    fn named_group(&self) -> Option<GroupId> {
+        None
+    }
 
     /// Checks a membership change, and returns the request to propose.
     fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>>;
@@ -195,7 +205,7 @@ impl<R: Send + 'static> Link<R> {
         set: ChangeSet,
     ) -> Result<Index, ChangeMembershipError> {
         let set = match self.host.get() {
-            Some(host) => host.check_change(set).await?,
+            Some(host) => host.check_change(set).await.map_err(|error| self.explain(error))?,
             None => set,
         };
         let deadline = self.deadline();
@@ -274,8 +284,19 @@ impl<R: Send + 'static> Link<R> {
         (!down.awaits_repair || status.is_unaided()).then_some(down)
     }
 
-    /// Replaces a symptom by its cause, if this replica is down.
-    pub(crate) fn explain<E: Symptom>(&self, error: E) -> E {
+    /// Adds the group to the error of a call of the application, if that has asked for it.
+    pub(crate) fn name_group<E: InGroup>(&self, error: E) -> E {
+        match self.host.get().and_then(|host| host.named_group()) {
+            Some(group) => error.in_group(group),
+            None => error,
+        }
+    }
+
+    /// Replaces a symptom by its cause if this replica is down, and a hosted member by its host.
+    pub(crate) fn explain<E: Symptom + NamesMember>(&self, mut error: E) -> E {
+        if let Some((host, member)) = self.host.get().zip(error.member()) {
+            *member = host.process_of(*member);
+        }
         match self.down() {
             Some(down) => error.caused_by(down),
             None => error,

@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use kontiki_core::{Index, Instant, LogReader, RoleKind, SnapshotStore};
+use kontiki_core::{Index, Instant, LogReader, NodeId, RoleKind, SnapshotStore};
 use kontiki_driver::{Answer, Driver, Input, RequestResult, StateMachine, Work};
 use tokio::sync::oneshot;
 
@@ -65,6 +65,8 @@ pub(crate) struct Replica<S: StateMachine, L, T> {
     shutting_down: Option<ShuttingDown>,
     views: Views,
     commits: CommitTimer,
+    /// Returns the id by which an operator knows the process of a member.
+    process_of: fn(NodeId) -> NodeId,
 }
 
 /// A shutdown in progress.
@@ -192,7 +194,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     /// Returns the reason to stop once the shutdown is complete or has taken too long.
     pub(crate) fn has_finished(&mut self, now: Instant) -> Option<StopReason> {
         let raft = self.driver.raft();
-        if let Some(contradiction) = raft.contradiction() {
+        if let Some(mut contradiction) = raft.contradiction() {
+            contradiction.leader = (self.process_of)(contradiction.leader);
             return Some(StopReason::WrongDisk(contradiction.to_string()));
         }
         if raft.is_removed() && raft.role() != RoleKind::Leader {

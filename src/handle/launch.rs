@@ -102,7 +102,7 @@ pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
 }
 
 /// Returns the identity of this run for the trace: the time of day at its start.
-fn run(clock: Clock, disk: Option<u64>) -> Run {
+pub(crate) fn run(clock: Clock, disk: Option<u64>) -> Run {
     let since_1970 = Platform::current().unix_time();
     let now = u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX);
     Run { number: now / 1000, disk, epoch_nanos: now.saturating_sub(clock.now().0) }

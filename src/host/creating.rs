@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::CreateRefused;
-use kontiki_driver::protocol::{Registered, Registration, Registry};
+use kontiki_driver::protocol::{Format, Registered, Registration, Registry};
 use kontiki_platform::JoinSet;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::HostError;
 use super::groups::HostGroups;
+use super::health;
 use super::question::{Question, Reply};
 use super::search::{self, Search};
 use super::shared::Shared;
@@ -45,6 +46,7 @@ pub(super) async fn create(
     group: GroupId,
     founding: &Founding,
 ) -> Result<(), HostError> {
+    let is_repeated = shared.newest_record(group).await?.is_some();
     while let (Reserved::Pending, hosts) = reserve(shared, group, founding).await? {
         let create = || Question::Create { group, founding: founding.encode() };
         let patience = shared.election_timeout * STORING_TIMEOUTS;
@@ -58,7 +60,7 @@ pub(super) async fn create(
         }
         shared.pause().await;
     }
-    Ok(())
+    if is_repeated { health::check(shared, group, founding).await } else { Ok(()) }
 }
 
 /// Registers the id once a majority of the founders can take the group. Returns those founders.
@@ -134,8 +136,11 @@ async fn register(
     record: Registered,
 ) -> Result<Registered, HostError> {
     let (cluster, is_removal) = (shared.cluster, matches!(record, Registered::Removed(_)));
+    let needs_ban = is_removal && shared.registry().format() >= Format::Three;
+    let lacks_ban = |it: &Registry| needs_ban && !it.has_banned(cluster, shared.id.get(), group.0);
     let decided = |registry: &Registry| match registry.get(cluster, group.0) {
         Some(Registered::Created(_)) if is_removal => None,
+        Some(_) if lacks_ban(registry) => None,
         Some(found) => Some(Ok(found)),
         None => registry.is_full(cluster).then_some(Err(HostError::TooManyIds(group))),
     };

@@ -3,16 +3,19 @@
 //! 1. Before a removal, every host asks the leaving one for its replicas. If it has any, the removal
 //!    is refused. If it has none, it promises to take none while the request may be on its way.
 //! 2. From the request on, the root's members show the host as leaving, and it takes no replica.
-//! 3. A host counts as down only if a majority of the root's voters says that it does not answer. A
-//!    host that has lost its disk does not answer under its old id.
+//! 3. A host that does not answer may be alive. It leaves only if a majority of the root's voters has
+//!    no answer either, and other hosts show a replica of every group.
+//! 4. Otherwise a group may be [lost](super::HostError::Lost) with it. That takes more than silence:
+//!    the change is forced, or the host has no connection and is being replaced or was seen to end.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kontiki_core::{AfterLeaving, MemberState, Membership, NodeId};
+use kontiki_core::{AfterLeaving, Change, ChangeSet, MemberState, Membership, NodeId};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;
 
+use super::lost;
 use super::question::{Question, Reply};
 use super::shared::Shared;
 use crate::error::ChangeMembershipError;
@@ -32,8 +35,12 @@ pub(super) fn is_leaving(root: &Membership, host: NodeId) -> bool {
         || root.was_removed(host)
 }
 
-/// Fails unless the host has no replicas, or is down.
-pub(super) async fn check(shared: &Arc<Shared>, host: NodeId) -> Result<(), ChangeMembershipError> {
+/// Fails unless the host has no replicas, or may leave without an answer. `set` removes it.
+pub(super) async fn check(
+    shared: &Arc<Shared>,
+    host: NodeId,
+    set: &ChangeSet,
+) -> Result<(), ChangeMembershipError> {
     let root = shared.root().link().newest_members().await?.membership;
     if root.member(host).is_none() {
         return Ok(()); // The core refuses the request.
@@ -62,10 +69,25 @@ pub(super) async fn check(shared: &Arc<Shared>, host: NodeId) -> Result<(), Chan
             Ok(Err(_)) | Err(_) => {}
         }
     }
-    match root.has_quorum(|id| without_answer.contains(&id)) {
-        true => Ok(()),
-        false => Err(ChangeMembershipError::Busy),
+    if !root.has_quorum(|id| without_answer.contains(&id)) {
+        return Err(ChangeMembershipError::Busy);
     }
+    if is_given_up(shared, host, set).await {
+        return Ok(());
+    }
+    without_answer.remove(&host);
+    match lost::first_lacking(shared, &Vec::from_iter(without_answer)).await {
+        Some(group) => Err(ChangeMembershipError::HostSilent { host: host.get(), group }),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether a host that does not answer may take groups with it.
+async fn is_given_up(shared: &Shared, host: NodeId, set: &ChangeSet) -> bool {
+    let is_replaced =
+        set.changes.iter().any(|it| matches!(it, Change::AddVoter(_) | Change::AddLearner(_)));
+    let has_ended = shared.call(move |it| it.host.has_ended(host)).await == Ok(true);
+    set.force || (!shared.is_reachable(host) && (is_replaced || has_ended))
 }
 
 /// Answers with the replicas that `host` keeps. Refuses if it does not answer.

@@ -7,15 +7,14 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{Founding, GroupId, NodeId};
-use kontiki_driver::protocol::Registered;
+use kontiki_core::{GroupId, NodeId};
 use tokio::time::{sleep, timeout};
 
 use super::HostError;
 use super::question::{Question, Reply};
 use super::shared::{Running, Shared};
 use crate::engine::completion::Completion;
-use crate::error::{ChangeMembershipError, ReplicaDown};
+use crate::error::ReplicaDown;
 use crate::status::Status;
 use crate::sync::lock;
 
@@ -47,26 +46,6 @@ pub(super) fn watch(shared: &Arc<Shared>, replica: &Arc<Running>) {
     });
 }
 
-/// Lets a restored host find the groups that it has founded since the copy of its disk.
-pub(super) async fn find_lost_groups(shared: Arc<Shared>) -> Result<(), HostError> {
-    if !shared.call(|it| it.host.lacks_groups()).await? {
-        return Ok(());
-    }
-    shared.newest_record(GroupId::ROOT).await?;
-    let founded = shared.registry().look(|registry| {
-        let own = |group| {
-            let Registered::Created(founding) = registry.get(shared.cluster, group)? else {
-                return None;
-            };
-            let founding = Founding::decode(&founding)?;
-            founding.founders().contains(&shared.id).then_some((GroupId(group), founding))
-        };
-        registry.created_after(shared.cluster, 0).filter_map(own).collect::<Vec<_>>()
-    });
-    let founded = founded.await;
-    shared.change(|host| host.add_lost_groups(founded)).await
-}
-
 /// Lets a restored sole voter resume, and waits until that is durable.
 pub(super) async fn accept_loss(shared: &Shared, group: GroupId) -> Result<(), HostError> {
     shared.wait_for_lost_groups().await?;
@@ -77,16 +56,22 @@ pub(super) async fn accept_loss(shared: &Shared, group: GroupId) -> Result<(), H
         if !status.is_in_doubt() {
             return shared.change(|_| ()).await;
         }
-        let could_resume = is_sole_voter(&status) && status.repair_target.is_none();
-        if let Some(down) = replica.link.down().filter(|it| !(it.awaits_repair && could_resume)) {
-            return Err(ChangeMembershipError::ReplicaDown(down).into());
+        if let Some(down) = replica.link.down().filter(|it| !can_accept_loss(it, &status)) {
+            return Err(HostError::ReplicaDown(down));
         }
         replica.completions.send(Completion::LossAccepted);
         shared.pause().await;
     }
 }
 
+/// Returns whether [`accept_loss`] lets a replica serve that is down.
+pub(super) fn can_accept_loss(down: &ReplicaDown, status: &Status) -> bool {
+    down.awaits_repair && is_sole_voter(status) && status.repair_target.is_none()
+}
+
 async fn search_while_in_doubt(shared: &Shared, replica: &Running) {
+    // The root may know that this replica was removed.
+    let Ok(()) = shared.wait_for_lost_groups().await else { return };
     let status = || replica.link.current_status();
     let mut timeouts = if is_sole_voter(&status()) { 0 } else { PAUSE_TIMEOUTS.0 };
     while status().is_in_doubt() {

@@ -5,7 +5,7 @@ use kontiki_driver::protocol::Registry;
 use kontiki_driver::sessions::Answer;
 
 use crate::engine::link::Link;
-use crate::error::{ChangeMembershipError, RESTART, error_from};
+use crate::error::{ChangeMembershipError, RESTART, ReplicaDown, error_from};
 
 /// The reason why a call of a [`Host`](super::Host) has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -183,6 +183,9 @@ pub enum HostError {
         /// The target of the move.
         host: u64,
     },
+    /// The replica is down. For a creation, no reachable host has a better one.
+    #[error(transparent)]
+    ReplicaDown(Box<ReplicaDown>),
 }
 
 error_from!(HostError);

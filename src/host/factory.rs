@@ -9,6 +9,7 @@ use std::sync::Arc;
 use kontiki_core::{GroupId, Index, Instant, ReplicaId, SavedReplica};
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::host::{self, ReplicaState};
+use kontiki_driver::trace::{Recorder, Sink};
 use kontiki_driver::{App, Runner, StateMachine, describe};
 use kontiki_storage::GroupReader;
 use tokio::sync::oneshot;
@@ -19,7 +20,7 @@ use super::shared::{Running, Shared};
 use crate::app::{Home, Node};
 use crate::engine::replica::{Facilities, Replica, Seed};
 use crate::error::{StartError, StopReason};
-use crate::handle::Handle;
+use crate::handle::{Handle, launch};
 use crate::sync::watch;
 
 const OTHER_GROUP: &str = "the function of start_host returned another group";
@@ -30,7 +31,14 @@ pub(crate) type Factory = dyn Fn(Group) -> Result<Started, StartError> + Send + 
 /// A replica that is about to start: after its creation, after a move to this host, or after a
 /// restart of the host. [`Host::restore`](super::Host::restore) also passes one to check its backup
 /// with the group's `App`; that one never runs.
-pub struct Group(Purpose);
+pub struct Group(Purpose, Options);
+
+/// The settings of one replica.
+#[derive(Default)]
+struct Options {
+    names_group: bool,
+    trace: Option<Sink>,
+}
 
 /// A replica that [`Group::start`] has prepared. Return it to the host.
 #[must_use]
@@ -99,6 +107,23 @@ impl Group {
         }
     }
 
+    /// Lets the errors of this replica's membership changes and leadership transfers name the group.
+    /// They are then wrapped in [`InGroup`](crate::membership::ChangeMembershipError::InGroup), so
+    /// code that matches on their variants must look inside.
+    #[must_use]
+    pub fn named_errors(mut self) -> Self {
+        self.1.names_group = true;
+        self
+    }
+
+    /// Records every event and effect of this replica's core, as [`Builder::trace`](crate::Builder::trace)
+    /// does for the root. Records do not name their group, so give each group a sink of its own.
+    #[must_use]
+    pub fn trace(mut self, sink: Sink) -> Self {
+        self.1.trace = Some(sink);
+        self
+    }
+
     /// Runs `app` in this replica. As with [`Builder::start`](crate::Builder::start), it is the state
     /// of a new group, and an existing group ignores it.
     ///
@@ -106,7 +131,7 @@ impl Group {
     /// The state cannot be encoded, or the replica's snapshot is missing or damaged.
     pub fn start<A: App>(self, app: A) -> Result<Started, StartError> {
         Ok(Started(match self.0 {
-            Purpose::Launch(launch) => Outcome::Launched(Box::new(launch.start(app)?)),
+            Purpose::Launch(launch) => Outcome::Launched(Box::new(launch.start(app, self.1)?)),
             Purpose::Trial(Trial { index, mut state, .. }) => {
                 let mut machine = Runner::new(app).map_err(StartError::State)?;
                 Outcome::Tried(machine.restore(index, &mut state))
@@ -118,7 +143,7 @@ impl Group {
 impl Purpose {
     /// Calls the application's function. Returns its error or its panic as text.
     fn call(self, factory: &Factory) -> Result<Outcome, String> {
-        match panic::catch_unwind(AssertUnwindSafe(|| factory(Group(self)))) {
+        match panic::catch_unwind(AssertUnwindSafe(|| factory(Group(self, Options::default())))) {
             Ok(Ok(Started(outcome))) => Ok(outcome),
             Ok(Err(error)) => Err(format!("{:?}", crate::error::Error::from(error))),
             Err(panic) => Err(describe(&*panic)),
@@ -145,7 +170,7 @@ impl Launch {
         }
     }
 
-    fn start<A: App>(self, app: A) -> Result<Launched, StartError> {
+    fn start<A: App>(self, app: A, options: Options) -> Result<Launched, StartError> {
         let Self { saved, config, facilities, shared } = self;
         let SavedReplica { id, founding, saved, knowledge, .. } = saved;
         let mut created = None;
@@ -165,9 +190,16 @@ impl Launch {
                 machine,
                 hosted: Some(id),
             };
-            let (replica, link, stopped) = Replica::new(&facilities, seed)?;
+            let (mut replica, link, stopped) = Replica::new(&facilities, seed)?;
+            if let Some(sink) = options.trace {
+                replica
+                    .driver
+                    .observe(Box::new(Recorder::new(launch::run(link.clock, None), sink)));
+            }
+            let mut rules = GroupRules::new(&shared, id.group);
+            rules.names_group = options.names_group;
             link.metrics.group.get_or_init(|| id.group);
-            link.host.get_or_init(|| Box::new(GroupRules::new(&shared, id.group)));
+            link.host.get_or_init(|| Box::new(rules));
             created = Some((replica, stopped));
             // The host keeps the replica running, not its handles.
             Ok(Handle::new(link, oneshot::channel().0))

@@ -1,10 +1,10 @@
-//! Finds the registered groups of which no host has a replica, for the command line.
+//! Finds the registered groups of which no host has a replica.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_core::{Founding, GroupId};
-use kontiki_driver::protocol::Registered;
+use kontiki_core::{Founding, GroupId, NodeId};
+use kontiki_driver::protocol::{Registered, Registry};
 use tokio::time::timeout;
 
 use super::question::{Question, Reply};
@@ -27,13 +27,38 @@ pub(crate) async fn lost_groups(shared: &Arc<Shared>) -> Vec<(GroupId, String)> 
     lost
 }
 
+/// Returns the first registered group of which none of these hosts shows a replica.
+pub(super) async fn first_lacking(shared: &Shared, hosts: &[NodeId]) -> Option<GroupId> {
+    let mut after = GroupId::ROOT;
+    loop {
+        let mut groups = created_after(shared, after).await;
+        after = *groups.last()?;
+        for &host in hosts {
+            if !groups.is_empty()
+                && let Ok(Reply::Lacking(lacking)) =
+                    shared.ask(host, Question::Lacking(groups.clone())).await
+            {
+                groups = lacking;
+            }
+        }
+        if let Some(group) = groups.first() {
+            return Some(*group);
+        }
+    }
+}
+
+/// Returns the next registered groups, as many as fit into a question.
+async fn created_after(shared: &Shared, after: GroupId) -> Vec<GroupId> {
+    let next = |it: &Registry| {
+        it.created_after(shared.cluster, after.0).take(IDS_MAX).map(GroupId).collect()
+    };
+    shared.registry().look(next).await
+}
+
 async fn find_lost(shared: &Arc<Shared>, lost: &mut Vec<(GroupId, String)>) -> Option<()> {
     let mut after = GroupId::ROOT;
     loop {
-        let next = shared.registry().look(|it| {
-            it.created_after(shared.cluster, after.0).take(IDS_MAX).map(GroupId).collect()
-        });
-        let groups: Vec<GroupId> = next.await;
+        let groups = created_after(shared, after).await;
         after = *groups.last()?;
         for group in lacking_everywhere(shared, groups).await? {
             // The group may be new, or have moved between two answers.

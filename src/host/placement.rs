@@ -23,6 +23,7 @@ pub(super) struct GroupRules {
     shared: Weak<Shared>,
     root: Session,
     group: GroupId,
+    pub(super) names_group: bool,
 }
 
 impl HostRules for RootRules {
@@ -36,7 +37,7 @@ impl HostRules for RootRules {
             let checks = async {
                 for change in &set.changes {
                     if let Change::Remove(host) = change {
-                        departure::check(&shared, *host).await?;
+                        departure::check(&shared, *host, &set).await?;
                     }
                 }
                 Ok(())
@@ -49,13 +50,26 @@ impl HostRules for RootRules {
 
 impl GroupRules {
     pub(super) fn new(shared: &Arc<Shared>, group: GroupId) -> Self {
-        Self { shared: Arc::downgrade(shared), root: shared.root().clone(), group }
+        Self {
+            shared: Arc::downgrade(shared),
+            root: shared.root().clone(),
+            group,
+            names_group: false,
+        }
     }
 }
 
 impl HostRules for GroupRules {
     fn clock_ms(&self) -> Option<u64> {
         Some(self.root.clock_ms())
+    }
+
+    fn process_of(&self, member: NodeId) -> NodeId {
+        member.host()
+    }
+
+    fn named_group(&self) -> Option<GroupId> {
+        self.names_group.then_some(self.group)
     }
 
     fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::creating::{self, Presence};
 use super::departure;
+use super::health::{self, Health};
 use super::lost;
 use super::receiving::Offer;
 use super::remote;
@@ -64,6 +65,8 @@ pub(super) enum Question {
         address: Address,
         offer: Offer,
     },
+    /// Asks whether the host's replica of a group is down.
+    Health(GroupId),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -83,6 +86,7 @@ pub(super) enum Reply {
     Lacking(Vec<GroupId>),
     Member(Option<NodeId>),
     HasBanned(bool),
+    Health(Health),
 }
 
 /// The two replicas between which a question travels.
@@ -173,6 +177,7 @@ impl Shared {
                     let banned = self.call(move |it| it.host.has_banned(group));
                     Reply::HasBanned(banned.await.map_err(|it| it.to_string())?)
                 }
+                Question::Health(group) => Reply::Health(health::of_replica(self, group).await),
                 Question::Lacking(groups) => lost::lacking(self, groups).await?,
                 Question::Member(group) => {
                     let member = self.call(move |it| Some(it.host.replica(group)?.0.member));

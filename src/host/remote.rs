@@ -251,7 +251,7 @@ impl RemoteRoute<'_> {
         if entry.len() > root.entry_bytes_max {
             return Err(NoAnswer::TooLarge);
         }
-        if root.stopped.borrow().is_some() {
+        if caller.shared.has_stopped() {
             return Err(NoAnswer::Stopped);
         }
         *lock(&self.refusal) = None;

@@ -19,7 +19,7 @@ use super::call_places::CallPlaces;
 use super::groups::HostGroups;
 use super::placement::RootRules;
 use super::receiving::Receiving;
-use super::{departure, doubt};
+use super::{departure, restored};
 use crate::app::RootRegistry;
 use crate::app::relay::Relay;
 use crate::engine::callers::Caller;
@@ -119,11 +119,16 @@ impl Shared {
         self.root().link().questions.answer_for_host(&answer);
         self.root().link().host.get_or_init(|| Box::new(RootRules(Arc::downgrade(self))));
         // Its first call also causes the turn in which the replicas start, which wait for the root.
-        self.root().link().platform.spawn(doubt::find_lost_groups(Arc::clone(self)));
+        self.root().link().platform.spawn(restored::catch_up(Arc::clone(self)));
     }
 
     pub(super) fn has_root(&self) -> bool {
         self.root.get().is_some()
+    }
+
+    /// Returns whether the engine has ended, also without a reason, because its runtime is gone.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.calls.is_closed()
     }
 
     pub(super) fn root(&self) -> &Session {

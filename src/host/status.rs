@@ -3,8 +3,8 @@
 use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::host::ReplicaState;
 
-use super::HostError;
 use super::shared::{Running, Shared};
+use super::{HostError, doubt};
 use crate::error::RESTART;
 use crate::status::Status;
 
@@ -25,6 +25,8 @@ pub struct GroupStatus {
     /// The hosts of the members that take no part in the group: they are down, or have left the
     /// root. The leader also names those whose replica does not answer.
     pub missing_hosts: Vec<u64>,
+    /// True if the replica is down, and [`Host::accept_loss`](super::Host::accept_loss) lets it serve.
+    pub can_accept_loss: bool,
 }
 
 /// The numbers of the replicas of a host.
@@ -62,10 +64,13 @@ pub(crate) async fn groups(shared: &Shared) -> Result<Vec<GroupStatus>, HostErro
     live.push(shared.id);
     let describe = |(id, kind, state): (GroupId, String, ReplicaState)| {
         let is_asleep = state == ReplicaState::Asleep;
+        let mut can_accept_loss = false;
         let (status, failure) = match shared.replica(id) {
             Some(Ok(replica)) => {
                 let status = replica.link.current_status();
                 let failure = failure(&replica, &status);
+                can_accept_loss =
+                    replica.link.down().is_some_and(|it| doubt::can_accept_loss(&it, &status));
                 (Some(status), failure)
             }
             Some(Err(reason)) => (None, Some(could_not_start(&reason))),
@@ -73,7 +78,7 @@ pub(crate) async fn groups(shared: &Shared) -> Result<Vec<GroupStatus>, HostErro
         };
         let sound = status.iter().filter(|_| failure.is_none());
         let missing_hosts = sound.flat_map(|it| missing_hosts(it, is_asleep, &live)).collect();
-        GroupStatus { id, kind, is_asleep, status, failure, missing_hosts }
+        GroupStatus { id, kind, is_asleep, status, failure, missing_hosts, can_accept_loss }
     };
     Ok(replicas.into_iter().map(describe).collect())
 }

@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use kontiki_core::Index;
+use kontiki_core::{Index, NodeId};
 
 use super::digest::Survey;
 use super::entry::{Digests, Roster};
@@ -88,6 +88,24 @@ pub(super) struct Comparison {
     result: Outcome,
     /// The node whose state was declared to be the group's, and the index of that entry.
     forced: Option<(u64, Index)>,
+    pub(super) naming: Naming,
+}
+
+/// The way in which findings name other members.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Naming {
+    #[default]
+    Nodes,
+    Hosts,
+}
+
+impl Naming {
+    pub(super) fn of(self, member: u64) -> String {
+        match self {
+            Self::Nodes => format!("node {member}"),
+            Self::Hosts => format!("host {}", member & NodeId::HOST_MAX),
+        }
+    }
 }
 
 /// A standing, and the last check at which a majority agreed with this replica.
@@ -133,7 +151,7 @@ impl Comparison {
             && let Some(at) = self.checks.iter().position(is_done)
             && let Some(oldest) = self.checks.remove(at)
         {
-            self.earlier = oldest.judge(self.node, self.earlier.clone());
+            self.earlier = oldest.judge(self.node, self.naming, self.earlier.clone());
         }
         let reports = Vec::with_capacity(roster.members().count());
         self.checks.reserve_exact(1);
@@ -168,7 +186,7 @@ impl Comparison {
             if matches!(oldest.state, Own::Pending) || !oldest.roster.members().all(has_reported) {
                 return;
             }
-            self.earlier = oldest.judge(self.node, self.earlier.clone());
+            self.earlier = oldest.judge(self.node, self.naming, self.earlier.clone());
             self.checks.pop_front();
             self.checks.shrink_to_fit();
         }
@@ -211,14 +229,16 @@ impl Comparison {
 
     fn result_before(&self, end: Index) -> Outcome {
         if let Some((node, index)) = self.forced.filter(|(node, _)| Some(*node) != self.node) {
-            let finding = format!("entry {index} made the state of node {node} that of the group");
+            let node = self.naming.of(node);
+            let finding = format!("entry {index} made the state of {node} that of the group");
             return (
                 Standing::Diverged(Divergence { finding, remedy: Remedy::Adopt }),
                 Index::ZERO,
             );
         }
         let checks = self.checks.iter().filter(|check| check.index < end);
-        checks.fold(self.earlier.clone(), |before, check| check.judge(self.node, before))
+        checks
+            .fold(self.earlier.clone(), |before, check| check.judge(self.node, self.naming, before))
     }
 
     /// Returns whether the digest of a check up to this index is still being computed.
@@ -266,7 +286,7 @@ impl Check {
     }
 
     /// Returns the standing and the last confirmed check after this check.
-    fn judge(&self, node: Option<u64>, before: Outcome) -> Outcome {
+    fn judge(&self, node: Option<u64>, naming: Naming, before: Outcome) -> Outcome {
         let (standing, confirmed) = before;
         if matches!(standing, Standing::Diverged(_)) || matches!(self.state, Own::Pending) {
             return (standing, confirmed);
@@ -296,7 +316,7 @@ impl Check {
         let Some(what) = differing.first().copied().and_then(difference) else {
             return (standing, confirmed);
         };
-        let others: Vec<String> = differing.iter().map(|id| format!("node {id}")).collect();
+        let others: Vec<String> = differing.iter().map(|id| naming.of(*id)).collect();
         let divergence = found(what, others.join(" and "), Remedy::Repair);
         match differing.len() >= majority {
             true => (Standing::Diverged(divergence), confirmed),

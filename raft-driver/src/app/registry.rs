@@ -2,11 +2,13 @@
 //!
 //! An id is registered once, before any host stores its group, so two groups never have one id.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+use super::format::Format;
 
 /// The groups of all hosts. Empty unless the replica belongs to their root.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +22,9 @@ pub struct Registry {
     removed: BTreeMap<u64, u64>,
     /// The version with which the groups of each kind start, at most.
     versions: BTreeMap<String, u32>,
+    /// The groups that each host has removed for good. Recorded from format 3 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    bans: BTreeMap<u64, BTreeSet<u64>>,
 }
 
 /// The record of one id.
@@ -35,7 +40,7 @@ pub enum Registered {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum Registration {
-    /// Records an id that has no record, or the first removal of a group.
+    /// Records an id that has no record, or the removal of a group on a host.
     Group { cluster: u64, group: u64, record: Registered },
     /// Sets the version of a kind that has none.
     Kind { kind: String, version: u32 },
@@ -60,6 +65,17 @@ impl Registry {
         ids.take_while(move |_| cluster == self.cluster)
     }
 
+    /// Returns all ids, including those of removed groups.
+    pub fn ids(&self, cluster: u64) -> impl Iterator<Item = u64> {
+        let ids = self.created.keys().chain(self.removed.keys()).copied();
+        ids.take_while(move |_| cluster == self.cluster)
+    }
+
+    /// Returns whether a host is known to have removed a group for good.
+    pub fn has_banned(&self, cluster: u64, host: u64, group: u64) -> bool {
+        cluster == self.cluster && self.bans.get(&host).is_some_and(|it| it.contains(&group))
+    }
+
     /// Returns whether no further id is registered.
     pub fn is_full(&self, cluster: u64) -> bool {
         cluster == self.cluster && self.created.len() + self.removed.len() >= Self::IDS_MAX
@@ -74,9 +90,18 @@ impl Registry {
         *self == Self::default()
     }
 
-    pub(super) fn apply(&mut self, registration: Registration) {
+    pub(super) fn apply(&mut self, registration: Registration, format: Format) {
         match registration {
-            Registration::Group { cluster, group, record } => self.record(cluster, group, record),
+            Registration::Group { cluster, group, record } => {
+                self.record(cluster, group, record.clone());
+                // The members of a root in an earlier format may not know of bans.
+                if let Registered::Removed(host) = record
+                    && format >= Format::Three
+                    && self.removed.contains_key(&group)
+                {
+                    self.bans.entry(host).or_default().insert(group);
+                }
+            }
             Registration::Kind { kind, version } => {
                 _ = self.versions.entry(kind).or_insert(version)
             }
@@ -92,6 +117,7 @@ impl Registry {
             self.cluster = cluster;
             self.created.clear();
             self.removed.clear();
+            self.bans.clear();
         }
         match (self.get(cluster, group), record) {
             (None, _) if self.is_full(cluster) => {}
@@ -117,7 +143,7 @@ mod tests {
     fn an_id_keeps_its_first_founding_and_its_first_removal() {
         let mut registry = Registry::default();
         let mut record = |cluster, group, record| {
-            registry.apply(Registration::Group { cluster, group, record });
+            registry.apply(Registration::Group { cluster, group, record }, Format::NEWEST);
             registry.get(cluster, group)
         };
         assert_eq!(record(5, 7, created("a")), Some(created("a")));
@@ -142,7 +168,7 @@ mod tests {
             Registration::Activated { kind: "map".into(), version: 4 },
             Registration::Activated { kind: "map".into(), version: 3 },
         ] {
-            registry.apply(registration);
+            registry.apply(registration, Format::NEWEST);
             versions.extend(registry.version("map"));
         }
         assert_eq!(versions, [2, 2, 4, 4]);

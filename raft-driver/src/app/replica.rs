@@ -16,7 +16,7 @@ use bytes::BytesMut;
 use kontiki_core::{Entry, Index, Payload};
 
 use super::App;
-use super::comparison::{Comparison, Standing};
+use super::comparison::{Comparison, Naming, Standing};
 use super::digest::{Rules, Survey};
 use super::entry::{Contents, Control};
 use super::format::Format;
@@ -170,6 +170,12 @@ impl<A> Replica<A> {
     pub fn identify(&mut self, node: u64) {
         self.comparison.identify(node);
         self.is_news = true;
+    }
+
+    /// Works like [`identify`](Self::identify) for a hosted group, whose findings name hosts.
+    pub fn identify_on_host(&mut self, member: u64) {
+        self.comparison.naming = Naming::Hosts;
+        self.identify(member);
     }
 
     pub(super) fn take_news(&mut self) -> (Option<Arc<dyn Host>>, bool) {

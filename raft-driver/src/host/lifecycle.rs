@@ -9,6 +9,7 @@
 //! member cannot invite it again and form a second majority with it. A [ban](Host::ban) is the
 //! tombstone of the last generation.
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 
@@ -58,8 +59,8 @@ pub enum CreateRefused {
 
 impl Host {
     /// Adds what the log has recovered. `is_restored` says that the disk was restored from a copy.
-    /// Each replica then waits for its other voters, also one that is created during this run,
-    /// because the copy may be older than its creation.
+    /// Each replica then waits for its other voters, also one that is created during this run for an
+    /// [earlier group](Self::set_earlier_groups), because the copy may be older than its creation.
     #[must_use]
     pub fn with_saved(
         mut self,
@@ -67,7 +68,6 @@ impl Host {
         tombstones: &[ReplicaId],
         is_restored: bool,
     ) -> Self {
-        self.is_restored = is_restored;
         self.lacks_groups = is_restored;
         self.tombstones.extend(tombstones.iter().map(|it| (it.group, it.member.generation())));
         replicas.into_iter().for_each(|saved| self.add(saved, is_restored));
@@ -77,6 +77,12 @@ impl Host {
     /// Returns whether this restored host waits for [`add_lost_groups`](Self::add_lost_groups).
     pub fn lacks_groups(&self) -> bool {
         self.lacks_groups
+    }
+
+    /// Takes all groups that the root has registered by now. This restored host cannot have had a
+    /// replica of any other. Call it before [`add_lost_groups`](Self::add_lost_groups).
+    pub fn set_earlier_groups(&mut self, groups: BTreeSet<GroupId>) {
+        self.earlier_groups = groups;
     }
 
     /// Takes the registered groups of which this restored host is a founder. It may have had those that
@@ -250,7 +256,7 @@ impl Host {
             && !self.slots.contains_key(&group)
             && let Ok(saved) = self.create_replica(ReplicaId { group, member }, &founding)
         {
-            self.add(saved, self.is_restored);
+            self.add(saved, self.lacks_groups || self.earlier_groups.contains(&group));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{LogReader, RoleChange};
+use kontiki_core::{LogReader, Membership, NodeId, RoleChange};
 use kontiki_driver::{Load, MembershipUpdate, StateMachine};
 
 use super::Replica;
@@ -14,6 +14,7 @@ use crate::sync::lock;
 impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     /// Distributes the work of this turn. Take its writes and messages first.
     pub(crate) fn dispatch(&mut self) {
+        let process_of = self.process_of;
         let work = &mut self.work;
         for load in work.loads.drain(..) {
             let (reader, completions) = (self.reader.clone(), Arc::clone(&self.worker.completions));
@@ -22,7 +23,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         for members in work.members.drain(..) {
             match members {
                 MembershipUpdate::InForce(index, membership) => {
-                    tracing::info!(%index, members = %membership, "membership changed");
+                    tracing::info!(%index, members = %describe(&membership, process_of), "membership changed");
                     self.transport.on_membership_changed(&membership);
                 }
                 MembershipUpdate::Committed(index, membership) => {
@@ -31,11 +32,11 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             }
         }
         for regression in work.regressions.drain(..) {
-            tracing::error!(peer = %regression.peer, acknowledged = %regression.acknowledged,
+            tracing::error!(peer = %process_of(regression.peer), acknowledged = %regression.acknowledged,
                 holds = %regression.holds, "a peer has lost entries that it acknowledged");
         }
         for change in work.role_changes.drain(..) {
-            log_role(&change);
+            log_role(&RoleChange { leader: change.leader.map(process_of), ..change });
         }
         if !work.snapshots.is_empty() {
             self.do_snapshot_jobs();
@@ -67,6 +68,14 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             views.applied.send_replace(status.applied);
         }
     }
+}
+
+/// Lists the members by the ids of their processes.
+fn describe(membership: &Membership, process_of: fn(NodeId) -> NodeId) -> String {
+    let ids = membership.members().iter().map(|member| member.id);
+    ids.fold(membership.to_string(), |text, id| {
+        text.replace(&id.to_string(), &process_of(id).to_string())
+    })
 }
 
 fn log_role(change: &RoleChange) {

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kontiki_core::{Knowledge, LogReader, ReplicaId, Saved, SnapshotStore};
+use kontiki_core::{Knowledge, LogReader, NodeId, ReplicaId, Saved, SnapshotStore};
 use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
 use kontiki_driver::{Applier, SnapshotPolicy, StateMachine};
 use kontiki_platform::{Platform, Pool, Threads, Work};
@@ -197,6 +197,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             shutting_down: None,
             views: Views { leadership, members, applied, is_removed, status },
             commits,
+            process_of: if hosted.is_some() { NodeId::host } else { |id| id },
         };
         Ok((replica, link, stopped))
     }

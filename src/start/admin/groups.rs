@@ -25,7 +25,7 @@ fn lost_state((id, kind): (GroupId, String)) -> GroupState {
 }
 
 fn state(group: GroupStatus) -> GroupState {
-    let GroupStatus { id, kind, is_asleep, status, failure, missing_hosts } = group;
+    let GroupStatus { id, kind, is_asleep, status, failure, missing_hosts, .. } = group;
     let role = if failure.is_some() { "failed" } else { "starting" }.to_owned();
     let idle = GroupState { id: id.0, kind, role, is_asleep, failure, ..GroupState::default() };
     let Some(status) = status else { return idle };

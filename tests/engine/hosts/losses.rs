@@ -146,7 +146,8 @@ fn a_group_that_is_newer_than_the_image_of_its_host_refuses_until_its_loss_is_ac
         two.root().leader().await.expect("runs");
         machine.kill();
         let two = start(site.founder(2)).await;
-        two.create(GROUP, [2], "").await.expect("the call can be repeated");
+        let repeated = two.create(GROUP, [2], "").await;
+        assert!(matches!(repeated, Err(HostError::ReplicaDown(_))), "{repeated:?}");
         let remote = one.remote::<Texts>(GROUP, []);
         let refused = remote.execute("a".into()).await.expect_err("its commands are lost");
         assert!(refused.to_string().contains("Host::accept_loss"), "{refused}");

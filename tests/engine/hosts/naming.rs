@@ -50,3 +50,10 @@ fn logs_name_a_member_by_its_group_and_its_host() {
     assert_eq!(timeline.iter().find(|line| line.contains("1000000000003")), None);
     assert!(timeline.iter().any(|it| it.contains("group{id=7}") && it.contains("leader=\"3\"")));
 }
+
+#[test]
+fn named_errors_have_the_group_and_the_host() {
+    for refusal in World::run(0, async |world| refusals(&world, Group::named_errors).await) {
+        assert!(refusal.starts_with("in group 7: member 3 ") && refusal.ends_with("(on host 3)"));
+    }
+}

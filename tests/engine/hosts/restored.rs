@@ -44,6 +44,7 @@ fn a_creation_fails_while_its_group_is_down() {
             let refusal = host.create(GROUP, [2], "").await.expect_err("down").to_string();
             assert!(refusal.contains("group 7 on host 2 is down"), "{refusal}");
         }
+        assert!(two.groups().await.expect("runs")[0].can_accept_loss);
         two.accept_loss(GROUP).await.expect("accepted");
         one.create(GROUP, [2], "").await.expect("repeated");
     });

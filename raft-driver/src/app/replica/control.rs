@@ -55,7 +55,9 @@ impl<A: App> Replica<A> {
                     self.group.changed_at = at.0;
                 }
             }
-            (Phase::Founded, Control::Register(change)) => self.group.registry.apply(change),
+            (Phase::Founded, Control::Register(change)) => {
+                self.group.registry.apply(change, self.group.format)
+            }
             (Phase::Founded, Control::Reject { index }) => return Ok(self.on_reject(index)),
             (Phase::Founded, Control::Fire { clock_ms }) => {
                 self.sessions.advance(clock_ms);
@@ -107,7 +109,8 @@ impl<A: App> Replica<A> {
     fn on_report(&mut self, node: u64, check: Index, digests: Digests) {
         if let Some(index) = self.group.rejections.on_report(check.0) {
             let finding = format!(
-                "the command in entry {index} panicked on this node, but not on node {node}"
+                "the command in entry {index} panicked on this node, but not on {}",
+                self.comparison.naming.of(node)
             );
             self.comparison.diverge(finding, Remedy::Adopt);
         }

@@ -1,0 +1,91 @@
+//! Lets the errors of a hosted group speak of hosts. The id of a member also counts the earlier
+//! members on its host, which means nothing to an operator.
+
+use kontiki_core::{ChangeError, GroupId, NodeId};
+
+use super::{
+    ChangeMembershipError, ExecuteError, NotExecuted, ProposeError, ReadError, SnapshotError,
+    TransferLeadershipError,
+};
+
+/// An error that may contain the id of a member.
+pub(crate) trait NamesMember {
+    fn member(&mut self) -> Option<&mut NodeId> {
+        None
+    }
+}
+
+/// An error that can be wrapped in one that names its group.
+pub(crate) trait InGroup {
+    fn in_group(self, group: GroupId) -> Self;
+}
+
+impl NamesMember for ExecuteError {}
+impl NamesMember for NotExecuted {}
+impl NamesMember for SnapshotError {}
+
+impl NamesMember for ProposeError {
+    fn member(&mut self) -> Option<&mut NodeId> {
+        if let Self::NotLeader { leader } = self { leader.as_mut() } else { None }
+    }
+}
+
+impl NamesMember for ReadError {
+    fn member(&mut self) -> Option<&mut NodeId> {
+        if let Self::NoLeader { leader } = self { leader.as_mut() } else { None }
+    }
+}
+
+impl NamesMember for ChangeMembershipError {
+    fn member(&mut self) -> Option<&mut NodeId> {
+        use ChangeError as E;
+        match self {
+            Self::NotLeader { leader } => leader.as_mut(),
+            Self::Refused(
+                E::UnknownMember(id)
+                | E::DuplicateMember(id)
+                | E::RemovedMember(id)
+                | E::DuplicateAddress(id)
+                | E::AddressTooLong(id)
+                | E::MetadataTooLong(id)
+                | E::Contradiction(id)
+                | E::NotLearner(id)
+                | E::NotVoter(id)
+                | E::LearnerLags(id),
+            ) => Some(id),
+            _ => None,
+        }
+    }
+}
+
+impl NamesMember for TransferLeadershipError {
+    fn member(&mut self) -> Option<&mut NodeId> {
+        match self {
+            Self::NotLeader { leader } => leader.as_mut(),
+            Self::UnknownMember(id) | Self::NotVoter(id) | Self::Lags(id) | Self::Failed(id) => {
+                Some(id)
+            }
+            _ => None,
+        }
+    }
+}
+
+macro_rules! in_group {
+    ($($error:ident),*) => {$(
+        impl InGroup for $error {
+            fn in_group(mut self, group: GroupId) -> Self {
+                if let Self::ReplicaDown(_) = self {
+                    return self;
+                }
+                let host = self.member().map(|id| id.host().get());
+                Self::InGroup { group, host, error: Box::new(self) }
+            }
+        }
+    )*};
+}
+
+in_group!(ChangeMembershipError, TransferLeadershipError);
+
+pub(super) fn place(host: Option<u64>) -> String {
+    host.map(|host| format!(" (on host {host})")).unwrap_or_default()
+}
