@@ -18,7 +18,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_driver::protocol::{Control, Prepared, Response};
+use kontiki_driver::protocol::{Control, Prepared, Response, is_active};
 use kontiki_driver::sessions::client::Call;
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Rejected, Runner};
@@ -98,7 +98,7 @@ impl<A: App> Node<A> {
         let deadline = service.link.deadline();
         let group = service.serving(deadline).await?;
         let needed = A::version_of(&command);
-        if needed > group.active_version {
+        if !is_active(needed, group.active_version) {
             Box::pin(service.check_active(needed, deadline)).await?;
         }
         let prepared = Prepared::new::<A>(&command, group.format).map_err(NotExecuted::Encode)?;

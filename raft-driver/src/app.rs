@@ -48,6 +48,7 @@ pub mod protocol {
     pub use super::command::{Prepared, Response, command_of, decode_command, decode_response};
     pub use super::comparison::{Divergence, Remedy, Standing};
     pub use super::digest::Fingerprint;
+    pub use super::duties::{Activation, is_active};
     pub use super::entry::{Control, FirstPart, Roster};
     pub use super::format::Format;
     pub use super::group::{Founding, Phase};

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Control, Format, Founding, Overview, Phase, Response, Standing};
+use kontiki_driver::protocol::{Control, Format, Overview, Phase, Response, Standing};
 use kontiki_driver::sessions::Outcome;
 use kontiki_platform::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -225,16 +225,15 @@ impl<A: App> Service<A> {
         let attempt = kontiki_platform::random();
         let founding =
             self.blocking(move |view| view.look(|it| it.founding(attempt, format))).await?;
-        let mut founding = founding.map_err(|error| error.to_string())?.with_version(version);
-        let bytes_max = Founding::part_bytes(self.link.entry_bytes_max);
+        let founding = founding.map_err(|error| error.to_string())?.with_version(version);
+        let mut entries = founding.entries(self.link.entry_bytes_max);
         loop {
             let next;
-            (next, founding) =
-                self.blocking(move |_| (founding.next_entry(bytes_max), founding)).await?;
-            let (entry, is_last) = next.map_err(|error| error.to_string())?;
+            (next, entries) = self.blocking(move |_| (entries.next(), entries)).await?;
+            let Some(entry) = next.transpose().map_err(|it| it.to_string())? else { return Ok(()) };
             let proposed = self.propose(&entry, self.link.deadline()).await;
             let is_accepted = proposed.map_err(|error| error.to_string())?;
-            if is_last || !is_accepted || self.link.fencing_token().is_none() {
+            if !is_accepted || self.link.fencing_token().is_none() {
                 return Ok(());
             }
         }

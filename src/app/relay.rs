@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kontiki_core::NodeId;
 use kontiki_driver::App;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Format, Prepared, command_of};
+use kontiki_driver::protocol::{Format, Prepared, command_of, is_active};
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::sessions::client::NoAnswer;
 use serde::{Deserialize, Serialize};
@@ -103,7 +103,7 @@ impl<A: App> Node<A> {
         else {
             return Ok(());
         };
-        if needed > group.active_version {
+        if !is_active(needed, group.active_version) {
             service.check_active(needed, deadline).await?;
         }
         service.test_decoding(&prepared, group.starts).await

@@ -5,7 +5,9 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use kontiki_core::NodeId;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Control, Format, Overview, Phase, Registration, Registry};
+use kontiki_driver::protocol::{
+    Activation, Control, Format, Overview, Phase, Registration, Registry, is_active,
+};
 use kontiki_platform::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -40,29 +42,23 @@ impl<A: App> Node<A> {
         // This brings the node up to date, and lets the running members report.
         service.check(false).await?;
         service.publish().await;
-        let Overview { active_version: active, digest_time, .. } = service.facts.borrow().overview;
-        if version <= active {
-            return if version == active {
-                service.raise_kind(version, deadline).await
-            } else {
-                Err(ActivateError::Superseded { active })
-            };
-        }
-        let behind = |overview: &Overview| -> Vec<(NodeId, Option<u32>)> {
-            let members = service.link.members.borrow();
-            let ids = members.membership.members().iter().map(|member| member.id);
-            let reported = ids
-                .map(|id| (service.home.process_of(id), overview.versions.get(&id.get()).copied()));
-            reported.filter(|(_, reported)| *reported < Some(version)).collect()
+        let is_decided = |it: &Overview| match service.activation(version, it) {
+            Activation::Done | Activation::Superseded => true,
+            Activation::Behind(_) => false,
+            Activation::Due => it.phase == Phase::Founded,
         };
-        let is_ready = |it: &Overview| it.phase == Phase::Founded && behind(it).is_empty();
+        let digest_time = service.facts.borrow().overview.digest_time;
         let patience = deadline.min(Instant::now() + REPORTS_MAX + 2 * digest_time);
-        let ready = service.until(|facts| is_ready(&facts.overview).then_some(()));
-        if timeout_at(patience, ready).await.is_err() {
-            let members = behind(&service.facts.borrow().overview);
-            if !members.is_empty() {
-                return Err(ActivateError::Behind { version, members });
-            }
+        // Either outcome ends the wait for reports.
+        let _ =
+            timeout_at(patience, service.until(|it| is_decided(&it.overview).then_some(()))).await;
+        let activation = service.activation(version, &service.facts.borrow().overview);
+        let active = service.facts.borrow().overview.active_version;
+        match activation {
+            Activation::Done => return service.raise_kind(version, deadline).await,
+            Activation::Superseded => return Err(ActivateError::Superseded { active }),
+            Activation::Behind(members) => return Err(ActivateError::Behind { version, members }),
+            Activation::Due => {}
         }
         if !service.propose(&Control::Activate { version }, deadline).await? {
             // The group is still being converted from bincode.
@@ -133,6 +129,14 @@ impl<A: App> Service<A> {
         (version, format)
     }
 
+    fn activation(&self, version: u32, overview: &Overview) -> Activation {
+        let members = self.link.members.borrow();
+        let ids = members.membership.members().iter().map(|member| member.id);
+        let reported =
+            |id: NodeId| (self.home.process_of(id), overview.versions.get(&id.get()).copied());
+        Activation::of(version, overview.active_version, ids.map(reported))
+    }
+
     /// Lets new groups of this group's kind start with a version that this group has activated.
     async fn raise_kind(&self, version: u32, deadline: Instant) -> Result<(), ActivateError> {
         let Home::Hosted { kind: name, root: registry, .. } = &self.home else { return Ok(()) };
@@ -159,6 +163,6 @@ impl<A: App> Service<A> {
             ReadError::Stopped => NotExecuted::Stopped,
             _ => self.link.explain(self.session.delay()),
         })?;
-        if needed > active { Err(NotExecuted::Inactive { needed, active }) } else { Ok(()) }
+        is_active(needed, active).then_some(()).ok_or(NotExecuted::Inactive { needed, active })
     }
 }

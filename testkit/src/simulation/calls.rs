@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{Index, Instant, NodeId, Raft, Refusal};
-use kontiki_driver::protocol::Control;
+use kontiki_driver::protocol::{Control, is_active};
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::sessions::client::{self, Client, NoAnswer};
 use kontiki_driver::{Applied, NoSnapshot, RequestResult};
@@ -138,8 +138,11 @@ impl<N: Nodes> Callers<'_, N> {
         node: NodeId,
         command: Command,
     ) -> Result<usize, Finding> {
-        if let Some(refused) = self.refusal_of(&command) {
-            return Ok(self.calls.add(Outcome::NotExecuted(refused)));
+        if !is_active(command.needs_version, self.model.lock().active_version) {
+            return Ok(self.calls.add(Outcome::NotExecuted(Refused::Inactive)));
+        }
+        if let Some(member) = self.test_decoding(&command) {
+            return Ok(self.calls.add(Outcome::NotExecuted(Refused::Unreadable(member.get()))));
         }
         let (label, bytes) =
             (&command.labelled[..command.label_len], command.labelled.slice(command.label_len..));
@@ -194,16 +197,13 @@ impl<N: Nodes> Callers<'_, N> {
         }
     }
 
-    /// Applies the rules of `Node::execute` for commands of another release.
-    fn refusal_of(&self, command: &Command) -> Option<Refused> {
-        if command.needs_version > self.model.lock().active_version.max(1) {
-            return Some(Refused::Inactive);
-        }
+    /// Shows a command to the decoders of the running members. Returns one that cannot read it.
+    fn test_decoding(&self, command: &Command) -> Option<NodeId> {
         let releases = self.releases.borrow();
         let others = releases.all().filter(|(_, release)| release.id != command.release);
         let mut running = others.filter(|(id, _)| self.cluster.working(*id).is_some());
         let unable = running.find(|(_, release)| (release.read)(&command.labelled).is_err());
-        unable.map(|(id, _)| Refused::Unreadable(id.get()))
+        unable.map(|(id, _)| id)
     }
 
     fn attempt(&mut self, call: usize) -> Result<(), Finding> {

@@ -8,8 +8,7 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use kontiki_core::Config;
 use kontiki_driver::protocol::{
-    Fingerprint, Format, Founding, Overview, Phase, Prepared, Response, decode_command,
-    decode_response,
+    Fingerprint, Format, Overview, Phase, Prepared, Response, decode_command, decode_response,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Runner, StateMachine};
@@ -244,17 +243,10 @@ impl<A: App> Service for A {
     }
 
     fn founding(runner: &Runner<A>) -> Result<Vec<Bytes>, String> {
-        let mut founding =
+        let founding =
             runner.view().look(|replica| replica.founding(1, Format::NEWEST)).map_err(text)?;
-        let part_bytes = Founding::part_bytes(Config::new(node(1)).entry_bytes_max);
-        let mut entries = Vec::new();
-        loop {
-            let (entry, is_last) = founding.next_entry(part_bytes).map_err(text)?;
-            entries.push(entry.encode());
-            if is_last {
-                return Ok(entries);
-            }
-        }
+        let entries = founding.entries(Config::new(node(1)).entry_bytes_max);
+        entries.map(|entry| Ok(entry.map_err(text)?.encode())).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kontiki_core::{AdminRequest, Instant, NodeId, Raft};
-use kontiki_driver::protocol::Control;
+use kontiki_driver::protocol::{Activation, Control};
 
 use super::calls::{CALL_TIMEOUT, Callers, Calls, Nodes, Request};
 use super::diagram::Diagram;
@@ -188,11 +188,17 @@ impl World {
 
     /// Activates a version, and takes the snapshots that real nodes take then.
     pub(super) fn activate(&mut self, id: NodeId, version: u32) -> Result<usize, Finding> {
-        let is_behind = |id: &NodeId| self.release_of(*id).version < version;
-        let behind: Vec<u64> =
-            self.members().into_iter().filter(is_behind).map(NodeId::get).collect();
-        if !behind.is_empty() {
-            return Ok(self.calls.add(Outcome::NotExecuted(Refused::Behind(behind))));
+        let active = self.model.lock().active_version;
+        let members = self.members().into_iter().map(|id| (id, Some(self.release_of(id).version)));
+        let refused = match Activation::of(version, active, members) {
+            Activation::Behind(members) => {
+                Some(Refused::Behind(members.iter().map(|(id, _)| id.get()).collect()))
+            }
+            Activation::Superseded => Some(Refused::Invalid(format!("version {active} is active"))),
+            Activation::Done | Activation::Due => None,
+        };
+        if let Some(refused) = refused {
+            return Ok(self.calls.add(Outcome::NotExecuted(refused)));
         }
         let call = self.callers().propose(id, Control::Activate { version }.encode())?;
         self.finish(call)?;
