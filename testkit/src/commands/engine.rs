@@ -10,6 +10,8 @@
 //! | Commands and reads, with their history | `engine/callers.rs` |
 //! | The operations on nodes and groups | `engine/operator.rs` |
 //! | The kinds of episodes | `engine/episodes.rs` |
+//! | The episodes that move much data, and their time limits | `engine/traffic.rs` |
+//! | The invariants of Raft in every group | `engine/traces.rs` |
 //! | The repairs after an episode, and the checks | `engine/runbook.rs` |
 
 mod callers;
@@ -18,12 +20,15 @@ mod operator;
 mod runbook;
 mod service;
 mod site;
+mod traces;
+mod traffic;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use kontiki_testkit::Dice;
 use kontiki_testkit::history::{self, History, ListAppend};
 use kontiki_testkit::world::{Failure, Run, World};
 
@@ -91,8 +96,10 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
 pub(super) fn run_seed(seed: u64) -> Result<Run<History<ListAppend>>, Failure> {
     World::try_run(seed, async |world| {
         let site = Site::found(world).await;
+        // The kinds of episodes follow from the seed alone, so a change of the engine keeps them.
+        let mut kinds = Dice::new(seed);
         for _ in 0..EPISODES {
-            episodes::play(&site).await;
+            episodes::play(&site, kinds.below(episodes::KINDS)).await;
             runbook::recover(&site).await;
             history::check(&site.facts().history).unwrap_or_else(|failure| panic!("{failure}"));
         }

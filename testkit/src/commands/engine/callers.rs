@@ -42,6 +42,7 @@ async fn call(site: Arc<Site>) {
         3..8 => Command::Read(key),
         8..14 => return read(&site, &machine, group, key, Consistency::Lease).await,
         14..20 => return read(&site, &machine, group, key, Consistency::Linearizable).await,
+        20..23 => Command::ballast(dice.below(20_000)),
         _ => Command::Append(key, 1 + dice.below(1 << 48)),
     };
     drop(execute(&site, &machine, group, command).await);
@@ -64,9 +65,10 @@ pub(super) async fn execute(
         Command::Read(key) => Some(begin(site, machine, group, key, Input::Read)),
         _ => None,
     };
+    let sent = command.clone();
     let result = on!(machine, |it| match it.open(group).await {
-        Ok(node) => node.execute(command).await,
-        Err(_) => it.remote(group).execute(command).await,
+        Ok(node) => node.execute(sent).await,
+        Err(_) => it.remote(group).execute(sent).await,
     });
     let result = result.unwrap_or(Err(ExecuteError::Unknown));
     match (call, command, &result) {

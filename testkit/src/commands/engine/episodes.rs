@@ -14,17 +14,20 @@ use tokio::time::{Instant, sleep};
 use super::operator::{report, text};
 use super::service::{Command, GLITCH, on};
 use super::site::{Site, pick, pick_some, root};
-use super::{callers, operator, runbook};
+use super::{callers, operator, runbook, traffic};
 
 /// The time in which the others notice that a machine is gone, and elect new leaders.
 const FAILOVER: Duration = Duration::from_secs(6);
 
-pub(super) async fn play(site: &Arc<Site>) {
+/// The number of kinds. Frequent episodes have several.
+pub(super) const KINDS: u64 = 24;
+
+pub(super) async fn play(site: &Arc<Site>, kind: u64) {
     let dice = &mut site.world.dice();
     let count = dice.pick(&[0, 1, 2, 4, Fault::ALL.len()]);
     let faults = &pick_some(dice, Fault::ALL.iter().copied(), count);
     let machine = &site.any_machine(dice);
-    match dice.below(20) {
+    match kind {
         0..3 => restore(site, machine, faults, dice).await,
         3..6 => damage(site, machine, faults, dice).await,
         6 => lose_disk(site, machine, faults, dice).await,
@@ -34,6 +37,8 @@ pub(super) async fn play(site: &Arc<Site>) {
         12 | 13 if site.has_hosts => outage(site, machine, dice).await,
         14 if site.call_timeout.as_secs() >= 30 => slow_disks(site, machine, dice).await,
         15 if site.has_hosts => runbook::copy_group(site, dice).await,
+        16..19 if site.has_hosts => traffic::drain(site, machine, dice).await,
+        19 if site.has_hosts => traffic::call_over_slow_links(site, machine, dice).await,
         _ => work(site, faults, dice).await,
     }
 }
@@ -54,8 +59,15 @@ async fn restore(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &m
     work(site, faults, dice).await;
     site.facts().casualty = Some(machine.id());
     machine.restore_disk(image);
-    site.checker().expect_restore(id.get());
+    site.traces.expect_restore(id);
+    sleep(Duration::from_secs(dice.pick(&[0, 2, 2]))).await;
     drop(machine.start());
+    if site.has_hosts && dice.chance(500) {
+        runbook::recover(site).await;
+        let others = site.world.machines().into_iter().filter(|it| it.id() != machine.id());
+        let source = pick(dice, others).expect("there are several machines");
+        return traffic::move_away(site, &source, None, dice).await;
+    }
     work(site, faults, dice).await;
 }
 
@@ -66,7 +78,8 @@ async fn damage(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mu
         on!(machine, |it| text(it.open(group).await.ok()?.snapshot().await));
     }
     let disk = machine.disk();
-    let (extension, count) = dice.pick(&[("snap", 9), ("snap", 9), ("wal", 1)]);
+    let (extension, count) =
+        dice.pick(&[("snap", 9), ("snap", 9), (if site.has_hosts { "seg" } else { "wal" }, 1)]);
     let files = disk
         .files()
         .into_iter()
@@ -77,7 +90,9 @@ async fn damage(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mu
         site.world.note(format_args!("damage {path:?} of machine {} at {offset}", machine.id()));
         disk.corrupt(&path, offset, |byte| byte ^ 1);
     }
-    if dice.chance(500) {
+    if site.has_hosts && extension == "snap" && dice.chance(500) {
+        traffic::move_away(site, machine, None, dice).await;
+    } else if dice.chance(500) {
         work(site, faults, dice).await;
         runbook::recover(site).await;
     }
@@ -108,7 +123,13 @@ async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
         changes.push(Change::AddVoter(NewMember { id: new_id, address: new.address() }));
     }
     let caller = site.any_machine(dice);
+    // Only a replacement may give up the groups of a host that does not answer.
+    let is_silent = changes.len() == 1 && caller.id() != old.id() && dice.chance(600);
     match dice.below(3) {
+        _ if is_silent => {
+            site.world.network().isolate(old.id());
+            sleep(FAILOVER).await;
+        }
         0 => operator::restart(site, &caller).await,
         1 => site.world.network().cut(caller.id(), old.id()),
         _ => {}
@@ -116,8 +137,18 @@ async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
     let action = format!("requests {changes:?}");
     let set = ChangeSet { changes, ..ChangeSet::default() };
     let changed = on!(caller, |it| it.root.change_membership(set).await);
+    let is_leaving = !is_silent && matches!(changed, Some(Ok(_)));
     report(site, &caller, action, changed.and_then(text));
+    // The new machine may be late, while the service keeps growing.
+    if is_leaving && dice.chance(700) {
+        sleep(site.call_timeout).await;
+        for _ in 0..3 {
+            operator::create(site, &caller, dice).await;
+        }
+    }
     work(site, &[], dice).await;
+    let taken = site.replicas().await.into_iter().find(|(it, _)| is_leaving && it.id() == old.id());
+    assert!(taken.is_none(), "a host that is leaving has a replica: {taken:?}");
     site.world.heal().await;
     if runbook::committed_hosts(site).await.member(new_id).is_some() {
         site.install(new.id(), 2);

@@ -159,7 +159,7 @@ pub(super) fn text<T>(result: Result<T, impl Display>) -> Option<String> {
 pub(super) fn report(site: &Site, machine: &Machine, action: String, result: Option<String>) {
     let Some(result) = result else { return };
     site.world.note(format_args!("machine {} {action}: {result}", machine.id()));
-    for named in result.split("node ").skip(1) {
+    for named in ["node ", "member "].into_iter().flat_map(|word| result.split(word).skip(1)) {
         let digits = named.chars().take_while(char::is_ascii_hexdigit).count();
         assert!(digits <= 12, "an error names a member as if it were a node: {result}");
     }

@@ -37,6 +37,7 @@ pub(super) async fn recover(site: &Arc<Site>) {
     for group in site.groups() {
         retry(async || compare_replicas(site, group).await).await;
     }
+    retry(async || check_logs(site).await).await;
     site.world.settle().await;
     site.facts().casualty = None;
     site.facts().leaving = None;
@@ -136,7 +137,8 @@ async fn recover_group(site: &Site, group: GroupId) -> Result<(), String> {
         }
         site.doom(group);
         for (machine, replica) in replicas {
-            if replica.failure.is_some_and(|advice| advice.contains("Host::accept_loss")) {
+            if replica.can_accept_loss {
+                site.traces.accept_loss(group);
                 accept_loss(&machine, group).await;
             }
         }
@@ -217,6 +219,22 @@ pub(super) async fn evacuate(site: &Site, is_leaving: impl Fn(u64) -> bool) {
         result
     })
     .await;
+}
+
+/// Checks that the log of every host with groups is within its limit.
+async fn check_logs(site: &Site) -> Result<(), String> {
+    let mut hosts = site.replicas().await;
+    hosts.dedup_by_key(|(machine, _)| machine.id());
+    for (machine, _) in hosts {
+        let page =
+            on!(machine, |it| it.host().metrics([]).await.ok()).flatten().unwrap_or_default();
+        let bytes =
+            page.lines().find_map(|it| it.strip_prefix("kontiki_host_log_bytes ")?.parse().ok());
+        if bytes.is_none_or(|bytes: u64| bytes > site.limits.log_bytes) {
+            return Err(format!("the log of {machine:?} exceeds its limit: {bytes:?} bytes"));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that all replicas serve the same state, in which each timer has fired once.

@@ -18,6 +18,7 @@ thread_local! {
 pub(super) struct Lists<const RELEASE: u32> {
     pub(super) contents: Contents,
     timers: Timers<Command>,
+    ballast: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -28,7 +29,7 @@ pub(super) struct Contents {
     mark: u64,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Command {
     /// Responds with the new length of the list.
     Append(u8, u64),
@@ -40,6 +41,14 @@ pub(super) enum Command {
     /// Belongs to version 2. Release 1 would execute it differently.
     Novelty,
     Glitch,
+    /// Replaces a text that gives the entry and the state their size.
+    Ballast(String),
+}
+
+impl Command {
+    pub(super) fn ballast(bytes: u64) -> Self {
+        Self::Ballast("x".repeat(bytes as usize))
+    }
 }
 
 impl<const RELEASE: u32> App for Lists<RELEASE> {
@@ -66,6 +75,7 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
                 *pending_timers += 1;
                 self.timers.schedule(context.time + Duration::from_secs(1), Command::Fire);
             }
+            Command::Ballast(text) => self.ballast = text,
             Command::Fire => *pending_timers -= 1,
             Command::Novelty => *mark += u64::from(RELEASE),
             Command::Glitch => *mark += u64::from(GLITCH.take()),

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kontiki::host::GroupStatus;
+use kontiki::host::{GroupStatus, HostLimits};
 use kontiki::machine::Handle;
 use kontiki::sessions::Answer;
 use kontiki::{Builder, GroupId};
 use kontiki_testkit::Dice;
 use kontiki_testkit::history::{History, ListAppend};
-use kontiki_testkit::trace::{Checker, Line, Sink};
 use kontiki_testkit::world::{Machine, World};
 
 use super::service::{GLITCH, Lists, Server, on};
+use super::traces::Traces;
 use super::{operator, runbook};
 
 pub(super) struct Site {
@@ -24,8 +24,8 @@ pub(super) struct Site {
     snapshot_entries: u64,
     has_leases: bool,
     facts: Mutex<Facts>,
-    /// Checks the invariants of Raft in the root.
-    checker: Mutex<Checker>,
+    pub(super) limits: HostLimits,
+    pub(super) traces: Traces,
 }
 
 #[derive(Default)]
@@ -62,6 +62,8 @@ impl Site {
     pub(super) async fn found(world: World) -> Arc<Self> {
         GLITCH.set(false);
         let mut dice = world.dice();
+        let mut limits = HostLimits::default();
+        limits.log_bytes = dice.pick(&[16 << 10, limits.log_bytes]);
         let site = Arc::new(Self {
             world,
             has_hosts: dice.chance(750),
@@ -70,7 +72,8 @@ impl Site {
             snapshot_entries: dice.pick(&[5, 20, 100_000]),
             has_leases: dice.chance(500),
             facts: Mutex::default(),
-            checker: Mutex::default(),
+            limits,
+            traces: Traces::default(),
         });
         let founders: Vec<u64> = (1..=site.founders).collect();
         founders.iter().for_each(|id| site.install(*id, 1));
@@ -88,10 +91,6 @@ impl Site {
         self.facts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn checker(&self) -> MutexGuard<'_, Checker> {
-        self.checker.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the release of a machine's next start.
     pub(super) fn install(self: &Arc<Self>, id: u64, release: u32) {
         self.facts().releases.insert(id, release);
@@ -104,7 +103,11 @@ impl Site {
         let machine = self.world.machine(id);
         if self.has_hosts {
             machine.install(move |it| {
-                site.configure(id, it).start_host(app(), move |group| group.start(app()))
+                let traces = site.traces.clone();
+                site.configure(id, it).host_limits(site.limits).start_host(app(), move |group| {
+                    let sink = traces.sink(group.id());
+                    group.trace(sink).named_errors().start(app())
+                })
             });
         } else {
             machine.install(move |it| site.configure(id, it).start(app()));
@@ -120,17 +123,13 @@ impl Site {
         if self.has_leases {
             builder = builder.lease_reads(20_000, Duration::from_millis(5));
         }
-        let site = Arc::clone(self);
-        let check = move |record| {
-            site.checker().observe(Line::default(), &record).unwrap_or_else(|it| panic!("{it}"))
-        };
         builder
             .rejoin()
             .typed_errors()
             .call_timeout(self.call_timeout)
             .snapshot_entries(self.snapshot_entries)
             .log_retention(Duration::ZERO)
-            .trace(Sink::new(check))
+            .trace(self.traces.sink(GroupId::ROOT))
     }
 
     pub(super) fn any_machine(&self, dice: &mut Dice) -> Machine {
