@@ -4,6 +4,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kontiki::membership::ChangeMembershipError::{self, HostInUse, HostSilent};
 use kontiki::membership::{Change, ChangeSet, NewMember};
 use kontiki::{ExecuteError, GroupId, NodeId};
 use kontiki_platform::JoinSet;
@@ -60,15 +61,25 @@ async fn restore(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &m
     site.facts().casualty = Some(machine.id());
     machine.restore_disk(image);
     site.traces.expect_restore(id);
-    sleep(Duration::from_secs(dice.pick(&[0, 2, 2]))).await;
-    drop(machine.start());
-    if site.has_hosts && dice.chance(500) {
-        runbook::recover(site).await;
-        let others = site.world.machines().into_iter().filter(|it| it.id() != machine.id());
-        let source = pick(dice, others).expect("there are several machines");
-        return traffic::move_away(site, &source, None, dice).await;
+    let mut calls = JoinSet::new();
+    calls.spawn(callers::run(Arc::clone(site)));
+    sleep(Duration::from_secs(dice.pick(&[0, 1]))).await;
+    // The machine may be back before all of its links are.
+    let others = site.world.machines().into_iter().filter(|it| it.id() != machine.id());
+    let others = pick_some(dice, others, usize::MAX);
+    if dice.chance(700) {
+        site.world.network().cut(machine.id(), others[0].id());
     }
-    work(site, faults, dice).await;
+    drop(machine.start());
+    sleep(Duration::from_secs(dice.pick(&[0, 1, 1]))).await;
+    drop(calls);
+    if !site.has_hosts || dice.chance(500) {
+        return work(site, faults, dice).await;
+    }
+    runbook::recover(site).await;
+    for source in &others {
+        traffic::move_away(site, source, None, dice).await;
+    }
 }
 
 /// Flips a bit in some files of a running machine, and sometimes restarts it.
@@ -113,18 +124,18 @@ async fn lose_disk(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: 
 async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
     let Some(old_id) = root(old).map(|it| it.status().id) else { return };
     site.facts().leaving = Some(old.id());
-    if dice.chance(600) {
-        runbook::evacuate(site, |host| host == old_id.get()).await;
-    }
     let new = site.world.machine(site.facts().releases.len() as u64 + 1);
     let new_id = NodeId::new(new.id()).expect("not zero");
-    let mut changes = vec![Change::Remove(old_id)];
-    if site.world.machines().len() < 4 || dice.chance(600) {
-        changes.push(Change::AddVoter(NewMember { id: new_id, address: new.address() }));
-    }
+    let both = [
+        Change::Remove(old_id),
+        Change::AddVoter(NewMember { id: new_id, address: new.address() }),
+    ];
+    let may_shrink = site.world.machines().len() > 3;
+    let changes = |shrinks: bool| &both[..if shrinks { 1 } else { 2 }];
     let caller = site.any_machine(dice);
     // Only a replacement may give up the groups of a host that does not answer.
-    let is_silent = changes.len() == 1 && caller.id() != old.id() && dice.chance(600);
+    let shrinks = may_shrink && dice.chance(600);
+    let mut is_silent = shrinks && caller.id() != old.id() && dice.chance(700);
     match dice.below(3) {
         _ if is_silent => {
             site.world.network().isolate(old.id());
@@ -134,13 +145,16 @@ async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
         1 => site.world.network().cut(caller.id(), old.id()),
         _ => {}
     }
-    let action = format!("requests {changes:?}");
-    let set = ChangeSet { changes, ..ChangeSet::default() };
-    let changed = on!(caller, |it| it.root.change_membership(set).await);
-    let is_leaving = !is_silent && matches!(changed, Some(Ok(_)));
-    report(site, &caller, action, changed.and_then(text));
+    let mut changed = request(site, &caller, changes(shrinks)).await;
+    if let Some(Err(HostInUse { .. } | HostSilent { .. })) = changed {
+        is_silent = false;
+        site.world.heal().await;
+        runbook::evacuate(site, |host| host == old_id.get()).await;
+        changed = request(site, &caller, changes(may_shrink && dice.chance(200))).await;
+    }
+    let is_leaving = !is_silent && changed == Some(Ok(()));
     // The new machine may be late, while the service keeps growing.
-    if is_leaving && dice.chance(700) {
+    if is_leaving && site.has_hosts && dice.chance(800) {
         sleep(site.call_timeout).await;
         for _ in 0..3 {
             operator::create(site, &caller, dice).await;
@@ -153,6 +167,17 @@ async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
     if runbook::committed_hosts(site).await.member(new_id).is_some() {
         site.install(new.id(), 2);
     }
+}
+
+async fn request(
+    site: &Site,
+    caller: &Machine,
+    changes: &[Change],
+) -> Option<Result<(), ChangeMembershipError>> {
+    let set = ChangeSet { changes: changes.to_vec(), ..ChangeSet::default() };
+    let changed = on!(caller, |it| it.root.change_membership(set).await.map(drop));
+    report(site, caller, format!("requests {changes:?}"), changed.clone().and_then(text));
+    changed
 }
 
 /// Upgrades one machine after the other.

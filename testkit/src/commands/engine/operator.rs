@@ -83,15 +83,17 @@ pub(super) fn next_group(site: &Site) -> GroupId {
     GroupId(facts.last_group)
 }
 
-/// Creates a group with its first arguments, as the start-up code of a service does.
-pub(super) async fn repeat_creation(site: &Site, machine: &Machine, group: GroupId) {
+/// Creates a group with its first arguments, as the start-up code of a service does. Returns whether
+/// the call has succeeded.
+pub(super) async fn repeat_creation(site: &Site, machine: &Machine, group: GroupId) -> bool {
     let founders = site.facts().groups[&group].founders.clone();
     let action = format!("creates group {group} on {founders:?}");
     let created = on!(machine, |it| it.host().create(group, founders, KIND).await);
     if created == Some(Ok(())) {
         site.facts().groups.entry(group).and_modify(|it| it.is_created = true);
     }
-    report(site, machine, action, created.and_then(text));
+    report(site, machine, action, created.clone().and_then(text));
+    created == Some(Ok(()))
 }
 
 /// Begins or continues the deletion of a group.

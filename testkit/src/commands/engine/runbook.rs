@@ -120,14 +120,15 @@ async fn finish_rollout(site: &Arc<Site>) {
 /// Reads all lists of a group. Only a group of one replica may refuse, after a disk was harmed.
 async fn recover_group(site: &Site, group: GroupId) -> Result<(), String> {
     let machine = site.any_machine(&mut site.world.dice());
-    if group != GroupId::ROOT {
-        operator::repeat_creation(site, &machine, group).await;
-    }
+    let is_confirmed =
+        group != GroupId::ROOT && operator::repeat_creation(site, &machine, group).await;
     let known = site.facts().groups[&group].clone();
     let may_be_lost = known.founders.len() == 1 && site.facts().casualty.is_some();
     for key in KEYS {
         let called = callers::execute(site, &machine, group, Command::Read(key)).await;
         let Err(error) = called else { continue };
+        let is_down = matches!(error, ExecuteError::NotExecuted(NotExecuted::ReplicaDown(_)));
+        assert!(!(is_confirmed && is_down), "a creation has succeeded, but {error}");
         let replicas = site.replicas_of(group).await;
         let says_why = |it: &GroupStatus| it.failure.is_some() || !it.missing_hosts.is_empty();
         let is_explained =
