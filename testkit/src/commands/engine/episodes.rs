@@ -135,7 +135,7 @@ async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
     let caller = site.any_machine(dice);
     // Only a replacement may give up the groups of a host that does not answer.
     let shrinks = may_shrink && dice.chance(600);
-    let mut is_silent = shrinks && caller.id() != old.id() && dice.chance(700);
+    let mut is_silent = shrinks && caller.id() != old.id() && dice.chance(900);
     match dice.below(3) {
         _ if is_silent => {
             site.world.network().isolate(old.id());
@@ -151,6 +151,10 @@ async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
         site.world.heal().await;
         runbook::evacuate(site, |host| host == old_id.get()).await;
         changed = request(site, &caller, changes(may_shrink && dice.chance(200))).await;
+    }
+    for group in site.groups().into_iter().skip(1).filter(|_| changed == Some(Ok(()))) {
+        let stays = site.replicas_of(group).await.iter().any(|(it, _)| it.id() != old.id());
+        assert!(stays, "{old:?} leaves with the only replica of group {group}");
     }
     let is_leaving = !is_silent && changed == Some(Ok(()));
     // The new machine may be late, while the service keeps growing.

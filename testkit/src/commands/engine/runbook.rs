@@ -127,9 +127,9 @@ async fn recover_group(site: &Site, group: GroupId) -> Result<(), String> {
     for key in KEYS {
         let called = callers::execute(site, &machine, group, Command::Read(key)).await;
         let Err(error) = called else { continue };
-        let is_down = matches!(error, ExecuteError::NotExecuted(NotExecuted::ReplicaDown(_)));
-        assert!(!(is_confirmed && is_down), "a creation has succeeded, but {error}");
         let replicas = site.replicas_of(group).await;
+        let is_down = !replicas.is_empty() && replicas.iter().all(|(_, it)| it.failure.is_some());
+        assert!(!(is_confirmed && is_down), "a creation has succeeded, but {error}");
         let says_why = |it: &GroupStatus| it.failure.is_some() || !it.missing_hosts.is_empty();
         let is_explained =
             error == NotExecuted::Lost(group).into() || replicas.iter().any(|(_, it)| says_why(it));
