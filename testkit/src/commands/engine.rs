@@ -12,10 +12,12 @@
 //! | The kinds of episodes | `engine/episodes.rs` |
 //! | The episodes that move much data, and their time limits | `engine/traffic.rs` |
 //! | The invariants of Raft in every group | `engine/traces.rs` |
+//! | The episodes of real networks | `engine/networks.rs` |
 //! | The repairs after an episode, and the checks | `engine/runbook.rs` |
 
 mod callers;
 mod episodes;
+mod networks;
 mod operator;
 mod runbook;
 mod service;

@@ -15,13 +15,13 @@ use tokio::time::{Instant, sleep};
 use super::operator::{report, text};
 use super::service::{Command, GLITCH, on};
 use super::site::{Site, pick, pick_some, root};
-use super::{callers, operator, runbook, traffic};
+use super::{callers, networks, operator, runbook, traffic};
 
 /// The time in which the others notice that a machine is gone, and elect new leaders.
 const FAILOVER: Duration = Duration::from_secs(6);
 
 /// The number of kinds. Frequent episodes have several.
-pub(super) const KINDS: u64 = 24;
+pub(super) const KINDS: u64 = 30;
 
 pub(super) async fn play(site: &Arc<Site>, kind: u64) {
     let dice = &mut site.world.dice();
@@ -40,12 +40,17 @@ pub(super) async fn play(site: &Arc<Site>, kind: u64) {
         15 if site.has_hosts => runbook::copy_group(site, dice).await,
         16..19 if site.has_hosts => traffic::drain(site, machine, dice).await,
         19 if site.has_hosts => traffic::call_over_slow_links(site, machine, dice).await,
+        24 => networks::stranger(site, machine, dice).await,
+        25 => networks::late_founder(site, dice).await,
+        26 | 27 => networks::relocate(site, faults, dice).await,
+        28 => networks::remove_directory(site, machine).await,
+        29 => networks::catch_up(site, machine, dice).await,
         _ => work(site, faults, dice).await,
     }
 }
 
 /// Lets callers and operators work for some seconds.
-async fn work(site: &Arc<Site>, faults: &[Fault], dice: &mut Dice) {
+pub(super) async fn work(site: &Arc<Site>, faults: &[Fault], dice: &mut Dice) {
     let mut tasks = JoinSet::new();
     tasks.spawn(callers::run(Arc::clone(site)));
     tasks.spawn(operator::run(Arc::clone(site)));

@@ -44,7 +44,7 @@ pub(super) async fn recover(site: &Arc<Site>) {
 }
 
 /// Repeats a step until it succeeds. Panics with its last error if that takes too long.
-async fn retry<T>(mut step: impl AsyncFnMut() -> Result<T, String>) -> T {
+pub(super) async fn retry<T>(mut step: impl AsyncFnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
         match step().await {

@@ -37,6 +37,8 @@ pub(super) struct Facts {
     pub(super) doomed: BTreeSet<GroupId>,
     /// The machines on which the removal of a group has succeeded.
     pub(super) removed: BTreeSet<(GroupId, u64)>,
+    /// The addresses of the machines that have moved.
+    pub(super) addresses: BTreeMap<u64, String>,
     /// The release of each machine.
     pub(super) releases: BTreeMap<u64, u32>,
     /// The machine whose disk was damaged or replaced in this episode.
@@ -116,8 +118,11 @@ impl Site {
 
     fn configure(self: &Arc<Self>, id: u64, mut builder: Builder) -> Builder {
         let machines = self.world.machines().into_iter();
-        builder = match self.facts().is_founded {
-            true => builder.join(machines.filter(|it| it.id() != id).map(|it| it.address())),
+        let is_founded = self.facts().is_founded;
+        builder = match is_founded {
+            true => builder
+                .join(machines.filter(|it| it.id() != id).map(|it| self.address_of(&it)))
+                .address(self.address_of(&self.world.machine(id))),
             false => builder.members(machines.map(|it| (it.id(), it.address()))),
         };
         if self.has_leases {
@@ -130,6 +135,10 @@ impl Site {
             .snapshot_entries(self.snapshot_entries)
             .log_retention(Duration::ZERO)
             .trace(self.traces.sink(GroupId::ROOT))
+    }
+
+    pub(super) fn address_of(&self, machine: &Machine) -> String {
+        self.facts().addresses.get(&machine.id()).cloned().unwrap_or_else(|| machine.address())
     }
 
     pub(super) fn any_machine(&self, dice: &mut Dice) -> Machine {

@@ -15,7 +15,7 @@ use super::{callers, operator};
 
 /// The time for a move between sound machines.
 const MOVE_MAX: Duration = Duration::from_secs(4);
-const MEGABIT: u64 = 125_000;
+pub(super) const MEGABIT: u64 = 125_000;
 
 /// Gives a host further groups, and moves all of them away, perhaps while another host is slow.
 pub(super) async fn drain(site: &Arc<Site>, source: &Machine, dice: &mut Dice) {
