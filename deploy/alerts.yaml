@@ -59,6 +59,12 @@ groups:
         annotations:
           summary: "Member {{ $labels.server_id }} raised {{ $labels.alarm_type }}, so writes are refused. Run kontiki status."
 
+      - alert: KontikiOtherCluster
+        expr: kontiki_conflicts{job=~".*kontiki.*"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has met a node of another cluster, so two clusters may serve. Run kontiki status."
+
       # Certificates that are renewed automatically may be valid for less than 30 days.
       - alert: KontikiCertificateExpiresSoon
         expr: kontiki_certificate_expiry_seconds{job=~".*kontiki.*"} < 30 * 86400 < kontiki_certificate_lifetime_seconds / 5

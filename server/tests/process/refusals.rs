@@ -168,7 +168,7 @@ async fn a_member_that_lost_its_data_must_be_replaced() {
     assert_eq!(cluster.nodes[wiped].wait_for_exit(), Some(4));
     let message = cluster.nodes[wiped].last_lines(1);
     assert!(
-        message.contains("its data was lost") && message.contains("member replace"),
+        message.contains("with another disk") && message.contains("member replace"),
         "{message}"
     );
     client.put_with_retry("key", "2").await;
@@ -208,7 +208,8 @@ async fn a_wiped_node_does_not_count_towards_a_majority() {
     assert_eq!(stored.as_deref(), Some("1"));
 }
 
-/// The wiped nodes must not act as a majority, which would delete the log of the third.
+/// Wiped nodes that reach no other member found a second cluster. It must not delete the log of the
+/// third, and all must report the conflict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn two_wiped_nodes_do_not_roll_back_the_third() {
     let mut cluster = Cluster::start().await;
@@ -223,21 +224,24 @@ async fn two_wiped_nodes_do_not_roll_back_the_third() {
     cluster.nodes[0].kill();
     wipe(&cluster.nodes[1]);
     wipe(&cluster.nodes[2]);
-    // Start the wiped nodes first, with enough time for an election.
     cluster.nodes[1].start();
     cluster.nodes[2].start();
-    tokio::time::sleep(Duration::from_millis(4 * ELECTION_MS)).await;
+    cluster.client(1).put_with_retry("other", "value").await;
+    for at in [1, 2] {
+        cluster
+            .until(at, "its disk is recorded", |it| {
+                it.members.iter().filter(|it| it.incarnation != 0).count() == 2
+                    && it.committed == it.last
+            })
+            .await;
+    }
     cluster.nodes[0].start();
     tokio::time::sleep(Duration::from_millis(4 * ELECTION_MS)).await;
     let left = cluster.inspect(0).await;
     assert_eq!(left.last, last, "the third node was rolled back: {left:?}");
-    for at in [1, 2] {
-        assert_eq!(
-            cluster.nodes[at].wait_for_exit(),
-            Some(4),
-            "{}",
-            cluster.nodes[at].last_lines(3)
-        );
+    for at in 0..3 {
+        let status = cluster.client(at).status().await.expect("a local response");
+        assert!(status.errors.iter().any(|it| it.contains("different groups")), "{status:?}");
     }
 }
 
