@@ -97,6 +97,9 @@ impl Shared {
 
         let from = hello.from.node;
         let node = self.identity.node;
+        if hello.from == self.identity {
+            return Ok(()); // This node has the former address of the member that it calls.
+        }
         let peer = self.peer(from);
         let is_removed = self.peers().removed.contains(&from);
         // The caller has named the disk of the node that it wanted to reach.
@@ -106,7 +109,7 @@ impl Shared {
         let is_unrelated = knows_us.is_none() && is_known.is_none() && !is_removed;
         let error = match (self.kinship.standing(), hello.claim.standing) {
             // Every membership names all founders of its group, as members or as removed.
-            (Recorded, Founding) if hello.to == node && peer.is_none() && !is_removed => {
+            (Recorded, Founding) if peer.is_none() && !is_removed => {
                 HandshakeError::NotMember { from, node }
             }
             _ if hello.from.cluster != self.identity.cluster => HandshakeError::Cluster {

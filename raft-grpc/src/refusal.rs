@@ -118,8 +118,9 @@ pub(crate) enum HandshakeError {
     )]
     Stranger { from: NodeId, node: NodeId },
     #[error(
-        "node {from} cannot found a group with node {node}, which belongs to one already; add node \
-         {from} to that group first: call Handle::change_membership, or run kontiki member add"
+        "node {from} cannot found a group with node {node}, which belongs to one already; stop node \
+         {node} if its group was given up; otherwise add this node to that group \
+         (Handle::change_membership, kontiki member add), and let it join with an empty directory"
     )]
     NotMember { from: NodeId, node: NodeId },
     #[error("the server runs, but its node does not")]

@@ -57,16 +57,17 @@ impl Builder {
         Ok(!groups.is_empty() && groups.iter().all(is_in_vain))
     }
 
-    /// Returns the groups that the members in the settings belong to already.
+    /// Returns the groups that exist at the addresses in the settings. Their ids need not be those in
+    /// the settings, because the store derives its ids from addresses, which change.
     async fn existing_groups(&self, id: NodeId) -> Result<Vec<Discovered>, StartError> {
         let mut groups = self.survey(id).await?.unwrap_or_default();
         groups.retain(|Discovered { membership, joined, cluster, .. }| {
-            let knows = |id| membership.member(id).is_some() || membership.was_removed(id);
-            let mut listed = self.founders.iter().filter_map(|(id, _)| NodeId::new(*id));
+            let is_known = membership.member(id).is_some() || membership.was_removed(id);
             // Another cluster id or a backup says that a new group succeeds one with the same members.
             let is_succeeded = !self.accepts_cluster(cluster.0)
                 || self.backup.is_some() && !self.would_found(cluster.0);
-            !joined.is_empty() && if knows(id) { !is_succeeded } else { listed.any(knows) }
+            let is_predecessor = is_known && is_succeeded;
+            !joined.is_empty() && !is_predecessor
         });
         Ok(groups)
     }

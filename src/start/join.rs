@@ -151,10 +151,11 @@ impl Builder {
         }
         if membership.member(id).is_none() {
             return Err(Kind::NotMember.error(format!(
-                "node {id} is not a member of cluster {cluster}, according to node {node}, and only \
-                 Handle::change_membership or kontiki member add changes the members of an \
-                 existing group; {}",
-advice::NOT_MEMBER)));
+                "node {id} is not a member of cluster {cluster}, according to node {node}. Stop \
+                 that node if its group was given up. Otherwise this node can only join: with \
+                 Handle::change_membership or kontiki member add, {}",
+                advice::NOT_MEMBER
+            )));
         }
         let ClusterId(theirs) = *cluster;
         if !self.accepts_cluster(theirs) {
@@ -167,7 +168,7 @@ advice::NOT_MEMBER)));
         if disk == Disk::Empty && found.joined.contains(&id) {
             return Err(Kind::DiskLost.error(format!(
                 "member {id} has already joined with another disk, says node {node}, and {} is \
-                 empty. Mount its volume, if it still exists. {}",
+                 empty. Mount its volume, or stop that node if its group was given up. {}",
                 self.data_dir.display(),
                 advice::DISK_LOST
             )));

@@ -106,9 +106,9 @@ impl Builder {
         let mut listeners = self.bind_given().await?;
         self.recover_log(Some(found), id, options).await?;
         let (log, recovered) = self.open_log(id, options)?;
-        let is_founding = log.is_unused() && !recovered.founders.members().is_empty();
         // A restored log is unused too, but has a state that must stay.
         let is_blank = log.is_unused() && recovered.snapshot.index == Index::ZERO;
+        let is_founding = is_blank && !recovered.founders.members().is_empty();
         if is_blank && self.is_log_in_vain(id, is_founding).await? {
             drop(listeners);
             log.discard().map_err(storage_error)?;

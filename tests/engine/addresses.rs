@@ -48,6 +48,7 @@ fn members_swap_their_addresses_and_swap_them_back() {
             }
             let nodes = site.establish("x", |it| it).await;
             for running in &nodes {
+                assert_eq!(running.node.status().conflicts, [""; 0]);
                 stores(running, &site.addresses).await;
             }
             stop(nodes).await;

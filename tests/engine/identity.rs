@@ -96,8 +96,9 @@ fn a_longer_list_is_refused_until_the_node_is_added() {
     simulate(async {
         let nodes = Site::new(1).establish("a", |it| it).await;
         let site = Site::new(3);
-        // The store derives another cluster id from a longer list.
-        for builder in [site.founder(2), site.founder(2).cluster_id(7)] {
+        // The store derives other ids from other lists.
+        let renumbered = site.node(2).members([(9, &site.addresses[0]), (2, &site.addresses[1])]);
+        for builder in [site.founder(2), site.founder(2).cluster_id(7), renumbered] {
             let refused = builder.open().await.expect_err("a group exists");
             assert_eq!(refused.kind(), StartErrorKind::NotMember);
             assert!(refused.to_string().contains("change_membership"), "{refused}");

@@ -182,7 +182,13 @@ fn failure(error: ServeError) -> Failure {
         | ServeError::Corrupt => Failure::new(error).with_code(REPLACE),
         ServeError::Start(cause) => match cause.kind() {
             StartErrorKind::Removed => Failure::new(error).with_code(REMOVED),
-            StartErrorKind::DiskLost => Failure::new(error).with_code(REPLACE),
+            StartErrorKind::NotMember => {
+                Failure::new(format!("{error}, and start it with --initial-cluster-state=existing"))
+            }
+            StartErrorKind::DiskLost => Failure::new(format!(
+                "{error}; to keep its URL, use kontiki member remove and add instead"
+            ))
+            .with_code(REPLACE),
             _ => Failure::new(error),
         },
         _ => Failure::new(error),

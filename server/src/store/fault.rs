@@ -88,6 +88,8 @@ fn fault_in(error: &fjall::Error) -> Option<&Fault> {
 fn advice(error: &io::Error) -> &'static str {
     match is_full(error) {
         true => "free some space on its disk",
+        // ENFILE and EMFILE, which have no `ErrorKind`.
+        false if matches!(error.raw_os_error(), Some(23 | 24)) => "raise the limit (ulimit -n)",
         false => "check its disk and its permissions",
     }
 }

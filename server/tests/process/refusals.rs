@@ -118,11 +118,12 @@ async fn rejects_unusable_data_directories() {
     assert_kept(&node).await;
 }
 
-/// A node of another cluster uses the address of a member by mistake. Both sides report it, and
-/// both clusters keep their data.
+/// A founder of another cluster uses the address of a member by mistake. It is refused, and the
+/// cluster keeps its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn nodes_of_different_clusters_reject_each_other() {
+async fn a_founder_with_other_ids_founds_no_second_cluster() {
     let mut cluster = Cluster::start().await;
+    cluster.settled().await;
     let leader = cluster.leader().await;
     let replaced = (leader + 1) % 3;
     let mut client = cluster.client(leader);
@@ -134,17 +135,12 @@ async fn nodes_of_different_clusters_reject_each_other() {
     let data_dir = fresh.path().join("foreign");
     let token = "another".to_owned();
     let serve = Serve { data_dir, token, ..cluster.nodes[replaced].serve.clone() };
-    let foreign_node = serve.start();
-    cluster.nodes[leader].wait_for_log("of another cluster").await;
-    foreign_node.wait_for_log("of another cluster").await;
-    let data_dir = foreign_node.serve.data_dir.display();
-    let advice = format!("delete {data_dir} and start with --initial-cluster-state=existing");
-    foreign_node.wait_for_log(&advice).await;
+    let mut foreign = serve.start();
+    assert_eq!(foreign.wait_for_exit(), Some(1));
+    let message = foreign.last_lines(1);
+    assert!(message.contains("start it with --initial-cluster-state=existing"), "{message}");
     client.put_with_retry("cluster", "2").await;
-    let foreign = Client::new(foreign_node.serve.client_port).status().await.expect("a status");
-    assert_eq!(foreign.header.expect("a header").revision, 1, "it received our data");
 
-    drop(foreign_node);
     cluster.nodes[replaced].start();
     let stored = cluster.converged().await;
     assert_eq!(stored.iter().map(|kv| text(&kv.value)).collect::<Vec<_>>(), ["2"]);

@@ -98,10 +98,13 @@ pub(super) async fn relocate(site: &Arc<Site>, faults: &[Fault], dice: &mut Dice
             site.world.network().set_name(&name(machine), site.any_machine(dice).id());
         }
     }
-    moving.iter().for_each(|machine| drop(machine.start()));
+    let starts: Vec<_> = moving.iter().map(Machine::start).collect();
     for machine in &moving {
         pause(dice, 1000).await;
         site.world.network().set_name(&name(machine), machine.id());
+    }
+    for start in starts {
+        start.await.expect("a late name fails no start");
     }
     work(site, faults, dice).await;
     runbook::recover(site).await;
