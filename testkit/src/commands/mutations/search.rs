@@ -61,6 +61,7 @@ const WORLD: Crates = &[
     "raft-driver/src/app/",
     "raft-driver/src/driver/reports.rs",
     "raft-driver/src/transfer/",
+    "raft-storage/src/store.rs",
 ];
 
 /// The quick ones first.
