@@ -12,7 +12,7 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     /// Set if the peer rejected the handshake.
     pub(crate) rejection: Option<Rejection>,
-    /// Whether no node runs at the address.
+    /// True if no node runs at the address.
     pub(crate) is_unused: bool,
 }
 

@@ -20,8 +20,8 @@ use crate::transport::GrpcTransport;
 /// The peer port of a node as a service for tonic's `add_service`, so that Raft shares a port with
 /// your own services. Clones share the node.
 ///
-/// It takes all paths that begin with `/kontiki.raft.v1.`. While no node runs behind it, other members
-/// treat it like a closed port, and replace a leader at once. A later node may use it again.
+/// The port takes all paths that begin with `/kontiki.raft.v1.`. While no node runs behind it, other
+/// members treat it as closed, and replace a leader at once. A later node may use it again.
 ///
 /// The limits of your server apply to the connections. Peers keep their streams open, so stop the node
 /// before the server, and let no layer buffer these requests or limit their size.

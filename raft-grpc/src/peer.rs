@@ -187,7 +187,7 @@ impl Peer {
 
     /// Returns the addresses to try, in order.
     ///
-    /// They include the address at which the peer was last reached, because the configured ones
+    /// The list has the address at which the peer was last reached, because the configured ones
     /// may be wrong or outdated. Without it, a follower that missed a change of the leader's
     /// address could not answer the leader, and a group that needs this peer for its quorum could
     /// not commit a corrected address.

@@ -45,7 +45,7 @@ pub enum Refused {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rejection {
     pub(crate) reason: Refused,
-    /// Whether its sender has the disk that the caller has named. `None` if the caller has named
+    /// True if the server has the disk that the caller has named. `None` if the caller has named
     /// none, or if the sender runs an earlier release.
     pub(crate) is_named_disk: Option<bool>,
 }

@@ -18,9 +18,8 @@ impl<R: Send + 'static> Handle<R> {
     /// Any node accepts the call; a majority of the voters must be running.
     ///
     /// Start the node with its former [`members`](crate::Builder::members) and an empty directory.
-    /// It takes the new id by itself, and the old
-    /// member leaves when it has caught up. [`rejoin`](crate::Builder::rejoin) makes this call
-    /// automatically.
+    /// The node takes the new id by itself, and the old member leaves when the new one has caught up.
+    /// [`rejoin`](crate::Builder::rejoin) makes this call automatically.
     ///
     /// `id` may be the id in the node's settings, even after earlier replacements. If a replacement
     /// is announced and has not come yet, the call returns its id.

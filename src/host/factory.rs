@@ -108,7 +108,7 @@ impl Group {
     }
 
     /// Lets the errors of this replica's membership changes and leadership transfers name the group.
-    /// They are then wrapped in [`InGroup`](crate::membership::ChangeMembershipError::InGroup), so
+    /// Each error is wrapped in [`InGroup`](crate::membership::ChangeMembershipError::InGroup), so
     /// code that matches on their variants must look inside.
     #[must_use]
     pub fn named_errors(mut self) -> Self {

@@ -1,7 +1,7 @@
 //! Decides whether a node without a used log founds a group.
 //!
-//! It asks the members in its settings first. If none answers, it founds the group, because one node
-//! has to be the first. Its handshakes then say so, and a member that turns out to have a group
+//! The node asks the members in its settings first. If none answers, it founds the group, because one
+//! node has to be the first. Its handshakes then say so, and a member that turns out to have a group
 //! stops it.
 
 use std::collections::BTreeMap;
