@@ -66,6 +66,9 @@ class Names:
 
     def put(self, number: int, name: str) -> None:
         self.known[number] = name
+        # An id without a letter in hex can also be read as a decimal number.
+        if f"{number:x}".isdigit():
+            self.known[int(f"{number:x}")] = name
 
     def put_text(self, text: str, name: str) -> None:
         self.texts[text] = name
