@@ -15,8 +15,13 @@ impl Platform {
         &self,
         future: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
+        self.spawn_task(Box::pin(future))
+    }
+
+    /// Takes the future in a box, so that tokio's code is compiled once for each type of result.
+    fn spawn_task<T: Send + 'static>(&self, future: Boxed<'static, T>) -> JoinHandle<T> {
         let Some(process) = &self.0 else { return tokio::spawn(future) };
-        let task = tokio::spawn(run_in(Arc::clone(process), Box::pin(future)));
+        let task = tokio::spawn(run_in(Arc::clone(process), future));
         process.on_spawned(task.abort_handle());
         task
     }
@@ -77,8 +82,9 @@ impl<T: Send + 'static> JoinSet<T> {
 
     /// Spawns a task, which ends when the set is dropped.
     pub fn spawn(&mut self, future: impl Future<Output = T> + Send + 'static) {
+        let future: Boxed<'static, T> = Box::pin(future);
         let Some(process) = Platform::current().0 else { return drop(self.0.spawn(future)) };
-        process.on_spawned(self.0.spawn(run_in(Arc::clone(&process), Box::pin(future))));
+        process.on_spawned(self.0.spawn(run_in(Arc::clone(&process), future)));
     }
 }
 
@@ -111,14 +117,16 @@ impl<T> DerefMut for JoinSet<T> {
 }
 
 /// Runs a future as a task of a simulated process.
-async fn run_in<T>(process: Arc<dyn Simulated>, mut future: Boxed<'static, T>) -> T {
+fn run_in<T: 'static>(
+    process: Arc<dyn Simulated>,
+    mut future: Boxed<'static, T>,
+) -> Boxed<'static, T> {
     let platform = Platform::of(Arc::clone(&process));
-    let mut output = None;
-    poll_fn(|context| {
-        process.poll_task(context, &mut |context| {
+    Box::pin(poll_fn(move |context| {
+        let mut output = None;
+        let polled = process.poll_task(context, &mut |context| {
             platform.enter(|| future.as_mut().poll(context)).map(|it| output = Some(it))
-        })
-    })
-    .await;
-    output.expect("the future has completed")
+        });
+        polled.map(|()| output.expect("the future has completed"))
+    }))
 }
