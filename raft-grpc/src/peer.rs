@@ -252,8 +252,8 @@ impl Peer {
     ) -> Result<(), HandshakeError> {
         let mut state = self.lock();
         let known = *state.incarnation.get_or_insert(theirs);
+        state.refused_incarnation = Some(theirs).filter(|it| *it != known);
         if known != theirs {
-            state.refused_incarnation = Some(theirs);
             return Err(HandshakeError::Incarnation { from: self.id, known, theirs, node });
         }
         if !state.identified {

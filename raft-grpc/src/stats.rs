@@ -16,7 +16,8 @@ pub struct PeerStats {
     /// The accepted incarnation: the first one seen since this node started, or the one from the
     /// membership.
     pub incarnation: Option<Incarnation>,
-    /// The last rejected incarnation. If set, the peer has lost its data, or two nodes use one id.
+    /// The incarnation of the last handshake, if it was rejected: the peer has lost its data, or
+    /// two nodes use one id.
     pub refused_incarnation: Option<Incarnation>,
     /// The lane for votes, heartbeats and read requests.
     pub control: LaneStats,

@@ -6,12 +6,12 @@
 //! 3. A host that does not answer may be alive. It leaves only if a majority of the root's voters has
 //!    no answer either, and other hosts show a replica of every group.
 //! 4. Otherwise a group may be [lost](super::HostError::Lost) with it. That takes more than silence:
-//!    the change is forced, or the host has no connection and is being replaced or was seen to end.
+//!    the change is forced, or the host has no connection and was seen to end or to have another disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kontiki_core::{AfterLeaving, Change, ChangeSet, MemberState, Membership, NodeId};
+use kontiki_core::{AfterLeaving, ChangeSet, MemberState, Membership, NodeId};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;
 
@@ -84,10 +84,9 @@ pub(super) async fn check(
 
 /// Returns whether a host that does not answer may take groups with it.
 async fn is_given_up(shared: &Shared, host: NodeId, set: &ChangeSet) -> bool {
-    let is_replaced =
-        set.changes.iter().any(|it| matches!(it, Change::AddVoter(_) | Change::AddLearner(_)));
+    let has_other_disk = shared.transport().upgrade().is_some_and(|it| it.has_other_disk(host));
     let has_ended = shared.call(move |it| it.host.has_ended(host)).await == Ok(true);
-    set.force || (!shared.is_reachable(host) && (is_replaced || has_ended))
+    set.force || (!shared.is_reachable(host) && (has_other_disk || has_ended))
 }
 
 /// Answers with the replicas that `host` keeps. Refuses if it does not answer.

@@ -62,6 +62,10 @@ impl Peers for kontiki_grpc::GrpcTransport {
 
 #[cfg(feature = "wal")]
 impl super::HostPeers for kontiki_grpc::GrpcTransport {
+    fn has_other_disk(&self, host: NodeId) -> bool {
+        self.stats().get(&host).is_some_and(|peer| peer.refused_incarnation.is_some())
+    }
+
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>) {
         Self::send_to_hosts(self, messages);
     }

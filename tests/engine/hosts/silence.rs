@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kontiki::membership::{Change, ChangeSet, NewMember};
+use kontiki::membership::{Change, ChangeMembershipError, ChangeSet, NewMember};
 use kontiki::{GroupId, Host, NotExecuted};
 use kontiki_testkit::world::{Cluster, World};
 use tokio::time::sleep;
@@ -77,16 +77,31 @@ fn a_forced_removal_accepts_the_loss() {
 }
 
 #[test]
-fn a_dead_host_is_replaced_and_its_only_replica_is_reported_as_lost() {
+fn a_silent_host_with_an_only_replica_is_replaced_only_by_force() {
     on_hosts(3, async |world, hosts| {
         let one = only_on_three(&hosts).await;
         world.machine(3).cut_power();
         sleep(FAILOVER).await;
         let new = Change::AddVoter(NewMember { id: id(4), address: world.machine(4).address() });
         let set = ChangeSet { changes: vec![Change::Remove(id(3)), new], ..ChangeSet::default() };
-        one.root().change_membership(set).await.expect("announced");
+        let silent = ChangeMembershipError::HostSilent { host: 3, group: GROUP };
+        assert_eq!(one.root().change_membership(set.clone()).await, Err(silent));
+        one.root().change_membership(ChangeSet { force: true, ..set }).await.expect("announced");
         let builder = world.machine(4).builder(4).join([world.machine(1).address()]);
         let _four = builder.start_host(Root, start_group).await.expect("starts");
+        assert_lost(&one).await;
+    });
+}
+
+#[test]
+fn a_host_that_returns_with_an_empty_disk_is_replaced_without_force() {
+    World::search(0..1, async |world| {
+        let hosts = world.start(3, |it| it.rejoin().start_host(Root, start_group)).await;
+        let one = only_on_three(&hosts).await;
+        world.machine(3).cut_power();
+        sleep(FAILOVER).await;
+        world.machine(3).lose_disk();
+        world.machine(3).start().await.expect("it rejoins");
         assert_lost(&one).await;
     });
 }

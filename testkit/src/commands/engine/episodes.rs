@@ -138,9 +138,8 @@ async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
     let may_shrink = site.world.machines().len() > 3;
     let changes = |shrinks: bool| &both[..if shrinks { 1 } else { 2 }];
     let caller = site.any_machine(dice);
-    // Only a replacement may give up the groups of a host that does not answer.
     let shrinks = may_shrink && dice.chance(600);
-    let mut is_silent = shrinks && caller.id() != old.id() && dice.chance(900);
+    let mut is_silent = caller.id() != old.id() && dice.chance(if shrinks { 900 } else { 300 });
     match dice.below(3) {
         _ if is_silent => {
             site.world.network().isolate(old.id());
