@@ -103,7 +103,7 @@ pub(crate) enum HandshakeError {
     #[error(
         "node {from} has another data directory than before, says node {node}: incarnation \
          {theirs} instead of {known}; its data was lost or it runs twice: replace it with a new \
-         member: call Handle::replace_member, or run kontiki member replace"
+         member: call Handle::replace_member, or start all nodes with Builder::rejoin"
     )]
     Incarnation { from: NodeId, known: Incarnation, theirs: Incarnation, node: NodeId },
     #[error(
@@ -120,7 +120,7 @@ pub(crate) enum HandshakeError {
     #[error(
         "node {from} cannot found a group with node {node}, which belongs to one already; stop node \
          {node} if its group was given up; otherwise add this node to that group \
-         (Handle::change_membership, kontiki member add), and let it join with an empty directory"
+         (Handle::change_membership), and let it join with an empty directory"
     )]
     NotMember { from: NodeId, node: NodeId },
     #[error("the server runs, but its node does not")]

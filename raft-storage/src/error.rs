@@ -159,8 +159,7 @@ pub enum OpenError {
     #[error(
         "{0}; this is corruption of synced data, and the newest vote of this node may be lost, so \
          the node must not vote again; nothing was changed. Check the disk, then replace this \
-         member (Handle::replace_member) with a new one that has an empty directory \
-         (kontiki member replace)"
+         member (Handle::replace_member) with a new one that has an empty directory"
     )]
     VoteLost(Damage),
     /// The snapshot that the log needs is unusable.

@@ -153,7 +153,7 @@ impl Builder {
             return Err(Kind::NotMember.error(format!(
                 "node {id} is not a member of cluster {cluster}, according to node {node}. Stop \
                  that node if its group was given up. Otherwise this node can only join: with \
-                 Handle::change_membership or kontiki member add, {}",
+                 Handle::change_membership, {}",
                 advice::NOT_MEMBER
             )));
         }

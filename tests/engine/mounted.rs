@@ -41,6 +41,8 @@ async fn a_shared_port_carries_entries_snapshots_and_refusals() {
     }
 
     let refused = builders[2].clone().data_dir(site.path("empty")).open().await;
-    assert_eq!(refused.expect_err("its vote is lost").kind(), StartErrorKind::DiskLost);
+    let refused = refused.expect_err("its vote is lost");
+    assert_eq!(refused.kind(), StartErrorKind::DiskLost);
+    assert!(refused.to_string().ends_with("`Builder::rejoin`"), "{refused}");
     assert_eq!(Running::start(builders[2].clone()).await.read().await.len(), 5);
 }

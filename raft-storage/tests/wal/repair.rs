@@ -378,7 +378,7 @@ fn the_error_for_a_lost_vote_names_a_solution() {
     disk.corrupt(&path, 600, |byte| byte ^ 1);
     let refusal = try_open(&disk).map(drop).expect_err("the vote is lost").to_string();
     assert!(refusal.contains("is damaged at byte 512"), "{refusal}");
-    assert!(refusal.contains("kontiki member replace"), "{refusal}");
+    assert!(refusal.contains("Handle::replace_member"), "{refusal}");
     assert!(matches!(open_twice(&disk), Err(OpenError::VoteLost(_))));
 }
 

@@ -171,22 +171,31 @@ async fn serve(config: ServeConfig, stop_with_stdin: bool) -> Result<(), Failure
     server::run_as_service(config, stop).await.map_err(failure)
 }
 
+/// Adds the exit code, and the commands for the calls that the engine advises.
 fn failure(error: ServeError) -> Failure {
+    const TO_REPLACE: &str = "For the store, run kontiki member replace";
+
     match &error {
         ServeError::Config(_)
         | ServeError::EtcdData { .. }
         | ServeError::Start(StartError::Settings(_)) => Failure::usage(error),
         ServeError::Stopped(StopReason::Removed) => Failure::new(error).with_code(REMOVED),
-        ServeError::Stopped(StopReason::WrongDisk(_))
-        | ServeError::Start(StartError::Contradiction(_))
-        | ServeError::Corrupt => Failure::new(error).with_code(REPLACE),
+        ServeError::Stopped(StopReason::WrongDisk(_)) => {
+            Failure::new(format!("{error}. {TO_REPLACE}, or kontiki member add for a new node"))
+                .with_code(REPLACE)
+        }
+        ServeError::Start(StartError::Contradiction(_)) | ServeError::Corrupt => {
+            Failure::new(error).with_code(REPLACE)
+        }
         ServeError::Start(cause) => match cause.kind() {
             StartErrorKind::Removed => Failure::new(error).with_code(REMOVED),
-            StartErrorKind::NotMember => {
-                Failure::new(format!("{error}, and start it with --initial-cluster-state=existing"))
-            }
+            StartErrorKind::NotMember => Failure::new(format!(
+                "{error}. For the store, add the node with kontiki member add, and start it with \
+                 --initial-cluster-state=existing"
+            )),
+            StartErrorKind::VoteLost => Failure::new(format!("{error}. {TO_REPLACE}")),
             StartErrorKind::DiskLost => Failure::new(format!(
-                "{error}; to keep its URL, use kontiki member remove and add instead"
+                "{error}. {TO_REPLACE}; to keep its URL, use kontiki member remove and add instead"
             ))
             .with_code(REPLACE),
             _ => Failure::new(error),

@@ -16,7 +16,7 @@ pub(crate) mod advice {
     pub(crate) const REMOVED: &str = "and removed ids cannot be used again; add this node with \
         another id and an empty directory";
     pub(crate) const DISK_LOST: &str = "If its vote and its log are lost, replace it with a new \
-        member: call `Handle::replace_member`, or run `kontiki member replace`";
+        member: call `Handle::replace_member`, or start all nodes with `Builder::rejoin`";
 }
 
 /// The end of each message that has a kind of its own, also those of `kontiki-storage`.
@@ -35,7 +35,7 @@ const ENDINGS: &[(&str, StartErrorKind)] = {
         ("with the ids stored in the directory", Kind::WrongOwner),
         ("use the newer version that wrote it", Kind::NewerFormat),
         ("add it anew with an empty directory", Kind::VoteLost),
-        ("an empty directory (kontiki member replace)", Kind::VoteLost),
+        ("a new one that has an empty directory", Kind::VoteLost),
         ("fetches the missing entries from its peers", Kind::Damaged),
         ("works without a leader), and restore that", Kind::Damaged),
         ("(the default is 64 MiB)", Kind::Settings),
