@@ -66,6 +66,13 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Truncates the file or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
+    /// Extends the file to `len` with space that is allocated and reads as zeros, without writing
+    /// them. The default fails, and the log then writes the zeros.
+    fn reserve(&self, len: u64) -> io::Result<()> {
+        let _ = len;
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Returns whether `path` still leads to this file. The default assumes that it does.
     fn is_at(&self, path: &Path) -> io::Result<bool> {
         let _ = path;

@@ -2,6 +2,9 @@
 //! Appends then never allocate disk blocks, so their syncs do not commit the file system's journal.
 //! A full disk is detected here, where it cannot tear a batch.
 //!
+//! Zeros cost time for each byte, and the journal for each sync. So while batches are large, the space
+//! is only reserved. It reads as zeros too, so a torn batch looks the same in both.
+//!
 //! The background thread keeps pace with the writer: the filled part of the next segment is a little
 //! larger than the used part of the current one. Filling it all at once would delay the writer's
 //! syncs. If the writer needs the space early, it gets what is filled so far, and waits for at most
@@ -23,7 +26,13 @@ use crate::sector::SECTOR_BYTES;
 use crate::segment::{NEXT_NAME, PreallocatedFile};
 use crate::shared::remove_snapshots;
 
+/// The zeros that are synced at once while the writer waits for them, and while it runs. Its own syncs
+/// queue behind them.
 const CHUNK_BYTES: u64 = 1 << 20;
+const GENTLE_CHUNK_BYTES: u64 = 128 << 10;
+/// The mean size of batches from which space is reserved, and the size of such a chunk.
+const LARGE_BATCH_BYTES: u64 = 32 << 10;
+const LARGE_CHUNK_BYTES: u64 = 4 << 20;
 /// The units in which progress on a segment is measured.
 const STEPS: u64 = 64;
 /// The lead over the writer, in steps.
@@ -47,6 +56,8 @@ struct Shared {
     unused: Mutex<VecDeque<Unused>>,
     /// The used part of the current segment, in steps.
     used: AtomicU64,
+    /// The moving mean of the size of batches.
+    batch_bytes: AtomicU64,
 }
 
 /// A path to remove.
@@ -93,7 +104,8 @@ impl Preallocator {
     pub(crate) fn inline(disk: Arc<dyn Disk>, dir: &Path) -> Self {
         let (path, work) = (dir.join(NEXT_NAME), Mutex::new(Work::Idle));
         let (changed, unused, used) = (Condvar::new(), Mutex::default(), AtomicU64::new(0));
-        let shared = Shared { disk, path, work, changed, unused, used };
+        let shared =
+            Shared { disk, path, work, changed, unused, used, batch_bytes: AtomicU64::new(0) };
         Self { shared: Arc::new(shared), thread: None }
     }
 
@@ -103,6 +115,12 @@ impl Preallocator {
         if self.shared.used.swap(used, Ordering::Relaxed) != used && self.thread.is_some() {
             self.wake();
         }
+    }
+
+    /// Reports the size of a batch.
+    pub(crate) fn report_batch(&self, bytes: u64) {
+        let mean = &self.shared.batch_bytes;
+        mean.store((7 * mean.load(Ordering::Relaxed) + bytes) / 8, Ordering::Relaxed);
     }
 
     /// Starts to preallocate a file of `bytes` in the background.
@@ -124,7 +142,7 @@ impl Preallocator {
             None => return self.shared.fill_new(whole_sectors(bytes.max(bytes_min))),
         };
         while space.bytes < bytes_min {
-            self.shared.fill_chunk(&mut space, whole_sectors(bytes_min))?;
+            self.shared.fill_chunk(&mut space, CHUNK_BYTES, whole_sectors(bytes_min))?;
         }
         Ok(space)
     }
@@ -225,7 +243,7 @@ impl Shared {
                 Work::Stop => break,
                 Work::Filling { .. } | Work::Idle | Work::Wanted { .. } | Work::Done(_) => {}
             }
-            self.fill_chunk(&mut space, bytes)?;
+            self.fill_chunk(&mut space, GENTLE_CHUNK_BYTES, bytes)?;
         }
         Ok(space)
     }
@@ -233,7 +251,7 @@ impl Shared {
     fn fill_new(&self, bytes: u64) -> Result<PreallocatedFile, DiskError> {
         let mut space = self.new_space()?;
         while space.bytes < bytes {
-            self.fill_chunk(&mut space, bytes)?;
+            self.fill_chunk(&mut space, CHUNK_BYTES, bytes)?;
         }
         Ok(space)
     }
@@ -243,8 +261,23 @@ impl Shared {
         Ok(PreallocatedFile { file, bytes: 0 })
     }
 
-    fn fill_chunk(&self, space: &mut PreallocatedFile, bytes: u64) -> Result<(), DiskError> {
-        let end = bytes.min(space.bytes + CHUNK_BYTES);
+    fn fill_chunk(
+        &self,
+        space: &mut PreallocatedFile,
+        chunk_bytes: u64,
+        bytes: u64,
+    ) -> Result<(), DiskError> {
+        let is_large = self.batch_bytes.load(Ordering::Relaxed) >= LARGE_BATCH_BYTES;
+        let end = bytes.min(space.bytes + if is_large { LARGE_CHUNK_BYTES } else { chunk_bytes });
+        if !is_large || space.file.reserve(end).is_err() {
+            self.write_zeros(space, end)?;
+        }
+        space.file.sync_data().map_err(|error| self.error("sync", end, error))?;
+        space.bytes = end;
+        Ok(())
+    }
+
+    fn write_zeros(&self, space: &PreallocatedFile, end: u64) -> Result<(), DiskError> {
         let mut offset = space.bytes;
         while offset < end {
             let count = (end - offset).min(ZEROS.len() as u64);
@@ -252,8 +285,6 @@ impl Shared {
                 .map_err(|error| self.error("fill", offset, error))?;
             offset += count;
         }
-        space.file.sync_data().map_err(|error| self.error("sync", offset, error))?;
-        space.bytes = end;
         Ok(())
     }
 
@@ -329,15 +360,31 @@ mod tests {
     use crate::disk::RealDisk;
 
     #[test]
+    fn the_space_for_large_batches_is_allocated_and_reads_as_zeros() {
+        const BYTES: u64 = LARGE_CHUNK_BYTES + 512;
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join(NEXT_NAME);
+        std::fs::write(&path, [1; 4096]).expect("a leftover");
+        let preallocator = Preallocator::inline(Arc::new(RealDisk), directory.path());
+        preallocator.report_batch(8 * LARGE_BATCH_BYTES);
+        assert_eq!(preallocator.take(1, BYTES).expect("a healthy disk").bytes, BYTES);
+        assert!(std::fs::read(&path).expect("read") == vec![0; BYTES as usize]);
+        #[cfg(target_os = "linux")]
+        assert!(
+            512 * std::os::unix::fs::MetadataExt::blocks(&path.metadata().expect("found")) >= BYTES
+        );
+    }
+
+    #[test]
     fn the_next_segment_is_filled_at_the_pace_of_the_writer() {
-        const BYTES: u64 = 16 * CHUNK_BYTES;
+        const BYTES: u64 = 16 * GENTLE_CHUNK_BYTES;
         let directory = tempfile::tempdir().expect("a directory");
         let preallocator =
             Preallocator::new(Arc::new(RealDisk), directory.path(), Preparation::Background)
                 .expect("a thread");
         preallocator.request(BYTES);
         let path = directory.path().join(NEXT_NAME);
-        let filled = || path.metadata().map_or(0, |file| file.len()) / CHUNK_BYTES;
+        let filled = || path.metadata().map_or(0, |file| file.len()) / GENTLE_CHUNK_BYTES;
         for (used, chunks) in [(0, 3), (8, 11)] {
             preallocator.report_used(used, 16);
             let started = Instant::now();
@@ -348,6 +395,6 @@ mod tests {
             assert_eq!(filled(), chunks, "with {used} of 16 parts used");
         }
         let space = preallocator.take(1, BYTES).expect("a healthy disk");
-        assert_eq!(space.bytes, 11 * CHUNK_BYTES, "half of a segment, and the lead");
+        assert_eq!(space.bytes, 11 * GENTLE_CHUNK_BYTES, "half of a segment, and the lead");
     }
 }

@@ -62,6 +62,7 @@ impl Store {
         write_full(&*segment.file, bytes, offset)
             .map_err(|error| segment.error("write", offset, error))?;
         self.meter.on_written(bytes.len());
+        self.preallocator.report_batch(bytes.len() as u64);
         let began = Instant::now();
         segment.file.sync_data().map_err(|error| segment.error("sync", offset, error))?;
         self.meter.on_synced(began.elapsed());

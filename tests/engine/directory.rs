@@ -45,8 +45,10 @@ async fn a_link_to_a_missing_volume_is_named() {
     let site = Site::new(1);
     std::os::unix::fs::symlink(site.path("volume"), site.path(1)).expect("linked");
     for dir in ["1", "1/", "1/raft"] {
-        let refused = site.founder(1).data_dir(site.path(dir)).open().await.expect_err("refused");
-        assert!(refused.to_string().contains("mount that volume"), "{refused}");
+        for builder in [site.founder(1), site.node(1).join([&site.addresses[0]])] {
+            let refused = builder.data_dir(site.path(dir)).open().await.expect_err("refused");
+            assert!(refused.to_string().contains("mount that volume"), "{refused}");
+        }
     }
 }
 

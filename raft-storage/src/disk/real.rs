@@ -50,6 +50,8 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        // A missing volume must not pass for an empty disk.
+        dir.ancestors().take_while(|it| !it.exists()).try_for_each(check_vacant)?;
         let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
         // Kontiki only creates files with UTF-8 names, so skip all others.
         let utf8_names =
@@ -101,7 +103,7 @@ fn check_vacant(dir: &Path) -> io::Result<()> {
         dir.display(),
         target.display()
     );
-    Err(io::Error::new(io::ErrorKind::NotFound, reason))
+    Err(io::Error::new(io::ErrorKind::NotADirectory, reason))
 }
 
 #[derive(Debug)]
@@ -128,7 +130,16 @@ impl DiskFile for RealFile {
         self.0.set_len(len)
     }
 
+    #[cfg(target_os = "linux")]
+    fn reserve(&self, len: u64) -> io::Result<()> {
+        Ok(rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, len)?)
+    }
+
     fn is_at(&self, path: &Path) -> io::Result<bool> {
+        #[cfg(target_os = "linux")]
+        if os::has_inode_of(&self.0, path) {
+            return Ok(true);
+        }
         match fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             found => Ok(os::is_same_file(&self.0.metadata()?, &found?)),

@@ -67,6 +67,17 @@ pub(super) fn is_same_file(one: &fs::Metadata, other: &fs::Metadata) -> bool {
     (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
 
+/// Returns true if `path` is known to lead to the file. This does not ask for the file's times: Linux
+/// would then record the exact time of the next write, which makes that write slower by half.
+#[cfg(target_os = "linux")]
+pub(super) fn has_inode_of(file: &File, path: &Path) -> bool {
+    use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, statx};
+
+    let inode = |found: Statx| (found.stx_dev_major, found.stx_dev_minor, found.stx_ino);
+    let own = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO).map(inode);
+    own.is_ok() && own == statx(CWD, path, AtFlags::empty(), StatxFlags::INO).map(inode)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
