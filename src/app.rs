@@ -1,6 +1,7 @@
 //! A node that runs an [`App`].
 
 mod decode_test;
+mod executing;
 mod home;
 mod host;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -18,15 +19,16 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_driver::protocol::{Control, Prepared, Response, is_active};
-use kontiki_driver::sessions::client::Call;
-use kontiki_driver::sessions::{Answer, Outcome};
-use kontiki_driver::{App, Rejected, Runner};
+use kontiki_driver::protocol::Control;
+use kontiki_driver::sessions::Answer;
+use kontiki_driver::{App, Runner};
 use tokio::time::timeout;
 use tracing::Instrument;
 
 use crate::error::{ExecuteError, NotExecuted, StartError, StopReason};
 use crate::handle::Handle;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub(crate) use executing::conclude;
 pub(crate) use home::{Home, OldEntries};
 pub use reading::Changes;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -82,46 +84,6 @@ impl<A: App> Node<A> {
         Ok(Self { handle, service })
     }
 
-    /// Executes a command exactly once, and returns the response of [`App::apply`].
-    ///
-    /// The call waits for a leader, and retries automatically until the outcome is known or the
-    /// call times out. Once it has returned, the effect survives the loss of any minority of the
-    /// voters. While 1024 commands of this node are in flight, the call waits.
-    ///
-    /// Commands of concurrent calls may be executed in any order. Dropping the future leaves open
-    /// whether the command is executed.
-    ///
-    /// # Errors
-    /// [`ExecuteError`] says whether the command was executed.
-    pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
-        let service = &self.service;
-        let deadline = service.link.deadline();
-        let group = service.serving(deadline).await?;
-        let needed = A::version_of(&command);
-        if !is_active(needed, group.active_version) {
-            Box::pin(service.check_active(needed, deadline)).await?;
-        }
-        let prepared = Prepared::new::<A>(&command, group.format).map_err(NotExecuted::Encode)?;
-        drop(command); // Do not keep both while the call waits.
-        let mut prepared = prepared.map_err(|error| {
-            tracing::warn!(%error, "rejected a command that cannot be decoded");
-            NotExecuted::Rejected(Rejected::Undecodable)
-        })?;
-        service.test_decoding(&prepared, group.starts).await?;
-        let command = prepared.take_command();
-        let call = Call::of_command(prepared.label(), command);
-        let Outcome::Executed(response) = service.session.run(call, deadline).await? else {
-            return Err(ExecuteError::Unknown);
-        };
-        if service.has_diverged() {
-            return Err(ExecuteError::Unknown); // The group may have responded differently.
-        }
-        conclude::<A, _>(&prepared, &response, |reject| async move {
-            service.propose(&reject, deadline).await == Ok(true)
-        })
-        .await
-    }
-
     /// Declares the state of this node to be the state of the group. All other nodes replace theirs
     /// by it, so everything in which they differ is lost.
     ///
@@ -146,24 +108,6 @@ impl<A: App> Node<A> {
         // Ignore the error: the group may have lost its majority already.
         let _ = timeout(LAST_CHECK_MAX, self.service.last_check()).await;
         self.handle.shutdown().await
-    }
-}
-
-/// Decodes the response to a command. If it has panicked, `propose` makes the rejection final, and
-/// returns whether that has taken effect.
-pub(crate) async fn conclude<A: App, F: Future<Output = bool>>(
-    command: &Prepared,
-    response: &[u8],
-    propose: impl FnOnce(Control) -> F,
-) -> Result<A::Response, ExecuteError> {
-    let index = match command.response::<A>(response).map_err(ExecuteError::Executed)? {
-        Response::Executed(response) => return Ok(response),
-        Response::Rejected(reason) => return Err(NotExecuted::Rejected(reason).into()),
-        Response::Panicked(index) => index.0,
-    };
-    match Box::pin(propose(Control::Reject { index })).await {
-        true => Err(NotExecuted::Rejected(Rejected::Panicked).into()),
-        false => Err(ExecuteError::Unknown),
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) mod meters;
 mod pacer;
 pub(crate) mod persist;
 pub(crate) mod places;
+pub(crate) mod proposing;
 pub(crate) mod reads;
 mod removal;
 pub(crate) mod replica;

@@ -6,7 +6,7 @@
 //! time is left to stop. Of a long command, the members see a short sample, unless one refuses that.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -53,7 +53,7 @@ impl DecodeTests {
 impl<A: App> Service<A> {
     /// Fails if a member cannot read the command.
     pub(super) async fn test_decoding(
-        self: &Arc<Self>,
+        &self,
         command: &Prepared,
         starts: u64,
     ) -> Result<(), NotExecuted> {

@@ -4,9 +4,8 @@ use kontiki_core::{Refusal, TransferError};
 use kontiki_driver::{Applied, NoSnapshot, RequestResult};
 
 use crate::clock::Clock;
-use crate::engine::link::{
-    ChangeCaller, ProposeCaller, ReadCaller, SnapshotCaller, TransferCaller,
-};
+use crate::engine::link::{ChangeCaller, ReadCaller, SnapshotCaller, TransferCaller};
+use crate::engine::proposing::ProposeCaller;
 use crate::engine::reads::ReadPermit;
 use crate::error::{
     ChangeMembershipError, ProposeError, ReadError, Refused, SnapshotError, TransferLeadershipError,
@@ -29,16 +28,14 @@ impl<R> Caller<R> {
     /// Reports the response to a command, or an unknown outcome if the response is lost.
     pub(crate) fn applied(self, applied: Option<Applied<R>>) {
         if let Self::Propose(caller) = self {
-            let _ = caller.answer.send(applied.ok_or(ProposeError::Unknown));
+            caller.answer(applied.ok_or(ProposeError::Unknown));
         }
     }
 
     /// Reports the result of a request that was not applied here.
     pub(crate) fn end(self, result: RequestResult, clock: Clock) {
         match self {
-            Self::Propose(caller) => {
-                let _ = caller.answer.send(Err(propose_error(result)));
-            }
+            Self::Propose(caller) => caller.answer(Err(propose_error(result))),
             Self::Read(caller) | Self::LeasedRead(caller) => {
                 let _ = caller.send(match result {
                     RequestResult::Readable { index, until } => {

@@ -7,21 +7,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{ChangeSet, GroupId, Index, NodeId, SnapshotStore};
-use kontiki_driver::{Applied, ReadKind};
+use kontiki_driver::ReadKind;
 use kontiki_platform::{Boxed, Platform};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
 use crate::engine::blocking::Blocking;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::pacer::Pacer;
+use crate::engine::proposing::{BatchCaller, ProposeCaller};
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::engine::removal;
 use crate::engine::sources::Sources;
 use crate::error::{
-    ChangeMembershipError, InGroup, NamesMember, ProposeError, ReadError, Refused, ReplicaDown,
-    SnapshotError, StopReason, Symptom, TransferLeadershipError,
+    ChangeMembershipError, InGroup, NamesMember, ReadError, ReplicaDown, SnapshotError, StopReason,
+    Symptom, TransferLeadershipError,
 };
 use crate::peers::Questions;
 use crate::status::{FencingToken, Leadership, LeadershipWatch, Members, Status};
@@ -84,6 +85,7 @@ pub(crate) trait HostRules: Send + Sync {
 /// A request to the driver.
 pub(crate) enum Request<R> {
     Propose(Bytes, ProposeCaller<R>),
+    ProposeMany(Vec<Bytes>, BatchCaller<R>),
     Read(ReadKind, ReadCaller),
     Change(ChangeSet, ChangeCaller),
     Transfer(Option<NodeId>, TransferCaller),
@@ -91,12 +93,6 @@ pub(crate) enum Request<R> {
     SnapshotFile(SnapshotCaller),
     ReleaseLog(Index),
     Shutdown,
-}
-
-/// The caller of a proposal, and the permits for the command's bytes.
-pub(crate) struct ProposeCaller<R> {
-    pub(crate) answer: oneshot::Sender<Result<Applied<R>, ProposeError>>,
-    pub(crate) _permits: OwnedSemaphorePermit,
 }
 
 /// The caller of a read.
@@ -113,7 +109,7 @@ const FOREVER: Duration = Duration::from_secs(1 << 30);
 
 /// The reason why the driver has not answered a request.
 #[derive(Debug, PartialEq, Eq)]
-enum NoAnswer {
+pub(super) enum NoAnswer {
     /// The driver had no room for the request before the call timeout, so it was not sent.
     NotSent,
     /// The node had stopped before the request was sent.
@@ -127,45 +123,6 @@ enum NoAnswer {
 impl<R: Send + 'static> Link<R> {
     pub(crate) fn new(shared: Shared<R>) -> Self {
         Self(Arc::new(shared))
-    }
-
-    pub(crate) async fn propose(&self, command: Bytes) -> Result<Applied<R>, ProposeError> {
-        self.propose_until(command, self.deadline()).await.map_err(|error| self.explain(error))
-    }
-
-    pub(crate) async fn propose_until(
-        &self,
-        command: Bytes,
-        deadline: Instant,
-    ) -> Result<Applied<R>, ProposeError> {
-        if command.len() > self.entry_bytes_max {
-            return Err(ProposeError::Refused(Refused::TooLarge));
-        }
-        let permits = self.reserve_bytes(command.len(), deadline).await?;
-        let ask = |answer| Request::Propose(command, ProposeCaller { answer, _permits: permits });
-        self.ask(ask, deadline).await.unwrap_or_else(|reason| match reason {
-            NoAnswer::NotSent => Err(ProposeError::Refused(Refused::Overloaded)),
-            NoAnswer::Stopped => Err(ProposeError::Stopped),
-            NoAnswer::Dropped | NoAnswer::TimedOut => Err(ProposeError::Unknown),
-        })
-    }
-
-    async fn reserve_bytes(
-        &self,
-        bytes: usize,
-        deadline: Instant,
-    ) -> Result<OwnedSemaphorePermit, ProposeError> {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        match Arc::clone(&self.budget).try_acquire_many_owned(bytes) {
-            Ok(permits) => Ok(permits),
-            Err(TryAcquireError::Closed) => Err(ProposeError::Stopped),
-            Err(TryAcquireError::NoPermits) => {
-                let permits = Arc::clone(&self.budget).acquire_many_owned(bytes);
-                let permits = timeout_at(deadline, permits).await;
-                let permits = permits.map_err(|_| ProposeError::Refused(Refused::Overloaded))?;
-                permits.map_err(|_| ProposeError::Stopped)
-            }
-        }
     }
 
     pub(crate) async fn read(&self, consistency: Consistency) -> Result<ReadPermit, ReadError> {
@@ -256,7 +213,7 @@ impl<R: Send + 'static> Link<R> {
         deadline(self.call_timeout)
     }
 
-    async fn ask<T>(
+    pub(super) async fn ask<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
         deadline: Instant,

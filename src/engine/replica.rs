@@ -124,8 +124,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     /// Passes completions, requests and the timer to the driver. Returns the reason if the replica
     /// must stop.
     pub(crate) fn take_mail(&mut self, now: Instant) -> Option<StopReason> {
-        self.proposals.begin_turn(now);
-        self.reads.begin_turn(now);
+        self.proposals.begin_turn();
+        self.reads.begin_turn();
         let mut reason = None;
         for completion in self.worker.completions.take() {
             self.queued -= usize::from(matches!(completion, Completion::Task(Ok(_))));
@@ -150,8 +150,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         self.facilities.room.add_permits(requests.len());
         requests.into_iter().for_each(|request| self.reject(request, RequestResult::Stopped));
         let now = self.now();
-        let proposers = self.proposals.take(now).into_iter().map(|(_, caller)| caller);
-        let gathered = proposers.chain(self.reads.take(now));
+        let proposers = self.proposals.take().into_iter().map(|(_, caller)| caller);
+        let gathered = proposers.chain(self.reads.take());
         self.work.ended.extend(gathered.map(|caller| (caller, RequestResult::Stopped)));
         self.driver.write_commit(now, &mut self.work);
         self.driver.stop(&mut self.work);

@@ -75,8 +75,8 @@ use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::Handle;
 use crate::status::Status;
 use crate::sync::lock;
-use calls::no_answer;
-pub(crate) use calls::{Calls, Route};
+use calls::answer_of;
+pub(crate) use calls::{Calls, End, Route};
 
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
@@ -152,6 +152,17 @@ impl Session {
         calls.run(link, call, deadline).await.map_err(|error| link.explain(error))
     }
 
+    /// Runs up to 1024 commands, and returns their ends in the same order.
+    pub(crate) async fn run_many(
+        &self,
+        commands: Vec<Call>,
+        deadline: Instant,
+    ) -> impl Iterator<Item = End> {
+        let Shared { link, calls } = &*self.0;
+        let ends = calls.run_many(link, commands, deadline).await;
+        ends.into_iter().map(|end| end.map_err(|error| link.explain(error)))
+    }
+
     /// Returns the reason why a call has waited for this node's state until it timed out.
     pub(crate) fn delay(&self) -> NotExecuted {
         let Status { applied, committed, leadership, .. } = *lock(&self.0.link.status);
@@ -202,8 +213,7 @@ impl Route for Link<Answer> {
     }
 
     async fn propose(&self, entry: Bytes, deadline: Instant) -> Result<Answer, NoAnswer> {
-        let applied = self.propose_until(entry, deadline).await;
-        applied.map(|applied| applied.response).map_err(|error| no_answer(&error))
+        answer_of(self.propose_until(entry, deadline).await)
     }
 }
 

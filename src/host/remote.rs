@@ -95,9 +95,7 @@ impl<A: App> Remote<A> {
             .or_else(|_| Prepared::new::<A>(&command, Format::NEWEST))
             .map_err(NotExecuted::Encode)?;
         let mut prepared = prepared.map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))?;
-        let command = prepared.take_command();
-        let call = Call::of_command(prepared.label(), command);
-        let Outcome::Executed(response) = caller.run(call, deadline).await? else {
+        let Outcome::Executed(response) = caller.run(prepared.take_call(), deadline).await? else {
             return Err(ExecuteError::Unknown);
         };
         conclude::<A, _>(&prepared, &response, |reject| async move {

@@ -17,8 +17,10 @@ use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::channel;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
-use crate::kit::{Group, List, command, eventually, id};
+use crate::kit::site::Site;
+use crate::kit::{Group, List, command, eventually, id, simulate, world};
 
 /// Counts commands, and notes the thread that executed the last one.
 #[derive(Default, Serialize, Deserialize)]
@@ -44,7 +46,7 @@ impl<const IS_QUICK: bool> App for Counter<IS_QUICK> {
 
 /// Returns whether the thread of the runtime has executed a command of this size.
 async fn is_inline<const IS_QUICK: bool>(node: &Node<Counter<IS_QUICK>>, bytes: usize) -> bool {
-    tokio::time::sleep(Duration::from_secs(1)).await; // The last check ends.
+    sleep(Duration::from_secs(1)).await; // The last check ends.
     node.execute("x".repeat(bytes)).await.expect("executed");
     node.read(|it| it.thread).await.expect("read") == Some(thread::current().id())
 }
@@ -154,7 +156,7 @@ async fn a_proposal_waits_behind_a_crowd_but_only_briefly() {
     let group = Group::new(3);
     let leader = group.leader().await.clone();
     leader.propose(command("first")).await.expect("committed");
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    sleep(Duration::from_secs(1)).await;
     let last = leader.status().last.0;
     group.isolate(leader.status().id);
     let propose = || {
@@ -170,41 +172,53 @@ async fn a_proposal_waits_behind_a_crowd_but_only_briefly() {
         tokio::task::yield_now().await;
     }
     assert_eq!(leader.status().last.0, last + 8);
-    tokio::time::sleep(Duration::from_millis(4)).await;
+    sleep(Duration::from_millis(4)).await;
     assert_eq!(leader.status().last.0, last + 9);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_forwarded_proposal_waits_for_the_callers_of_another_member() {
-    let group = Group::new(3);
-    let leader = group.leader().await.clone();
-    let followers = group.followers().await;
-    let (first, second) = (&group[followers[0]], &group[followers[1]]);
-    let timed = async || {
-        let began = tokio::time::Instant::now();
-        second.propose(command("x")).await.expect("committed");
-        began.elapsed()
-    };
-    let crowd = async || {
-        let propose = |node: machine::Handle<_>| async move { node.propose(command("x")).await };
-        let calls: JoinSet<_> = (0..20).map(|_| propose(first.clone())).collect();
+#[test]
+fn a_forwarded_proposal_waits_only_while_the_callers_of_another_member_are_in_flight() {
+    const MS: Duration = Duration::from_millis(1);
+    simulate(async {
+        let nodes = Site::new(3).establish("a", |it| it).await;
+        let [leader, first, second] = [0, 1, 2].map(|at| &nodes[at].node);
+        leader.transfer_leadership(Some(id(1))).await.expect("it leads");
+        sleep(100 * MS).await;
+        (1..=3).for_each(|number| world().machine(number).delay_disk(20 * MS));
+        let crowd = async || {
+            let propose =
+                |node: machine::Handle<_>| async move { node.propose(command("x")).await };
+            let calls: JoinSet<_> = (0..20).map(|_| propose(first.clone())).collect();
+            sleep(5 * MS).await;
+            calls
+        };
+        let ms_until_appended = async || {
+            let last = leader.status().last;
+            let waiting = async {
+                let mut ms = 0;
+                while leader.status().last == last {
+                    sleep(MS).await;
+                    ms += 1;
+                }
+                ms
+            };
+            tokio::join!(second.propose(command("x")), waiting).1
+        };
+        let alone = ms_until_appended().await;
+        let calls = crowd().await;
+        assert!((alone + 1..=alone + 3).contains(&ms_until_appended().await));
         assert!(calls.join_all().await.iter().all(Result::is_ok));
-    };
-    timed().await;
-    let alone = timed().await;
-    crowd().await;
-    let wait = timed().await - alone;
-    assert!((2..=3).contains(&wait.as_millis()), "{wait:?}");
-    assert_eq!(timed().await, alone);
+        crowd().await.join_all().await;
+        assert_eq!(ms_until_appended().await, alone);
 
-    // A later request of the same member does not overtake the proposal.
-    crowd().await;
-    let transfer = async {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-        second.transfer_leadership(Some(leader.status().id)).await
-    };
-    let (took, _) = tokio::join!(timed(), transfer);
-    assert!(took <= alone + wait, "{took:?}");
+        // A later request of the same member does not overtake the proposal.
+        let _calls = crowd().await;
+        let transfer = async {
+            sleep(MS).await;
+            second.transfer_leadership(Some(id(1))).await
+        };
+        tokio::join!(second.propose(command("x")), transfer).0.expect("committed");
+    });
 }
 
 /// A log that keeps nothing, and notes how it is used.

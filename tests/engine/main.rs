@@ -15,6 +15,7 @@ mod in_memory;
 mod kit;
 mod leader_tasks;
 mod leadership;
+mod many;
 mod members;
 mod metrics;
 mod mounted;

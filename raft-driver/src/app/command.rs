@@ -12,6 +12,7 @@ use super::fidelity::Original;
 use super::format::Format;
 use super::{App, Rejected};
 use crate::codec::{CodecError, Encoding, decode};
+use crate::sessions::client::Call;
 use crate::sessions::{Frame, Request};
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
@@ -85,6 +86,12 @@ impl Prepared {
     pub fn take_command(&mut self) -> Bytes {
         self.digest = Digest::default();
         std::mem::take(&mut self.command)
+    }
+
+    /// Returns the call that executes the command; see [`take_command`](Self::take_command).
+    pub fn take_call(&mut self) -> Call {
+        let command = self.take_command();
+        Call::of_command(self.label(), command)
     }
 
     /// Decodes the response to this command.

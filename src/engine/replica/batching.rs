@@ -1,19 +1,19 @@
 //! Gathers the requests of many callers into few batches.
 //!
-//! A batch costs every node a sync or a message, however small it is. So while many callers wait for
-//! their answers, or have just got them, new requests wait too. They leave together with the next
-//! requests of those callers, or after [`WAIT_MAX`].
+//! A batch costs every node a sync or a message, however small it is. So while many callers are in
+//! flight, the next batch forms from what arrives. The callers that were just answered may join it: the
+//! engine yields to them until a turn brings no further request. It never sleeps for them.
 
 use std::mem;
 use std::time::Duration;
 
 use kontiki_core::Instant;
 
-/// The number of unanswered and returning callers at which new requests begin to wait.
+/// The number of callers in flight at which new requests begin to wait.
 const CROWD: usize = 8;
 /// The size at which a batch leaves without waiting.
 const ENOUGH: usize = 512;
-/// The longest wait of a request.
+/// The longest wait of a request, so that batches overlap on a slow disk or a long link.
 const WAIT_MAX: Duration = Duration::from_millis(2);
 
 /// The requests of one kind that the driver has not seen yet.
@@ -21,17 +21,19 @@ pub(super) struct Batching<T> {
     requests: Vec<T>,
     /// The number of callers in the next batch, with those of other members.
     waiting: usize,
-    /// The number of callers that were unanswered at the beginning of this turn, or came since.
-    open: usize,
-    /// The number of callers that were answered in this turn, and have not run yet.
-    answered: usize,
-    /// The number of callers that were answered since the last batch, less those that came since.
-    returning: usize,
-    turn_at: Instant,
-    /// The time of the last batch or answer.
-    moved_at: Instant,
+    /// The number of unanswered callers in earlier batches.
+    in_flight: usize,
     /// The time at which the first caller of the next batch came.
     first_at: Instant,
+    turn: Turn,
+}
+
+/// The events of the current turn.
+#[derive(Default)]
+struct Turn {
+    follows_yield: bool,
+    has_arrivals: bool,
+    answered: usize,
 }
 
 impl<T> Batching<T> {
@@ -39,22 +41,19 @@ impl<T> Batching<T> {
         Self {
             requests: Vec::new(),
             waiting: 0,
-            open: 0,
-            answered: 0,
-            returning: 0,
-            turn_at: Instant(0),
-            moved_at: Instant(0),
+            in_flight: 0,
             first_at: Instant(0),
+            turn: Turn::default(),
         }
     }
 
-    pub(super) fn begin_turn(&mut self, now: Instant) {
-        self.open -= mem::take(&mut self.answered);
-        self.turn_at = now;
+    pub(super) fn begin_turn(&mut self) {
+        self.turn = Turn { follows_yield: self.awaits_callers(), ..Turn::default() };
     }
 
-    pub(super) fn push(&mut self, request: T) {
-        self.on_arrived(self.turn_at, 1);
+    pub(super) fn push(&mut self, now: Instant, request: T) {
+        self.on_arrived(now, 1);
+        self.turn.has_arrivals = true;
         self.requests.push(request);
     }
 
@@ -64,7 +63,6 @@ impl<T> Batching<T> {
             self.first_at = now;
         }
         self.waiting += callers;
-        self.returning = self.returning.saturating_sub(callers);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -72,39 +70,34 @@ impl<T> Batching<T> {
     }
 
     pub(super) fn is_due(&self, now: Instant) -> bool {
-        let is_enough = self.open + self.returning < CROWD || self.waiting >= ENOUGH;
-        self.deadline().is_some_and(|at| is_enough || at <= now)
+        let is_complete = self.is_released() && !self.awaits_callers();
+        is_complete || self.waiting >= ENOUGH || self.deadline().is_some_and(|at| at <= now)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        // Callers that have been absent for twice that time are not expected any more.
-        (!self.is_empty()).then(|| self.first_at.min(self.moved_at + WAIT_MAX) + WAIT_MAX)
+        (!self.is_empty()).then(|| self.first_at + WAIT_MAX)
     }
 
     /// Returns the next batch. Report the end of each request with [`on_answered`](Self::on_answered).
-    pub(super) fn take(&mut self, now: Instant) -> Vec<T> {
-        self.open += mem::take(&mut self.waiting);
-        self.returning = 0;
-        self.moved_at = now;
+    pub(super) fn take(&mut self) -> Vec<T> {
+        self.in_flight += mem::take(&mut self.waiting);
         mem::take(&mut self.requests)
     }
 
     pub(super) fn on_answered(&mut self, callers: usize) {
-        if callers > 0 {
-            self.answered += callers;
-            self.returning += callers;
-            self.moved_at = self.turn_at;
-        }
+        self.in_flight -= callers;
+        self.turn.answered += callers;
     }
 
-    /// Returns whether the callers that were answered in this turn should run before the next one.
+    /// Returns whether callers should run before the next turn. A lone caller needs no batch.
     pub(super) fn awaits_callers(&self) -> bool {
-        self.answered > 1
+        let Turn { follows_yield, has_arrivals, answered } = self.turn;
+        (answered > 0 && answered + self.waiting > 1) || (follows_yield && has_arrivals)
     }
 
-    /// Returns whether the answers of this turn have ended the wait.
+    /// Returns whether requests wait, but for no earlier batch. They need another turn at once.
     pub(super) fn is_released(&self) -> bool {
-        !self.is_empty() && self.open - self.answered + self.returning < CROWD
+        !self.is_empty() && self.in_flight < CROWD
     }
 }
 
@@ -114,62 +107,45 @@ mod tests {
 
     const START: Instant = Instant(0);
 
-    /// Returns a gathering with this many unanswered callers, and one more request.
+    /// Returns a batch with one request, behind this many callers in flight.
     fn behind(callers: usize) -> Batching<usize> {
-        let mut gathering = Batching::new();
-        (0..callers).for_each(|caller| gathering.push(caller));
-        assert!(gathering.is_due(START), "the first batch does not wait");
-        gathering.take(START);
-        assert_eq!(gathering.deadline(), None);
-        gathering.push(callers);
-        gathering
+        let mut batching = Batching::new();
+        (0..callers).for_each(|caller| batching.push(START, caller));
+        assert!(batching.is_due(START), "the first batch does not wait");
+        batching.take();
+        assert_eq!(batching.deadline(), None);
+        batching.push(START, callers);
+        batching
     }
 
     #[test]
     fn waits_only_behind_a_crowd_and_for_a_limited_time() {
         assert!(behind(CROWD - 1).is_due(START));
-        let gathering = behind(CROWD);
-        assert!(!gathering.is_due(START + WAIT_MAX / 2));
-        assert_eq!(gathering.deadline(), Some(START + WAIT_MAX));
-        assert!(gathering.is_due(START + WAIT_MAX));
+        let batching = behind(CROWD);
+        assert!(!batching.is_due(START + WAIT_MAX / 2));
+        assert!(batching.is_due(START + WAIT_MAX));
     }
 
     #[test]
-    fn leaves_when_the_answered_callers_have_returned() {
-        let mut gathering = behind(CROWD + 1);
-        gathering.on_answered(CROWD + 1);
-        assert!(gathering.awaits_callers() && !gathering.is_released());
-        gathering.begin_turn(START);
-        gathering.push(0);
-        assert!(!gathering.is_due(START));
-        gathering.on_arrived(START, 1);
-        assert!(gathering.is_due(START));
-        assert_eq!(gathering.take(START), [CROWD + 1, 0]);
-    }
-
-    #[test]
-    fn callers_that_do_not_return_delay_one_batch_and_only_soon_afterwards() {
-        let answered_at = START + 10 * WAIT_MAX;
-        for (pause, wait) in [(WAIT_MAX / 2, WAIT_MAX), (2 * WAIT_MAX, Duration::ZERO)] {
-            let mut gathering = behind(2 * CROWD);
-            gathering.take(START);
-            gathering.begin_turn(answered_at);
-            gathering.on_answered(2 * CROWD + 1);
-            let now = answered_at + pause;
-            gathering.begin_turn(now);
-            gathering.push(0);
-            assert_eq!(gathering.deadline(), Some(now + wait));
-            assert_eq!(gathering.is_due(now), wait.is_zero());
-            gathering.take(now);
-            gathering.push(1);
-            assert!(gathering.is_due(now));
+    fn leaves_in_the_first_turn_that_brings_no_caller() {
+        for returning in 0..3 {
+            let mut batching = behind(10 * CROWD);
+            batching.on_answered(10 * CROWD);
+            for caller in 0..returning {
+                batching.begin_turn();
+                batching.push(START, caller);
+            }
+            assert!(batching.awaits_callers() && batching.is_released() && !batching.is_due(START));
+            batching.begin_turn();
+            assert!(batching.is_due(START));
+            assert_eq!(batching.take().len(), 1 + returning);
         }
     }
 
     #[test]
     fn a_large_batch_does_not_wait() {
-        let mut gathering = behind(CROWD);
-        (1..ENOUGH).for_each(|caller| gathering.push(caller));
-        assert!(gathering.is_due(START));
+        let mut batching = behind(CROWD);
+        (1..ENOUGH).for_each(|caller| batching.push(START, caller));
+        assert!(batching.is_due(START));
     }
 }

@@ -1,11 +1,13 @@
 //! Passes the requests of callers to the driver.
 
+use bytes::Bytes;
 use kontiki_core::{AdminRequest, Instant, LogReader, Refusal};
 use kontiki_driver::{ReadKind, RequestResult, StateMachine};
 
 use super::Replica;
 use crate::engine::callers::Caller;
 use crate::engine::link::Request;
+use crate::engine::proposing::ProposeCaller;
 use crate::error::StopReason;
 use crate::peers::Peers;
 
@@ -29,14 +31,16 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             match request {
                 Request::Shutdown => self.begin_shutdown(now, StopReason::Shutdown),
                 request if is_shutting_down => self.reject(request, RequestResult::Stopped),
-                Request::Propose(..) if !self.has_room => {
+                Request::Propose(..) | Request::ProposeMany(..) if !self.has_room => {
                     self.reject(request, RequestResult::Refused(Refusal::Overloaded));
                 }
-                Request::Propose(command, proposer) => {
-                    self.make_room(now, command.len());
-                    self.proposals.push((command, Caller::Propose(proposer)));
+                Request::Propose(command, caller) => self.gather(now, command, caller),
+                Request::ProposeMany(commands, caller) => {
+                    for (command, caller) in commands.into_iter().zip(caller.parts()) {
+                        self.gather(now, command, caller);
+                    }
                 }
-                Request::Read(ReadKind::Confirmed, it) => self.reads.push(Caller::Read(it)),
+                Request::Read(ReadKind::Confirmed, it) => self.reads.push(now, Caller::Read(it)),
                 Request::Read(ReadKind::Leased, it) => leased.push(Caller::LeasedRead(it)),
                 Request::Change(set, it) => {
                     let (request, caller) =
@@ -66,6 +70,11 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         self.driver.read(now, ReadKind::Leased, &mut leased, &mut self.work);
     }
 
+    fn gather(&mut self, now: Instant, command: Bytes, caller: ProposeCaller<S::Response>) {
+        self.make_room(now, command.len());
+        self.proposals.push(now, (command, Caller::Propose(caller)));
+    }
+
     /// Counts commands that join the next batch. Sends that batch first if it would be too large.
     pub(super) fn make_room(&mut self, now: Instant, bytes: usize) {
         if self.proposed_bytes + bytes > PROPOSAL_BYTES_MAX {
@@ -76,17 +85,21 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
 
     pub(super) fn propose_batch(&mut self, now: Instant) {
         self.proposed_bytes = 0;
-        self.driver.propose(now, &mut self.proposals.take(now), &mut self.work);
+        self.driver.propose(now, &mut self.proposals.take(), &mut self.work);
         self.propose_forwarded(now);
     }
 
     pub(super) fn read_batch(&mut self, now: Instant) {
-        self.driver.read(now, ReadKind::Confirmed, &mut self.reads.take(now), &mut self.work);
+        self.driver.read(now, ReadKind::Confirmed, &mut self.reads.take(), &mut self.work);
     }
 
     pub(super) fn reject(&mut self, request: Request<S::Response>, result: RequestResult) {
         let caller = match request {
             Request::Propose(_, it) => Caller::Propose(it),
+            Request::ProposeMany(_, it) => {
+                let end = |it| Caller::Propose(it).end(result.clone(), self.facilities.clock);
+                return it.parts().for_each(end);
+            }
             Request::Read(_, it) => Caller::Read(it),
             Request::Change(_, it) => Caller::ChangeMembership(it),
             Request::Transfer(_, it) => Caller::TransferLeadership(it),

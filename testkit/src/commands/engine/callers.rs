@@ -43,6 +43,10 @@ async fn call(site: Arc<Site>) {
         8..14 => return read(&site, &machine, group, key, Consistency::Lease).await,
         14..20 => return read(&site, &machine, group, key, Consistency::Linearizable).await,
         20..23 => Command::ballast(dice.below(20_000)),
+        23..26 => {
+            let numbers = [(); 3].map(|()| 1 + dice.below(1 << 48));
+            return append_many(&site, &machine, group, key, numbers).await;
+        }
         _ => Command::Append(key, 1 + dice.below(1 << 48)),
     };
     drop(execute(&site, &machine, group, command).await);
@@ -81,6 +85,20 @@ pub(super) async fn execute(
         _ => {}
     }
     result
+}
+
+async fn append_many(site: &Site, machine: &Machine, group: GroupId, key: u8, numbers: [u64; 3]) {
+    let Some(Ok(())) = on!(machine, |it| it.open(group).await.map(drop)) else { return };
+    let calls = numbers.map(|number| begin(site, machine, group, key, Input::Append(number)));
+    let commands = numbers.map(|number| Command::Append(key, number));
+    let outcomes = on!(machine, |it| Some(it.open(group).await.ok()?.execute_many(commands).await));
+    for (call, outcome) in calls.into_iter().zip(outcomes.flatten().unwrap_or_default()) {
+        match outcome {
+            Ok(length) => end(site, call, Output::Appended(length[0])),
+            Err(ExecuteError::NotExecuted(_)) => site.facts().history.refused(call),
+            Err(_) => {}
+        }
+    }
 }
 
 async fn read(site: &Site, machine: &Machine, group: GroupId, key: u8, consistency: Consistency) {

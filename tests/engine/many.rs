@@ -1,0 +1,108 @@
+//! Many commands in one call.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kontiki::{App, Context, ExecuteError, NotExecuted, Rejected};
+use kontiki_testkit::world::{Fault, World};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::kit::site::Site;
+use crate::kit::{simulate, world};
+
+/// The indexes at which each text was executed.
+#[derive(Default, Serialize, Deserialize)]
+struct Indexes(BTreeMap<String, Vec<u64>>);
+
+impl App for Indexes {
+    type Command = String;
+    type Response = u64;
+
+    fn apply(&mut self, context: &Context, text: String) -> u64 {
+        assert_ne!(text, "panic");
+        self.0.entry(text).or_default().push(context.index.0);
+        context.index.0
+    }
+}
+
+fn texts(numbers: std::ops::Range<u64>) -> impl Iterator<Item = String> {
+    numbers.map(|number| number.to_string())
+}
+
+#[test]
+fn each_command_has_its_own_index_and_outcome() {
+    simulate(async {
+        let node = Site::new(1).node(1).start(Indexes::default()).await.expect("starts");
+        assert_eq!(node.execute_many([]).await, []);
+        // The first 1024 open the session, and the last ones include one that cannot be proposed.
+        let mut commands = Vec::from_iter(texts(0..2100));
+        commands[1500] = "panic".into();
+        commands[2090] = "x".repeat(8 << 20);
+        let outcomes = node.execute_many(commands).await;
+
+        let state = node.read(|it| it.0.clone()).await.expect("read");
+        let expected = texts(0..2100).map(|text| match text.as_str() {
+            "1500" => Err(NotExecuted::Rejected(Rejected::Panicked).into()),
+            "2090" => Err(NotExecuted::TooLarge.into()),
+            _ => Ok(state[&text][0]),
+        });
+        assert_eq!(outcomes, Vec::from_iter(expected));
+        let indexes = std::collections::BTreeSet::from_iter(state.values().flatten());
+        assert_eq!(indexes.len(), 2098);
+
+        node.shutdown().await;
+        assert_eq!(node.execute_many(texts(0..2)).await, vec![Err(NotExecuted::Stopped.into()); 2]);
+    });
+}
+
+#[test]
+fn commands_that_have_not_begun_by_the_call_timeout_are_not_executed() {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    simulate(async {
+        let builder = Site::new(1).node(1).call_timeout(TIMEOUT);
+        let node = builder.start(Indexes::default()).await.expect("starts");
+        node.execute("first".into()).await.expect("the session is open");
+        world().machine(1).delay_disk(5 * TIMEOUT);
+        let start = Instant::now();
+        let outcomes = node.execute_many(texts(0..3000)).await;
+        assert_eq!(start.elapsed(), TIMEOUT);
+        assert_eq!(outcomes[..1024], vec![Err(ExecuteError::Unknown); 1024]);
+        assert_eq!(outcomes[1024..], vec![Err(NotExecuted::Overloaded.into()); 1976]);
+
+        world().machine(1).delay_disk(Duration::ZERO);
+        sleep(5 * TIMEOUT).await;
+        assert_eq!(node.read(|it| it.0.len()).await, Ok(1025));
+    });
+}
+
+#[test]
+fn every_outcome_is_true_through_faults() {
+    World::search(0..2, async |world| {
+        let nodes = world.start(3, |it| it.start(Indexes::default())).await;
+        let callers = nodes.clone();
+        let calling = world.spawn(async move {
+            let mut outcomes = Vec::new();
+            for round in 0..200 {
+                let node = callers.get(1 + round % 3).await;
+                outcomes.extend(node.execute_many(texts(4 * round..4 * round + 4)).await);
+                sleep(Duration::from_millis(20)).await;
+            }
+            outcomes
+        });
+        world.faults(Fault::ALL, Duration::from_secs(15)).await;
+        world.settle().await;
+
+        let outcomes = calling.await.expect("no panic");
+        let mut state = nodes.get(1).await.read(|it| it.0.clone()).await.expect("read");
+        assert!(outcomes.iter().flatten().count() > 400);
+        for (text, outcome) in texts(0..800).zip(outcomes) {
+            let indexes = state.remove(&text).unwrap_or_default();
+            match outcome {
+                Ok(index) => assert_eq!(indexes, [index]),
+                Err(ExecuteError::Unknown) => assert!(indexes.len() <= 1),
+                Err(_) => assert!(indexes.is_empty()),
+            }
+        }
+    });
+}
