@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use crate::Error;
-use crate::plan::{Setup, System, Workload};
+use crate::plan::{Call, Setup, System, Workload};
 use crate::process::{Node, POLL, Process};
+use crate::programs::command;
 
 /// The longest wait for anything but the load itself.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -41,8 +42,9 @@ pub struct Timing {
 pub struct Cluster {
     workload: Workload,
     nodes: Vec<Node>,
-    /// Is removed after the nodes have been killed.
+    /// The directories are removed after the nodes have been killed.
     dir: TempDir,
+    _buffers: TempDir,
 }
 
 /// The answer of a node to `status`.
@@ -68,18 +70,19 @@ impl Cluster {
         workload: Workload,
     ) -> Result<Self, Error> {
         let variant = workload.variant(system).expect("the plan has only pairs that can run");
-        let dir = tempfile::Builder::new().prefix("kontiki-engines-").tempdir_in(base)?;
+        let dir = TempDir::with_prefix_in("kontiki-engines-", base)?;
+        let buffers = TempDir::with_prefix_in("kontiki-engines-", "/dev/shm")?;
         let addresses = [(); 3].map(|()| next_address());
         let start = |id: u64| {
             let data = dir.path().join(id.to_string());
             fs::create_dir(&data)?;
-            let mut command = Command::new(programs.join(system.program()));
+            let mut command = command(system, programs, &buffers.path().join(id.to_string()));
             command.args([variant, &id.to_string(), &workload.groups().to_string()]);
             Node::start(command.arg(data).args(&addresses))
         };
         let processes = if workload.setup == Setup::Memory { 1 } else { 3 };
         let nodes = (1..=processes).map(start).collect::<Result<_, _>>()?;
-        Ok(Self { workload, nodes, dir })
+        Ok(Self { workload, nodes, dir, _buffers: buffers })
     }
 
     /// Waits until node 1 leads every group.
@@ -103,11 +106,16 @@ impl Cluster {
         self.elect()?;
         // Every leader applies an entry of its term before the first read.
         let brief = Timing { warm: Duration::ZERO, measure: POLL };
-        let first = self.load(1, groups, brief, None)?.bytes;
+        let first = self
+            .load(
+                Workload { setup: Setup::Disk, call: Call::Write(1), callers: groups },
+                brief,
+                None,
+            )?
+            .bytes;
         File::open(self.dir.path())?.sync_all()?; // Commits the removal of the previous run's files.
         let before = status(&self.nodes[0])?;
-        let Outcome { mut sample, bytes } =
-            self.load(self.workload.bytes(), self.workload.callers, timing, perf)?;
+        let Outcome { mut sample, bytes } = self.load(self.workload, timing, perf)?;
         for node in &self.nodes {
             let megabytes = node.process.peak_bytes()? as f64 / 1e6;
             sample.peak_megabytes = sample.peak_megabytes.max(megabytes);
@@ -120,13 +128,19 @@ impl Cluster {
 
     fn load(
         &self,
-        bytes: u64,
-        callers: u64,
+        workload: Workload,
         Timing { warm, measure }: Timing,
         perf: Option<&str>,
     ) -> Result<Outcome, Error> {
-        let node = &self.nodes[0];
-        node.send(&format!("load {bytes} {callers} {} {}", warm.as_millis(), measure.as_millis()))?;
+        let Workload { setup, callers, .. } = workload;
+        let bytes = workload.bytes();
+        let node = &self.nodes[usize::from(setup == Setup::Follower)];
+        let kind = if setup == Setup::Rate { "arrive" } else { "load" };
+        node.send(&format!(
+            "{kind} {bytes} {callers} {} {}",
+            warm.as_millis(),
+            measure.as_millis()
+        ))?;
         node.answer::<1>(warm + PATIENCE)?;
         let cpu_before = self.cpu_time()?;
         let perf = perf.map(|arguments| self.start_perf(arguments, measure)).transpose()?;

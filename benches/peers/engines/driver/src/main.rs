@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 
 use crate::cluster::{Cluster, Sample, Timing};
-use crate::plan::{System, Workload};
+use crate::plan::{Language, System, Workload};
 use crate::results::{Results, number};
 
 type Error = Box<dyn std::error::Error>;
@@ -37,19 +37,19 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// command builds those programs, runs each workload on three nodes of each system, prints Markdown
 /// tables of the medians, and draws a picture. Progress goes to the standard error.
 ///
-/// The defaults take about seven minutes after the build, and need an idle machine. For a first look,
-/// pass --systems execute --workloads disk/16/64 --rounds 1. Needs Linux, and Go for dragonboat and
-/// hashicorp/raft.
+/// The defaults take about 20 minutes after the build, and need an idle machine. For a first look,
+/// pass --systems execute --workloads disk/16/64 --rounds 1. Needs Linux, Go for dragonboat and
+/// hashicorp/raft, and Java with Maven for SOFAJRaft and Aeron.
 #[derive(Parser)]
 #[command(name = "compare", bin_name = "compare", after_help = plan::help())]
 struct Options {
     /// The systems to compare, separated by commas
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "execute,propose,dragonboat,hashicorp,openraft,limit")]
+    #[arg(default_value = "execute,many,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit")]
     systems: Vec<System>,
     /// Workloads or sets of them, separated by commas; see below
     #[arg(long, value_delimiter = ',', value_parser = Workload::parse_set)]
-    #[arg(default_value = "disk,memory,overload,groups")]
+    #[arg(default_value = "disk,rate,follower,memory,overload,groups")]
     workloads: Vec<std::vec::Vec<Workload>>, // The full path makes clap parse a `Vec` as one value.
     /// The number of runs of each system and workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -173,18 +173,20 @@ fn run(
             let timing =
                 Timing { warm: factor * options.warmup, measure: factor * options.duration };
             // An election takes as long as a run, so all systems hold theirs at once, and then idle
-            // until their turn.
-            let mut clusters = Vec::new();
-            for &system in systems {
-                clusters.push((system, Cluster::start(programs, base, system, workload)?));
-            }
+            // until their turn. Aeron never idles, and a JVM compiles, so those start in their turn.
+            let start = |system| Cluster::start(programs, base, system, workload);
+            let start_early =
+                |&it: &System| (it, (it.language() != Language::Java).then(|| start(it)));
+            let started: Vec<_> = systems.iter().map(start_early).collect();
             let elect =
-                |(system, cluster): (_, Cluster)| (system, cluster.elect().map(|()| cluster));
-            let mut clusters: Vec<_> = clusters.into_iter().map(elect).collect();
+                |started: Result<Cluster, _>| started.and_then(|it| it.elect().map(|()| it));
+            let mut clusters: Vec<_> =
+                started.into_iter().map(|(system, it)| (system, it.map(elect))).collect();
             if round % 2 == 0 {
                 clusters.reverse();
             }
             for (system, cluster) in clusters {
+                let cluster = cluster.unwrap_or_else(|| start(system));
                 let sample = cluster.and_then(|it| it.measure(timing, options.perf.as_deref()));
                 process::check_signals()?;
                 let text =

@@ -8,10 +8,12 @@ use clap::ValueEnum;
 pub const PEAK_CALLERS: u64 = 1024;
 
 /// The workloads of a default run, by the names of their sets.
-const SETS: [(&str, &str); 4] = [
-    ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/64 disk/1024/1024 disk/read/64"),
-    ("memory", "memory/16/1 memory/16/64 memory/16/1024 memory/read/64"),
-    ("overload", "disk/16/1024 disk/16/10240 disk/16/102400"),
+const SETS: [(&str, &str); 6] = [
+    ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
+    ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
+    ("follower", "disk/16/1024 follower/16/1024"),
+    ("memory", "memory/16/1 memory/16/1024"),
+    ("overload", "disk/16/1024 disk/16/102400"),
     ("groups", "groups/1/256 groups/64/256"),
 ];
 
@@ -21,6 +23,8 @@ pub fn help() -> String {
     format!(
         "Workloads:
   disk/BYTES/CALLERS     one group in three processes, with TCP and synced logs
+  rate/BYTES/RATE        like disk, with so many calls per second that begin independently
+  follower/BYTES/CALLERS like disk, with the callers on a follower
   memory/BYTES/CALLERS   one group in one process, without disk and network
   groups/GROUPS/CALLERS  like disk, with 16-byte commands that are spread over many groups
 
@@ -36,17 +40,23 @@ Each system runs each workload once per round, for --warmup plus --duration, aft
 /// A library, or one way to call it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum System {
-    /// Kontiki with an App and exactly-once calls: disk and groups
+    /// Kontiki with an App and exactly-once calls: all but memory
     Execute,
+    /// The same with execute_many: writes of disk
+    Many,
     /// Kontiki with a plain state machine: disk and memory
     Propose,
-    /// The Go library: disk and groups
+    /// The Go library: all but memory
     Dragonboat,
-    /// The Go library hashicorp/raft: disk
+    /// The Go library hashicorp/raft: disk and rate
     Hashicorp,
+    /// The Java library SOFAJRaft: writes of disk
+    Jraft,
+    /// Aeron Cluster, in Java, whose threads poll: writes of disk
+    Aeron,
     /// The Rust library: memory
     Openraft,
-    /// No Raft, only sends and syncs the bytes: disk, without reads and overload
+    /// No Raft, only sends and syncs the bytes: writes of disk
     Limit,
 }
 
@@ -55,9 +65,12 @@ impl System {
     pub fn name(self) -> &'static str {
         match self {
             Self::Execute => "execute",
+            Self::Many => "execute_many",
             Self::Propose => "propose",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp/raft",
+            Self::Jraft => "SOFAJRaft",
+            Self::Aeron => "Aeron",
             Self::Openraft => "openraft",
             Self::Limit => "limit",
         }
@@ -66,21 +79,34 @@ impl System {
     /// Returns the file name of the node program. Those of Rust are also the names of packages.
     pub fn program(self) -> &'static str {
         match self {
-            Self::Execute | Self::Propose => "node-kontiki",
+            Self::Execute | Self::Many | Self::Propose => "node-kontiki",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp",
+            Self::Jraft => "engines/JRaftNode.class",
+            Self::Aeron => "engines/AeronNode.class",
             Self::Openraft => "node-openraft",
             Self::Limit => "node-limit",
         }
     }
 
-    pub fn is_go(self) -> bool {
-        matches!(self, Self::Dragonboat | Self::Hashicorp)
+    pub fn language(self) -> Language {
+        match self {
+            Self::Dragonboat | Self::Hashicorp => Language::Go,
+            Self::Jraft | Self::Aeron => Language::Java,
+            _ => Language::Rust,
+        }
     }
 
     pub fn is_kontiki(self) -> bool {
-        matches!(self, Self::Execute | Self::Propose)
+        matches!(self, Self::Execute | Self::Many | Self::Propose)
     }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Language {
+    Rust,
+    Go,
+    Java,
 }
 
 /// The arrangement of the nodes.
@@ -88,6 +114,10 @@ impl System {
 pub enum Setup {
     /// One group in three processes, with TCP and synced logs.
     Disk,
+    /// The same, with calls that begin independently.
+    Rate,
+    /// The same, with the callers on node 2.
+    Follower,
     /// One group in one process, without disk and network.
     Memory,
     /// Three processes that can host many groups.
@@ -99,6 +129,7 @@ pub enum Setup {
 pub struct Workload {
     pub setup: Setup,
     pub call: Call,
+    /// The calls in flight, or those per second for [`Setup::Rate`].
     pub callers: u64,
 }
 
@@ -125,19 +156,21 @@ impl Workload {
         };
         let (setup, call, callers) = match text.split('/').collect::<Vec<_>>()[..] {
             ["disk", bytes, callers] => (Setup::Disk, call(bytes)?, callers),
+            ["rate", bytes, rate] => (Setup::Rate, call(bytes)?, rate),
+            ["follower", bytes, callers] => (Setup::Follower, call(bytes)?, callers),
             ["memory", bytes, callers] => (Setup::Memory, call(bytes)?, callers),
             ["groups", groups, callers] => {
                 (Setup::Groups(number("GROUPS", groups, 1000)?), Call::Write(16), callers)
             }
             _ => {
                 return Err(
-                    "expected a set (disk, memory, overload, groups), disk/BYTES/CALLERS, \
-                            memory/BYTES/CALLERS or groups/GROUPS/CALLERS, such as disk/16/64"
+                    "expected a set such as disk, or a workload such as disk/16/64; see --help"
                         .into(),
                 );
             }
         };
-        let workload = Self { setup, call, callers: number("CALLERS", callers, 1_000_000)? };
+        let name = if setup == Setup::Rate { "RATE" } else { "CALLERS" };
+        let workload = Self { setup, call, callers: number(name, callers, 1_000_000)? };
         if workload.bytes() * workload.callers > 1 << 30 {
             return Err(
                 "the commands of all callers exceed 1 GiB; use fewer or smaller ones".into()
@@ -157,7 +190,7 @@ impl Workload {
     pub fn groups(self) -> u64 {
         match self.setup {
             Setup::Groups(groups) => groups,
-            Setup::Disk | Setup::Memory => 1,
+            _ => 1,
         }
     }
 
@@ -167,14 +200,19 @@ impl Workload {
 
     /// Returns the variant of the node program, or `None` if `system` does not run this workload.
     pub fn variant(self, system: System) -> Option<&'static str> {
+        let is_plain = self.call != Call::Read && !self.is_overload();
         match (self.setup, system) {
-            (Setup::Disk, System::Execute) => Some("execute"),
+            (Setup::Disk | Setup::Rate | Setup::Follower, System::Execute) => Some("execute"),
+            (Setup::Disk, System::Many) if is_plain => Some("many"),
             (Setup::Disk, System::Propose) => Some("propose"),
-            (Setup::Disk, System::Hashicorp) => Some("wal"),
-            (Setup::Disk, System::Limit) if self.call != Call::Read && !self.is_overload() => {
-                Some("ring")
+            (Setup::Disk | Setup::Rate, System::Hashicorp) => Some("wal"),
+            (Setup::Disk, System::Jraft | System::Aeron | System::Limit) if is_plain => {
+                Some("only")
             }
-            (Setup::Disk | Setup::Groups(1), System::Dragonboat) => Some("tan"),
+            (
+                Setup::Disk | Setup::Rate | Setup::Follower | Setup::Groups(1),
+                System::Dragonboat,
+            ) => Some("tan"),
             (Setup::Groups(_), System::Dragonboat) => Some("pebble"),
             (Setup::Groups(_), System::Execute) => Some("host"),
             (Setup::Memory, System::Propose | System::Openraft) => Some("memory"),
@@ -191,6 +229,8 @@ impl fmt::Display for Workload {
         };
         match self.setup {
             Setup::Disk => write!(f, "disk/{call}/{}", self.callers),
+            Setup::Rate => write!(f, "rate/{call}/{}", self.callers),
+            Setup::Follower => write!(f, "follower/{call}/{}", self.callers),
             Setup::Memory => write!(f, "memory/{call}/{}", self.callers),
             Setup::Groups(groups) => write!(f, "groups/{groups}/{}", self.callers),
         }
@@ -218,7 +258,7 @@ mod tests {
     #[test]
     fn a_wrong_workload_is_explained() {
         for (text, explanation) in [
-            ("disk/16", "expected a set (disk, memory"),
+            ("disk/16", "expected a set such as"),
             ("disk/0/1", "BYTES must be a number from 1 to 1048576, not \"0\""),
             ("memory/16/many", "CALLERS must be"),
             ("groups/read/1", "GROUPS must be"),

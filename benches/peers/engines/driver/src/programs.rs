@@ -5,8 +5,25 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::Error;
-use crate::plan::System;
+use crate::plan::{Language, System};
 use crate::process::Process;
+
+const JVM_FLAGS: &[&str] = &[
+    "-Xms1g",
+    "-Xmx1g",
+    "-XX:+UseParallelGC",
+    "-XX:-UsePerfData",
+    "-Xlog:disable",
+    "--add-opens=java.base/jdk.internal.misc=ALL-UNNAMED",
+    "--add-opens=java.base/java.nio=ALL-UNNAMED",
+    "--add-opens=java.base/java.util.zip=ALL-UNNAMED",
+    "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
+    "-Djava.net.preferIPv4Stack=true",
+    "-Dagrona.disable.bounds.checks=true",
+    "-Dio.netty.tryReflectionSetAccessible=true",
+    "-Dio.netty.leakDetection.level=disabled",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
+];
 
 /// Returns the directory of the workspace, `benches/peers`.
 pub fn workspace() -> PathBuf {
@@ -35,53 +52,86 @@ pub fn check(systems: &BTreeSet<System>, dir: &Path) -> Result<(), Error> {
     .into())
 }
 
+/// Returns the command that starts a node. Aeron keeps its buffers in the directory `buffers`.
+pub fn command(system: System, dir: &Path, buffers: &Path) -> Command {
+    let Some(class) = system.program().strip_suffix(".class") else {
+        return Command::new(dir.join(system.program()));
+    };
+    let mut command = Command::new("java");
+    command.args(JVM_FLAGS).arg(format!("-Daeron.dir={}", buffers.display()));
+    command.arg("-cp").arg(format!("{0}:{0}/jars/*", dir.display())).arg(class);
+    command
+}
+
 pub fn build(systems: &BTreeSet<System>, output: &Path) -> Result<(), Error> {
-    let (go, rust): (Vec<System>, _) = systems.iter().partition(|system| system.is_go());
-    if !go.is_empty() {
-        if Command::new("go").arg("version").output().is_err() {
-            return Err(
-                "cannot find `go`, which builds dragonboat and hashicorp/raft; install Go \
-                        1.25 or later, or pass --systems execute,propose,openraft,limit"
-                    .into(),
-            );
+    for language in [Language::Go, Language::Java, Language::Rust] {
+        let chosen = systems.iter().filter(|it| it.language() == language);
+        let programs: Vec<_> = chosen.map(|it| it.program()).collect();
+        match language {
+            _ if programs.is_empty() => {}
+            Language::Go => build_go(&programs, output)?,
+            Language::Java => build_java(&programs, output)?,
+            Language::Rust => build_rust(&programs, output)?,
         }
-        let mut command = Command::new("go");
-        command.args(["build", "-buildvcs=false", "-o"]).arg(output.join(""));
-        command.args(go.iter().map(|system| format!("./{}", system.program())));
-        run(command.current_dir(workspace().join("engines/go")))?;
-    }
-    if !rust.is_empty() {
-        // The packages are always the same, so that the features of their dependencies are too.
-        let mut command = Command::new("cargo");
-        command.args([
-            "build",
-            "--profile",
-            "engines",
-            "--workspace",
-            "--exclude",
-            "kontiki-peers",
-        ]);
-        command.args(rust.iter().flat_map(|system| ["--bin", system.program()]));
-        // `cargo run` has set these for the driver. A change of them would rebuild `ring`.
-        for (name, _) in std::env::vars_os() {
-            let has = |prefix: &str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
-            if has("CARGO_PKG_") || has("CARGO_MANIFEST_") {
-                command.env_remove(name);
-            }
-        }
-        command.arg("--target-dir").arg(output.parent().expect("it has a name"));
-        run(command.current_dir(workspace()))?;
     }
     Ok(())
+}
+
+/// Fails unless the tool is installed.
+fn tool(name: &str, package: &str, systems: &str) -> Result<Command, Error> {
+    match Command::new(name).arg("--help").output() {
+        Ok(_) => Ok(Command::new(name)),
+        Err(_) => Err(format!(
+            "cannot find `{name}`; install {package}, or pass --systems without {systems}"
+        )
+        .into()),
+    }
+}
+
+fn build_go(programs: &[&str], output: &Path) -> Result<(), Error> {
+    let mut command = tool("go", "Go 1.25 or later", "dragonboat and hashicorp")?;
+    command.args(["build", "-buildvcs=false", "-o"]).arg(output.join(""));
+    command.args(programs.iter().map(|program| format!("./{program}")));
+    run(command.current_dir(workspace().join("engines/go")))
+}
+
+fn build_java(programs: &[&str], output: &Path) -> Result<(), Error> {
+    let sources = workspace().join("engines/java");
+    let jars = output.join("jars");
+    let mut maven = tool("mvn", "Maven", "jraft and aeron")?;
+    maven.args(["--quiet", "--batch-mode", "dependency:copy-dependencies"]);
+    run(maven.arg(format!("-DoutputDirectory={}", jars.display())).current_dir(&sources))?;
+
+    let mut javac = tool("javac", "a JDK of version 17 or later", "jraft and aeron")?;
+    javac.args(["-proc:none", "-Xlint", "-Werror", "-sourcepath", "."]);
+    javac.arg("-cp").arg(jars.join("*")).arg("-d").arg(output);
+    javac.args(programs.iter().map(|program| Path::new(program).with_extension("java")));
+    run(javac.current_dir(&sources))
+}
+
+fn build_rust(programs: &[&str], output: &Path) -> Result<(), Error> {
+    // The packages are always the same, so that the features of their dependencies are too.
+    let mut command = Command::new("cargo");
+    command.args(["build", "--profile", "engines", "--workspace", "--exclude", "kontiki-peers"]);
+    command.args(programs.iter().flat_map(|program| ["--bin", program]));
+    // `cargo run` has set these for the driver. A change of them would rebuild `ring`.
+    for (name, _) in std::env::vars_os() {
+        let has = |prefix: &str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
+        if has("CARGO_PKG_") || has("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
+    command.arg("--target-dir").arg(output.parent().expect("it has a name"));
+    run(command.current_dir(workspace()))
 }
 
 fn run(command: &mut Command) -> Result<(), Error> {
     let program = command.get_program().display().to_string();
     eprintln!("building with {program}");
-    let status = Process::start(command.stdin(Stdio::null()))?.wait()?;
+    let status = Process::start(command.stdin(Stdio::null()).stdout(std::io::stderr()))?.wait()?;
     if status.success() {
         Ok(())
     } else {
-        Err(format!("`{program} build` failed: {status}").into())
+        Err(format!("the build with {program} failed: {status}").into())
     }
 }

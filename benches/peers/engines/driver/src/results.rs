@@ -9,6 +9,8 @@ use crate::plan::{System, Workload};
 pub type Figure = fn(&Sample) -> f64;
 
 pub const THROUGHPUT: Figure = |sample| sample.calls_per_second;
+pub const P50: Figure = |sample| sample.p50_micros;
+pub const P99: Figure = |sample| sample.p99_micros;
 
 /// The sample of each round, or `None` for a run that failed.
 #[derive(Default)]

@@ -2,13 +2,14 @@
 
 use std::fmt;
 
-use crate::plan::System::{Dragonboat, Execute, Hashicorp, Limit, Openraft, Propose};
+use crate::plan::System::{
+    Aeron, Dragonboat, Execute, Hashicorp, Jraft, Limit, Many, Openraft, Propose,
+};
 use crate::plan::{Call, PEAK_CALLERS, Setup, System, Workload};
-use crate::results::{Figure, Results, THROUGHPUT, grouped, number};
+use crate::results::{Figure, P50, P99, Results, THROUGHPUT, grouped, number};
 
 const CPU: Figure = |sample| sample.cpu_micros;
-const LIBRARIES: [System; 4] = [Execute, Propose, Dragonboat, Hashicorp];
-const COLUMNS: [System; 5] = [Execute, Propose, Dragonboat, Hashicorp, Limit];
+const COLUMNS: [System; 8] = [Execute, Many, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Limit];
 
 pub struct Table {
     /// The first cell names the table: it is how the table is found in the page.
@@ -17,65 +18,50 @@ pub struct Table {
 }
 
 /// Returns all tables. Those whose workloads have not run are empty.
-pub fn tables(results: &Results) -> [Table; 6] {
-    [throughput, latency, cpu, memory, overload, groups].map(|table| table(results))
+pub fn tables(results: &Results) -> [Table; 5] {
+    [throughput, latency, cpu, arrangements, overload].map(|table| table(results))
 }
 
 fn throughput(results: &Results) -> Table {
-    let ratios = ["`execute` ÷ best peer", "limit ÷ `propose`"];
-    let mut table = Table::new("calls per second", &COLUMNS, &ratios);
-    for workload in results.workloads(is_ordinary) {
-        let median = |system| results.median(workload, system, THROUGHPUT);
-        let best = [Dragonboat, Hashicorp].into_iter().filter_map(median).reduce(f64::max);
-        let cells = COLUMNS.map(|system| results.cell(workload, system, THROUGHPUT));
-        let ratios = [ratio(median(Execute), best), ratio(median(Limit), median(Propose))];
-        table.row(label(workload), cells.into_iter().chain(ratios));
-    }
-    table
+    grid(results, "calls per second", &COLUMNS, is_ordinary, THROUGHPUT)
 }
 
 fn latency(results: &Results) -> Table {
-    let mut table = Table::new("time of a call, µs", &COLUMNS, &["`execute` ÷ best peer"]);
-    let figures: [(_, Figure); 2] = [("p50", |it| it.p50_micros), ("p99", |it| it.p99_micros)];
-    for workload in results.workloads(|it| is_ordinary(it) && it.callers == 1) {
-        for (name, figure) in figures {
-            let median = |system| results.median(workload, system, figure);
-            let best = [Dragonboat, Hashicorp].into_iter().filter_map(median).reduce(f64::min);
-            let cells = COLUMNS.map(|system| results.cell(workload, system, figure));
-            let label = format!("{}: {name}", label(workload));
-            table.row(label, cells.into_iter().chain([ratio(median(Execute), best)]));
-        }
+    let systems = [Execute, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Limit];
+    let mut table = Table::new("p50 / p99 of a call, µs", &systems, &[]);
+    for workload in
+        results.workloads(|it| is_ordinary(it) && it.callers == 1 || it.setup == Setup::Rate)
+    {
+        let cell = |system| match results.median(workload, system, P50) {
+            Some(p50) => format!("{} / {}", number(p50), results.cell(workload, system, P99)),
+            None => results.cell(workload, system, P50),
+        };
+        table.row(label(workload), systems.map(cell));
     }
     table
 }
 
 fn cpu(results: &Results) -> Table {
-    let mut table = Table::new("CPU time for a call, µs", &COLUMNS, &["`execute` ÷ `propose`"]);
-    for workload in results.workloads(is_ordinary) {
-        let median = |system| results.median(workload, system, CPU);
-        let cells = COLUMNS.map(|system| results.cell(workload, system, CPU));
-        let ratio = ratio(median(Execute), median(Propose));
-        table.row(label(workload), cells.into_iter().chain([ratio]));
-    }
-    table
+    grid(results, "CPU time for a call, µs", &COLUMNS, is_ordinary, CPU)
 }
 
-fn memory(results: &Results) -> Table {
-    pair(results, "calls per second in memory", [Propose, Openraft], |it| it.setup == Setup::Memory)
+fn arrangements(results: &Results) -> Table {
+    let systems = [Execute, Propose, Dragonboat, Openraft];
+    let is_other = |it: &Workload| !matches!(it.setup, Setup::Disk | Setup::Rate);
+    grid(results, "other arrangements, calls per second", &systems, is_other, THROUGHPUT)
 }
 
-fn groups(results: &Results) -> Table {
-    let has_groups = |it: &Workload| matches!(it.setup, Setup::Groups(_));
-    pair(results, "calls per second to all groups", [Execute, Dragonboat], has_groups)
-}
-
-/// Returns the throughput of two systems, and its ratio.
-fn pair(results: &Results, name: &str, two: [System; 2], filter: fn(&Workload) -> bool) -> Table {
-    let mut table = Table::new(name, &two, &["ratio"]);
+/// Returns one figure for each system and workload.
+fn grid(
+    results: &Results,
+    name: &str,
+    systems: &[System],
+    filter: fn(&Workload) -> bool,
+    figure: Figure,
+) -> Table {
+    let mut table = Table::new(name, systems, &[]);
     for workload in results.workloads(filter) {
-        let [ours, theirs] = two.map(|system| results.median(workload, system, THROUGHPUT));
-        let cells = two.map(|system| results.cell(workload, system, THROUGHPUT));
-        table.row(label(workload), cells.into_iter().chain([ratio(ours, theirs)]));
+        table.row(label(workload), systems.iter().map(|it| results.cell(workload, *it, figure)));
     }
     table
 }
@@ -98,7 +84,7 @@ fn overload(results: &Results) -> Table {
             callers: PEAK_CALLERS,
         });
     }
-    for system in LIBRARIES {
+    for system in [Execute, Propose, Dragonboat, Hashicorp] {
         let median = |workload: &Workload| results.median(*workload, system, THROUGHPUT);
         let peak = workloads.iter().filter_map(median).reduce(f64::max);
         for &workload in workloads.iter().filter(|it| !results.rounds(**it, system).is_empty()) {
@@ -123,12 +109,12 @@ fn overload(results: &Results) -> Table {
     table
 }
 
-/// Returns whether a workload belongs to the first tables and to the picture.
-pub fn is_ordinary(workload: &Workload) -> bool {
+/// Returns whether a workload belongs to the first tables.
+fn is_ordinary(workload: &Workload) -> bool {
     workload.setup == Setup::Disk && !workload.is_overload()
 }
 
-pub fn label(workload: Workload) -> String {
+fn label(workload: Workload) -> String {
     let count =
         |count, noun| format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" });
     let work = match (workload.setup, workload.call) {
@@ -136,15 +122,17 @@ pub fn label(workload: Workload) -> String {
         (_, Call::Write(bytes)) => count(bytes, "byte"),
         (_, Call::Read) => "reads".into(),
     };
-    format!("{work}, {}", count(workload.callers, "caller"))
+    let callers = count(workload.callers, "caller");
+    match workload.setup {
+        Setup::Disk | Setup::Groups(_) => format!("{work}, {callers}"),
+        Setup::Rate => format!("{work}, {} per second", grouped(workload.callers)),
+        Setup::Follower => format!("{work}, {callers} on a follower"),
+        Setup::Memory => format!("{work}, {callers}, in memory"),
+    }
 }
 
 fn title(system: System) -> String {
     if system.is_kontiki() { format!("`{}`", system.name()) } else { system.name().into() }
-}
-
-fn ratio(dividend: Option<f64>, divisor: Option<f64>) -> String {
-    dividend.zip(divisor).map_or("–".into(), |(dividend, divisor)| number(dividend / divisor))
 }
 
 impl Table {
@@ -203,14 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn cells_are_medians_and_ratios_use_the_best_peer() {
+    fn cells_are_medians_unless_a_run_has_failed() {
         let results = results(&[
             ("disk/16/64", Execute, &[9000.0, 1000.0, 6000.0]),
             ("disk/16/64", Propose, &[8000.0, -1.0, 8000.0]),
             ("disk/16/64", Dragonboat, &[1000.0, 3000.0]),
             ("disk/16/64", Hashicorp, &[2400.0]),
         ]);
-        let row = ["16 bytes, 64 callers", "6,000", "failed", "2,000", "2,400", "–", "2.50", "–"];
+        let row = ["16 bytes, 64 callers", "6,000", "–", "failed", "2,000", "2,400", "–", "–", "–"];
         assert_eq!(throughput(&results).rows, [row]);
     }
 

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"log"
 	"math/bits"
+	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -94,10 +96,18 @@ func (p Program) Serve(members []Member) {
 				}
 			}
 			fmt.Println(0)
-		case "load":
+		case "load", "arrive":
+			t := new(tally)
+			bytes := number(words[1])
+			if words[0] == "arrive" {
+				t.running.Go(func() { t.arrive(members[0], noise(0, bytes), number(words[2])) })
+			} else {
+				for caller := range number(words[2]) {
+					t.running.Go(func() { t.repeat(members[caller%uint64(len(members))], noise(caller, bytes)) })
+				}
+			}
 			warm := time.Duration(number(words[3])) * time.Millisecond
-			measure := time.Duration(number(words[4])) * time.Millisecond
-			run(members, number(words[1]), number(words[2]), warm, measure)
+			t.measure(warm, time.Duration(number(words[4]))*time.Millisecond)
 		default:
 			log.Fatalf("unknown command %q", words)
 		}
@@ -112,6 +122,7 @@ const (
 
 // tally is the state that the callers share.
 type tally struct {
+	running             sync.WaitGroup
 	isMeasuring, isOver atomic.Bool
 	// The failed calls of the measurement, and all calls.
 	failed, allSucceeded, allFailed atomic.Uint64
@@ -143,13 +154,8 @@ func (t *tally) percentileNanos(percent uint64) int {
 	return 0
 }
 
-// run runs callers in a closed loop. They write so many bytes, or read if that is zero.
-func run(members []Member, bytes, callers uint64, warm, measure time.Duration) {
-	t := new(tally)
-	var running sync.WaitGroup
-	for caller := range callers {
-		running.Go(func() { t.call(members[caller%uint64(len(members))], noise(caller, bytes)) })
-	}
+// measure prints the three answers, and stops the callers.
+func (t *tally) measure(warm, measure time.Duration) {
 	time.Sleep(warm)
 	start := time.Now()
 	t.isMeasuring.Store(true)
@@ -159,41 +165,65 @@ func run(members []Member, bytes, callers uint64, warm, measure time.Duration) {
 	nanos := time.Since(start).Nanoseconds()
 	fmt.Println(t.calls(), t.failed.Load(), nanos)
 	t.isOver.Store(true)
-	running.Wait()
+	t.running.Wait()
 	p50, p99 := t.percentileNanos(50), t.percentileNanos(99)
 	fmt.Println(p50, p99, t.allSucceeded.Load(), t.allFailed.Load())
 }
 
-// call is one caller.
-func (t *tally) call(member Member, command []byte) {
+// repeat is one caller in a closed loop.
+func (t *tally) repeat(member Member, command []byte) {
 	var succeeded uint64
 	pause := pauseMin
 	for !t.isOver.Load() {
-		start := time.Now()
-		var err error
-		if len(command) == 0 {
-			_, err = member.Read()
+		if t.call(member, command, time.Now()) {
+			succeeded++
+			pause = pauseMin
 		} else {
-			err = member.Write(command)
-		}
-		isMeasured := t.isMeasuring.Load()
-		if err != nil {
-			t.firstFailure.Do(func() { log.Print("the first failed call: ", err) })
-			if isMeasured {
-				t.failed.Add(1)
-			}
-			t.allFailed.Add(1)
 			time.Sleep(pause)
 			pause = min(2*pause, pauseMax)
-			continue
-		}
-		succeeded++
-		pause = pauseMin
-		if isMeasured {
-			t.record(time.Since(start))
 		}
 	}
 	t.allSucceeded.Add(succeeded)
+}
+
+// arrive starts a goroutine for each call of a Poisson process. A call is timed from its planned start.
+func (t *tally) arrive(member Member, command []byte, rate uint64) {
+	tick := syscall.NsecToTimespec(150_000)
+	for planned := time.Now(); !t.isOver.Load(); {
+		if planned.After(time.Now()) {
+			// time.Sleep can take a millisecond. An interruption only shortens the tick.
+			_ = syscall.Nanosleep(&tick, nil)
+			continue
+		}
+		start := planned
+		t.running.Go(func() {
+			if t.call(member, command, start) {
+				t.allSucceeded.Add(1)
+			}
+		})
+		planned = planned.Add(time.Duration(rand.ExpFloat64() * float64(time.Second) / float64(rate)))
+	}
+}
+
+// call writes the command, or reads if it is empty. It returns whether that has succeeded.
+func (t *tally) call(member Member, command []byte, start time.Time) bool {
+	var err error
+	if len(command) == 0 {
+		_, err = member.Read()
+	} else {
+		err = member.Write(command)
+	}
+	isMeasured := t.isMeasuring.Load()
+	if err != nil {
+		t.firstFailure.Do(func() { log.Print("the first failed call: ", err) })
+		if isMeasured {
+			t.failed.Add(1)
+		}
+		t.allFailed.Add(1)
+	} else if isMeasured {
+		t.record(time.Since(start))
+	}
+	return err == nil
 }
 
 // noise returns bytes that cannot be compressed.

@@ -1,4 +1,4 @@
-//! A node of Kontiki, with the default settings. Variants: `execute` runs an `App`, `host` runs one
+//! A node of Kontiki, with the default settings. Variants: `execute` and `many` run an `App`, `host` runs one
 //! in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
 //! without disk and network.
 
@@ -22,7 +22,8 @@ fn main() -> Result<(), Error> {
     let members = (1..).zip(program.addresses.clone());
     let builder = Node::builder(program.id).members(members).data_dir(&program.dir);
     match program.variant.as_str() {
-        "execute" => program.serve(&[Executing(runtime.block_on(builder.start(Counter(0)))?)]),
+        "execute" => program.serve(&[Executing::<1>(runtime.block_on(builder.start(Counter(0)))?)]),
+        "many" => program.serve(&[Executing::<256>(runtime.block_on(builder.start(Counter(0)))?)]),
         "host" => {
             let host = builder.start_host(Counter(0), |group| group.start(Counter(0)));
             let host = runtime.block_on(host)?;
@@ -40,7 +41,7 @@ fn main() -> Result<(), Error> {
 
 /// Returns this host's member of a group, which host 1 creates. Retries after any error, because
 /// each step may be repeated, and the driver limits the time of the start.
-async fn join(host: &Host<Counter>, group: GroupId) -> Executing {
+async fn join(host: &Host<Counter>, group: GroupId) -> Executing<1> {
     let attempt = async || {
         if host.id().get() == 1 {
             host.create(group, [1, 2, 3], "").await?;
@@ -60,8 +61,6 @@ async fn join(host: &Host<Counter>, group: GroupId) -> Executing {
 struct Counter(u64);
 
 impl App for Counter {
-    const IS_QUICK: bool = true;
-
     type Command = Bytes; // Serde would encode a `Vec<u8>` byte by byte.
     type Response = u64;
 
@@ -72,9 +71,19 @@ impl App for Counter {
 }
 
 #[derive(Clone)]
-struct Executing(Node<Counter>);
+struct Executing<const BATCH_MAX: usize>(Node<Counter>);
 
-impl Member for Executing {
+impl<const BATCH_MAX: usize> Member for Executing<BATCH_MAX> {
+    const BATCH_MAX: usize = BATCH_MAX;
+
+    async fn write_many(&self, command: Bytes, count: usize) -> Result<(), Error> {
+        if BATCH_MAX == 1 {
+            return self.write(command).await;
+        }
+        let outcomes = self.0.execute_many(vec![command; count]).await;
+        Ok(outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?)
+    }
+
     async fn write(&self, command: Bytes) -> Result<(), Error> {
         Ok(self.0.execute(command).await.map(drop)?)
     }

@@ -3,7 +3,8 @@
 //! elections or recovery, and its file is a ring that it overwrites.
 //!
 //! All calls that arrive during one batch form the next one, with one write to each socket and one
-//! write and sync in each process.
+//! write and sync in each process. Large batches do not wait: they take further lanes, each with its
+//! own threads, sockets and file.
 
 use std::fs::File;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
@@ -22,26 +23,33 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// The size of the file. It is written in advance, so that a sync need not update its metadata.
-const RING_BYTES: u64 = 16 << 20;
+const RING_BYTES: u64 = 8 << 20;
+/// The size from which a batch takes one of the further lanes.
+const LARGE_BYTES: usize = 128 << 10;
+const LANES: usize = 3;
 /// A batch begins with its length.
 const HEADER: [u8; 8] = [0; 8];
 
 /// The calls that wait for the next batch.
 static OPEN: Mutex<Batch> = Mutex::new(Batch { bytes: Vec::new(), callers: Vec::new() });
-static OPENED: Condvar = Condvar::new();
+/// Wakes the lane for small batches, and those for large ones.
+static OPENED: [Condvar; 2] = [Condvar::new(), Condvar::new()];
 static SYNCED_BYTES: AtomicU64 = AtomicU64::new(0);
 
 fn main() -> Result<(), Error> {
     let program = Program::start()?;
-    let ring = Ring::create(File::create_new(program.dir.join("ring"))?)?;
-    if program.id == 1 {
-        let followers = [connect(&program.addresses[1])?, connect(&program.addresses[2])?];
-        let runtime = program.runtime.handle().clone();
-        spawn(move || lead(ring, followers, &runtime));
-    } else {
-        let (leader, _) =
-            TcpListener::bind(&program.addresses[program.id as usize - 1])?.accept()?;
-        spawn(move || follow(ring, &leader));
+    let listener = TcpListener::bind(&program.addresses[program.id as usize - 1])?;
+    for lane in 0..LANES {
+        let size = if lane == 0 { Size::Small } else { Size::Large };
+        let ring = Ring::create(File::create_new(program.dir.join(lane.to_string()))?, size)?;
+        if program.id == 1 {
+            let followers = [connect(&program.addresses[1])?, connect(&program.addresses[2])?];
+            let runtime = program.runtime.handle().clone();
+            spawn(move || lead(size, ring, followers, &runtime));
+        } else {
+            let (leader, _) = listener.accept()?;
+            spawn(move || follow(ring, &leader));
+        }
     }
     program.serve(&[Node { is_leader: program.id == 1 }])
 }
@@ -75,17 +83,39 @@ struct Batch {
     callers: Vec<oneshot::Sender<()>>,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Size {
+    Small,
+    Large,
+}
+
+impl Batch {
+    fn size(&self) -> Option<Size> {
+        match self.bytes.len() {
+            0 => None,
+            1..LARGE_BYTES => Some(Size::Small),
+            _ => Some(Size::Large),
+        }
+    }
+}
+
 struct Follower {
     socket: TcpStream,
     /// The batches that it has not yet confirmed, with one byte each.
     unconfirmed: usize,
 }
 
-fn lead(mut ring: Ring, mut followers: [Follower; 2], runtime: &Handle) -> io::Result<()> {
+fn lead(
+    size: Size,
+    mut ring: Ring,
+    mut followers: [Follower; 2],
+    runtime: &Handle,
+) -> io::Result<()> {
     let mut batch = Batch::default();
     loop {
         let open = OPEN.lock().expect("not poisoned");
-        let mut open = OPENED.wait_while(open, |it| it.callers.is_empty()).expect("not poisoned");
+        let open = OPENED[size as usize].wait_while(open, |it| it.size() != Some(size));
+        let mut open = open.expect("not poisoned");
         mem::swap(&mut *open, &mut batch);
         drop(open);
         let (header, commands) = batch.bytes.split_at_mut(HEADER.len());
@@ -144,9 +174,10 @@ struct Ring {
 }
 
 impl Ring {
-    fn create(mut file: File) -> io::Result<Self> {
-        // Larger writes would give the file larger pages in the cache, which a sync writes whole.
-        (0..RING_BYTES / 4096).try_for_each(|_| file.write_all(&[0; 4096]))?;
+    fn create(mut file: File, size: Size) -> io::Result<Self> {
+        // Larger writes give the file larger pages in the cache, which suit only large batches.
+        let page = vec![0; if size == Size::Small { 4096 } else { LARGE_BYTES }];
+        (0..RING_BYTES).step_by(page.len()).try_for_each(|_| file.write_all(&page))?;
         file.sync_all()?;
         Ok(Self { file, offset: 0 })
     }
@@ -170,16 +201,22 @@ struct Node {
 }
 
 impl Member for Node {
+    const BATCH_MAX: usize = 256;
+
     async fn write(&self, command: Bytes) -> Result<(), Error> {
+        self.write_many(command, 1).await
+    }
+
+    async fn write_many(&self, command: Bytes, count: usize) -> Result<(), Error> {
         let (caller, synced) = oneshot::channel();
         {
             let mut open = OPEN.lock().expect("not poisoned");
             if open.callers.is_empty() {
                 open.bytes.extend_from_slice(&HEADER);
-                OPENED.notify_one();
             }
-            open.bytes.extend_from_slice(&command);
+            (0..count).for_each(|_| open.bytes.extend_from_slice(&command));
             open.callers.push(caller);
+            OPENED[open.size().expect("not empty") as usize].notify_one();
         }
         Ok(synced.await?)
     }

@@ -1,5 +1,5 @@
 //! The part of a node program that is the same for every library: its arguments, the callers, and
-//! the answers to the driver. `go/load` is the same in Go.
+//! the answers to the driver. `go/load` and `java` are the same in those languages.
 //!
 //! The driver writes one command in each line, and a node answers with lines of numbers:
 //!
@@ -9,9 +9,11 @@
 //! load BYTES CALLERS WARM_MS MEASURE_MS    0, when the measurement begins
 //!                                          CALLS FAILED NANOS, when it ends
 //!                                          P50_NANOS P99_NANOS ALL_CALLS ALL_FAILED, at the end
+//! arrive BYTES RATE WARM_MS MEASURE_MS     the same, for calls that begin independently
 //! ```
 
 mod callers;
+mod tally;
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, channel};
@@ -19,6 +21,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Runtime;
+
+use crate::callers::{Load, Pace};
 
 /// The error of a call or of a program.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -37,6 +41,18 @@ pub struct Program {
 
 /// This process's member of one group.
 pub trait Member: Clone + Send + Sync + 'static {
+    /// The most commands that a caller passes to [`write_many`](Self::write_many).
+    const BATCH_MAX: usize = 1;
+
+    /// Replicates so many copies of a command, and returns once all are applied here.
+    fn write_many(
+        &self,
+        command: Bytes,
+        count: usize,
+    ) -> impl Future<Output = Result<(), Error>> + Send {
+        assert_eq!(count, 1, "a member with batches replaces this method");
+        self.write(command)
+    }
     /// Replicates a command, and returns once it is applied here.
     fn write(&self, command: Bytes) -> impl Future<Output = Result<(), Error>> + Send;
     /// Reads the count, linearizably.
@@ -94,14 +110,17 @@ impl Program {
                     }
                     println!("0");
                 }
-                ["load", bytes, callers, warm_ms, measure_ms] => {
-                    let load = callers::Load {
+                [kind @ ("load" | "arrive"), bytes, number, warm_ms, measure_ms] => {
+                    let load = Load {
                         bytes: bytes.parse()?,
-                        callers: callers.parse()?,
+                        pace: match kind {
+                            "load" => Pace::InFlight(number.parse()?),
+                            _ => Pace::PerSecond(number.parse()?),
+                        },
                         warm: Duration::from_millis(warm_ms.parse()?),
                         measure: Duration::from_millis(measure_ms.parse()?),
                     };
-                    load.run(&self.runtime, called)?;
+                    load.run(&self.runtime, called);
                 }
                 _ => return Err(format!("unknown command {line:?}").into()),
             }

@@ -1,0 +1,78 @@
+//! The counts and the times of calls.
+
+use std::sync::Once;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use crate::Error;
+
+/// The state that the callers share.
+pub struct Tally {
+    pub is_measuring: AtomicBool,
+    pub is_over: AtomicBool,
+    /// The failed calls of the measurement.
+    pub failed: AtomicU64,
+    /// All calls, measured or not.
+    pub all_succeeded: AtomicU64,
+    pub all_failed: AtomicU64,
+    first_failure: Once,
+    /// Calls by their nanoseconds, in 64 steps for each power of two.
+    buckets: Vec<AtomicU64>,
+}
+
+impl Tally {
+    pub fn new() -> Self {
+        Self {
+            is_measuring: false.into(),
+            is_over: false.into(),
+            failed: 0.into(),
+            all_succeeded: 0.into(),
+            all_failed: 0.into(),
+            first_failure: Once::new(),
+            buckets: (0..4096).map(|_| AtomicU64::new(0)).collect(),
+        }
+    }
+
+    pub fn record(&self, time: Duration, calls: u64) {
+        let nanos = time.as_nanos() as u64;
+        let shift = (u64::BITS - nanos.leading_zeros()).saturating_sub(7) as usize;
+        self.buckets[shift * 64 + (nanos >> shift) as usize].fetch_add(calls, Relaxed);
+    }
+
+    pub fn record_failure(&self, error: &Error, calls: u64) {
+        self.first_failure.call_once(|| eprintln!("the first failed call: {error}"));
+        self.all_failed.fetch_add(calls, Relaxed);
+        if self.is_measuring.load(Relaxed) {
+            self.failed.fetch_add(calls, Relaxed);
+        }
+    }
+
+    pub fn calls(&self) -> u64 {
+        self.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
+    }
+
+    pub fn percentile_nanos(&self, percent: u64) -> u64 {
+        let (rank, mut seen) = ((self.calls() * percent).div_ceil(100), 0);
+        let index = self.buckets.iter().position(|bucket| {
+            seen += bucket.load(Relaxed);
+            seen >= rank
+        });
+        let index = index.unwrap_or(0) as u64;
+        let shift = (index / 64).saturating_sub(1);
+        (index - shift * 64) << shift
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_rounded_down_by_less_than_a_64th() {
+        let tally = Tally::new();
+        (1..=1000).for_each(|micros| tally.record(Duration::from_micros(micros), 1));
+        assert_eq!(tally.calls(), 1000);
+        assert_eq!([50, 99].map(|percent| tally.percentile_nanos(percent)), [499_712, 983_040]);
+    }
+}
