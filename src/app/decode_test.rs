@@ -13,7 +13,7 @@ use bytes::Bytes;
 use kontiki_driver::App;
 use kontiki_driver::protocol::{Prepared, decode_command};
 use kontiki_platform::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::service::Service;
 use crate::error::NotExecuted;
@@ -56,11 +56,13 @@ impl<A: App> Service<A> {
         &self,
         command: &Prepared,
         starts: u64,
+        deadline: Instant,
     ) -> Result<(), NotExecuted> {
         if self.decode_tests.is_accepted(command, starts) {
             return Ok(());
         }
-        Box::pin(self.ask_members(command, starts)).await
+        let asking = Box::pin(timeout_at(deadline, self.ask_members(command, starts)));
+        asking.await.map_err(|_| self.session.delay())?
     }
 
     async fn ask_members(&self, command: &Prepared, starts: u64) -> Result<(), NotExecuted> {

@@ -71,15 +71,16 @@ impl<A: App> Service<A> {
         let mut commands = commands.into_iter();
         while commands.len() > 0 {
             let group = match self.serving(deadline).await {
-                Ok(_) if Instant::now() >= deadline => Err(self.link.delay()),
-                group => group,
+                Ok(group) if Instant::now() < deadline => group,
+                late => {
+                    let reason = late.err().unwrap_or_else(|| self.link.delay());
+                    outcomes.extend(commands.map(|_| Err(reason.clone().into())));
+                    break;
+                }
             };
             let mut encoded = Vec::with_capacity(commands.len().min(RESPONSES_MAX as usize));
             for command in commands.by_ref().take(RESPONSES_MAX as usize) {
-                encoded.push(match &group {
-                    Ok(group) => self.encode(command, *group, deadline).await,
-                    Err(reason) => Err(reason.clone()),
-                });
+                encoded.push(self.encode(command, group, deadline).await);
             }
             let calls = encoded.iter_mut().flatten().map(Prepared::take_call).collect();
             let mut ends = self.session.run_many(calls, deadline).await;
@@ -110,7 +111,7 @@ impl<A: App> Service<A> {
             tracing::warn!(%error, "rejected a command that cannot be decoded");
             NotExecuted::Rejected(Rejected::Undecodable)
         })?;
-        self.test_decoding(&prepared, group.starts).await?;
+        self.test_decoding(&prepared, group.starts, deadline).await?;
         Ok(prepared)
     }
 

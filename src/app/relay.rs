@@ -106,7 +106,7 @@ impl<A: App> Node<A> {
         if !is_active(needed, group.active_version) {
             service.check_active(needed, deadline).await?;
         }
-        service.test_decoding(&prepared, group.starts).await
+        service.test_decoding(&prepared, group.starts, deadline).await
     }
 }
 

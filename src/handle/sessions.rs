@@ -167,7 +167,8 @@ impl Session {
     pub(crate) fn delay(&self) -> NotExecuted {
         let Status { applied, committed, leadership, .. } = *lock(&self.0.link.status);
         match leadership.leader {
-            Some(_) => NotExecuted::Behind { applied, committed },
+            Some(_) if applied < committed => NotExecuted::Behind { applied, committed },
+            Some(_) => NotExecuted::Overloaded,
             None => NotExecuted::Unavailable,
         }
     }
