@@ -355,7 +355,7 @@ pub enum ChangeMembershipError {
     /// [`force`](kontiki_core::ChangeSet::force).
     #[error(
         "host {host} does not answer, and may have the only replica of group {group}; retry when it \
-         answers, or force the change to accept the loss"
+         answers, or accept the loss: remove it with `ChangeSet::force` or --force"
     )]
     HostSilent {
         /// The host.

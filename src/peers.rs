@@ -68,8 +68,8 @@ pub trait Peers: Transport {
 /// A transport that also carries the messages of the other groups of a host.
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) trait HostPeers: Peers {
-    /// Returns whether the last handshake of a host was refused, because it had another disk.
-    fn has_other_disk(&self, host: NodeId) -> bool;
+    /// Returns whether a host's machine answers, but without a node or with another disk.
+    fn is_absent(&self, host: NodeId) -> bool;
 
     /// Sends and removes the messages. Must not block.
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>);

@@ -88,6 +88,8 @@ struct State {
     reached_at: Option<Uri>,
     /// Whether the end of the peer's process was reported to the engine.
     is_gone: bool,
+    /// True if the last attempt at `reached_at` has found no node there.
+    is_vacant: bool,
     /// The session of the last handshake that the peer confirmed.
     confirmed: Option<u64>,
     /// The peer's incarnation. Another one is rejected.
@@ -123,6 +125,7 @@ impl Peer {
             addresses: Vec::new(),
             reached_at: None,
             is_gone: false,
+            is_vacant: false,
             confirmed: None,
             incarnation: None,
             refused_incarnation: None,
@@ -263,6 +266,11 @@ impl Peer {
         Ok(())
     }
 
+    pub(crate) fn is_absent(&self) -> bool {
+        let state = self.lock();
+        !state.is_connected() && (state.is_vacant || state.refused_incarnation.is_some())
+    }
+
     pub(crate) fn set_revision(&self, revision: u32) {
         self.lock().revision = Some(revision);
     }
@@ -299,6 +307,7 @@ impl Peer {
         it.connects += 1;
         state.reached_at = Some(address.clone());
         state.is_gone = false;
+        state.is_vacant = false;
         tracing::debug!(peer = %self.id, ?lane, "stream open");
         if state.is_connected() {
             state.log_limiter.clear();
@@ -320,8 +329,11 @@ impl Peer {
         let was_connected = state.is_connected();
         let refused = failure.refused();
         let Failure { message: error, is_unused, .. } = failure;
-        if is_unused && !state.is_gone && state.reached_at.as_ref() == Some(address) {
-            state.is_gone = report(events, PeerEvent::Gone { peer: self.id });
+        if state.reached_at.as_ref() == Some(address) {
+            state.is_vacant = is_unused;
+            if is_unused && !state.is_gone {
+                state.is_gone = report(events, PeerEvent::Gone { peer: self.id });
+            }
         }
         if state.log_limiter.should_log(&error, Instant::now()) {
             let peer = self.id;

@@ -246,6 +246,13 @@ impl GrpcTransport {
         peers.into_iter().map(|(id, peer)| (id, peer.stats())).collect()
     }
 
+    /// Returns whether the peer's machine answers, but without a node or with another disk. This is
+    /// false for a peer that is only silent.
+    #[doc(hidden)]
+    pub fn is_absent(&self, peer: NodeId) -> bool {
+        self.shared.peer(peer).is_some_and(|peer| peer.is_absent())
+    }
+
     /// Returns the validity of the certificates and revocation lists that are in use.
     #[cfg(feature = "tls")]
     pub fn expiries(&self) -> Vec<Expiry> {

@@ -6,7 +6,7 @@
 //! 3. A host that does not answer may be alive. It leaves only if a majority of the root's voters has
 //!    no answer either, and other hosts show a replica of every group.
 //! 4. Otherwise a group may be [lost](super::HostError::Lost) with it. That takes more than silence:
-//!    the change is forced, or the host has no connection and was seen to end or to have another disk.
+//!    the change is forced, or the host's machine answers, but without a node or with another disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ pub(super) async fn check(
     if !root.has_quorum(|id| without_answer.contains(&id)) {
         return Err(ChangeMembershipError::Busy);
     }
-    if is_given_up(shared, host, set).await {
+    if is_given_up(shared, host, set) {
         return Ok(());
     }
     without_answer.remove(&host);
@@ -83,10 +83,8 @@ pub(super) async fn check(
 }
 
 /// Returns whether a host that does not answer may take groups with it.
-async fn is_given_up(shared: &Shared, host: NodeId, set: &ChangeSet) -> bool {
-    let has_other_disk = shared.transport().upgrade().is_some_and(|it| it.has_other_disk(host));
-    let has_ended = shared.call(move |it| it.host.has_ended(host)).await == Ok(true);
-    set.force || (!shared.is_reachable(host) && (has_other_disk || has_ended))
+fn is_given_up(shared: &Shared, host: NodeId, set: &ChangeSet) -> bool {
+    set.force || shared.transport().upgrade().is_some_and(|it| it.is_absent(host))
 }
 
 /// Answers with the replicas that `host` keeps. Refuses if it does not answer.

@@ -62,8 +62,8 @@ impl Peers for kontiki_grpc::GrpcTransport {
 
 #[cfg(feature = "wal")]
 impl super::HostPeers for kontiki_grpc::GrpcTransport {
-    fn has_other_disk(&self, host: NodeId) -> bool {
-        self.stats().get(&host).is_some_and(|peer| peer.refused_incarnation.is_some())
+    fn is_absent(&self, host: NodeId) -> bool {
+        Self::is_absent(self, host)
     }
 
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>) {

@@ -23,8 +23,6 @@ pub(super) struct Pulses {
 #[derive(Debug)]
 struct Peer {
     is_live: bool,
-    /// True from the end of its process until it shows that it runs.
-    has_ended: bool,
     /// The arrival of the last pulse with a recent echo.
     heard_at: Option<Instant>,
     /// The last time at which the peer was lost. Pulses that were sent before do not revive it.
@@ -73,7 +71,6 @@ impl Host {
         for member in root.members().iter().filter(|member| member.id != self.config.id) {
             self.pulses.peers.entry(member.id).or_insert_with(|| Peer {
                 is_live: false,
-                has_ended: false,
                 heard_at: None,
                 lost_at: Instant(0),
                 stamp: None,
@@ -85,13 +82,7 @@ impl Host {
 
     /// Handles the end of another host's process, as far as the transport can tell.
     pub fn on_host_gone(&mut self, now: Instant, host: NodeId) {
-        self.pulses.peers.entry(host).and_modify(|peer| peer.has_ended = true);
         self.lose_host(now, host);
-    }
-
-    /// Returns whether the process of another host is known to have ended. Silence does not show that.
-    pub fn has_ended(&self, host: NodeId) -> bool {
-        self.pulses.peers.get(&host).is_some_and(|peer| peer.has_ended)
     }
 
     fn lose_host(&mut self, now: Instant, host: NodeId) {
@@ -105,7 +96,6 @@ impl Host {
     pub(super) fn on_pulse(&mut self, now: Instant, from: NodeId, pulse: Pulse) {
         let timeout = self.config.election_timeout;
         let Some(peer) = self.pulses.peers.get_mut(&from) else { return };
-        peer.has_ended &= peer.stamp.is_some_and(|last| last.run == pulse.stamp.run);
         peer.stamp = Some(pulse.stamp);
         let is_recent = |echo: Stamp| {
             echo.run == self.pulses.run && echo.at >= peer.lost_at && now.since(echo.at) <= timeout
@@ -118,7 +108,6 @@ impl Host {
         if let Some(pause) = pause.filter(|pause| *pause <= timeout) {
             peer.pauses.record(pause, now, &self.config);
         }
-        peer.has_ended = false;
         let has_returned = !std::mem::replace(&mut peer.is_live, true);
         if peer.comparison.is_exchange_due(pulse.leading, self.claims.followed_digest(from)) {
             self.send_following(from);

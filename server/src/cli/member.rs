@@ -83,7 +83,8 @@ pub(super) struct RemoveArgs {
     /// Id of the member, as printed by kontiki member list
     #[arg(value_parser = node_id)]
     id: NodeId,
-    /// Remove the member even if the remaining voters have no live quorum
+    /// Remove the member even if the remaining voters have no live quorum, or a silent host may have
+    /// the only replica of a group
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -114,7 +115,8 @@ pub(super) struct ReplaceArgs {
     /// Peer URLs of the new member, comma-separated; in an embedded group also HOST:PORT
     #[arg(long, value_name = "URLS", requires = "name")]
     peer_urls: Option<PeerAddresses>,
-    /// Replace the member even if the voters have no live quorum
+    /// Replace the member even if the voters have no live quorum, or a silent host may have the only
+    /// replica of a group
     #[arg(long, requires = "name")]
     force: bool,
     #[command(flatten)]

@@ -54,6 +54,20 @@ fn a_slow_or_silent_host_is_not_removed_with_an_only_replica() {
 }
 
 #[test]
+fn the_end_of_an_earlier_process_says_nothing_about_a_silent_host() {
+    on_hosts(3, async |world, hosts| {
+        let one = only_on_three(&hosts).await;
+        world.machine(3).kill();
+        sleep(FAILOVER).await;
+        world.network().isolate(3);
+        world.machine(3).start().await.expect("starts");
+        sleep(6 * FAILOVER).await;
+        let silent = ChangeMembershipError::HostSilent { host: 3, group: GROUP };
+        assert_eq!(one.root().replace_member(id(3)).await, Err(silent));
+    });
+}
+
+#[test]
 fn a_silent_host_is_removed_if_others_have_all_groups() {
     on_hosts(3, async |world, hosts| {
         let one = hosts.get(1).await;
