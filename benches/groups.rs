@@ -6,12 +6,12 @@
 //!   cargo bench --bench groups -- --soak ROUNDS GROUPS  see groups/soak.rs
 //! ```
 
+#[path = "groups/process.rs"]
+mod process;
 #[path = "groups/soak.rs"]
 mod soak;
 
-use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use kontiki::host::HostLimits;
@@ -19,7 +19,7 @@ use kontiki::{App, Context, GroupId, Host, Node};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+use process::{Failure, Process, Usage};
 
 /// The groups up to this id are led by host 1, and take the load.
 const BUSY: u64 = 64;
@@ -122,7 +122,7 @@ fn rest(hosts: &mut [Process]) -> Result<(), Failure> {
 fn idle(host: &Process, empty: &Usage, groups: u64, time: Duration) -> Result<(), Failure> {
     let first = host.usage()?;
     std::thread::sleep(time);
-    let Usage { cpu, written, resident, threads, descriptors } = host.usage()?;
+    let Usage { cpu, written, resident, threads, descriptors, .. } = host.usage()?;
     let percent = 100.0 * (cpu - first.cpu).as_secs_f64() / time.as_secs_f64();
     let replica = resident.saturating_sub(empty.resident) as f64 / (groups - BUSY) as f64;
     let written = written - first.written;
@@ -133,93 +133,12 @@ fn idle(host: &Process, empty: &Usage, groups: u64, time: Duration) -> Result<()
     Ok(())
 }
 
-/// A host, which executes one line at a time.
-struct Process {
-    child: Child,
-    answers: Lines<BufReader<ChildStdout>>,
-}
-
-struct Usage {
-    cpu: Duration,
-    written: u64,
-    /// In KiB.
-    resident: u64,
-    threads: u64,
-    descriptors: usize,
-}
-
-impl Process {
-    fn start(id: u64, dir: &Path) -> Result<Self, Failure> {
-        Self::start_with(&[], id, dir)
-    }
-
-    fn start_with(flags: &[&str], id: u64, dir: &Path) -> Result<Self, Failure> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(flags);
-        command.args(["--host", &id.to_string(), &std::process::id().to_string()]).arg(dir);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let answers = BufReader::new(child.stdout.take().ok_or("no pipe")?).lines();
-        Ok(Self { child, answers })
-    }
-
-    fn ask(&mut self, line: &str) -> Result<u64, Failure> {
-        writeln!(self.child.stdin.as_ref().ok_or("no pipe")?, "{line}")?;
-        Ok(self.answers.next().ok_or_else(|| format!("a host has failed at {line:?}"))??.parse()?)
-    }
-
-    fn signal(&self, name: &str) -> Result<(), Failure> {
-        Command::new("sh").arg("-c").arg(format!("kill -{name} {}", self.child.id())).status()?;
-        Ok(())
-    }
-
-    fn usage(&self) -> Result<Usage, Failure> {
-        let process = Path::new("/proc").join(self.child.id().to_string());
-        let number = |file: &str, key: &str| -> Result<u64, Failure> {
-            let text = std::fs::read_to_string(process.join(file))?;
-            let value =
-                text.lines().find_map(|line| line.strip_prefix(key)).ok_or("no such line")?;
-            Ok(value.split_whitespace().next().ok_or("no value")?.parse()?)
-        };
-        let stat = std::fs::read_to_string(process.join("stat"))?;
-        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-        let ticks: u64 =
-            fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-        Ok(Usage {
-            cpu: Duration::from_millis(10 * ticks),
-            written: number("io", "write_bytes:")?,
-            resident: number("status", "VmRSS:")?,
-            threads: number("status", "Threads:")?,
-            descriptors: process.join("fd").read_dir()?.count(),
-        })
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // Ignore the errors: the process has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 #[tokio::main]
 async fn serve(id: u64, parent: u32, dir: &Path, limits: HostLimits) -> Result<(), Failure> {
-    let [.., high, low] = parent.to_be_bytes();
-    let builder =
-        Node::builder(id).members([1, 2, 3].map(|id| (id, format!("127.80.{high}.{low}:700{id}"))));
-    let builder = builder.data_dir(dir.join(id.to_string())).call_timeout(Duration::from_secs(60));
-    let builder = builder.host_limits(limits);
+    let builder = process::builder(id, parent, dir).host_limits(limits);
     let host =
         builder.start_host(Counter::default(), |group| group.start(Counter::default())).await?;
-    for line in std::io::stdin().lines() {
-        let line = line?;
-        let mut words = line.split(' ');
-        let name = words.next().unwrap_or_default();
-        let numbers = words.map(str::parse).collect::<Result<Vec<u64>, _>>()?;
-        let answer = tokio::time::timeout(Duration::from_secs(300), execute(&host, name, &numbers));
-        println!("{}", answer.await??);
-    }
-    Ok(())
+    process::answer(async |name, numbers| execute(&host, name, numbers).await).await
 }
 
 async fn execute(host: &Host<Counter>, name: &str, numbers: &[u64]) -> Result<u64, Failure> {

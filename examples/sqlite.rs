@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use kontiki::machine::{Entry, StateMachine};
 use kontiki::sessions::{Answer, Session, Sessions};
-use kontiki::{Consistency, Index, Node, codec};
+use kontiki::{Consistency, Index, Node};
 use kontiki_driver::sessions::{Frame, Outcome, Request};
 use rusqlite::backup::Backup;
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
@@ -45,9 +45,10 @@ struct Transfer {
 }
 
 impl Transfer {
-    /// Encodes the command after one byte that names its format.
-    fn encode(&self) -> Result<Bytes, codec::CodecError> {
-        Ok([&[FORMAT], &codec::encode(self)?[..]].concat().into())
+    /// Encodes the command after one byte that names its format. JSON names its fields, so a later
+    /// release can add one with `#[serde(default)]`, and still read the commands in the log.
+    fn encode(&self) -> serde_json::Result<Bytes> {
+        Ok([&[FORMAT], &serde_json::to_vec(self)?[..]].concat().into())
     }
 }
 
@@ -106,7 +107,7 @@ impl StateMachine for Bank {
         for entry in entries {
             let answer = self.sessions.apply(entry, |_, command| {
                 let response = execute(&transaction, command)?;
-                Ok::<_, Self::Error>(codec::encode(&response)?)
+                Ok::<_, Self::Error>(serde_json::to_vec(&response)?.into())
             })?;
             answers.extend(answer);
             self.applied = entry.index;
@@ -132,11 +133,12 @@ impl StateMachine for Bank {
         Ok(Box::new(Snapshot { pinned: database, copy: None }))
     }
 
-    fn restore(&mut self, _: Index, state: &mut dyn Read) -> Result<(), Self::Error> {
+    fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), Self::Error> {
         let mut copy = tempfile::NamedTempFile::new()?;
         io::copy(state, &mut copy)?;
         let copy = Connection::open(copy.path())?;
         check_database(&copy)?;
+        copy.execute("UPDATE applied SET last = ?", [applied.0])?; // An imported state may have none.
         Backup::new(&copy, &mut self.database)?.step(-1)?; // One transaction, so all or nothing.
         self.load()
     }
@@ -148,7 +150,7 @@ fn execute(database: &Transaction<'_>, command: &[u8]) -> Result<Response, Box<d
         return Ok(Err("the command is empty".into()));
     };
     check_format(format)?; // Upgraded nodes execute this command, so this one must not skip it.
-    match codec::decode(body) {
+    match serde_json::from_slice(body) {
         Ok(command) => Ok(transfer(database, command)?),
         Err(_) => Ok(Err("the command is malformed".into())),
     }
@@ -209,7 +211,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let session = Session::new(&node);
     let command = Transfer { from: "alice".into(), to: "bob".into(), amount: 10 };
     let response = session.execute(command.encode()?).await?;
-    match codec::decode::<Response>(&response)? {
+    match serde_json::from_slice::<Response>(&response)? {
         Ok(left) => println!("alice gives 10 to bob and has {left} left"),
         Err(reason) => println!("not transferred: {reason}"),
     }
@@ -263,10 +265,23 @@ mod tests {
         let session = Session::new(&node);
 
         let malformed = session.execute(vec![FORMAT]).await?;
-        assert!(codec::decode::<Response>(&malformed)?.is_err());
+        assert!(serde_json::from_slice::<Response>(&malformed)?.is_err());
         assert!(session.execute(vec![FORMAT + 1]).await.is_err());
 
         assert!(node.stopped().await.to_string().contains("upgrade this node"));
+        Ok(())
+    }
+
+    #[test]
+    fn a_release_with_a_new_field_reads_the_old_commands() -> Result<(), Box<dyn Error>> {
+        #[derive(Deserialize)]
+        struct Later {
+            #[serde(default)]
+            fee: u32,
+            amount: u32,
+        }
+        let command = Transfer { from: "alice".into(), to: "bob".into(), amount: 10 }.encode()?;
+        assert!(matches!(serde_json::from_slice(&command[1..])?, Later { fee: 0, amount: 10 }));
         Ok(())
     }
 

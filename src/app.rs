@@ -77,9 +77,13 @@ impl<A: App> Node<A> {
         start: impl FnOnce(Runner<A>) -> Result<Handle<Answer>, StartError>,
     ) -> Result<Self, StartError> {
         let machine = Runner::new(app).map_err(StartError::State)?;
+        let has_tables = machine.view().look(|replica| replica.has_tables());
         let connect = Service::prepare(&machine, home);
         let handle = start(machine)?;
         let service = Arc::new(connect(handle.link()));
+        if has_tables {
+            service.follow_tables();
+        }
         service.link.platform.spawn(maintenance::run(Arc::clone(&service)).in_current_span());
         Ok(Self { handle, service })
     }

@@ -31,6 +31,7 @@ mod factory;
 mod groups;
 mod health;
 mod lost;
+mod machine;
 mod metrics;
 mod moving;
 mod peers;
@@ -42,6 +43,7 @@ mod restored;
 mod search;
 mod sending;
 mod shared;
+mod state_files;
 mod status;
 
 use std::any::type_name;
@@ -55,16 +57,20 @@ use kontiki_driver::App;
 use kontiki_platform::JoinSet;
 use tokio::time::timeout_at;
 
+use crate::app::identity::AppId;
 use crate::app::{Node, RootRegistry};
 use crate::error::StopReason;
+pub(crate) use disaster::write_backup;
 pub use error::HostError;
 pub(crate) use factory::Factory;
 pub use factory::{Group, Started};
 pub(crate) use groups::{HostGroups, Setup};
 pub use kontiki_driver::host::HostLimits;
 pub(crate) use lost::lost_groups;
-pub use remote::Remote;
+pub use machine::{HostedMachine, MachineNode};
+pub use remote::{Remote, RemoteMachine};
 pub(crate) use shared::Shared;
+pub(crate) use state_files::{OnRemoved, StateFiles};
 pub use status::GroupStatus;
 pub(crate) use status::{Counts, groups};
 
@@ -125,8 +131,27 @@ impl<R: App> Host<R> {
     /// could not start, or has failed with another `App`. If it has stopped since, the calls of the node fail with
     /// [`ReplicaDown`](crate::ReplicaDown).
     pub async fn open<A: App>(&self, group: GroupId) -> Result<Node<A>, HostError> {
+        self.open_as(group, type_name::<A>()).await
+    }
+
+    /// Works like [`open`](Self::open) for a group that runs a [state machine](Group::start_machine).
+    ///
+    /// # Errors
+    /// See `open`.
+    pub async fn open_machine<M: HostedMachine>(
+        &self,
+        group: GroupId,
+    ) -> Result<MachineNode<M>, HostError> {
+        self.open_as(group, type_name::<M>()).await
+    }
+
+    async fn open_as<N: Clone + 'static>(
+        &self,
+        group: GroupId,
+        requested: &'static str,
+    ) -> Result<N, HostError> {
         let replica = self.in_time(group, self.shared.started(group)).await?;
-        if let Some(node) = replica.service.node().downcast_ref::<Node<A>>() {
+        if let Some(node) = replica.service.node().downcast_ref::<N>() {
             return Ok(node.clone());
         }
         // The caller may have the right type, and the replica may have failed for the wrong one. It
@@ -137,7 +162,7 @@ impl<R: App> Host<R> {
             return Err(HostError::of_stopped(&replica.link).await);
         }
         let kind = replica.founding.kind().to_owned();
-        Err(HostError::OtherApp { group, kind, requested: type_name::<A>() })
+        Err(HostError::OtherApp { group, kind, requested })
     }
 
     /// Returns a caller for a group whose replicas may be on other hosts. It tries `hosts` first,
@@ -150,11 +175,22 @@ impl<R: App> Host<R> {
         group: GroupId,
         hosts: impl IntoIterator<Item = u64>,
     ) -> Remote<A> {
-        Remote::new(
+        Remote::new(Arc::clone(&self.shared), group, AppId::of::<A>(), hosts)
+    }
+
+    /// Works like [`remote`](Self::remote) for a group that runs a [state machine](Group::start_machine).
+    /// Across versions, its type must have the same name.
+    pub fn remote_machine<M: HostedMachine>(
+        &self,
+        group: GroupId,
+        hosts: impl IntoIterator<Item = u64>,
+    ) -> RemoteMachine {
+        RemoteMachine(Remote::new(
             Arc::clone(&self.shared),
             group,
-            hosts.into_iter().filter_map(NodeId::new).collect(),
-        )
+            AppId::of_machine::<M>(M::VERSION),
+            hosts,
+        ))
     }
 
     /// Replaces the replica on the host `from` by one on the host `to`. An old voter leaves, and is

@@ -101,7 +101,7 @@
 //! # Write an `App`
 //!
 //! - **State**: any type that serde can serialize and deserialize; see [`codec::Encoding`]. It lives
-//!   in memory.
+//!   in memory, except for its [`Tables`].
 //! - **Failures are responses.** For "this job does not exist", return a `Result` or an `Option` as
 //!   the [response](App::Response); an error of `execute` is a failure of the
 //!   group, and says whether the command was executed.
@@ -149,19 +149,23 @@
 //! # A state that does not fit
 //!
 //! Commands wait while the state of an `App` is encoded for a snapshot, unless it offers a
-//! [cheap copy](App::cheap_copy). For a state in a database such as SQLite, implement
+//! [cheap copy](App::cheap_copy). Rows in [`Tables`] stay on disk, and need neither.
+//! For a state in a database such as SQLite, implement
 //! [`machine::StateMachine`]; [`sessions`] gives it commands that are executed
 //! exactly once. [`machine::start`] also takes a log store and a transport of your own.
 //!
 //! # Features
 //!
-//! `wal` is the log that ships, and `grpc` the transport, which includes `tls`. All are on by default.
+//! `wal` is the log that ships, `tables` the database of [`Tables`], and `grpc` the transport, which
+//! includes `tls`. All are on by default.
 //! For a faster build without certificates, turn the defaults off, and name `wal` and `grpc-plaintext`.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod app;
 mod clock;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+mod database;
 mod engine;
 mod error;
 mod former_names;
@@ -174,6 +178,7 @@ mod peers;
 mod start;
 pub mod status;
 mod sync;
+pub mod tables;
 
 pub use app::{Changes, Node};
 pub use engine::reads::Consistency;
@@ -190,6 +195,7 @@ pub use handle::sessions;
 pub use host::Host;
 pub use kontiki_core::{GroupId, Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
+pub use kontiki_driver::tables::{Table, Tables};
 pub use kontiki_driver::{App, Rejected, TimerId, Timers, codec, trace};
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use start::Builder;

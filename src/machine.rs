@@ -16,5 +16,7 @@ pub use crate::handle::launch::{Parts, start};
 pub use crate::peers::{AskError, Inbox, QUESTION_BYTES_MAX};
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use crate::start::Opened;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub use crate::start::import::{ImportError, import};
 pub use kontiki_core::{Entry, Payload};
 pub use kontiki_driver::{Applied, Runner, StateMachine};

@@ -7,6 +7,7 @@ mod connect;
 mod disaster;
 mod founding;
 mod host;
+pub(crate) mod import;
 mod join;
 mod listen;
 mod lost_state;
@@ -30,7 +31,7 @@ use crate::app::{Home, Node, OldEntries};
 use crate::engine::config::Config;
 use crate::error::StartError;
 use crate::handle::Handle;
-use crate::host::HostLimits;
+use crate::host::{HostLimits, OnRemoved};
 
 pub use opened::Opened;
 
@@ -78,6 +79,7 @@ pub struct Builder {
     segment_bytes: Option<u64>,
     snapshot_bytes_per_second: Option<u64>,
     host_limits: HostLimits,
+    on_removed: OnRemoved,
     report: causes::Report,
 }
 
@@ -131,6 +133,7 @@ impl Builder {
             segment_bytes: None,
             snapshot_bytes_per_second: None,
             host_limits: HostLimits::default(),
+            on_removed: OnRemoved::default(),
             report: StartError::into_textual,
         }
     }
@@ -338,7 +341,9 @@ impl Builder {
     /// Outside of a tokio runtime.
     pub async fn start<A: App>(self, app: A) -> Result<Node<A>, StartError> {
         let opened = self.open().await?;
-        Node::launch(app, Home::Own(OldEntries::Removed), |machine| opened.start(machine))
+        Node::launch(app, Home::Own(OldEntries::Removed), |machine| {
+            opened.load(&machine)?.start(machine)
+        })
     }
 
     /// Starts the node with a state machine that you have implemented yourself.

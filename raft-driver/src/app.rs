@@ -1,4 +1,4 @@
-//! Runs an [`App`]: typed commands on a state in memory, each executed exactly once.
+//! Runs an [`App`]: typed commands on a state, each executed exactly once.
 //!
 //! The rule is that a replica has the state that the group acknowledged, or does not serve:
 //!
@@ -40,6 +40,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::Encoding;
 use crate::sessions::Context;
 
+use crate::tables::Tables;
+pub(crate) use fidelity::encode_row;
 pub use runner::{Runner, View};
 pub use timers::{TimerId, Timers};
 
@@ -56,13 +58,18 @@ pub mod protocol {
     pub use super::registry::{Registered, Registration, Registry};
     pub use super::replica::{Overview, Replica};
     pub use super::runner::Host;
+    pub use crate::tables::database::{
+        Change, Database, Direction, Saving, Store, StoreView, StoredRows, Use,
+    };
+    pub use crate::tables::rows::Blob;
+    pub use crate::tables::stream::Incoming;
 }
 
 /// The state of a replicated service, and the effect of each command on it.
 ///
 /// Every node has a copy of the state in memory and executes the same commands in the same order.
 /// Snapshots hold the state as serde encodes it, and a state decoded from them must behave like the
-/// original.
+/// original. Data that exceeds the memory belongs in [tables](Self::tables).
 ///
 /// Each command, response and snapshot is decoded once, and compared with the original in serde's
 /// data model. A command that would come back changed is refused. Such a response is replaced by an
@@ -126,6 +133,12 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Returns the [`Timers`] in the state, whose commands the group executes when they are due.
     /// Returns `None` by default. This method must not change the state.
     fn timers(&mut self) -> Option<&mut Timers<Self::Command>> {
+        None
+    }
+
+    /// Returns the [`Tables`] in the state, whose rows stay on disk. Returns `None` by default. This
+    /// method must not change the state. [`IS_QUICK`](Self::IS_QUICK) has no effect with tables.
+    fn tables(&mut self) -> Option<&mut Tables> {
         None
     }
 }

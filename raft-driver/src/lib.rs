@@ -29,6 +29,7 @@ mod snapshot;
 mod source_reader;
 #[doc(hidden)]
 pub mod start;
+pub mod tables;
 pub mod trace;
 #[doc(hidden)]
 pub mod transfer;

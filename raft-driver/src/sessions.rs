@@ -15,6 +15,7 @@
 pub mod client;
 mod frame;
 mod responses;
+mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -59,7 +60,7 @@ pub struct Context {
 
 impl Context {
     /// Returns the [version](crate::App::VERSION) that the group had activated at this command.
-    /// Always 1 for a state machine of your own.
+    /// Always 1 for a state machine of your own, unless it runs on a host.
     pub fn version(&self) -> u32 {
         self.version
     }
@@ -134,6 +135,8 @@ pub enum Outcome {
     Crowded,
     /// Not executed: the entry is not a request of a session.
     Foreign,
+    /// This version is active after an activation.
+    Active(u32),
 }
 
 /// The records of a session table do not belong together.
@@ -213,7 +216,10 @@ impl Sessions {
         let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
         match Frame::decode(bytes) {
             Some(frame) => self.apply_frame(entry, frame, execute).map(Some),
-            None => Ok(Some(self.answer(Outcome::Foreign))),
+            None => {
+                let outcome = self.activate(bytes).unwrap_or(Outcome::Foreign);
+                Ok(Some(self.answer(outcome)))
+            }
         }
     }
 
@@ -246,7 +252,7 @@ impl Sessions {
     }
 
     pub(crate) fn context(&self, entry: &Entry) -> Context {
-        Context { index: entry.index, term: entry.term, time: self.time(), version: 1 }
+        Context { index: entry.index, term: entry.term, time: self.time(), version: self.version() }
     }
 
     pub(crate) fn clock_ms(&self) -> u64 {
@@ -288,7 +294,10 @@ impl Sessions {
     /// Returns what is known of a command, or `None` if it has to be executed.
     fn find(&mut self, id: u64, number: u64, answered: u64) -> Option<Outcome> {
         let clock_ms = self.clock_ms;
-        let session = self.sessions.get_mut(&id).filter(|it| !it.is_expired(clock_ms));
+        let session = self
+            .sessions
+            .get_mut(&id)
+            .filter(|it| id != version::VERSION_SESSION && !it.is_expired(clock_ms));
         let Some(session) = session else { return Some(Outcome::Expired) };
         session.used_at_ms = clock_ms;
         session.answered = session.answered.max(answered);

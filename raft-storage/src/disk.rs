@@ -93,7 +93,7 @@ pub enum Access {
 }
 
 /// Reads until `buffer` is full or the file ends. Returns the number of bytes read.
-pub(crate) fn read_full(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+pub fn read_full(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut done = 0;
     while done < buffer.len() {
         match file.read_at(&mut buffer[done..], offset + done as u64) {
@@ -107,7 +107,7 @@ pub(crate) fn read_full(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> 
 }
 
 /// Writes all of `buffer`.
-pub(crate) fn write_full(file: &dyn DiskFile, buffer: &[u8], offset: u64) -> io::Result<()> {
+pub fn write_full(file: &dyn DiskFile, buffer: &[u8], offset: u64) -> io::Result<()> {
     let mut done = 0;
     while done < buffer.len() {
         match file.write_at(&buffer[done..], offset + done as u64) {
@@ -121,7 +121,7 @@ pub(crate) fn write_full(file: &dyn DiskFile, buffer: &[u8], offset: u64) -> io:
 }
 
 /// Returns the names in `dir`, or none if the directory does not exist.
-pub(crate) fn list_or_empty(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
+pub fn list_or_empty(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
     match disk.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed,

@@ -176,6 +176,8 @@ mod wal;
 
 pub use backup::{Backup, BackupError, BackupWriter, Restore};
 pub use disk::{Access, Disk, DiskFile, DiskLock, RealDisk};
+#[doc(hidden)]
+pub use disk::{list_or_empty, read_full, write_full};
 pub use error::{
     CreateError, Damage, DiskError, OpenError, OptionsError, RecoverError, SnapshotError, WalError,
 };

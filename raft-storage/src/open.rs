@@ -14,7 +14,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kontiki_core::{HardState, Index, LogPosition, Membership, RepairTarget, Saved, TermRuns};
+use kontiki_core::{
+    GroupId, HardState, Index, LogPosition, Membership, RepairTarget, Saved, TermRuns,
+};
 
 use crate::disk::{Access, Disk, DiskLock, read_full, write_full};
 use crate::error::{DiskError, OpenError, SnapshotError, WalError};
@@ -132,7 +134,19 @@ impl Wal {
         owner: Owner,
         options: &Options,
     ) -> Result<(Self, Recovered), OpenError> {
-        Self::open_checked(dir, options, |found| match found.owner() {
+        Self::open_for(dir, owner, options, |_| true)
+    }
+
+    /// Works like [`open`](Self::open), but [`Options::state_kept`] applies only to the `chosen` groups of
+    /// a host. The others need no snapshot.
+    #[doc(hidden)]
+    pub fn open_for(
+        dir: &Path,
+        owner: Owner,
+        options: &Options,
+        chosen: fn(GroupId) -> bool,
+    ) -> Result<(Self, Recovered), OpenError> {
+        Self::open_checked(dir, options, chosen, |found| match found.owner() {
             found if found == owner => Ok(()),
             found => Err(OpenError::WrongOwner { dir: dir.to_owned(), found, expected: owner }),
         })
@@ -142,6 +156,7 @@ impl Wal {
     pub(crate) fn open_checked(
         dir: &Path,
         options: &Options,
+        chosen: fn(GroupId) -> bool,
         check: impl FnOnce(Identity) -> Result<(), OpenError>,
     ) -> Result<(Self, Recovered), OpenError> {
         options.validate()?;
@@ -156,7 +171,7 @@ impl Wal {
 
         let mut repairs = copies.faults();
         if meta.has_groups {
-            return Self::open_shared(dir, options, meta, lock, repairs);
+            return Self::open_shared(dir, options, chosen, meta, lock, repairs);
         }
         let stale = !repairs.is_empty();
         let mut is_planned = false;

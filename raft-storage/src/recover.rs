@@ -143,7 +143,7 @@ impl Survivor {
         }
         // A repaired log may lack entries that it has acknowledged.
         let strict = Options { on_damage: OnDamage::Refuse, ..options.clone() };
-        let (wal, recovered) = Wal::open_checked(dir, &strict, check)?;
+        let (wal, recovered) = Wal::open_checked(dir, &strict, |_| true, check)?;
         Ok(Self { wal, recovered })
     }
 

@@ -21,11 +21,19 @@ impl AppId {
         Self { version: A::VERSION, path: hash(type_name::<A>()), name: serde_name::<A>() }
     }
 
-    /// Returns whether this is `A`, or another version of it.
-    pub(crate) fn is<A: App>(self) -> bool {
-        match self.version == A::VERSION {
-            true => self.path == hash(type_name::<A>()),
-            false => self.name == serde_name::<A>(),
+    /// A state machine has no name for serde, so it goes by that of its type, without the module.
+    pub(crate) fn of_machine<M>(version: u32) -> Self {
+        let path = type_name::<M>();
+        let name = path.split('<').next().and_then(|it| it.rsplit("::").next()).unwrap_or(path);
+        Self { version, path: !hash(path), name: !hash(name) }
+    }
+
+    /// Returns whether both are the same type, or versions of it.
+    pub(crate) fn is_like(self, other: Self) -> bool {
+        if self.version == other.version {
+            self.path == other.path
+        } else {
+            self.name == other.name
         }
     }
 }

@@ -5,6 +5,7 @@
 //! and a restart proposes nothing: the replica is compared with its group before its first call.
 
 mod repair;
+mod saving;
 mod source;
 
 use std::sync::{Arc, PoisonError};

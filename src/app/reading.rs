@@ -163,6 +163,21 @@ impl<A: App> Service<A> {
         deadline: Instant,
         read: impl FnOnce(&Replica<A>) -> T,
     ) -> Result<T, ReadError> {
+        if let Ok(seen) = self.wait_and_look(decided, deadline, |it| it.guarded(read)).await? {
+            return Ok(seen);
+        }
+        // The tables have failed, which stops the replica.
+        self.host.news.notify_one();
+        drop(Box::pin(timeout_at(deadline, self.link.stopped())).await);
+        Err(self.link.explain(ReadError::Stopped))
+    }
+
+    async fn wait_and_look<T>(
+        &self,
+        decided: Index,
+        deadline: Instant,
+        read: impl FnOnce(&Replica<A>) -> T,
+    ) -> Result<T, ReadError> {
         let mut read = Some(read);
         let is_sound = |replica: &Replica<A>| {
             *replica.standing() == Standing::Sound

@@ -39,6 +39,17 @@ pub(crate) enum Attempt {
     Down(String),
 }
 
+impl From<NotExecuted> for Attempt {
+    fn from(refusal: NotExecuted) -> Self {
+        match refusal {
+            NotExecuted::Inactive { needed, active } => Self::Inactive { needed, active },
+            NotExecuted::Unreadable { node, reason } => Self::Unreadable { node, reason },
+            NotExecuted::Diverged(reason) => Self::Diverged(reason),
+            _ => Self::Failed(NoAnswer::NoLeader),
+        }
+    }
+}
+
 /// The node of a replica, of any `App`.
 pub(crate) trait Relay: Send + Sync {
     fn node(&self) -> &dyn Any;
@@ -62,21 +73,13 @@ impl<A: App> Relay for Node<A> {
         entry: Bytes,
     ) -> Pin<Box<dyn Future<Output = Attempt> + Send + '_>> {
         Box::pin(async move {
-            if !app.is::<A>() {
+            if !app.is_like(AppId::of::<A>()) {
                 return Attempt::OtherApp(type_name::<A>().to_owned());
             }
             let service = &self.service;
             let deadline = service.link.deadline();
-            match self.admit(&entry, deadline).await {
-                Ok(()) => {}
-                Err(NotExecuted::Inactive { needed, active }) => {
-                    return Attempt::Inactive { needed, active };
-                }
-                Err(NotExecuted::Unreadable { node, reason }) => {
-                    return Attempt::Unreadable { node, reason };
-                }
-                Err(NotExecuted::Diverged(reason)) => return Attempt::Diverged(reason),
-                Err(_) => return Attempt::Failed(NoAnswer::NoLeader),
+            if let Err(refusal) = self.admit(&entry, deadline).await {
+                return refusal.into();
             }
             match Route::propose(&service.link, entry, deadline).await {
                 // The group may have responded differently.

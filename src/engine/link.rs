@@ -59,6 +59,8 @@ pub(crate) struct Shared<R> {
     pub(crate) platform: Platform,
     /// Set for the replicas of a host, including its root.
     pub(crate) host: OnceLock<Box<dyn HostRules>>,
+    /// Saves a state that is durable by itself, so that a snapshot can include all of it.
+    pub(crate) save: OnceLock<Box<dyn Fn() -> Boxed<'static, ()> + Send + Sync>>,
     /// Set by a host before the callers of a replica that is down get their errors.
     pub(crate) down: Mutex<Option<Box<ReplicaDown>>>,
 }
@@ -92,6 +94,8 @@ pub(crate) enum Request<R> {
     Snapshot(SnapshotCaller),
     SnapshotFile(SnapshotCaller),
     ReleaseLog(Index),
+    /// The state machine has become durable up to this index, or has failed, between two tasks.
+    Saved(Result<Index, String>),
     Shutdown,
 }
 
@@ -194,6 +198,9 @@ impl<R: Send + 'static> Link<R> {
     }
 
     pub(crate) async fn snapshot(&self) -> Result<Index, SnapshotError> {
+        if let Some(save) = self.save.get() {
+            save().await;
+        }
         let result = self.ask(Request::Snapshot, deadline(Duration::MAX)).await;
         result.unwrap_or(Err(SnapshotError::Stopped)).map_err(|error| self.explain(error))
     }

@@ -12,8 +12,10 @@ use kontiki_core::{
     Founding, GroupId, Index, LogPosition, LogReader, Membership, ReplicaId, Saved, Snapshot,
     SnapshotSource, SnapshotStore, TermRuns,
 };
-use kontiki_driver::protocol::{Phase, Replica};
-use kontiki_driver::{App, Applier, Batch, Runner, Task, TaskError, TaskOutput, preview};
+use kontiki_driver::protocol::{Phase, Replica, Use};
+use kontiki_driver::{
+    App, Applier, Batch, Runner, StateMachine, Task, TaskError, TaskOutput, preview,
+};
 use kontiki_platform::Platform;
 use kontiki_storage::{Backup, BackupWriter, GroupReader, Restore, SnapshotFile};
 
@@ -107,7 +109,7 @@ impl<R: App> Host<R> {
         let factory = self.in_time(group, factory).await?;
         let state = StateReader { file: Arc::clone(file), offset: 0 };
         let state = Box::new(BufReader::with_capacity(CHUNK_BYTES, state));
-        let trial = Trial { group, kind: kind.into(), index: file.snapshot().last.index, state };
+        let trial = Trial { group, kind: kind.into(), state };
         let verdict = self.blocking(group, move || Ok(trial.call(&*factory)?)).await?;
         verdict.map_err(|error| HostError::UnfitBackup { group, reason: error.to_string() })
     }
@@ -132,8 +134,11 @@ impl<R: App> Host<R> {
         let replica = ReplicaId { group, member: status.id };
         let (files, path) = (self.shared.files.clone(), path.as_ref().to_owned());
         let (host, membership) = (self.id().get(), Arc::clone(&status.members.membership));
+        let database = Arc::clone(&self.shared.states.database);
         let replayed = self.blocking(group, move || {
-            Ok(replay(app, &status, files.reader(replica), files.snapshots(replica)))
+            let machine = Runner::new(app)?;
+            machine.view().load(&database, replica, Use::Copy)?;
+            Ok(replay(machine, &status, files.reader(replica), files.snapshots(replica)))
         });
         let (last, state) = replayed.await?.map_err(|error| HostError::Unsalvageable {
             group,
@@ -196,7 +201,7 @@ fn copy(
 
 /// Executes all of a replica's log. Returns its last entry, and the encoded state after it.
 fn replay<A: App>(
-    app: A,
+    mut machine: Runner<A>,
     status: &Status,
     reader: GroupReader,
     snapshots: Arc<dyn SnapshotStore>,
@@ -206,13 +211,19 @@ fn replay<A: App>(
         reader.read(index, index, 0, &mut entries)?;
         Ok(entries.first().ok_or(CHANGED)?.position())
     };
-    let snapshot = snapshots.newest()?.map_or(LogPosition::ZERO, |it| it.snapshot().last);
+    let file = snapshots.newest()?.map_or(LogPosition::ZERO, |it| it.snapshot().last);
+    // Saved tables serve like a snapshot that is installed already.
+    let snapshot = match machine.applied() {
+        index if index <= file.index => file,
+        index if status.base < index && index <= status.durable => position(index)?,
+        // The entry is gone. A backup needs only a term that is not below its term.
+        index => LogPosition { term: status.leadership.term, index },
+    };
     // A snapshot that was received, but not installed, may contradict the log.
     let continues = snapshot.index < status.durable
         && (snapshot.index <= status.base || position(snapshot.index)? == snapshot);
     let last = if continues { position(status.durable)? } else { snapshot };
 
-    let mut machine = Runner::new(app)?;
     let (view, log) = (machine.view(), TermRuns::starting_after(last));
     preview(
         &mut machine,
@@ -238,9 +249,15 @@ fn replay<A: App>(
     }
 }
 
-fn save(snapshot: &Snapshot, mut state: impl Read, path: PathBuf) -> Result<Backup, Failure> {
+fn save(snapshot: &Snapshot, state: impl Read, path: PathBuf) -> Result<Backup, Failure> {
     let disk = Platform::current().log_options().disk;
-    let mut writer = BackupWriter::create_on(disk, &path, snapshot)?;
+    write_backup(state, BackupWriter::create_on(disk, &path, snapshot)?)
+}
+
+pub(crate) fn write_backup(
+    mut state: impl Read,
+    mut writer: BackupWriter,
+) -> Result<Backup, Failure> {
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match state.read(&mut chunk)? {

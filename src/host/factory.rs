@@ -1,25 +1,31 @@
-//! Starts the `App` of a replica, with the function that the application has given.
+//! Starts the `App` or the state machine of a replica, with the function that the application has given.
 
 use std::fmt;
 use std::io::Read;
 use std::panic::{self, AssertUnwindSafe};
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Index, Instant, ReplicaId, SavedReplica};
+use kontiki_core::{GroupId, Instant, ReplicaId, SavedReplica};
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::host::{self, ReplicaState};
+use kontiki_driver::protocol::{Image, Use};
+use kontiki_driver::sessions::Answer;
 use kontiki_driver::trace::{Recorder, Sink};
-use kontiki_driver::{App, Runner, StateMachine, describe};
+use kontiki_driver::{App, StateMachine, describe};
 use kontiki_storage::GroupReader;
 use tokio::sync::oneshot;
 
+use super::machine::{HostedMachine, MachineNode};
 use super::peers::GroupPeers;
 use super::placement::GroupRules;
 use super::shared::{Running, Shared};
+use crate::app::relay::Relay;
 use crate::app::{Home, Node};
+use crate::database;
 use crate::engine::replica::{Facilities, Replica, Seed};
-use crate::error::{StartError, StopReason};
+use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use crate::handle::{Handle, launch};
 use crate::sync::watch;
 
@@ -58,7 +64,6 @@ enum Outcome {
 pub(super) struct Trial {
     pub(super) group: GroupId,
     pub(super) kind: String,
-    pub(super) index: Index,
     pub(super) state: Box<dyn Read + Send + Sync>,
 }
 
@@ -76,7 +81,9 @@ pub(super) struct Launched {
     pub(super) stopped: watch::Sender<Option<StopReason>>,
 }
 
-/// A replica of any `App`.
+type Complete = Box<dyn FnOnce(Box<dyn Relay>) -> Launched>;
+
+/// A replica of any state machine.
 pub(super) trait Hosted: Send {
     /// Takes a turn. Returns the reason if the replica must stop.
     fn turn(&mut self, now: Instant, id: ReplicaId, host: &mut host::Host) -> Option<StopReason>;
@@ -132,11 +139,45 @@ impl Group {
     pub fn start<A: App>(self, app: A) -> Result<Started, StartError> {
         Ok(Started(match self.0 {
             Purpose::Launch(launch) => Outcome::Launched(Box::new(launch.start(app, self.1)?)),
-            Purpose::Trial(Trial { index, mut state, .. }) => {
-                let mut machine = Runner::new(app).map_err(StartError::State)?;
-                Outcome::Tried(machine.restore(index, &mut state))
-            }
+            Purpose::Trial(mut trial) => Outcome::Tried(Image::<A>::verify(&mut trial.state)),
         }))
+    }
+
+    /// Runs a state machine of your own in this replica. `open` gets a directory for its files, which
+    /// is empty for a new replica, and which the host deletes after the replica was moved or removed.
+    ///
+    /// Open files only in `open`. It is not called for the check of a backup, so the machine first sees
+    /// a backup in [`restore`](StateMachine::restore).
+    ///
+    /// # Errors
+    /// The error of `open`, or the machine has lost entries that the log no longer has.
+    pub fn start_machine<M: HostedMachine, E: fmt::Display>(
+        self,
+        open: impl FnOnce(&Path) -> Result<M, E>,
+    ) -> Result<Started, StartError> {
+        let Purpose::Launch(launch) = self.0 else { return Ok(Started(Outcome::Tried(Ok(())))) };
+        let dir = launch
+            .shared
+            .states
+            .create_dir(launch.saved.id)
+            .map_err(|it| Kind::Storage.error(it))?;
+        let failed = |error| {
+            Kind::State
+                .error(format!("cannot open the state machine in {}: {error}", dir.display()))
+        };
+        let machine = open(&dir).map_err(failed)?;
+        let reader = machine.reader();
+        let lost = || {
+            format!(
+                "the state machine in {} lacks commands that the log no longer has; put its files back, or \
+ delete that directory if other voters can send the state",
+                dir.display()
+            )
+        };
+        let (handle, complete) =
+            launch.create(machine, self.1).map_err(|it| explain_loss(it, lost))?;
+        let node = MachineNode::<M>::new(handle, reader);
+        Ok(Started(Outcome::Launched(Box::new(complete(Box::new(node))))))
     }
 }
 
@@ -171,51 +212,72 @@ impl Launch {
     }
 
     fn start<A: App>(self, app: A, options: Options) -> Result<Launched, StartError> {
-        let Self { saved, config, facilities, shared } = self;
-        let SavedReplica { id, founding, saved, knowledge, .. } = saved;
-        let mut created = None;
+        let id = self.saved.id;
+        let shared = Arc::clone(&self.shared);
         let home = Home::Hosted {
             group: id.group,
-            kind: founding.kind().into(),
+            kind: self.saved.founding.kind().into(),
             root: shared.registry().clone(),
         };
+        let mut completion = None;
         let node = Node::launch(app, home, |machine| {
-            let seed = Seed {
-                raft: config,
-                saved,
-                knowledge,
-                reader: shared.files.reader(id),
-                snapshots: shared.files.snapshots(id),
-                transport: Arc::new(GroupPeers::new(&shared, id, &founding)),
-                machine,
-                hosted: Some(id),
-            };
-            let (mut replica, link, stopped) = Replica::new(&facilities, seed)?;
-            if let Some(sink) = options.trace {
-                replica
-                    .driver
-                    .observe(Box::new(Recorder::new(launch::run(link.clock, None), sink)));
-            }
-            let mut rules = GroupRules::new(&shared, id.group);
-            rules.names_group = options.names_group;
-            link.metrics.group.get_or_init(|| id.group);
-            link.host.get_or_init(|| Box::new(rules));
-            created = Some((replica, stopped));
-            // The host keeps the replica running, not its handles.
-            Ok(Handle::new(link, oneshot::channel().0))
+            let view = machine.view();
+            view.load(&shared.states.database, id, Use::Replica)
+                .map_err(|it| Kind::State.error(it))?;
+            let (handle, complete) = self.create(machine, options).map_err(|error| {
+                match view.look(|replica| replica.has_tables()) {
+                    true => explain_loss(error, || database::lost(&shared.states.data_dir)),
+                    false => error,
+                }
+            })?;
+            completion = Some(complete);
+            Ok(handle)
         })?;
-        let (replica, stopped) = created.expect("the node has started");
-        let completions = Arc::clone(replica.completions());
-        let running = Running {
-            id,
-            founding,
-            link: node.link(),
-            completions,
-            service: Box::new(node),
-            receiver: Default::default(),
-        };
-        Ok(Launched { hosted: Box::new(replica), running, stopped })
+        Ok(completion.expect("the node has started")(Box::new(node)))
     }
+
+    /// Creates the replica. Returns its handle, and the function that adds the node around that.
+    fn create<S: StateMachine<Response = Answer>>(
+        self,
+        machine: S,
+        options: Options,
+    ) -> Result<(Handle<Answer>, Complete), StartError> {
+        let Self { saved, config, facilities, shared } = self;
+        let SavedReplica { id, founding, mut saved, knowledge, .. } = saved;
+        saved.applied = machine.applied();
+        let seed = Seed {
+            raft: config,
+            saved,
+            knowledge,
+            reader: shared.files.reader(id),
+            snapshots: shared.files.snapshots(id),
+            transport: Arc::new(GroupPeers::new(&shared, id, &founding)),
+            machine,
+            hosted: Some(id),
+        };
+        let (mut replica, link, stopped) = Replica::new(&facilities, seed)?;
+        if let Some(sink) = options.trace {
+            replica.driver.observe(Box::new(Recorder::new(launch::run(link.clock, None), sink)));
+        }
+        let mut rules = GroupRules::new(&shared, id.group);
+        rules.names_group = options.names_group;
+        link.metrics.group.get_or_init(|| id.group);
+        link.host.get_or_init(|| Box::new(rules));
+        // The host keeps the replica running, not its handles.
+        let handle = Handle::new(link.clone(), oneshot::channel().0);
+        let complete = move |service| {
+            let completions = Arc::clone(replica.completions());
+            let running =
+                Running { id, founding, link, completions, service, receiver: Default::default() };
+            Launched { hosted: Box::new(replica), running, stopped }
+        };
+        Ok((handle, Box::new(complete)))
+    }
+}
+
+/// Names the files of a state that needs no snapshot while they are intact.
+fn explain_loss(error: StartError, describe: impl FnOnce() -> String) -> StartError {
+    if let StartError::Snapshot { .. } = error { Kind::StateLost.error(describe()) } else { error }
 }
 
 /// Returns the span that names a group in log messages. Its level keeps it when only errors are shown.
@@ -223,7 +285,7 @@ pub(super) fn span(group: GroupId) -> tracing::Span {
     tracing::error_span!("group", id = group.0)
 }
 
-impl<A: App> Hosted for Replica<Runner<A>, GroupReader, GroupPeers> {
+impl<S: StateMachine> Hosted for Replica<S, GroupReader, GroupPeers> {
     fn turn(&mut self, now: Instant, id: ReplicaId, host: &mut host::Host) -> Option<StopReason> {
         let _span = span(id.group).entered();
         host.begin_turn(now, id, &mut self.driver, &mut self.work);

@@ -81,6 +81,8 @@ struct Running {
 struct Changing {
     /// The successor, which starts once no job of the present replica is left.
     next: Option<Box<SavedReplica>>,
+    /// A removed replica, whose files are deleted before that.
+    removed: Option<ReplicaId>,
     /// Dropped when the change has ended.
     callers: Vec<oneshot::Sender<Infallible>>,
 }
@@ -109,7 +111,7 @@ impl HostGroups {
             kontiki_platform::random(),
             root.clock.now(),
         );
-        Ok(Self {
+        let mut groups = Self {
             host: host.with_saved(saved.replicas, &saved.tombstones, is_restored),
             shared,
             factory,
@@ -129,7 +131,9 @@ impl HostGroups {
             stopping: JoinSet::new(),
             persisted: 0,
             waiting: VecDeque::new(),
-        })
+        };
+        saved.tombstones.iter().for_each(|id| groups.on_removed(*id));
+        Ok(groups)
     }
 
     /// Returns a receiver that completes when all changes so far are durable.
@@ -208,7 +212,7 @@ impl HostGroups {
                     self.shared.on_replica_stopping(id.group, &StopReason::Removed);
                     self.shared.set_replica(id.group, None);
                     self.stop_replica(id.group, StopReason::Removed);
-                    self.changing.entry(id.group).and_modify(|changing| changing.next = None);
+                    self.on_removed(id);
                 }
                 _ => {}
             }
@@ -270,8 +274,35 @@ impl HostGroups {
         });
     }
 
+    fn on_removed(&mut self, id: ReplicaId) {
+        let is_busy = self.changing.contains_key(&id.group);
+        let changing = self.changing.entry(id.group).or_default();
+        changing.next = None;
+        changing.removed = Some(id);
+        if !is_busy {
+            self.end_change(id.group);
+        }
+    }
+
+    fn delete_files(&mut self, id: ReplicaId) {
+        let tombstone = self.durable();
+        let shared = Arc::clone(&self.shared);
+        let blocking = self.facilities.blocking.clone();
+        let events = Arc::clone(&self.events);
+        self.stopping.spawn(async move {
+if tombstone.await.is_ok() && let Ok(Err(reason)) = blocking.run(move || shared.states.delete(id)).await {
+tracing::error!(group = %id.group, reason, "cannot delete the state of a removed replica");
+}
+events.send(Event::Stopped(id.group));
+});
+    }
+
     fn end_change(&mut self, group: GroupId) {
         while self.stopping.try_join_next().is_some() {}
+        let removed = self.changing.get_mut(&group).and_then(|changing| changing.removed.take());
+        if let Some(id) = removed.filter(|id| self.shared.states.exist(*id)) {
+            return self.delete_files(id);
+        }
         if let Some(saved) = self.changing.remove(&group).and_then(|changing| changing.next) {
             self.start_replica(*saved);
         }

@@ -45,6 +45,10 @@ pub struct Remote<A> {
     app: PhantomData<fn(A)>,
 }
 
+/// A [`Remote`] for a group that runs a [`HostedMachine`](super::HostedMachine).
+#[derive(Clone, Debug)]
+pub struct RemoteMachine(pub(super) Remote<Bytes>);
+
 struct RemoteCaller {
     shared: Arc<Shared>,
     group: GroupId,
@@ -66,9 +70,14 @@ struct RemoteRoute<'a> {
     asked: Mutex<Vec<NodeId>>,
 }
 
-impl<A: App> Remote<A> {
-    pub(super) fn new(shared: Arc<Shared>, group: GroupId, hosts: Vec<NodeId>) -> Self {
-        let (app, hosts) = (AppId::of::<A>(), Mutex::new(hosts));
+impl<A> Remote<A> {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        group: GroupId,
+        app: AppId,
+        hosts: impl IntoIterator<Item = u64>,
+    ) -> Self {
+        let hosts = Mutex::new(hosts.into_iter().filter_map(NodeId::new).collect());
         let caller = RemoteCaller {
             shared,
             group,
@@ -80,7 +89,24 @@ impl<A: App> Remote<A> {
         };
         Self { caller: Arc::new(caller), app: PhantomData }
     }
+}
 
+impl RemoteMachine {
+    /// Executes a command exactly once, like [`MachineNode::execute`](super::MachineNode::execute).
+    ///
+    /// # Errors
+    /// See [`Remote::execute`].
+    pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
+        let caller = &self.0.caller;
+        let deadline = caller.shared.root().link().deadline();
+        match caller.run(Call::of_command(&[], command.into()), deadline).await? {
+            Outcome::Executed(response) => Ok(response),
+            _ => Err(ExecuteError::Unknown),
+        }
+    }
+}
+
+impl<A: App> Remote<A> {
     /// Executes a command exactly once, like [`Node::execute`](crate::Node::execute).
     ///
     /// # Errors

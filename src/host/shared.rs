@@ -19,6 +19,7 @@ use super::call_places::CallPlaces;
 use super::groups::HostGroups;
 use super::placement::RootRules;
 use super::receiving::Receiving;
+use super::state_files::StateFiles;
 use super::{departure, restored};
 use crate::app::RootRegistry;
 use crate::app::relay::Relay;
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     pub(super) snapshot_bytes_per_second: Option<u64>,
     transport: Weak<dyn HostPeers>,
     pub(super) files: GroupFiles,
+    pub(super) states: StateFiles,
     /// Set at the start.
     root: OnceLock<Root>,
     calls: mpsc::Sender<Call>,
@@ -92,6 +94,7 @@ impl Shared {
         snapshot_bytes_per_second: Option<u64>,
         transport: Weak<dyn HostPeers>,
         files: GroupFiles,
+        states: StateFiles,
     ) -> (Arc<Self>, mpsc::Receiver<Call>) {
         let (calls, called) = mpsc::channel(CALLS_MAX);
         let shared = Self {
@@ -101,6 +104,7 @@ impl Shared {
             snapshot_bytes_per_second,
             transport,
             files,
+            states,
             root: OnceLock::new(),
             calls,
             replicas: Mutex::default(),

@@ -1,14 +1,15 @@
 //! Starts a host.
 
+use std::io;
 use std::sync::Arc;
 
-use kontiki_core::NodeId;
+use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::App;
 
 use super::Builder;
 use crate::app::{Home, Node, OldEntries};
 use crate::error::StartError;
-use crate::host::{Group, Host, HostLimits, Started};
+use crate::host::{Group, Host, HostLimits, OnRemoved, Started};
 
 /// Many groups in one process; see [`host`](crate::host).
 impl Builder {
@@ -16,6 +17,20 @@ impl Builder {
     #[must_use]
     pub fn host_limits(mut self, limits: HostLimits) -> Self {
         self.host_limits = limits;
+        self
+    }
+
+    /// Sets the function that deletes the data of a [state machine](Group::start_machine) outside of its
+    /// directory, after its replica was moved away or removed. The host deletes the directory itself.
+    ///
+    /// The function runs on another thread, after the machine was dropped, and before the next replica of
+    /// the group starts here. After an error or a crash, the next start of the host calls it again.
+    #[must_use]
+    pub fn on_replica_removed(
+        mut self,
+        delete: impl Fn(GroupId) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.on_removed = OnRemoved(Some(Arc::new(delete)));
         self
     }
 
@@ -43,10 +58,16 @@ impl Builder {
             )));
         }
         let limits = self.host_limits;
+        let on_removed = self.on_removed.clone();
         let opened = self.open().await?;
         let mut shared = None;
         let root = Node::launch(root, Home::Own(OldEntries::Removed), |machine| {
-            let (root, host) = opened.start_host(machine, Arc::new(start_group), limits)?;
+            let (root, host) = opened.load(&machine)?.start_host(
+                machine,
+                Arc::new(start_group),
+                limits,
+                on_removed,
+            )?;
             shared = Some(host);
             Ok(root)
         })?;

@@ -1,11 +1,17 @@
 //! Decides how a node starts whose state machine is behind the start of its log.
 
-use kontiki_core::Index;
-use kontiki_storage::{SavedGroups, SnapshotError, StateKept, Wal};
+use std::sync::Arc;
+
+use kontiki_core::{GroupId, Index, LogStore, Membership, NodeId, ReplicaId};
+use kontiki_driver::protocol::{Replica, Use};
+use kontiki_driver::{App, Runner, StateMachine};
+use kontiki_storage::{Identity, SavedGroups, SnapshotError, StateKept, Wal};
 
 use super::Opened;
 use super::causes::{open_error, storage_error};
-use crate::error::StartError;
+use crate::database::{FILE_NAME, OpenDatabase, lost};
+use crate::error::{StartError, StartErrorKind as Kind};
+use crate::host::StateFiles;
 
 impl Opened {
     /// Returns true if a state machine that has applied this index cannot catch up from the files of
@@ -39,6 +45,27 @@ impl Opened {
     pub fn repair_lost_state(self, applied: Index) -> Result<Self, StartError> {
         let report = self.report;
         self.with_snapshot_for(applied, None).map_err(report)
+    }
+
+    /// Lets an app continue from its saved tables. If they are lost, the other voters send them again.
+    pub(super) fn load<A: App>(mut self, machine: &Runner<A>) -> Result<Self, StartError> {
+        let report = self.report;
+        let Identity { node_id, incarnation, .. } = self.recovered.identity;
+        let disk = Arc::clone(&self.options.disk);
+        let open =
+            OpenDatabase::open(disk, self.dir.join(FILE_NAME), incarnation).map_err(report)?;
+        let root = ReplicaId { group: GroupId::ROOT, member: node_id };
+        let loaded = machine.view().load(open.database(), root, Use::Replica);
+        loaded.map_err(|error| Kind::State.error(error))?;
+        self.database = Some(open);
+
+        if !machine.view().look(Replica::has_tables) || !self.is_state_lost(machine.applied())? {
+            return Ok(self);
+        }
+        if is_sole_voter(&self.recovered.memberships, node_id) {
+            return Err(Kind::StateLost.error(lost(&self.dir)));
+        }
+        self.repair_lost_state(machine.applied())
     }
 
     /// Checks the snapshot if the state machine needs it.
@@ -78,17 +105,26 @@ impl Opened {
             seeds.filter(|address| !address.is_empty()).collect::<Vec<_>>().join(",");
         log.close().map_err(storage_error)?;
         options.state_kept = StateKept::InSnapshot;
-        let opened = Wal::open(&dir, recovered.identity.owner(), &options);
+        let opened =
+            Wal::open_for(&dir, recovered.identity.owner(), &options, |it| it == GroupId::ROOT);
         let (log, recovered) = opened.map_err(open_error)?;
         Ok(Self { dir, options, log, recovered, network, ..self })
     }
 }
 
 /// Returns the other groups of a host. A replica whose log begins after a snapshot that is damaged or
-/// missing forgets that log, and gets the state from the other members.
-pub(super) fn usable_groups(log: &mut Wal) -> SavedGroups {
+/// missing forgets that log, and gets the state from the other members, unless it keeps its state in
+/// other files. A sole voter without a snapshot may have done so, and keeps its log for their return.
+pub(super) fn usable_groups(log: &mut Wal, files: &StateFiles) -> SavedGroups {
     let mut groups = log.saved_groups();
-    for replica in groups.replicas.iter_mut().filter(|it| it.saved.log.base().index > Index::ZERO) {
+    for replica in groups.replicas.iter_mut().filter(|it| files.needs_snapshot(it)) {
+        let is_current = replica.saved.repair_target.is_none() && !log.knowledge().is_restored;
+        if is_current
+            && is_sole_voter(&replica.saved.memberships, replica.id.member)
+            && matches!(log.groups().snapshots(replica.id).newest(), Ok(None))
+        {
+            continue;
+        }
         match log.repair_snapshot(replica.id) {
             Ok(None) => {}
             Ok(Some(repaired)) => *replica = repaired,
@@ -99,4 +135,8 @@ pub(super) fn usable_groups(log: &mut Wal) -> SavedGroups {
         }
     }
     groups
+}
+
+fn is_sole_voter(memberships: &[(Index, Arc<Membership>)], id: NodeId) -> bool {
+    memberships.last().is_some_and(|(_, group)| !group.is_joint() && group.voters().eq([id]))
 }

@@ -90,6 +90,7 @@ pub(super) async fn open(mut builder: Builder) -> Result<Opened, StartError> {
         options,
         log,
         recovered,
+        database: None,
     })
 }
 

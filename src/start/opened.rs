@@ -12,10 +12,11 @@ use kontiki_storage::{Options, Recovered, Wal};
 use tokio::sync::mpsc;
 
 use super::addresses::Addresses;
-use super::causes::Report;
+use super::causes::{Report, storage_error};
 use super::connect::{Network, pass_on};
 use super::lost_state::usable_groups;
 use super::servers::Servers;
+use crate::database::OpenDatabase;
 use crate::engine::Groups;
 use crate::engine::config::Config;
 use crate::engine::meters::Meters;
@@ -23,7 +24,7 @@ use crate::engine::replica::Facilities;
 use crate::error::StartError;
 use crate::handle::Handle;
 use crate::handle::launch::{self, Parts};
-use crate::host::{Factory, HostGroups, HostLimits, Setup, Shared};
+use crate::host::{Factory, HostGroups, HostLimits, OnRemoved, Setup, Shared, StateFiles};
 use crate::peers::Inbox;
 use crate::start::admin::Admin;
 use crate::start::scrub;
@@ -36,6 +37,13 @@ const BULK_MESSAGES_MAX: usize = 64;
 const EVENTS_MAX: usize = 256;
 /// The capacity of the channels for other groups than the root. Pulses wait behind these batches.
 const GROUP_BATCHES_MAX: usize = 16;
+
+/// The parts of a host that a node lacks.
+struct Hosting {
+    factory: Arc<Factory>,
+    limits: HostLimits,
+    files: StateFiles,
+}
 
 /// A node, its meters, and the state of its host.
 type Running<S> = (Handle<<S as StateMachine>::Response>, Meters, Option<Arc<Shared>>);
@@ -54,6 +62,8 @@ pub struct Opened {
     pub(super) options: Options,
     pub(super) log: Wal,
     pub(super) recovered: Recovered,
+    /// Set for an `App`.
+    pub(super) database: Option<OpenDatabase>,
 }
 
 impl Opened {
@@ -140,9 +150,18 @@ impl Opened {
         machine: S,
         factory: Arc<Factory>,
         limits: HostLimits,
+        on_removed: OnRemoved,
     ) -> Result<(Handle<S::Response>, Arc<Shared>), StartError> {
         let access = self.access();
-        let host = Some((factory, limits));
+        let database = self.database.as_ref().expect("the root is an app").database();
+        let files = StateFiles::open(
+            Arc::clone(&self.options.disk),
+            &self.dir,
+            Arc::clone(database),
+            on_removed,
+        );
+        let files = files.map_err(storage_error).map_err(self.report)?;
+        let host = Some(Hosting { factory, limits, files });
         let (root, _, shared) = self.start_for(machine, Some(access), host, None)?;
         Ok((root, shared.expect("a host was requested")))
     }
@@ -155,7 +174,7 @@ impl Opened {
         self,
         machine: S,
         operators: Option<Access>,
-        host: Option<(Arc<Factory>, HostLimits)>,
+        host: Option<Hosting>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<S>, StartError> {
         let report = self.report;
@@ -169,7 +188,7 @@ impl Opened {
         self,
         machine: S,
         operators: Option<Access>,
-        host: Option<(Arc<Factory>, HostLimits)>,
+        host: Option<Hosting>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<S>, StartError> {
         if host.is_none() && self.log.has_groups() {
@@ -180,7 +199,7 @@ impl Opened {
         }
         let opened = self.with_snapshot_for(machine.applied(), machine.durable())?;
         let snapshots = snapshots.unwrap_or_else(|| opened.snapshots());
-        let Self { config, incarnation, network, mut log, recovered, .. } = opened;
+        let Self { config, incarnation, network, mut log, recovered, database, .. } = opened;
         let raft = &config.raft;
         let cluster = ClusterId(recovered.identity.cluster_id);
         let identity = Identity { cluster, node: raft.id, incarnation };
@@ -197,7 +216,8 @@ impl Opened {
         let groups = host.is_some().then(|| HostInbound::new(groups_control, groups_bulk));
         let transport = Arc::new(network.connect(identity, &recovered, inbound, groups)?);
         let meters = Meters { log: log.meter(), transport: Arc::downgrade(&transport) };
-        let setup = host.map(|(factory, limits)| {
+        let setup = host.map(|Hosting { factory, limits, files }| {
+            let saved = usable_groups(&mut log, &files);
             let transport = Arc::downgrade(&transport);
             let (shared, calls) = Shared::new(
                 cluster.0,
@@ -206,13 +226,16 @@ impl Opened {
                 limit,
                 transport,
                 log.groups(),
+                files,
             );
-            let (saved, is_restored) = (usable_groups(&mut log), log.knowledge().is_restored);
+            let is_restored = log.knowledge().is_restored;
             Setup { shared, calls, factory, limits, saved, is_restored, control, bulk }
         });
         let shared = setup.as_ref().map(|setup| Arc::clone(&setup.shared));
         let weak_host = shared.as_ref().map(Arc::downgrade).unwrap_or_default();
         let scrubbing = scrub::run(log.scrubber(), notices.downgrade(), weak_host.clone());
+        let saving =
+            scrub::report(database.as_ref().map(OpenDatabase::maintain), notices.downgrade());
         let saved = recovered.into_saved(machine.applied());
         let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
         let parts =
@@ -227,14 +250,14 @@ impl Opened {
             let groups = setup.map(|setup| HostGroups::start(setup, root)).transpose()?;
             Ok(groups.map(|groups| Box::new(groups) as Box<dyn Groups>))
         };
-        let node = launch::start_with(
-            config,
-            saved,
-            parts,
-            Wal::persist_groups,
-            groups,
-            servers.clone().close(),
-        )?;
+        let closing = servers.clone().close();
+        let close = async move {
+            closing.await;
+            if let Some(database) = database {
+                database.close().await;
+            }
+        };
+        let node = launch::start_with(config, saved, parts, Wal::persist_groups, groups, close)?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
         if opened.rejoins {
@@ -249,7 +272,8 @@ impl Opened {
             has_tls: network.settings.tls.is_some(),
             pause,
         };
-        let duties = async { tokio::join!(pass_on(happened, notices), scrubbing, addresses.run()) };
+        let duties =
+            async { tokio::join!(pass_on(happened, notices), scrubbing, saving, addresses.run()) };
         let stopped = node.stopped();
         kontiki_platform::spawn(async move {
             tokio::select! {

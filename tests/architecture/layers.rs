@@ -9,12 +9,14 @@ const LAYERS: [&str; 6] = ["routing", "api", "node", "observe", "net", "error"];
 /// The items of `server.rs` that layers may use, because it only exports them from the bottom.
 const EXPORTED: [&str; 1] = ["ServeError"];
 
-/// The modules of the engine from the top. The first two only export the items of others.
-const ENGINE_LAYERS: [&str; 12] = [
+/// The modules of the engine from the top. The first three only export the items of others.
+const ENGINE_LAYERS: [&str; 14] = [
     "former_names",
     "machine",
+    "tables",
     "start",
     "host",
+    "database",
     "app",
     "handle",
     "engine",

@@ -10,6 +10,7 @@ mod ids;
 mod leaving;
 mod limits;
 mod losses;
+mod machines;
 mod malformed;
 mod moves;
 mod naming;

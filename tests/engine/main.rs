@@ -26,5 +26,6 @@ mod replay;
 mod slow_links;
 mod snapshots;
 mod start;
+mod tables;
 mod values;
 mod world;

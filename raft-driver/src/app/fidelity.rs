@@ -5,6 +5,7 @@
 //! response and state is decoded once, and compared with the original in serde's data model.
 
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::App;
 use super::digest::{Rules, Summary, Survey};
@@ -32,6 +33,24 @@ impl<T: Serialize> Original<'_, T> {
     pub(super) fn refusal<A: App>(&self, reason: impl std::fmt::Display) -> CodecError {
         refusal::<A>(self.encoding, reason)
     }
+}
+
+/// Encodes the value of a row after `gap` zeros. Also returns a hash of its data, which depends neither
+/// on empty fields nor on the order of hash maps.
+pub(crate) fn encode_row<T: Serialize + DeserializeOwned>(
+    value: &T,
+    gap: usize,
+) -> Result<(Vec<u8>, u64), CodecError> {
+    let mut survey = Survey::without_paths(Rules::Fields);
+    let summary = survey.add(0, value)?;
+    let mut row = Vec::with_capacity(gap + summary.bytes as usize + 64);
+    row.resize(gap, 0);
+    let row = Encoding::MessagePack.append(value, row)?;
+    let decoded: T = Encoding::MessagePack.decode(&row[gap..])?;
+    if survey.summarize(&decoded)?.identity != summary.identity {
+        return Err(CodecError(changed(&fields_of(value)?, &fields_of(&decoded)?)));
+    }
+    Ok((row, survey.total))
 }
 
 /// Returns the fields of a value, with their paths.

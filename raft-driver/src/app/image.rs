@@ -25,6 +25,9 @@ use super::group::Group;
 use super::runner::Host;
 use crate::codec::{CodecError, Encoding, decode};
 use crate::sessions::Sessions;
+use crate::tables::Tables;
+use crate::tables::rows::Contents;
+use crate::tables::stream::{Destination, Incoming};
 
 const MAGIC: [u8; 2] = [0xff, b'K'];
 
@@ -34,6 +37,7 @@ pub struct Image<A> {
     pub(super) group: Group,
     pub(super) state: A,
     pub(super) survey: Survey,
+    pub(super) rows: Contents,
     identity: Identity,
 }
 
@@ -149,7 +153,7 @@ impl From<CodecError> for Unreadable {
 }
 
 impl<A: App> Image<A> {
-    /// Reads a snapshot.
+    /// Reads a snapshot without rows.
     ///
     /// # Errors
     /// The snapshot cannot be decoded, needs a later version, or has data that this release would
@@ -166,6 +170,39 @@ impl<A: App> Image<A> {
                 A::VERSION
             )),
         })
+    }
+
+    /// Reads a snapshot like a restart, but keeps none of its rows.
+    ///
+    /// # Errors
+    /// See [`read`](Self::read).
+    pub fn verify(from: &mut dyn Read) -> Result<(), CodecError> {
+        Self::read_with_rows(from, Incoming::new(Destination::Nowhere)).map(drop)
+    }
+
+    pub(super) fn read_with_rows(
+        from: &mut dyn Read,
+        mut rows: Incoming,
+    ) -> Result<Self, CodecError> {
+        let mut reader = rows.image_in(from);
+        let image =
+            Self::read(&mut reader).map_err(|error| reader.failure.map_or(error, CodecError))?;
+        image.with_rows(rows.finish())
+    }
+
+    /// Adds the rows that came with this image.
+    ///
+    /// # Errors
+    /// They are not those of the state's tables.
+    pub fn with_rows(mut self, rows: Contents) -> Result<Self, CodecError> {
+        if self.state.tables().map_or(0, |tables| tables.sum()) != rows.size.sum {
+            return Err(CodecError(
+                "the rows do not belong to the tables of the state; start the release that wrote \
+                 them, and keep the name of the field with the `Tables`"
+                    .into(),
+            ));
+        }
+        Ok(Self { rows, ..self })
     }
 
     fn try_read(from: &mut dyn Read) -> Result<Self, Unreadable> {
@@ -233,10 +270,11 @@ impl<A: App> Image<A> {
         Ok(Self::of(sessions, Group::new(Format::One, 1, 0), state)?)
     }
 
-    fn of(sessions: Sessions, group: Group, state: A) -> Result<Self, CodecError> {
+    fn of(sessions: Sessions, group: Group, mut state: A) -> Result<Self, CodecError> {
+        state.tables().into_iter().for_each(Tables::detach);
         let mut survey = Survey::new(group.format.fields());
         let identity = survey.add(0, &state)?.identity;
-        Ok(Self { sessions, group, state, survey, identity })
+        Ok(Self { sessions, group, state, survey, rows: Contents::default(), identity })
     }
 }
 

@@ -4,10 +4,11 @@ mod control;
 mod execute;
 mod founding;
 mod repair;
+mod saving;
+mod snapshots;
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::Read;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,6 @@ use super::digest::{Rules, Survey};
 use super::entry::{Contents, Control};
 use super::format::Format;
 use super::group::{Group, Phase};
-use super::image::{Capture, Image};
 use super::registry::Registry;
 use super::runner::Host;
 use super::savepoint::Savepoint;
@@ -68,6 +68,7 @@ pub struct Replica<A> {
     /// The entry that has founded the group, if this run has applied it.
     founded_at: Index,
     host: Option<Arc<dyn Host>>,
+    home: Option<Box<saving::Home>>,
     /// The index of the last check.
     checked: Index,
     digest_time: Duration,
@@ -120,8 +121,12 @@ pub struct Overview {
     pub repairs: u64,
     /// The number of commands that were not executed because they panic.
     pub rejected: u64,
-    /// The approximate size of the encoded state.
+    /// The approximate size of the encoded state, with its rows.
     pub state_bytes: u64,
+    /// The index up to which the database has the state, if it keeps it.
+    pub durable: Option<Index>,
+    /// The reason why the tables have failed.
+    pub failure: Option<String>,
 }
 
 impl<A> Replica<A> {
@@ -184,13 +189,15 @@ impl<A> Replica<A> {
 }
 
 impl<A: App> Replica<A> {
-    pub(super) fn new(state: A) -> Result<Self, CodecError> {
+    pub(super) fn new(mut state: A) -> Result<Self, CodecError> {
         const { assert!(A::VERSION > 0, "versions begin at 1") };
+        let rows = saving::adopt(&mut state)?;
         let first = First::of(&state)?;
         Ok(Self {
             app: Executor {
-                savepoint: Savepoint::new(&state, first.bytes)?,
+                savepoint: Savepoint::new(&state, first.bytes)?.with_rows(rows.clone()),
                 state,
+                rows,
                 state_bytes: first.bytes,
                 changed_at: Index::ZERO,
                 responses: Some(Survey::for_responses(Rules::Format2)),
@@ -212,6 +219,7 @@ impl<A: App> Replica<A> {
             fetched: Index::ZERO,
             founded_at: Index::ZERO,
             host: None,
+            home: None,
             checked: Index::ZERO,
             digest_time: Duration::ZERO,
             next_timers_ms: Vec::new(),
@@ -224,6 +232,7 @@ impl<A: App> Replica<A> {
     /// Returns the facts that the engine needs.
     pub fn overview(&self) -> Overview {
         let (standing, confirmed) = self.comparison.result().clone();
+        let rows = self.app.rows.as_deref();
         Overview {
             phase: self.group.phase,
             format: self.group.format,
@@ -245,7 +254,9 @@ impl<A: App> Replica<A> {
             starts: self.starts,
             repairs: self.repairs,
             rejected: self.app.rejected,
-            state_bytes: self.app.state_bytes,
+            state_bytes: self.app.state_bytes + rows.map_or(0, |rows| rows.size().bytes),
+            durable: self.durable(),
+            failure: rows.and_then(|rows| rows.failure()).map(str::to_owned),
         }
     }
 
@@ -275,7 +286,10 @@ impl<A: App> Replica<A> {
         let is_small = self.app.state_bytes <= QUICK_STATE_BYTES_MAX;
         let is_light =
             || self.app.savepoint.has_room(bytes) && entries.iter().all(Contents::is_command);
-        self.group.phase == Phase::Founded && bytes <= QUICK_BYTES_MAX && (is_small || is_light())
+        !self.has_tables()
+            && self.group.phase == Phase::Founded
+            && bytes <= QUICK_BYTES_MAX
+            && (is_small || is_light())
     }
 
     pub(super) fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
@@ -307,16 +321,18 @@ impl<A: App> Replica<A> {
         last_report
     }
 
+    /// Applies entries until their writes to the tables exceed `weight_max`. Returns their number.
     pub(super) fn apply(
         &mut self,
         entries: &[Entry],
         answers: &mut Vec<Answer>,
-    ) -> Result<(), CodecError> {
+        weight_max: usize,
+    ) -> Result<usize, CodecError> {
         let before = (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.look_ahead(entries.iter());
-        self.backlog.extend(entries);
         answers.reserve(entries.len());
-        for (done, entry) in entries.iter().enumerate() {
+        let mut done = 0;
+        for entry in entries {
             if self.app.buffer.capacity() < RESPONSE_BYTES {
                 let responses = (entries.len() - done).min(SHARING_MAX);
                 self.app.buffer = BytesMut::with_capacity(responses * RESPONSE_BYTES);
@@ -328,11 +344,16 @@ impl<A: App> Replica<A> {
                 });
             }
             self.applied = entry.index;
+            done += 1;
+            if self.app.rows.as_ref().is_some_and(|rows| rows.unreported() > weight_max) {
+                break;
+            }
         }
+        self.backlog.extend(&entries[..done]);
         self.app.buffer = BytesMut::new();
         self.is_news |= before != (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.note_timers();
-        Ok(())
+        Ok(done)
     }
 
     fn apply_contents(&mut self, entry: &Entry, contents: Contents) -> Result<Answer, CodecError> {
@@ -366,57 +387,5 @@ impl<A: App> Replica<A> {
             self.next_timers_ms = next().collect();
             self.is_news = true;
         }
-    }
-
-    /// Returns a snapshot.
-    ///
-    /// # Errors
-    /// The state cannot be encoded, or is not known to be the group's. It must then not replace the
-    /// log, from which another release can compute the right one.
-    pub fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
-        if let Standing::Disputed(reason) | Standing::Diverged(reason) = self.standing() {
-            return Err(CodecError(reason.to_string()));
-        }
-        let is_behind = self.applied < self.replay_end.max(self.fetched);
-        if is_behind || self.founding.is_some() || self.comparison.is_pending(self.replay_end) {
-            return Err(CodecError("the state is not complete and verified yet".into()));
-        }
-        self.capture(self.group.format)
-    }
-
-    fn capture(&self, format: Format) -> Result<Box<dyn Read + Send>, CodecError> {
-        let mut group = self.group.clone();
-        group.format = format;
-        let capture =
-            Capture { sessions: self.sessions.clone(), group, first: self.first.fields.clone() };
-        capture.snapshot(&self.app.state, self.host.as_ref())
-    }
-
-    pub(super) fn restore(&mut self, applied: Index, image: Image<A>) -> Result<(), CodecError> {
-        let Image { sessions, group, state, survey, .. } = image;
-        self.replace_state(applied, state, &survey)?;
-        self.sessions = sessions;
-        self.group = group;
-        self.applied = applied;
-        self.fetched = Index::ZERO;
-        self.backlog = Backlog::default();
-        self.founding = None;
-        self.app.responses = None; // It would lack the responses that the snapshot covers.
-        self.copies.clear();
-        self.comparison.reset(applied);
-        self.is_news = true;
-        self.note_timers();
-        Ok(())
-    }
-
-    fn replace_state(&mut self, at: Index, state: A, survey: &Survey) -> Result<(), CodecError> {
-        // An equal first state is kept, with its fields that serde skips.
-        if self.app.changed_at > Index::ZERO || !self.first.equals(&state, survey)? {
-            self.app.savepoint = Savepoint::new(&state, survey.bytes)?;
-            self.app.state = state;
-            self.app.state_bytes = survey.bytes;
-            self.app.changed_at = at;
-        }
-        Ok(())
     }
 }

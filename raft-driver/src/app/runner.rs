@@ -13,6 +13,7 @@ use super::replica::Replica;
 use crate::codec::CodecError;
 use crate::machine::StateMachine;
 use crate::sessions::Answer;
+use crate::tables::database::URGENT_WEIGHT;
 
 /// A [`StateMachine`] that executes the commands of an [`App`], each once. The response to a frame
 /// of the [sessions](crate::sessions) is a `Result<A::Response, Rejected>` in bincode.
@@ -121,6 +122,10 @@ impl<A: App> StateMachine for Runner<A> {
         self.0.look(Replica::applied)
     }
 
+    fn durable(&self) -> Option<Index> {
+        self.0.look(Replica::durable)
+    }
+
     fn is_quick(&self, entries: &[Entry]) -> bool {
         // The lock for writing shows that no reader is there.
         let is_quick = |replica| with_lock(replica, |it| it.is_quick(entries));
@@ -131,8 +136,17 @@ impl<A: App> StateMachine for Runner<A> {
         self.0.change(|replica| replica.preview(entries));
     }
 
-    fn apply(&mut self, entries: &[Entry], answers: &mut Vec<Answer>) -> Result<(), CodecError> {
-        self.0.change(|replica| replica.apply(entries, answers))
+    fn apply(
+        &mut self,
+        mut entries: &[Entry],
+        answers: &mut Vec<Answer>,
+    ) -> Result<(), CodecError> {
+        while !entries.is_empty() {
+            let applied =
+                self.0.advance(|replica| replica.apply(entries, answers, URGENT_WEIGHT))?;
+            entries = &entries[applied..];
+        }
+        Ok(())
     }
 
     fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
@@ -140,7 +154,7 @@ impl<A: App> StateMachine for Runner<A> {
     }
 
     fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), CodecError> {
-        let image = Image::read(state)?;
-        self.0.change(|replica| replica.restore(applied, image))
+        let image = Image::read_with_rows(state, self.0.look(Replica::incoming))?;
+        self.0.advance(|replica| replica.restore(applied, image))
     }
 }

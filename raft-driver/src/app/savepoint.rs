@@ -5,11 +5,14 @@
 //!   savepoint (a copy, or the encoded state) ──▶ steps since then ──▶ state before the panic
 //! ```
 
+use std::sync::Arc;
+
 use super::App;
 use super::digest::{Rules, Survey};
 use super::fidelity::Original;
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
+use crate::tables::rows::Rows;
 
 /// The least size of steps after which a new savepoint is made.
 pub(super) const BYTES_MIN: usize = 64 << 10;
@@ -40,6 +43,9 @@ pub(super) struct Savepoint<A> {
     /// The size of steps after which a new savepoint is made. It grows with the state, so that the
     /// cost of saving the state stays proportional to the bytes of commands.
     bytes_max: usize,
+    /// The rows of the state's tables, which record their own changes, and the size of those records.
+    rows: Option<Arc<Rows>>,
+    rows_bytes: usize,
 }
 
 enum Saved<A> {
@@ -59,11 +65,25 @@ impl<A: App> Savepoint<A> {
             }
         };
         let bytes_max = bytes_max.max(BYTES_MIN);
-        Ok(Self { state, commands: Vec::new(), steps: Vec::new(), bytes_max })
+        Ok(Self {
+            state,
+            commands: Vec::new(),
+            steps: Vec::new(),
+            bytes_max,
+            rows: None,
+            rows_bytes: 0,
+        })
+    }
+
+    /// Includes the present rows of the state.
+    pub(super) fn with_rows(self, rows: Option<Arc<Rows>>) -> Self {
+        rows.iter().for_each(|rows| rows.set_savepoint());
+        Self { rows, ..self }
     }
 
     /// Records a step.
     pub(super) fn add(&mut self, step: Step, context: &Context, command: &[u8]) {
+        self.rows_bytes = self.rows.as_deref().map_or(0, Rows::end_command);
         self.commands.extend_from_slice(command);
         self.steps.push((step, *context, self.commands.len()));
     }
@@ -79,7 +99,7 @@ impl<A: App> Savepoint<A> {
             return;
         }
         match Self::new(state, state_bytes).and_then(|new| new.checked(state)) {
-            Ok(savepoint) => *self = savepoint,
+            Ok(savepoint) => *self = savepoint.with_rows(self.rows.take()),
             Err(error) => {
                 tracing::warn!(%error, "the state cannot be saved, so no snapshot can be taken");
                 self.bytes_max *= 2;
@@ -106,6 +126,8 @@ impl<A: App> Savepoint<A> {
             })?,
             Saved::Encoded(bytes) => A::ENCODING.decode(bytes)?,
         };
+        self.rows.iter().for_each(|rows| rows.undo());
+        attach(&mut state, self.rows.as_ref());
         let mut start = 0;
         for (step, context, end) in &self.steps {
             let command = match step {
@@ -115,6 +137,8 @@ impl<A: App> Savepoint<A> {
             };
             if let Some(command) = command {
                 state.apply(context, command);
+                attach(&mut state, self.rows.as_ref());
+                self.rows.as_deref().map(Rows::end_command);
             }
             start = *end;
         }
@@ -122,11 +146,19 @@ impl<A: App> Savepoint<A> {
     }
 
     pub(super) fn len_bytes(&self) -> usize {
-        self.commands.len() + self.steps.len() * size_of::<(Step, Context, usize)>()
+        self.rows_bytes
+            + self.commands.len()
+            + self.steps.len() * size_of::<(Step, Context, usize)>()
     }
 }
 
 /// Removes the first timer if it is due.
 pub(super) fn pop_timer<A: App>(state: &mut A, context: &Context) -> Option<A::Command> {
     state.timers()?.pop_due(context.time)
+}
+
+/// Connects a state with the rows of its replica. Panics if its tables have other contents.
+pub(super) fn attach<A: App>(state: &mut A, rows: Option<&Arc<Rows>>) {
+    let is_attached = rows.is_none_or(|rows| state.tables().is_some_and(|it| it.attach(rows)));
+    assert!(is_attached, "the `Tables` of the state were replaced; remove their rows instead");
 }

@@ -76,6 +76,13 @@ impl<W> Driver<W> {
         self.follow_up(now, work);
     }
 
+    /// Handles a state machine that has become durable up to `index` since its last batch.
+    #[doc(hidden)]
+    pub fn on_durable(&mut self, now: Instant, index: Index, work: &mut Work<W>) {
+        self.snapshots.on_durable(Some(index));
+        self.follow_up(now, work);
+    }
+
     /// Handles a new file, and answers the callers that it satisfies.
     pub(super) fn on_built(&mut self, now: Instant, snapshot: Snapshot, work: &mut Work<W>) {
         let last = snapshot.last.index;

@@ -161,7 +161,12 @@ impl Snapshots {
 
     pub(crate) fn on_applied(&mut self, progress: Progress) {
         self.bytes = self.bytes.saturating_add(progress.bytes);
-        self.durable_state.durable = progress.durable;
+        self.on_durable(progress.durable);
+    }
+
+    /// Handles a durable index of the state machine. The reports of two threads may cross.
+    pub(crate) fn on_durable(&mut self, index: Option<Index>) {
+        self.durable_state.durable = index.max(self.durable_state.durable);
     }
 
     /// Makes a snapshot due, unless one is in progress.

@@ -63,6 +63,7 @@ impl Wal {
     pub(crate) fn open_shared(
         dir: &Path,
         options: &Options,
+        chosen: fn(GroupId) -> bool,
         mut meta: Meta,
         lock: Box<dyn DiskLock>,
         mut repairs: Vec<String>,
@@ -72,7 +73,7 @@ impl Wal {
         let files = GroupFiles::new(Arc::clone(&options.disk), dir, identity);
         let mut survey = Survey::read(disk, dir, &meta, Access::ReadWrite)?;
         let lost_snapshots = match options.state_kept {
-            StateKept::InSnapshot => survey.lost_snapshots(&files)?,
+            StateKept::InSnapshot => survey.lost_snapshots(&files, chosen)?,
             StateKept::Elsewhere => BTreeMap::new(),
         };
         if options.on_damage == OnDamage::Refuse
@@ -162,9 +163,13 @@ impl SharedLog {
 
 impl Survey {
     /// Returns the damage of each marked snapshot. Verifies headers and trailers, but no blocks.
-    fn lost_snapshots(&self, files: &GroupFiles) -> Result<BTreeMap<GroupId, Damage>, OpenError> {
+    fn lost_snapshots(
+        &self,
+        files: &GroupFiles,
+        chosen: fn(GroupId) -> bool,
+    ) -> Result<BTreeMap<GroupId, Damage>, OpenError> {
         let mut lost = BTreeMap::new();
-        for (id, _) in self.index.sizes() {
+        for (id, _) in self.index.sizes().filter(|(id, _)| chosen(id.group)) {
             let replica = self.catalog.replica(id.group).expect("the index has only replicas");
             let damage = snapshot_damage(&files.snapshots_of(id), &replica.state)?;
             lost.extend(damage.map(|damage| (id.group, damage)));

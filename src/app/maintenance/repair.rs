@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Image, Remedy, Standing};
+use kontiki_driver::protocol::{Image, Incoming, Remedy, Standing};
 use kontiki_driver::transfer::Window;
 use tokio::time::{Instant, timeout};
 
@@ -75,7 +75,9 @@ impl<A: App> Service<A> {
         let decode = move || Image::read(&mut Parts { parts, current: Bytes::new() });
         let decoder = kontiki_platform::spawn_pipe_thread("kontiki-decode", decode);
         let decoder = decoder.map_err(|it| it.to_string())?;
+        let mut rows = Some(self.look(|replica| replica.incoming()).await);
         let fetch = Fetch {
+            rows: &mut rows,
             service: self,
             peer,
             decoder: sender,
@@ -87,7 +89,8 @@ impl<A: App> Service<A> {
         let downloaded = transfer::run(fetch, window, 0).await.flatten();
         let install = self.blocking(move |view| {
             let image = decoder.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-            view.change(|replica| replica.finish_repair(Index(index), image))
+            let image = image.with_rows(rows.map(Incoming::finish).unwrap_or_default())?;
+            view.advance(|replica| Ok(replica.finish_repair(Index(index), image)))?
         });
         install.await?.map_err(|error| downloaded.err().unwrap_or_else(|| error.to_string()))
     }
@@ -98,6 +101,8 @@ struct Fetch<'a, A> {
     service: &'a Service<A>,
     peer: NodeId,
     decoder: mpsc::SyncSender<Bytes>,
+    /// Takes the rows out of the chunks. `None` while it does so, and after an error.
+    rows: &'a mut Option<Incoming>,
     /// False for a peer of an earlier release, which sends one part at a time, and chooses its size.
     knows_chunks: bool,
     received: u64,
@@ -132,8 +137,19 @@ impl<A: App> Chunks for Fetch<'_, A> {
         let Ok((chunk, is_last)) = answer else { return Some(answer.map(drop)) };
         self.received += chunk.len() as u64;
         let decoder = self.decoder.clone();
-        // Ignore the error: the decoder has ended, and its result says why.
-        let passed = self.service.blocking(move |_| drop(decoder.send(chunk))).await;
+        let mut rows = self.rows.take()?;
+        let passed = self.service.blocking(move |_| {
+            let mut image = rows.push(&chunk)?;
+            if is_last {
+                image.extend(rows.push(&[])?);
+            }
+            if !image.is_empty() {
+                // Ignore the error: the decoder has ended, and its result says why.
+                drop(decoder.send(image.into()));
+            }
+            Ok(rows)
+        });
+        let passed = passed.await.flatten().map(|rows| *self.rows = Some(rows));
         (is_last || passed.is_err()).then_some(passed)
     }
 }

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use kontiki_core::{AdminRequest, Instant, LogReader, Refusal};
-use kontiki_driver::{ReadKind, RequestResult, StateMachine};
+use kontiki_driver::{ReadKind, RequestResult, StateMachine, TaskError};
 
 use super::Replica;
 use crate::engine::callers::Caller;
+use crate::engine::completion::Completion;
 use crate::engine::link::Request;
 use crate::engine::proposing::ProposeCaller;
 use crate::error::StopReason;
@@ -30,6 +31,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         for request in requests {
             match request {
                 Request::Shutdown => self.begin_shutdown(now, StopReason::Shutdown),
+                Request::Saved(Err(reason)) => {
+                    self.completions().send(Completion::Task(Err(TaskError::Machine(reason))));
+                }
                 request if is_shutting_down => self.reject(request, RequestResult::Stopped),
                 Request::Propose(..) | Request::ProposeMany(..) if !self.has_room => {
                     self.reject(request, RequestResult::Refused(Refusal::Overloaded));
@@ -53,6 +57,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 Request::SnapshotFile(it) => {
                     self.driver.take_snapshot_file(now, Caller::Snapshot(it), &mut self.work);
                 }
+                Request::Saved(Ok(index)) => self.driver.on_durable(now, index, &mut self.work),
                 Request::ReleaseLog(index) => self.driver.release_log(index),
                 Request::Transfer(to, it) => {
                     let (request, caller) =
@@ -104,7 +109,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             Request::Change(_, it) => Caller::ChangeMembership(it),
             Request::Transfer(_, it) => Caller::TransferLeadership(it),
             Request::Snapshot(it) | Request::SnapshotFile(it) => Caller::Snapshot(it),
-            Request::ReleaseLog(_) | Request::Shutdown => Caller::Node,
+            Request::ReleaseLog(_) | Request::Saved(_) | Request::Shutdown => Caller::Node,
         };
         caller.end(result, self.facilities.clock);
     }

@@ -167,6 +167,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             metrics: Sources::new(&commits),
             platform: Platform::current(),
             host: Default::default(),
+            save: Default::default(),
             down: Mutex::default(),
         });
         let (_alive, jobs_ended) = oneshot::channel();

@@ -54,12 +54,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                             return Some(reason);
                         }
                     }
-                    Err(task) => {
-                        self.queued += 1;
-                        let worker = Arc::clone(&self.worker);
-                        let span = tracing::Span::current(); // Names the group.
-                        self.facilities.pool.run(move || span.in_scope(|| worker.perform(task)));
-                    }
+                    Err(task) => self.hand_over(task),
                 }
             }
             if !tasks.is_empty() {
@@ -68,5 +63,17 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             }
         }
         None
+    }
+
+    fn hand_over(&mut self, task: Task<CallerOf<S>>) {
+        self.queued += 1;
+        // Restoring a large state takes minutes, for which other groups cannot spare a thread.
+        let is_long = matches!(task, Task::Install(_)) && self.facilities.queued_max == 1;
+        let worker = Arc::clone(&self.worker);
+        if is_long {
+            return self.facilities.blocking.spawn(move || worker.perform(task));
+        }
+        let span = tracing::Span::current(); // Names the group.
+        self.facilities.pool.run(move || span.in_scope(|| worker.perform(task)));
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A run has several *episodes*. In each, callers and operators work at random while faults occur.
 //! Then the world heals, an operator follows the runbook, and everything must serve and sleep again.
+//! With an odd seed, the service keeps its data in tables.
 //!
 //! | Part | File |
 //! |---|---|
@@ -97,6 +98,7 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
 
 pub(super) fn run_seed(seed: u64) -> Result<Run<History<ListAppend>>, Failure> {
     World::try_run(seed, async |world| {
+        service::HAS_TABLES.set(seed % 2 == 1);
         let site = Site::found(world).await;
         // The kinds of episodes follow from the seed alone, so a change of the engine keeps them.
         let mut kinds = Dice::new(seed);

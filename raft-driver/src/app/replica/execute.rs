@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kontiki_core::Index;
@@ -12,11 +13,12 @@ use crate::app::entry::Label;
 use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
 use crate::app::image::CONVERT_FIRST;
-use crate::app::savepoint::{Savepoint, Step, pop_timer};
+use crate::app::savepoint::{Savepoint, Step, attach, pop_timer};
 use crate::app::{App, Rejected};
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding, encode};
 use crate::sessions::Context;
+use crate::tables::rows::Rows;
 
 /// The most shapes of commands that are remembered as complete. Others are checked each time.
 const SHAPES_MAX: usize = 1024;
@@ -24,6 +26,8 @@ const SHAPES_MAX: usize = 1024;
 /// The state of the app, and the records of its execution.
 pub(super) struct Executor<A> {
     pub(super) state: A,
+    /// The rows of the state's tables.
+    pub(super) rows: Option<Arc<Rows>>,
     pub(super) savepoint: Savepoint<A>,
     pub(super) state_bytes: u64,
     /// The last entry that has executed a command or replaced the state.
@@ -134,6 +138,7 @@ impl<A: App> Executor<A> {
                     Err(error) => return Run::Undecodable(error),
                 };
                 let response = self.state.apply(context, command);
+                attach(&mut self.state, self.rows.as_ref());
                 is_responding = true;
                 let mut unused = Survey::for_responses(Rules::Fields);
                 let survey = self.responses.as_mut().unwrap_or(&mut unused);
@@ -143,6 +148,8 @@ impl<A: App> Executor<A> {
                     added.and_then(|summary| respond(&response, (survey, summary), buffer));
                 Run::Executed(response.unwrap_or_else(|error| panic!("its response: {error}")))
             }));
+            // A failure of the tables is one of this node, and says nothing about the command.
+            self.rows.as_deref().map_or(Ok(()), Rows::check)?;
             match run {
                 Ok(run) => return Ok(run),
                 Err(panic) => {

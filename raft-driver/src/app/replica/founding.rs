@@ -96,8 +96,9 @@ impl<A: App> Replica<A> {
         }
         check_version::<A>(version)?;
         if let Some(first) = self.founding.take().filter(|_| !is_own) {
-            let Image { state, survey, .. } = Image::read(&mut Cursor::new(first.bytes))?;
-            self.replace_state(at, state, &survey)?;
+            let Image { state, survey, rows, .. } =
+                Image::read_with_rows(&mut Cursor::new(first.bytes), self.incoming())?;
+            self.replace_state(at, state, rows, &survey)?;
             if self.app.changed_at == at {
                 tracing::info!("the group was founded with another first state; using that one");
             }

@@ -61,7 +61,7 @@ impl<A: App> Replica<A> {
         self.app.changed_at = applied; // Even a first state that seems equal is replaced.
         self.restore(index, image)?;
         self.fetched = index;
-        let caught_up = self.apply(&backlog, &mut Vec::new());
+        let caught_up = self.apply(&backlog, &mut Vec::new(), usize::MAX).map(drop);
         self.applied = applied;
         if let Err(error) = &caught_up {
             self.comparison.diverge(error.to_string(), Remedy::Release);

@@ -1,6 +1,7 @@
 //! The kinds of episodes. At most one disk is harmed in each, so a group of three must lose nothing.
 
 use std::mem;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +9,13 @@ use kontiki::membership::ChangeMembershipError::{self, HostInUse, HostSilent};
 use kontiki::membership::{Change, ChangeSet, NewMember};
 use kontiki::{ExecuteError, GroupId, NodeId};
 use kontiki_platform::JoinSet;
+use kontiki_storage::Disk;
 use kontiki_testkit::Dice;
 use kontiki_testkit::world::{Fault, Machine};
 use tokio::time::{Instant, sleep};
 
 use super::operator::{report, text};
-use super::service::{Command, GLITCH, on};
+use super::service::{Command, GLITCH, HAS_TABLES, on};
 use super::site::{Site, pick, pick_some, root};
 use super::{callers, networks, operator, runbook, traffic};
 
@@ -30,6 +32,7 @@ pub(super) async fn play(site: &Arc<Site>, kind: u64) {
     let machine = &site.any_machine(dice);
     match kind {
         0..3 => restore(site, machine, faults, dice).await,
+        3 | 20..24 if HAS_TABLES.get() => harm_tables(site, machine, faults, dice).await,
         3..6 => damage(site, machine, faults, dice).await,
         6 => lose_disk(site, machine, faults, dice).await,
         7..10 => replace(site, machine, dice).await,
@@ -115,6 +118,28 @@ async fn damage(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mu
     // A restart finds all damage, so none is left for a later episode.
     site.facts().casualty = Some(machine.id());
     operator::restart(site, machine).await;
+    work(site, faults, dice).await;
+}
+
+/// Lets a machine start with a missing, an outdated or a damaged file of tables.
+async fn harm_tables(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mut Dice) {
+    let path = Path::new("/raft/tables.db");
+    let read = || machine.disk().files().into_iter().find(|(it, _)| it == path).map(|it| it.1);
+    let old = read();
+    work(site, faults, dice).await;
+    site.facts().casualty = Some(machine.id());
+    machine.kill();
+    site.world.note(format_args!("harm the tables of machine {}", machine.id()));
+    match (dice.below(3), old, read()) {
+        (0, Some(old), _) => machine.disk().put_file(path, &old),
+        (1, _, Some(new)) => {
+            for _ in 0..5 {
+                machine.disk().corrupt(path, dice.below(new.len() as u64), |byte| byte ^ 1);
+            }
+        }
+        _ => drop(machine.disk().remove(path)),
+    }
+    drop(machine.start());
     work(site, faults, dice).await;
 }
 

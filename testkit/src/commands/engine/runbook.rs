@@ -253,7 +253,7 @@ async fn compare_replicas(site: &Site, group: GroupId) -> Result<(), String> {
 async fn contents(machine: &Machine, group: GroupId) -> Option<Result<Contents, String>> {
     let read = on!(machine, |it| {
         let node = it.open(group).await.ok()?;
-        let read = node.read(|lists| lists.contents.clone()).await;
+        let read = node.read(|lists| lists.contents()).await;
         Some(read.map_err(|error| format!("group {group} cannot be read: {error}: {node:?}")))
     });
     read.flatten()

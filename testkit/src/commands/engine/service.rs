@@ -5,18 +5,26 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki::host::HostError;
-use kontiki::{App, Context, GroupId, Host, Node, Timers};
+use kontiki::{App, Context, GroupId, Host, Node, Table, Tables, Timers};
 use kontiki_testkit::world::Machine;
 use serde::{Deserialize, Serialize};
+
+use super::callers::KEYS;
 
 thread_local! {
     /// Makes the next replica that executes [`Command::Glitch`] diverge, like a flipped bit.
     pub(super) static GLITCH: Cell<bool> = const { Cell::new(false) };
+    /// Lets new states keep their lists in tables.
+    pub(super) static HAS_TABLES: Cell<bool> = const { Cell::new(false) };
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+/// The numbers by list and position.
+const NUMBERS: Table<(u8, u64), u64> = Table::new("numbers");
+
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Lists<const RELEASE: u32> {
-    pub(super) contents: Contents,
+    contents: Contents,
+    tables: Option<Tables>,
     timers: Timers<Command>,
     ballast: String,
 }
@@ -59,16 +67,12 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
     type Response = Vec<u64>;
 
     fn apply(&mut self, context: &Context, command: Command) -> Vec<u64> {
-        let Contents { lists, pending_timers, mark } = &mut self.contents;
+        let Contents { pending_timers, mark, .. } = &mut self.contents;
         match command {
-            Command::Append(key, number) => {
-                let list = lists.entry(key).or_default();
-                list.push(number);
-                return vec![list.len() as u64];
-            }
+            Command::Append(key, number) => return vec![self.append(key, number)],
             Command::Read(key) => return self.list(key),
             Command::Panic(key) => {
-                lists.entry(key).or_default().push(0);
+                self.append(key, 0);
                 panic!("as requested");
             }
             Command::Schedule => {
@@ -94,11 +98,45 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
     fn timers(&mut self) -> Option<&mut Timers<Command>> {
         Some(&mut self.timers)
     }
+
+    fn tables(&mut self) -> Option<&mut Tables> {
+        self.tables.as_mut()
+    }
+}
+
+impl<const RELEASE: u32> Default for Lists<RELEASE> {
+    fn default() -> Self {
+        Self {
+            contents: Contents::default(),
+            tables: HAS_TABLES.get().then(Tables::default),
+            timers: Timers::default(),
+            ballast: String::new(),
+        }
+    }
 }
 
 impl<const RELEASE: u32> Lists<RELEASE> {
     pub(super) fn list(&self, key: u8) -> Vec<u64> {
-        self.contents.lists.get(&key).cloned().unwrap_or_default()
+        match &self.tables {
+            Some(tables) => {
+                tables.range(NUMBERS, (key, 0)..(key + 1, 0)).map(|(_, it)| it).collect()
+            }
+            None => self.contents.lists.get(&key).cloned().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn contents(&self) -> Contents {
+        Contents { lists: KEYS.map(|key| (key, self.list(key))).into(), ..self.contents }
+    }
+
+    /// Returns the new length of the list.
+    fn append(&mut self, key: u8, number: u64) -> u64 {
+        let position = self.list(key).len() as u64;
+        match &mut self.tables {
+            Some(tables) => _ = tables.insert(NUMBERS, (key, position), &number),
+            None => self.contents.lists.entry(key).or_default().push(number),
+        }
+        position + 1
     }
 }
 

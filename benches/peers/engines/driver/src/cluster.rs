@@ -70,6 +70,10 @@ impl Cluster {
         workload: Workload,
     ) -> Result<Self, Error> {
         let variant = workload.variant(system).expect("the plan has only pairs that can run");
+        let variant = match workload.setup {
+            Setup::Rows(rows) => &format!("{variant}:{rows}"),
+            _ => variant,
+        };
         let dir = TempDir::with_prefix_in("kontiki-engines-", base)?;
         let buffers = TempDir::with_prefix_in("kontiki-engines-", "/dev/shm")?;
         let addresses = [(); 3].map(|()| next_address());
@@ -87,6 +91,13 @@ impl Cluster {
 
     /// Waits until node 1 leads every group.
     pub fn elect(&self) -> Result<(), Error> {
+        if let Setup::Rows(rows) = self.workload.setup {
+            // A node answers once it has written its rows.
+            for node in &self.nodes {
+                node.send("status")?;
+                node.answer::<3>(PATIENCE + Duration::from_micros(100 * rows))?;
+            }
+        }
         wait_for("node 1 to lead every group", || {
             if status(&self.nodes[0])?.led == self.workload.groups() {
                 return Ok(true);

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 
 use crate::cluster::{Cluster, Sample, Timing};
-use crate::plan::{Language, System, Workload};
+use crate::plan::{Language, Setup, System, Workload};
 use crate::results::{Results, number};
 
 type Error = Box<dyn std::error::Error>;
@@ -45,11 +45,13 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 struct Options {
     /// The systems to compare, separated by commas
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "execute,many,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit")]
+    #[arg(
+        default_value = "execute,many,tables,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
+    )]
     systems: Vec<System>,
     /// Workloads or sets of them, separated by commas; see below
     #[arg(long, value_delimiter = ',', value_parser = Workload::parse_set)]
-    #[arg(default_value = "disk,rate,follower,memory,overload,groups")]
+    #[arg(default_value = "disk,rate,follower,memory,groups")]
     workloads: Vec<std::vec::Vec<Workload>>, // The full path makes clap parse a `Vec` as one value.
     /// The number of runs of each system and workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -121,7 +123,11 @@ fn compare(options: &Options) -> Result<(), Error> {
 
     let (results, failures) =
         run(options, &plan, options.programs.as_ref().unwrap_or(&output), &base)?;
-    for table in tables::tables(&results).iter().filter(|table| !table.is_empty()) {
+    for table in tables::tables(&results)
+        .iter()
+        .chain(&tables::details(&results))
+        .filter(|table| !table.is_empty())
+    {
         writeln!(std::io::stdout(), "{table}")?;
     }
     if let Some(svg) = picture::picture(&results) {
@@ -174,9 +180,12 @@ fn run(
                 Timing { warm: factor * options.warmup, measure: factor * options.duration };
             // An election takes as long as a run, so all systems hold theirs at once, and then idle
             // until their turn. Aeron never idles, and a JVM compiles, so those start in their turn.
+            // So do large states, which would take each other's memory.
+            let is_small = !matches!(workload.setup, Setup::Rows(_));
             let start = |system| Cluster::start(programs, base, system, workload);
-            let start_early =
-                |&it: &System| (it, (it.language() != Language::Java).then(|| start(it)));
+            let start_early = |&it: &System| {
+                (it, (is_small && it.language() != Language::Java).then(|| start(it)))
+            };
             let started: Vec<_> = systems.iter().map(start_early).collect();
             let elect =
                 |started: Result<Cluster, _>| started.and_then(|it| it.elect().map(|()| it));

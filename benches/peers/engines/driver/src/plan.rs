@@ -7,7 +7,7 @@ use clap::ValueEnum;
 /// A group serves about this many callers without a queue. More of them count as overload.
 pub const PEAK_CALLERS: u64 = 1024;
 
-/// The workloads of a default run, by the names of their sets.
+/// The sets of workloads, by their names.
 const SETS: [(&str, &str); 6] = [
     ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
     ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
@@ -27,6 +27,7 @@ pub fn help() -> String {
   follower/BYTES/CALLERS like disk, with the callers on a follower
   memory/BYTES/CALLERS   one group in one process, without disk and network
   groups/GROUPS/CALLERS  like disk, with 16-byte commands that are spread over many groups
+  rows/ROWS/CALLERS      like disk, with commands that replace random rows of 256 bytes
 
   BYTES is the size of a command, or `read` for linearizable reads. CALLERS is the number of calls
   in flight. A system skips the workloads that it cannot run.
@@ -44,6 +45,8 @@ pub enum System {
     Execute,
     /// The same with execute_many: writes of disk
     Many,
+    /// The same with its rows in tables: rows
+    Tables,
     /// Kontiki with a plain state machine: disk and memory
     Propose,
     /// The Go library: all but memory
@@ -66,6 +69,7 @@ impl System {
         match self {
             Self::Execute => "execute",
             Self::Many => "execute_many",
+            Self::Tables => "Tables",
             Self::Propose => "propose",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp/raft",
@@ -79,7 +83,7 @@ impl System {
     /// Returns the file name of the node program. Those of Rust are also the names of packages.
     pub fn program(self) -> &'static str {
         match self {
-            Self::Execute | Self::Many | Self::Propose => "node-kontiki",
+            Self::Execute | Self::Many | Self::Tables | Self::Propose => "node-kontiki",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp",
             Self::Jraft => "engines/JRaftNode.class",
@@ -98,7 +102,7 @@ impl System {
     }
 
     pub fn is_kontiki(self) -> bool {
-        matches!(self, Self::Execute | Self::Many | Self::Propose)
+        matches!(self, Self::Execute | Self::Many | Self::Tables | Self::Propose)
     }
 }
 
@@ -122,6 +126,8 @@ pub enum Setup {
     Memory,
     /// Three processes that can host many groups.
     Groups(u64),
+    /// Like `Disk`, with a state of so many rows.
+    Rows(u64),
 }
 
 /// The work of one run.
@@ -159,6 +165,9 @@ impl Workload {
             ["rate", bytes, rate] => (Setup::Rate, call(bytes)?, rate),
             ["follower", bytes, callers] => (Setup::Follower, call(bytes)?, callers),
             ["memory", bytes, callers] => (Setup::Memory, call(bytes)?, callers),
+            ["rows", rows, callers] => {
+                (Setup::Rows(number("ROWS", rows, 1 << 30)?), Call::Write(256), callers)
+            }
             ["groups", groups, callers] => {
                 (Setup::Groups(number("GROUPS", groups, 1000)?), Call::Write(16), callers)
             }
@@ -214,6 +223,9 @@ impl Workload {
                 System::Dragonboat,
             ) => Some("tan"),
             (Setup::Groups(_), System::Dragonboat) => Some("pebble"),
+            (Setup::Rows(_), System::Dragonboat) => Some("tan"),
+            (Setup::Rows(_), System::Execute) => Some("map"),
+            (Setup::Rows(_), System::Tables) => Some("tables"),
             (Setup::Groups(_), System::Execute) => Some("host"),
             (Setup::Memory, System::Propose | System::Openraft) => Some("memory"),
             _ => None,
@@ -232,6 +244,7 @@ impl fmt::Display for Workload {
             Setup::Rate => write!(f, "rate/{call}/{}", self.callers),
             Setup::Follower => write!(f, "follower/{call}/{}", self.callers),
             Setup::Memory => write!(f, "memory/{call}/{}", self.callers),
+            Setup::Rows(rows) => write!(f, "rows/{rows}/{}", self.callers),
             Setup::Groups(groups) => write!(f, "groups/{groups}/{}", self.callers),
         }
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::plan::System::{
-    Aeron, Dragonboat, Execute, Hashicorp, Jraft, Limit, Many, Openraft, Propose,
+    Aeron, Dragonboat, Execute, Hashicorp, Jraft, Limit, Many, Openraft, Propose, Tables,
 };
 use crate::plan::{Call, PEAK_CALLERS, Setup, System, Workload};
 use crate::results::{Figure, P50, P99, Results, THROUGHPUT, grouped, number};
@@ -17,9 +17,14 @@ pub struct Table {
     rows: Vec<Vec<String>>,
 }
 
-/// Returns all tables. Those whose workloads have not run are empty.
-pub fn tables(results: &Results) -> [Table; 5] {
-    [throughput, latency, cpu, arrangements, overload].map(|table| table(results))
+/// Returns the tables that the page does not take from a default run.
+pub fn details(results: &Results) -> [Table; 3] {
+    [cpu, overload, rows].map(|table| table(results))
+}
+
+/// Returns the tables of the page. Those whose workloads have not run are empty.
+pub fn tables(results: &Results) -> [Table; 3] {
+    [throughput, latency, arrangements].map(|table| table(results))
 }
 
 fn throughput(results: &Results) -> Table {
@@ -47,8 +52,13 @@ fn cpu(results: &Results) -> Table {
 
 fn arrangements(results: &Results) -> Table {
     let systems = [Execute, Propose, Dragonboat, Openraft];
-    let is_other = |it: &Workload| !matches!(it.setup, Setup::Disk | Setup::Rate);
+    let is_other = |it: &Workload| !matches!(it.setup, Setup::Disk | Setup::Rate | Setup::Rows(_));
     grid(results, "other arrangements, calls per second", &systems, is_other, THROUGHPUT)
+}
+
+fn rows(results: &Results) -> Table {
+    let has_rows = |it: &Workload| matches!(it.setup, Setup::Rows(_));
+    grid(results, "random writes per second", &[Tables, Execute, Dragonboat], has_rows, THROUGHPUT)
 }
 
 /// Returns one figure for each system and workload.
@@ -119,12 +129,13 @@ fn label(workload: Workload) -> String {
         |count, noun| format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" });
     let work = match (workload.setup, workload.call) {
         (Setup::Groups(groups), _) => count(groups, "group"),
+        (Setup::Rows(rows), _) => count(rows, "row"),
         (_, Call::Write(bytes)) => count(bytes, "byte"),
         (_, Call::Read) => "reads".into(),
     };
     let callers = count(workload.callers, "caller");
     match workload.setup {
-        Setup::Disk | Setup::Groups(_) => format!("{work}, {callers}"),
+        Setup::Disk | Setup::Groups(_) | Setup::Rows(_) => format!("{work}, {callers}"),
         Setup::Rate => format!("{work}, {} per second", grouped(workload.callers)),
         Setup::Follower => format!("{work}, {callers} on a follower"),
         Setup::Memory => format!("{work}, {callers}, in memory"),

@@ -1,4 +1,5 @@
 // A node of dragonboat, with NoOP sessions. Variants: the log store, `tan` or `pebble`.
+// With `tan:ROWS`, the state machine keeps so many rows on disk.
 package main
 
 import (
@@ -7,6 +8,7 @@ import (
 	"io"
 	"log"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -31,7 +33,8 @@ func main() {
 	}
 
 	expert := config.GetDefaultExpertConfig()
-	switch program.Variant {
+	store, rowCount, hasRows := strings.Cut(program.Variant, ":")
+	switch store {
 	case "tan":
 		expert.LogDBFactory = tan.Factory
 	case "pebble":
@@ -55,15 +58,22 @@ func main() {
 	var members []load.Member
 	for shard := uint64(1); shard <= program.Groups; shard++ {
 		m := &member{host: host, shard: shard, id: program.ID}
-		create := func(_, _ uint64) sm.IConcurrentStateMachine { return &m.counter }
-		load.Check(host.StartConcurrentReplica(addresses, false, create, config.Config{
+		settings := config.Config{
 			ShardID:      shard,
 			ReplicaID:    program.ID,
 			HeartbeatRTT: 1,
 			ElectionRTT:  10,
 			CheckQuorum:  true,
 			PreVote:      true,
-		}))
+		}
+		if hasRows {
+			machine := fill(program.Dir+"/rows", load.Must(strconv.ParseUint(rowCount, 10, 64)), &m.counter)
+			create := func(_, _ uint64) sm.IOnDiskStateMachine { return machine }
+			load.Check(host.StartOnDiskReplica(addresses, false, create, settings))
+		} else {
+			create := func(_, _ uint64) sm.IConcurrentStateMachine { return &m.counter }
+			load.Check(host.StartConcurrentReplica(addresses, false, create, settings))
+		}
 		m.session = host.GetNoOPSession(shard)
 		members = append(members, m)
 	}

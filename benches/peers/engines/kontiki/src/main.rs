@@ -1,8 +1,9 @@
 //! A node of Kontiki, with the default settings. Variants: `execute` and `many` run an `App`, `host` runs one
 //! in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
-//! without disk and network.
+//! without disk and network. `tables:ROWS` and `map:ROWS` keep so many rows.
 
 mod memory;
+mod rows;
 
 use std::io::{self, Cursor, Read};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engines_load::{Error, Member, Program};
 use kontiki::machine::{Entry, Handle, Payload, StateMachine};
-use kontiki::{App, Consistency, Context, GroupId, Host, Index, Node, NodeId};
+use kontiki::{App, Consistency, Context, GroupId, Host, Index, Node, NodeId, Tables};
 use serde::{Deserialize, Serialize};
 
 fn main() -> Result<(), Error> {
@@ -21,6 +22,11 @@ fn main() -> Result<(), Error> {
     let _context = runtime.enter();
     let members = (1..).zip(program.addresses.clone());
     let builder = Node::builder(program.id).members(members).data_dir(&program.dir);
+    if let Some((place, rows)) = program.variant.split_once(':') {
+        let tables = (place == "tables").then(Tables::default);
+        let node = runtime.block_on(rows::Rows::start(builder, tables, rows.parse()?))?;
+        return program.serve(&[Executing::<1, _>(node)]);
+    }
     match program.variant.as_str() {
         "execute" => program.serve(&[Executing::<1>(runtime.block_on(builder.start(Counter(0)))?)]),
         "many" => program.serve(&[Executing::<256>(runtime.block_on(builder.start(Counter(0)))?)]),
@@ -70,10 +76,26 @@ impl App for Counter {
     }
 }
 
-#[derive(Clone)]
-struct Executing<const BATCH_MAX: usize>(Node<Counter>);
+/// An app that counts the bytes of its commands.
+trait Counting: App<Command = Bytes, Response = u64> {
+    fn count(&self) -> u64;
+}
 
-impl<const BATCH_MAX: usize> Member for Executing<BATCH_MAX> {
+impl Counting for Counter {
+    fn count(&self) -> u64 {
+        self.0
+    }
+}
+
+struct Executing<const BATCH_MAX: usize, A = Counter>(Node<A>);
+
+impl<const BATCH_MAX: usize, A> Clone for Executing<BATCH_MAX, A> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<const BATCH_MAX: usize, A: Counting> Member for Executing<BATCH_MAX, A> {
     const BATCH_MAX: usize = BATCH_MAX;
 
     async fn write_many(&self, command: Bytes, count: usize) -> Result<(), Error> {
@@ -89,12 +111,12 @@ impl<const BATCH_MAX: usize> Member for Executing<BATCH_MAX> {
     }
 
     async fn read(&self) -> Result<u64, Error> {
-        Ok(self.0.read(|counter| counter.0).await?)
+        Ok(self.0.read(A::count).await?)
     }
 
     async fn count(&self) -> u64 {
         let local = Consistency::Stale { at_least: Index::ZERO };
-        self.0.read_with(local, |counter| counter.0).await.expect("the node runs")
+        self.0.read_with(local, A::count).await.expect("the node runs")
     }
 
     fn is_leader(&self) -> bool {

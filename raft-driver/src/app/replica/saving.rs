@@ -1,0 +1,228 @@
+//! Keeps a replica with tables in the [`Database`] of its process.
+//!
+//! A replica takes snapshots like any other until it has its first row. So a release that only
+//! declares tables can still be rolled back. From then on, saving takes the place of snapshots.
+
+use std::io::Read;
+use std::mem;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
+
+use kontiki_core::{Index, ReplicaId};
+
+use super::Replica;
+use crate::app::comparison::Standing;
+use crate::app::format::Format;
+use crate::app::group::{Group, Phase};
+use crate::app::image::Image;
+use crate::app::{App, View};
+use crate::codec::CodecError;
+use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Use};
+use crate::tables::rows::{Contents, Rows};
+use crate::tables::stream::{Destination, Incoming};
+
+/// The weight of unsaved writes at which a replay is saved before its end has been verified.
+const REPLAY_WEIGHT_MAX: usize = 64 << 20;
+/// The weight of unsaved writes at which a replica stops, because its state cannot be saved.
+const UNSAVED_WEIGHT_MAX: usize = 1 << 30;
+/// The largest state that is encoded at once, rather than from a cheap copy on other threads.
+const SMALL_STATE_BYTES: u64 = 256 << 10;
+
+/// The place of a replica in a database.
+pub(super) struct Home {
+    database: Arc<Database>,
+    id: ReplicaId,
+    /// The index of the saved state. `None` until the replica has had a row.
+    durable: Option<Index>,
+}
+
+/// Takes over the rows of a first state, if it has tables.
+pub(super) fn adopt<A: App>(state: &mut A) -> Result<Option<Arc<Rows>>, CodecError> {
+    let Some(mut tables) = state.tables().map(mem::take) else { return Ok(None) };
+    // The new tables in its place refuse to be serialized.
+    if A::ENCODING.encode(state).is_ok() {
+        return Err(CodecError(
+            "serde skips the tables of the state; remove that attribute".into(),
+        ));
+    }
+    let copied = || CodecError("the tables are a copy without rows; use a backup instead".into());
+    let rows = tables.adopt().ok_or_else(copied)?;
+    state.tables().into_iter().for_each(|place| mem::swap(place, &mut tables));
+    Ok(Some(rows))
+}
+
+impl<A> Replica<A> {
+    /// Returns whether the app declares tables.
+    pub fn has_tables(&self) -> bool {
+        self.app.rows.is_some()
+    }
+
+    /// Returns the index up to which the database has the state, once that has had a row.
+    pub fn durable(&self) -> Option<Index> {
+        self.home.as_ref()?.durable
+    }
+
+    /// Returns the database, if it keeps this state.
+    pub fn database(&self) -> Option<Arc<Database>> {
+        self.home.as_ref().filter(|it| it.durable.is_some()).map(|it| Arc::clone(&it.database))
+    }
+
+    /// Calls the application's code with the replica.
+    ///
+    /// # Errors
+    /// The tables have failed, now or earlier.
+    pub fn guarded<T>(&self, read: impl FnOnce(&Self) -> T) -> Result<T, CodecError> {
+        guard(self.app.rows.as_deref(), || read(self))
+    }
+
+    /// Returns the receiver of the rows in a snapshot.
+    pub fn incoming(&self) -> Incoming {
+        Incoming::new(match &self.home {
+            Some(home) => Destination::Store(home.database.new_space()),
+            None if self.has_tables() => Destination::Memory,
+            None => Destination::Nowhere,
+        })
+    }
+
+    /// Lets go of the rows of a replica that was removed, although its handles may live on.
+    pub fn release_rows(&mut self) {
+        if let Some(rows) = &self.app.rows {
+            rows.fail("the replica was removed".into());
+            rows.replace(Contents::default());
+        }
+    }
+}
+
+#[doc(hidden)]
+impl<A: App> View<A> {
+    /// Continues from the state that the database has for this replica, if any.
+    ///
+    /// # Errors
+    /// The database has failed, or this release cannot read the state.
+    pub fn load(
+        &self,
+        database: &Arc<Database>,
+        id: ReplicaId,
+        purpose: Use,
+    ) -> Result<(), CodecError> {
+        let loaded = database.load(id, purpose).map_err(CodecError)?;
+        self.change(|replica| {
+            if replica.has_tables() && purpose == Use::Replica {
+                let durable = loaded.as_ref().map(|it| it.index);
+                replica.home = Some(Box::new(Home { database: Arc::clone(database), id, durable }));
+            }
+            let Some(Loaded { index, image, rows }) = loaded else { return Ok(()) };
+            if !replica.has_tables() {
+                return Err(CodecError(
+                    "the state has tables, but this app has none; start the release that wrote it"
+                        .into(),
+                ));
+            }
+            replica.restore(index, Image::read(&mut &image[..])?.with_rows(rows)?)
+        })
+    }
+
+    /// Applies entries or replaces the state, and has the result saved. Blocks while too much is
+    /// unsaved. After an error or a panic, tables are neither read nor saved again.
+    ///
+    /// # Errors
+    /// The error of `advance`, or that of the tables.
+    pub fn advance<T>(
+        &self,
+        advance: impl FnOnce(&mut Replica<A>) -> Result<T, CodecError>,
+    ) -> Result<T, CodecError> {
+        let (result, changed) = self.change(|replica| {
+            let Some(rows) = replica.app.rows.clone() else { return Ok((advance(replica)?, None)) };
+            let run = AssertUnwindSafe(|| guard(Some(&rows), || advance(replica)).flatten());
+            let result = panic::catch_unwind(run)
+                .unwrap_or_else(|it| Err(CodecError(crate::describe(&*it))));
+            let result = result.inspect_err(|error| rows.fail(error.to_string()))?;
+            let weight = rows.take_unreported();
+            let has_rows = rows.size().bytes > 0 && replica.phase() != Phase::New;
+            let home = replica.home.as_mut().filter(|home| has_rows || home.durable.is_some());
+            let changed = home.map(|home| {
+                home.durable.get_or_insert(Index::ZERO);
+                (Arc::clone(&home.database), home.id, weight)
+            });
+            Ok::<_, CodecError>((result, changed))
+        })?;
+        if let Some((database, id, weight)) = changed {
+            database.on_changed(id, Box::new(self.clone()), weight);
+        }
+        Ok(result)
+    }
+
+    /// Changes a state that belongs to no group yet. Its snapshot can found one.
+    ///
+    /// # Errors
+    /// The function has panicked, or the tables have failed.
+    pub fn edit<T>(&self, edit: impl FnOnce(&mut A) -> T) -> Result<T, CodecError> {
+        self.advance(|replica| {
+            replica.group = Group::new(Format::NEWEST, A::VERSION, 0);
+            replica.app.rows.iter().for_each(|rows| rows.set_savepoint());
+            Ok(edit(&mut replica.app.state))
+        })
+    }
+}
+
+impl<A: App> Saveable for View<A> {
+    fn checkpoint(&self, weight: usize, image_bytes_max: usize) -> Option<Checkpoint> {
+        self.look(|replica| {
+            let rows = replica.app.rows.as_ref().filter(|rows| rows.failure().is_none())?;
+            let home = replica.home.as_ref()?;
+            if weight > UNSAVED_WEIGHT_MAX {
+                rows.fail(format!(
+                    "the state is in doubt or cannot be encoded, and its unsaved writes exceed \
+                     {UNSAVED_WEIGHT_MAX} bytes; correct the cause that the log names"
+                ));
+                return None;
+            }
+            let image = replica.image_to_save(weight, image_bytes_max)?;
+            Some(Checkpoint {
+                index: replica.applied,
+                image,
+                rows: rows.freeze(|| home.database.new_space()),
+            })
+        })
+    }
+
+    fn on_saved(&self, result: Result<Index, String>) {
+        self.change(|replica| {
+            let Some((rows, home)) = replica.app.rows.as_ref().zip(replica.home.as_mut()) else {
+                return;
+            };
+            match result {
+                Ok(index) => {
+                    rows.on_saved();
+                    home.durable = Some(index);
+                }
+                Err(reason) => rows.fail(reason),
+            }
+            replica.is_news = true;
+        });
+    }
+}
+
+impl<A: App> Replica<A> {
+    /// Returns the image if the state may replace the log, like a [snapshot](Self::snapshot).
+    fn image_to_save(&self, weight: usize, bytes_max: usize) -> Option<Box<dyn Read + Send>> {
+        let bytes = self.app.state_bytes;
+        let is_long = weight > REPLAY_WEIGHT_MAX;
+        let is_due = is_long || (self.is_verified() && bytes <= bytes_max as u64);
+        if !is_due || !self.is_complete() || *self.standing() != Standing::Sound {
+            return None;
+        }
+        let threads = self.host.as_ref().filter(|_| bytes > SMALL_STATE_BYTES);
+        let image = self.image(self.group.format, threads);
+        image.inspect_err(|error| tracing::warn!(%error, "cannot save the state")).ok()
+    }
+}
+
+/// Turns the unwinding of failed tables into an error. Other panics continue.
+fn guard<T>(rows: Option<&Rows>, run: impl FnOnce() -> T) -> Result<T, CodecError> {
+    let Some(rows) = rows else { return Ok(run()) };
+    rows.check()?;
+    let result = panic::catch_unwind(AssertUnwindSafe(run));
+    rows.check()?;
+    Ok(result.unwrap_or_else(|panic| panic::resume_unwind(panic)))
+}

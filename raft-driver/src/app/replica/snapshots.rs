@@ -1,0 +1,111 @@
+//! Takes the snapshots of a replica, and replaces its state by that of one.
+
+use std::io::Read;
+use std::sync::Arc;
+
+use kontiki_core::Index;
+
+use super::Replica;
+use super::repair::Backlog;
+use crate::app::App;
+use crate::app::comparison::Standing;
+use crate::app::digest::Survey;
+use crate::app::format::Format;
+use crate::app::image::{Capture, Image};
+use crate::app::runner::Host;
+use crate::app::savepoint::{Savepoint, attach};
+use crate::codec::CodecError;
+use crate::tables::rows::Contents;
+use crate::tables::stream;
+
+impl<A: App> Replica<A> {
+    /// Returns a snapshot.
+    ///
+    /// # Errors
+    /// The state cannot be encoded, or is not known to be the group's. It must then not replace the
+    /// log, from which another release can compute the right one.
+    pub fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
+        if let Standing::Disputed(reason) | Standing::Diverged(reason) = self.standing() {
+            return Err(CodecError(reason.to_string()));
+        }
+        if !self.is_complete() || !self.is_verified() {
+            return Err(CodecError("the state is not complete and verified yet".into()));
+        }
+        self.capture(self.group.format)
+    }
+
+    /// Returns whether the state is that of the applied index, and nothing else is needed to continue.
+    pub(super) fn is_complete(&self) -> bool {
+        self.applied >= self.fetched && self.founding.is_none()
+    }
+
+    /// Returns whether the replay at the start was compared with the previous run.
+    pub(super) fn is_verified(&self) -> bool {
+        self.applied >= self.replay_end && !self.comparison.is_pending(self.replay_end)
+    }
+
+    pub(super) fn capture(&self, format: Format) -> Result<Box<dyn Read + Send>, CodecError> {
+        let image = self.image(format, self.host.as_ref())?;
+        let Some(rows) = &self.app.rows else { return Ok(image) };
+        rows.check()?;
+        stream::snapshot(image, rows).map_err(CodecError)
+    }
+
+    /// Returns a snapshot without the rows.
+    pub(super) fn image(
+        &self,
+        format: Format,
+        threads: Option<&Arc<dyn Host>>,
+    ) -> Result<Box<dyn Read + Send>, CodecError> {
+        let mut group = self.group.clone();
+        group.format = format;
+        let capture =
+            Capture { sessions: self.sessions.clone(), group, first: self.first.fields.clone() };
+        capture.snapshot(&self.app.state, threads)
+    }
+
+    pub(in crate::app) fn restore(
+        &mut self,
+        applied: Index,
+        image: Image<A>,
+    ) -> Result<(), CodecError> {
+        let Image { sessions, group, state, survey, rows, .. } = image;
+        self.replace_state(applied, state, rows, &survey)?;
+        self.sessions = sessions;
+        self.group = group;
+        self.applied = applied;
+        self.fetched = Index::ZERO;
+        self.backlog = Backlog::default();
+        self.founding = None;
+        self.app.responses = None; // It would lack the responses that the snapshot covers.
+        self.copies.clear();
+        self.comparison.reset(applied);
+        self.is_news = true;
+        self.note_timers();
+        Ok(())
+    }
+
+    pub(super) fn replace_state(
+        &mut self,
+        at: Index,
+        mut state: A,
+        rows: Contents,
+        survey: &Survey,
+    ) -> Result<(), CodecError> {
+        // An equal first state is kept, with its fields that serde skips.
+        let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&state, survey)?;
+        let savepoint = (!is_kept).then(|| Savepoint::new(&state, survey.bytes)).transpose()?;
+        if let Some(own) = &self.app.rows {
+            own.replace(rows);
+            own.set_savepoint();
+        }
+        if let Some(savepoint) = savepoint {
+            attach(&mut state, self.app.rows.as_ref());
+            self.app.savepoint = savepoint.with_rows(self.app.rows.clone());
+            self.app.state = state;
+            self.app.state_bytes = survey.bytes;
+            self.app.changed_at = at;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,325 @@
+//! Saves the states of all replicas of a process in one [`Store`].
+//!
+//! One transaction writes the changed rows of each replica, and its *head*: the applied index, the
+//! sessions and the rest of its state. So the store always has a complete earlier state, from which
+//! the log continues. A state from a snapshot gets a new space, and counts once its head is written.
+//!
+//! The engine calls [`save`](Database::save) and [`collect`](Database::collect) on other threads.
+
+mod head;
+mod store;
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{iter, mem};
+
+use kontiki_core::{GroupId, Index, NodeId, ReplicaId};
+
+use super::rows::{Base, Contents, Frozen};
+use head::{HEADS, Head, key_of, replica_of};
+pub(crate) use store::{ALL_KEYS, Space, SpaceView};
+pub use store::{Change, Direction, Store, StoreView, StoredRows};
+
+/// The weight of writes at which they are saved at once. At twice as much, commands wait for the
+/// saving in progress, and at four times, they save by themselves.
+pub(crate) const URGENT_WEIGHT: usize = 8 << 20;
+/// The size of an image that is worth one round. A larger one waits for more rounds or more writes.
+const IMAGE_BYTES_PER_ROUND: usize = 1 << 20;
+/// The size of the unused rows that are deleted in one transaction.
+const COLLECT_BYTES: usize = 8 << 20;
+
+/// The saved states of the replicas of a process.
+pub struct Database {
+    shared: Arc<Shared>,
+    state: Mutex<State>,
+    /// Held while heads are written. It is taken before the lock of any replica.
+    writer: Mutex<()>,
+    next_space: AtomicU64,
+}
+
+struct Shared {
+    store: Arc<dyn Store>,
+    /// The spaces that nothing holds any more.
+    garbage: Mutex<Vec<u64>>,
+    wake: Box<dyn Fn() + Send + Sync>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Each replica that uses the store, with its head once it has one.
+    heads: BTreeMap<(GroupId, NodeId), Option<Saved>>,
+    unsaved: BTreeMap<ReplicaId, Unsaved>,
+    /// The weight of the writes since the last saving began.
+    weight: usize,
+    is_closed: bool,
+}
+
+/// The index and the space of a head.
+type Saved = (Index, Arc<Space>);
+
+struct Unsaved {
+    replica: Box<dyn Saveable>,
+    weight: usize,
+    rounds: usize,
+}
+
+/// A replica of any app.
+pub(crate) trait Saveable: Send {
+    /// Captures the state, unless it must not be saved now, or its image would be too large.
+    /// `weight` is that of its unsaved writes.
+    fn checkpoint(&self, weight: usize, image_bytes_max: usize) -> Option<Checkpoint>;
+
+    fn on_saved(&self, result: Result<Index, String>);
+}
+
+pub(crate) struct Checkpoint {
+    pub(crate) index: Index,
+    pub(crate) image: Box<dyn Read + Send>,
+    pub(crate) rows: Frozen,
+}
+
+/// A state as it was saved.
+pub(crate) struct Loaded {
+    pub(crate) index: Index,
+    pub(crate) image: Vec<u8>,
+    pub(crate) rows: Contents,
+}
+
+/// The purpose for which a state is loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Use {
+    /// The replica runs, and saves its changes.
+    Replica,
+    /// The changes stay in memory, and the replica may run at the same time.
+    Copy,
+}
+
+/// The states to save.
+#[derive(Clone, Copy, Debug)]
+pub enum Saving {
+    /// Those whose changes are worth the size of their image.
+    Worthwhile,
+    /// All that have changed.
+    All,
+}
+
+/// A checkpoint with its encoded head.
+struct Prepared {
+    id: ReplicaId,
+    replica: Box<dyn Saveable>,
+    index: Index,
+    rows: Frozen,
+    key: Vec<u8>,
+    head: Vec<u8>,
+}
+
+impl Database {
+    /// Reads the heads. `wake` is called when there is new work, or when it becomes urgent.
+    ///
+    /// # Errors
+    /// The store has failed.
+    pub fn open(store: Arc<dyn Store>, wake: Box<dyn Fn() + Send + Sync>) -> Result<Self, String> {
+        let view = store.view()?;
+        let shared = Arc::new(Shared { store, garbage: Mutex::default(), wake });
+        let space = |number| Arc::new(Space { number, shared: Arc::clone(&shared) });
+        let mut spaces = BTreeMap::new();
+        let mut next = HEADS + 1;
+        while let Some(number) = view.space_from(next)? {
+            spaces.insert(number, space(number));
+            next = number + 1;
+        }
+        let mut state = State::default();
+        for record in view.range(HEADS, ALL_KEYS, Direction::Ascending)? {
+            let (key, row) = record?;
+            let ReplicaId { group, member } = replica_of(&key)?;
+            let (head, _) = Head::decode(&row)?;
+            let held = spaces.remove(&head.space).unwrap_or_else(|| space(head.space));
+            state.heads.insert((group, member), Some((head.index, held)));
+            next = next.max(head.space + 1);
+        }
+        Ok(Self {
+            shared,
+            state: Mutex::new(state),
+            writer: Mutex::default(),
+            next_space: next.into(),
+        })
+    }
+
+    /// Returns the applied index of a replica's saved state, or zero.
+    pub fn saved_index(&self, id: ReplicaId) -> Index {
+        self.head(id).map_or(Index::ZERO, |(index, _)| index)
+    }
+
+    /// Returns the replicas of a group that use the store.
+    pub fn replicas_of(&self, group: GroupId) -> Vec<ReplicaId> {
+        let state = lock(&self.state);
+        let later = state.heads.range((group, NodeId::new(1).expect("not zero"))..);
+        let ids = later.map(|(&(group, member), _)| ReplicaId { group, member });
+        ids.take_while(|id| id.group == group).collect()
+    }
+
+    /// Returns whether a state has changed since it was saved.
+    pub fn has_unsaved(&self) -> bool {
+        !lock(&self.state).unsaved.is_empty()
+    }
+
+    /// Returns whether so much was written that saving must not wait.
+    pub fn is_urgent(&self) -> bool {
+        lock(&self.state).weight >= URGENT_WEIGHT
+    }
+
+    /// Saves states in one transaction, and tells their replicas the result.
+    pub fn save(&self, saving: Saving) {
+        let _writer = lock(&self.writer);
+        let mut state = lock(&self.state);
+        let unsaved = mem::take(&mut state.unsaved);
+        state.weight = 0;
+        drop(state);
+        let prepared: Vec<_> =
+            unsaved.into_iter().filter_map(|(id, it)| self.prepare(id, it, saving)).collect();
+        if prepared.is_empty() {
+            return;
+        }
+        let written = self.shared.store.write(&mut prepared.iter().flat_map(Prepared::changes));
+        for Prepared { id, replica, index, rows, .. } in prepared {
+            if written.is_ok() {
+                lock(&self.state).heads.insert((id.group, id.member), Some((index, rows.space)));
+            }
+            replica.on_saved(written.clone().map(|()| index));
+        }
+    }
+
+    /// Deletes the state of a replica that no longer runs.
+    ///
+    /// # Errors
+    /// The store has failed.
+    pub fn remove(&self, id: ReplicaId) -> Result<(), String> {
+        let _writer = lock(&self.writer);
+        let _unsaved = lock(&self.state).unsaved.remove(&id);
+        self.shared.store.write(&mut iter::once((HEADS, &key_of(id)[..], None)))?;
+        lock(&self.state).heads.remove(&(id.group, id.member));
+        Ok(())
+    }
+
+    /// Returns whether [`collect`](Self::collect) has work.
+    pub fn has_garbage(&self) -> bool {
+        !lock(&self.shared.garbage).is_empty()
+    }
+
+    /// Deletes some rows of the states that were replaced or removed.
+    pub fn collect(&self) {
+        let Some(space) = lock(&self.shared.garbage).pop() else { return };
+        // After an error, the next start finds the space again.
+        if self.shared.store.clear(space, COLLECT_BYTES) == Ok(false) {
+            lock(&self.shared.garbage).push(space);
+        }
+    }
+
+    /// Lets go of all replicas, and saves nothing more.
+    pub fn close(&self) {
+        let mut state = lock(&self.state);
+        state.is_closed = true;
+        state.unsaved.clear();
+    }
+
+    pub(crate) fn load(&self, id: ReplicaId, purpose: Use) -> Result<Option<Loaded>, String> {
+        let Some((_, space)) = self.head(id) else { return Ok(None) };
+        let view = self.shared.store.view()?;
+        let Some(row) = view.get(HEADS, &key_of(id))? else { return Ok(None) };
+        let (head, image) = Head::decode(&row)?;
+        let base = match purpose {
+            Use::Replica => Base::Live(space),
+            Use::Copy => Base::Fixed(SpaceView { number: head.space, view }),
+        };
+        Ok(Some(Loaded {
+            index: head.index,
+            image: image.to_vec(),
+            rows: Contents::stored(base, head.size),
+        }))
+    }
+
+    pub(crate) fn new_space(&self) -> Arc<Space> {
+        let number = self.next_space.fetch_add(1, Ordering::Relaxed);
+        Arc::new(Space { number, shared: Arc::clone(&self.shared) })
+    }
+
+    /// Notes that a state has changed. Blocks while too much is unsaved, so hold no replica's lock.
+    pub(crate) fn on_changed(&self, id: ReplicaId, replica: Box<dyn Saveable>, weight: usize) {
+        let mut state = lock(&self.state);
+        let was_idle = state.unsaved.is_empty();
+        state.add(id, Unsaved { replica, weight, rounds: 0 });
+        state.weight += weight;
+        let urgency = state.weight / URGENT_WEIGHT;
+        drop(state);
+        if was_idle || urgency > 0 {
+            (self.shared.wake)();
+        }
+        match urgency {
+            0..2 => {}
+            2..4 => drop(lock(&self.writer)),
+            4.. => self.save(Saving::Worthwhile),
+        }
+    }
+
+    fn head(&self, id: ReplicaId) -> Option<Saved> {
+        lock(&self.state).heads.get(&(id.group, id.member))?.clone()
+    }
+
+    /// Captures a state, or leaves it for a later round.
+    fn prepare(&self, id: ReplicaId, mut unsaved: Unsaved, saving: Saving) -> Option<Prepared> {
+        unsaved.rounds += 1;
+        let image_bytes_max = match saving {
+            Saving::Worthwhile => {
+                unsaved.rounds.saturating_mul(IMAGE_BYTES_PER_ROUND).max(unsaved.weight)
+            }
+            Saving::All => usize::MAX,
+        };
+        if let Some(Checkpoint { index, mut image, rows }) =
+            unsaved.replica.checkpoint(unsaved.weight, image_bytes_max)
+        {
+            let mut head = Head { index, space: rows.space.number, size: rows.size }.encode();
+            match image.read_to_end(&mut head) {
+                Ok(_) => {
+                    return Some(Prepared {
+                        id,
+                        replica: unsaved.replica,
+                        index,
+                        rows,
+                        key: key_of(id),
+                        head,
+                    });
+                }
+                Err(error) => tracing::warn!(group = %id.group, %error, "cannot save the state"),
+            }
+        }
+        lock(&self.state).add(id, unsaved);
+        (self.shared.wake)();
+        None
+    }
+}
+
+impl State {
+    fn add(&mut self, id: ReplicaId, more: Unsaved) {
+        if let Some(unsaved) = self.unsaved.get_mut(&id) {
+            unsaved.weight += more.weight;
+            unsaved.rounds += more.rounds;
+        } else if !self.is_closed {
+            self.heads.entry((id.group, id.member)).or_default();
+            self.unsaved.insert(id, more);
+        }
+    }
+}
+
+impl Prepared {
+    fn changes(&self) -> impl Iterator<Item = Change<'_>> {
+        let Frozen { space, writes, .. } = &self.rows;
+        let rows = writes.iter().map(|(key, row)| (space.number, &key[..], row.as_deref()));
+        rows.chain([(HEADS, &self.key[..], Some(&self.head[..]))])
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

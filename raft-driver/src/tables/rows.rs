@@ -1,0 +1,269 @@
+//! The rows of one replica, as bytes. A row is the hash of its key and value, and then the value.
+//!
+//! ```text
+//!   recent writes ──freeze──▶ writes that are being saved ──on_saved──▶ the store
+//! ```
+//! A read takes the first of the three that knows its key. A write leaves the second only after the
+//! store has it, so saving changes no result. The lock of the replica orders reads and writes.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::{mem, panic};
+
+use super::COMMAND_BYTES_MAX;
+use super::database::{Space, SpaceView};
+use super::scan::Scan;
+use crate::codec::CodecError;
+
+pub(super) const HASH_BYTES: usize = 8;
+/// The weight of a write besides its bytes. Each takes memory, and changes a page of the store.
+const WRITE_WEIGHT: usize = 512;
+
+/// A key or a row.
+pub type Blob = Arc<[u8]>;
+/// Writes in memory. `None` hides a stored row.
+pub(super) type Layer = BTreeMap<Blob, Option<Blob>>;
+
+#[derive(Default)]
+pub(crate) struct Rows {
+    state: Mutex<State>,
+    /// The reason why the replica must stop.
+    failure: OnceLock<String>,
+}
+
+#[derive(Default)]
+struct State {
+    contents: Contents,
+    /// `None` unless a replica executes commands on these rows.
+    undo: Option<Undo>,
+    /// The weight of the work that the database has not heard of.
+    unreported: usize,
+}
+
+/// All rows of a state.
+#[derive(Clone, Default)]
+pub struct Contents {
+    recent: Arc<Layer>,
+    frozen: Arc<Layer>,
+    base: Option<Base>,
+    pub(crate) size: Size,
+}
+
+#[derive(Clone)]
+pub(super) enum Base {
+    /// Each read takes the newest view. An older one would keep the store from reusing its pages.
+    Live(Arc<Space>),
+    Fixed(SpaceView),
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Size {
+    /// The sum of the hashes.
+    pub(crate) sum: u64,
+    pub(crate) bytes: u64,
+}
+
+/// The writes since the savepoint of the replica.
+#[derive(Default)]
+struct Undo {
+    old_rows: Vec<(Blob, Option<Blob>)>,
+    size: Size,
+    weight: usize,
+    weight_of_command: usize,
+}
+
+/// The writes that bring the store up to a state.
+pub(crate) struct Frozen {
+    pub(super) space: Arc<Space>,
+    pub(super) writes: Arc<Layer>,
+    pub(super) size: Size,
+}
+
+impl Rows {
+    pub(super) fn get(&self, key: &[u8]) -> Option<Blob> {
+        let state = self.state();
+        let Contents { recent, frozen, base, .. } = &state.contents;
+        if let Some(row) = recent.get(key).or_else(|| frozen.get(key)) {
+            return row.clone();
+        }
+        let view = base.as_ref()?.view();
+        drop(state);
+        self.or_unwind(view.and_then(|view| view.get(key)))
+    }
+
+    /// Writes or removes a row, and returns the previous one.
+    pub(super) fn write(&self, key: &[u8], row: Option<&[u8]>) -> Option<Blob> {
+        let old = self.get(key);
+        row.or(old.as_deref())?;
+        let key = Blob::from(key);
+        let weight = WRITE_WEIGHT + key.len() + row.map_or(0, <[u8]>::len);
+        let state = &mut *self.state();
+        if let Some(undo) = &mut state.undo {
+            undo.add(&key, old.clone(), weight);
+        }
+        state.unreported += weight;
+        old.iter().for_each(|old| state.contents.size.subtract(&key, old));
+        row.iter().for_each(|row| state.contents.size.add(&key, row));
+        state.contents.set(key, row.map(Blob::from));
+        old
+    }
+
+    /// Returns the present rows in a range. Later writes do not change the result.
+    pub(super) fn scan(self: &Arc<Self>, keys: Range<Vec<u8>>) -> Result<Scan, String> {
+        let Contents { recent, frozen, base, .. } = self.state().contents.clone();
+        let stored = base.map(|base| base.view()).transpose()?;
+        Ok(Scan::new(Arc::clone(self), [recent, frozen], stored, keys))
+    }
+
+    /// Counts a removed row that a scan had to pass. Many of them bring the next saving forward.
+    pub(super) fn on_skipped(&self) {
+        self.state().unreported += WRITE_WEIGHT / 8;
+    }
+
+    pub(crate) fn size(&self) -> Size {
+        self.state().contents.size
+    }
+
+    pub(super) fn copy(&self) -> Self {
+        let copy = Self::default();
+        copy.replace(self.state().contents.clone());
+        copy
+    }
+
+    pub(crate) fn replace(&self, contents: Contents) {
+        self.state().contents = contents;
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Undoing.
+impl Rows {
+    /// Makes the present rows those to which [`undo`](Self::undo) returns.
+    pub(crate) fn set_savepoint(&self) {
+        let mut state = self.state();
+        state.undo = Some(Undo { size: state.contents.size, ..Undo::default() });
+    }
+
+    /// Begins the count for [`COMMAND_BYTES_MAX`] anew. Returns the weight since the savepoint.
+    pub(crate) fn end_command(&self) -> usize {
+        self.state().undo.as_mut().map_or(0, |undo| {
+            undo.weight += mem::take(&mut undo.weight_of_command);
+            undo.weight
+        })
+    }
+
+    /// Writes the rows of the savepoint back, because the store may have the newer ones by now.
+    pub(crate) fn undo(&self) {
+        let mut state = self.state();
+        let Undo { old_rows, size, .. } = state.undo.take().expect("a savepoint was set");
+        old_rows.into_iter().rev().for_each(|(key, row)| state.contents.set(key, row));
+        state.contents.size = size;
+        state.undo = Some(Undo { size, ..Undo::default() });
+    }
+}
+
+/// Saving.
+impl Rows {
+    pub(crate) fn unreported(&self) -> usize {
+        self.state().unreported
+    }
+
+    pub(crate) fn take_unreported(&self) -> usize {
+        mem::take(&mut self.state().unreported)
+    }
+
+    /// Returns all writes that the store lacks.
+    pub(crate) fn freeze(&self, new_space: impl FnOnce() -> Arc<Space>) -> Frozen {
+        let Contents { recent, frozen, base, size } = &mut self.state().contents;
+        Arc::make_mut(frozen).append(&mut Arc::unwrap_or_clone(mem::take(recent)));
+        let Base::Live(space) = base.get_or_insert_with(|| Base::Live(new_space())) else {
+            unreachable!("a copy of a stored state is never saved");
+        };
+        Frozen { space: Arc::clone(space), writes: Arc::clone(frozen), size: *size }
+    }
+
+    /// Forgets the frozen writes. Contents that have replaced them meanwhile have none.
+    pub(crate) fn on_saved(&self) {
+        self.state().contents.frozen = Arc::default();
+    }
+}
+
+/// Failures.
+impl Rows {
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
+    }
+
+    pub(crate) fn check(&self) -> Result<(), CodecError> {
+        self.failure().map_or(Ok(()), |reason| Err(CodecError(reason.to_owned())))
+    }
+
+    pub(crate) fn fail(&self, reason: String) {
+        self.failure.get_or_init(|| reason);
+    }
+
+    /// Leaves the application's code. The failure stays, even if that code catches this.
+    pub(super) fn unwind(&self, reason: String) -> ! {
+        tracing::error!(reason, "the tables have failed");
+        self.fail(reason.clone());
+        panic::resume_unwind(Box::new(reason))
+    }
+
+    pub(super) fn or_unwind<T>(&self, result: Result<T, String>) -> T {
+        result.unwrap_or_else(|reason| self.unwind(reason))
+    }
+}
+
+impl Contents {
+    pub(super) fn stored(base: Base, size: Size) -> Self {
+        Self { base: Some(base), size, ..Self::default() }
+    }
+
+    pub(super) fn set(&mut self, key: Blob, row: Option<Blob>) {
+        let recent = Arc::make_mut(&mut self.recent);
+        match row {
+            None if self.base.is_none() => recent.remove(&key),
+            row => recent.insert(key, row),
+        };
+    }
+}
+
+impl Base {
+    fn view(&self) -> Result<SpaceView, String> {
+        match self {
+            Self::Live(space) => space.view(),
+            Self::Fixed(view) => Ok(view.clone()),
+        }
+    }
+}
+
+impl Undo {
+    fn add(&mut self, key: &Blob, old: Option<Blob>, weight: usize) {
+        self.weight_of_command += weight + old.as_deref().map_or(0, <[u8]>::len);
+        assert!(
+            self.weight_of_command <= COMMAND_BYTES_MAX,
+            "the command writes more than {COMMAND_BYTES_MAX} bytes to its tables; split it"
+        );
+        self.old_rows.push((Arc::clone(key), old));
+    }
+}
+
+impl Size {
+    pub(super) fn add(&mut self, key: &[u8], row: &[u8]) {
+        self.sum = self.sum.wrapping_add(hash_of(row));
+        self.bytes += (key.len() + row.len()) as u64;
+    }
+
+    fn subtract(&mut self, key: &[u8], row: &[u8]) {
+        self.sum = self.sum.wrapping_sub(hash_of(row));
+        self.bytes -= (key.len() + row.len()) as u64;
+    }
+}
+
+fn hash_of(row: &[u8]) -> u64 {
+    row.first_chunk().copied().map_or(0, u64::from_le_bytes)
+}

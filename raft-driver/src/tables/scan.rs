@@ -1,0 +1,125 @@
+//! Reads a range of rows from either end, and lets the writes in memory override the stored rows.
+
+use std::iter::{self, Peekable};
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+use super::database::{Direction, SpaceView};
+use super::rows::{Blob, Layer, Rows};
+
+/// The writes or the rows of one origin, in one direction.
+type Source = Box<dyn Iterator<Item = Result<(Blob, Option<Blob>), String>> + Send>;
+
+pub(super) struct Scan {
+    rows: Arc<Rows>,
+    /// The newest first.
+    layers: [Arc<Layer>; 2],
+    stored: Option<SpaceView>,
+    keys: Range<Vec<u8>>,
+    /// The state of each direction.
+    ends: [End; 2],
+}
+
+#[derive(Default)]
+struct End {
+    /// The newest first. Empty until this end is read.
+    sources: Vec<Peekable<Source>>,
+    last_key: Option<Blob>,
+}
+
+impl Scan {
+    pub(super) fn new(
+        rows: Arc<Rows>,
+        layers: [Arc<Layer>; 2],
+        stored: Option<SpaceView>,
+        keys: Range<Vec<u8>>,
+    ) -> Self {
+        Self { rows, layers, stored, keys, ends: Default::default() }
+    }
+
+    fn step(&mut self, direction: Direction) -> Result<Option<(Blob, Blob)>, String> {
+        let own = direction as usize;
+        if self.ends[own].sources.is_empty() {
+            self.ends[own].sources = self.sources(direction)?;
+        }
+        while let Some((key, row)) = self.ends[own].pop(direction)? {
+            if self.ends[1 - own]
+                .last_key
+                .as_ref()
+                .is_some_and(|met| !precedes(&key, met, direction))
+            {
+                break;
+            }
+            self.ends[own].last_key = Some(Arc::clone(&key));
+            match row {
+                Some(row) => return Ok(Some((key, row))),
+                None => self.rows.on_skipped(),
+            }
+        }
+        Ok(None)
+    }
+
+    fn sources(&self, direction: Direction) -> Result<Vec<Peekable<Source>>, String> {
+        let mut sources =
+            Vec::from(self.layers.clone().map(|it| writes(it, &self.keys, direction)));
+        if let Some(stored) = &self.stored {
+            let rows = stored.range(&self.keys, direction)?;
+            sources.push(Box::new(rows.map(|next| next.map(|(key, row)| (key, Some(row))))));
+        }
+        Ok(sources.into_iter().map(Iterator::peekable).collect())
+    }
+}
+
+impl End {
+    /// Removes the next key from all sources, and returns it with its newest row.
+    fn pop(&mut self, direction: Direction) -> Result<Option<(Blob, Option<Blob>)>, String> {
+        let mut first: Option<(Blob, Option<Blob>)> = None;
+        for next in self.sources.iter_mut().filter_map(Peekable::peek) {
+            let next = next.as_ref()?;
+            if first.as_ref().is_none_or(|(key, _)| precedes(&next.0, key, direction)) {
+                first = Some(next.clone());
+            }
+        }
+        if let Some((key, _)) = &first {
+            for source in &mut self.sources {
+                source.next_if(|next| next.as_ref().is_ok_and(|(other, _)| other == key));
+            }
+        }
+        Ok(first)
+    }
+}
+
+impl Iterator for Scan {
+    type Item = Result<(Blob, Blob), String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.step(Direction::Ascending).transpose()
+    }
+}
+
+impl DoubleEndedIterator for Scan {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.step(Direction::Descending).transpose()
+    }
+}
+
+fn precedes(key: &[u8], other: &[u8], direction: Direction) -> bool {
+    match direction {
+        Direction::Ascending => key < other,
+        Direction::Descending => key > other,
+    }
+}
+
+fn writes(layer: Arc<Layer>, keys: &Range<Vec<u8>>, direction: Direction) -> Source {
+    let mut start = Bound::Included(Blob::from(&keys.start[..]));
+    let mut end = Bound::Excluded(Blob::from(&keys.end[..]));
+    Box::new(iter::from_fn(move || {
+        let mut rest = layer.range::<Blob, _>((start.as_ref(), end.as_ref()));
+        let ((key, row), passed) = match direction {
+            Direction::Ascending => (rest.next()?, &mut start),
+            Direction::Descending => (rest.next_back()?, &mut end),
+        };
+        *passed = Bound::Excluded(Arc::clone(key));
+        Some(Ok((Arc::clone(key), row.clone())))
+    }))
+}

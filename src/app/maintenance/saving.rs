@@ -1,0 +1,61 @@
+//! Tells the engine how far the tables of a replica are saved, or that they have failed.
+
+use std::sync::Arc;
+
+use kontiki_driver::App;
+use kontiki_driver::protocol::{Replica, Saving};
+
+use crate::app::service::{Facts, Service};
+use crate::engine::link::Request;
+use crate::error::StopReason;
+
+impl<A: App> Service<A> {
+    /// Reports every change until the replica stops.
+    pub(in crate::app) fn follow_tables(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        self.link.save.get_or_init(|| {
+            Box::new(move || {
+                let service = weak.upgrade();
+                Box::pin(async move {
+                    if let Some(service) = service {
+                        service.save().await;
+                    }
+                })
+            })
+        });
+        let service = Arc::clone(self);
+        self.link.platform.spawn(async move {
+            let reason = tokio::select! {
+                biased;
+                reason = service.link.stopped() => reason,
+                () = service.report_savings() => return,
+            };
+            if reason == StopReason::Removed {
+                drop(service.blocking(|view| view.change(Replica::release_rows)).await);
+            }
+        });
+    }
+
+    async fn report_savings(&self) {
+        let mut reported = None;
+        loop {
+            let news = |Facts { overview, .. }: &Facts| {
+                let saved = overview.failure.clone().map(Err).or(overview.durable.map(Ok));
+                saved.filter(|it| Some(it) != reported.as_ref())
+            };
+            let saved = self.until(news).await;
+            reported = Some(saved.clone());
+            self.link.send(Request::Saved(saved)).await;
+        }
+    }
+
+    async fn save(&self) {
+        let saved = self.blocking(|view| {
+            view.look(Replica::database)?.save(Saving::All);
+            view.look(Replica::durable)
+        });
+        if let Ok(Some(index)) = saved.await {
+            self.link.send(Request::Saved(Ok(index))).await;
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! The file that holds the tables of a node or a host, and the work on it in the background.
+//!
+//! | module | job |
+//! |---|---|
+//! | `file` | creates and opens the file, and sets it aside if it is damaged |
+//! | `btree` | keeps ordered rows in redb |
+//! | `pages` | verifies each page that redb reads |
+//!
+//! The rules of saving are in the driver's `tables/database.rs`.
+
+#[cfg_attr(not(feature = "tables"), path = "database/disabled.rs")]
+mod btree;
+mod file;
+#[cfg(feature = "tables")]
+mod pages;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki_driver::protocol::{Database, Direction, Saving, Store, StoreView};
+use kontiki_platform::spawn_blocking;
+use kontiki_storage::Disk;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use crate::error::{StartError, StartErrorKind as Kind};
+use file::TableFile;
+
+pub(crate) const FILE_NAME: &str = "tables.db";
+/// The longest time for which changes wait before they are saved.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two deletions of unused rows, in which changes can be saved.
+const COLLECT_PAUSE: Duration = Duration::from_millis(50);
+/// The size of a step of scrubbing and the pause after it, which limit it to 4 MiB per second.
+const SCRUB_BYTES: usize = 256 << 10;
+const SCRUB_PAUSE: Duration = Duration::from_millis(62);
+/// The pause after all rows were read.
+const SCRUB_ROUND_PAUSE: Duration = Duration::from_secs(3600);
+
+/// An open database. Dropping it closes the file, even if handles of its replicas live on.
+pub(crate) struct OpenDatabase(Worker);
+
+#[derive(Clone)]
+struct Worker {
+    database: Arc<Database>,
+    file: Arc<TableFile>,
+    news: Arc<Notify>,
+}
+
+/// The space and the key at which scrubbing continues.
+type Position = (u64, Vec<u8>);
+
+/// The reason why the file cannot be used.
+#[derive(Clone, Debug, thiserror::Error)]
+#[cfg_attr(not(feature = "tables"), allow(dead_code))]
+enum Fault {
+    #[error("is damaged: {0}")]
+    Damaged(String),
+    #[error("has format {0}, which this release of Kontiki does not know; upgrade it")]
+    NewerFormat(u32),
+    #[error("is in use by another process; stop that process")]
+    Locked,
+    #[error("cannot be used: {0}; correct the cause, and start again")]
+    Failed(String),
+}
+
+impl OpenDatabase {
+    /// Opens the file if it exists. `owner` is the incarnation of the log to which it belongs.
+    pub(crate) fn open(disk: Arc<dyn Disk>, path: PathBuf, owner: u64) -> Result<Self, StartError> {
+        loop {
+            let news = Arc::new(Notify::new());
+            let file = Arc::new(TableFile::open(
+                Arc::clone(&disk),
+                path.clone(),
+                owner,
+                Arc::clone(&news),
+            ));
+            let woken = Arc::clone(&news);
+            let message =
+                match Database::open(file.clone(), Box::new(move || woken.notify_waiters())) {
+                    Ok(database) => {
+                        return Ok(Self(Worker { database: Arc::new(database), file, news }));
+                    }
+                    Err(message) => message,
+                };
+            let kind = match file.fault() {
+                Some(Fault::Damaged(_)) => continue, // The file was set aside.
+                Some(Fault::NewerFormat(_)) => Kind::NewerFormat,
+                Some(Fault::Locked) => Kind::Locked,
+                Some(Fault::Failed(_)) | None => Kind::Storage,
+            };
+            return Err(kind.error(message));
+        }
+    }
+
+    pub(crate) fn database(&self) -> &Arc<Database> {
+        &self.0.database
+    }
+
+    /// Saves, deletes and scrubs rows. Returns only if the file is damaged, with a description.
+    pub(crate) fn maintain(&self) -> impl Future<Output = String> + Send + use<> {
+        let worker = self.0.clone();
+        async move {
+            tokio::select! {
+                biased;
+                () = worker.until(|| matches!(worker.file.fault(), Some(Fault::Damaged(_)))) => {}
+                _ = async { tokio::join!(worker.save(), worker.collect(), worker.scrub()) } => {}
+            }
+            worker.file.view().err().unwrap_or_default()
+        }
+    }
+
+    /// Saves the last changes, so that the next start replays nothing, and closes the file.
+    pub(crate) async fn close(self) {
+        if self.0.database.has_unsaved() || self.0.file.exists() {
+            drop(spawn_blocking(move || self.database().save(Saving::All)).await);
+        }
+    }
+
+    /// Deletes the file at this path.
+    pub(crate) fn delete(disk: &dyn Disk, path: &Path) {
+        file::delete(disk, path);
+    }
+}
+
+/// Explains why a sole replica does not start.
+pub(crate) fn lost(dir: &Path) -> String {
+    format!(
+        "{} is missing, outdated or was set aside as damaged, the log no longer has its commands, and \
+         the group has no other voter; put the file back, or restore a backup",
+        dir.join(FILE_NAME).display()
+    )
+}
+
+impl Worker {
+    async fn until(&self, holds: impl Fn() -> bool) {
+        loop {
+            let news = self.news.notified();
+            if holds() {
+                return;
+            }
+            news.await;
+        }
+    }
+
+    async fn save(&self) {
+        loop {
+            self.until(|| self.database.has_unsaved()).await;
+            // Either outcome ends the wait.
+            let _ = timeout(SAVE_INTERVAL, self.until(|| self.database.is_urgent())).await;
+            let database = Arc::clone(&self.database);
+            drop(spawn_blocking(move || database.save(Saving::Worthwhile)).await);
+        }
+    }
+
+    async fn collect(&self) {
+        loop {
+            self.until(|| self.database.has_garbage()).await;
+            let database = Arc::clone(&self.database);
+            drop(spawn_blocking(move || database.collect()).await);
+            sleep(COLLECT_PAUSE).await;
+        }
+    }
+
+    /// Reads all rows slowly and repeatedly, to find damage while other members still have them.
+    async fn scrub(&self) {
+        self.until(|| self.file.exists()).await;
+        loop {
+            let mut next = Some(Position::default());
+            while let Some(position) = next {
+                sleep(SCRUB_PAUSE).await;
+                let file = Arc::clone(&self.file);
+                // The file keeps the error.
+                let step = spawn_blocking(move || read_from(&*file.view().ok()?, position).ok()?);
+                next = step.await.ok().flatten();
+            }
+            sleep(SCRUB_ROUND_PAUSE).await;
+        }
+    }
+}
+
+/// Reads one step of rows, and returns the position after it, unless that is the end.
+fn read_from(
+    view: &dyn StoreView,
+    (mut space, mut first): Position,
+) -> Result<Option<Position>, String> {
+    let mut bytes = 0;
+    loop {
+        for next in view.range(space, &first[..]..&[0xff], Direction::Ascending)? {
+            let (key, row) = next?;
+            if bytes >= SCRUB_BYTES {
+                return Ok(Some((space, key.to_vec())));
+            }
+            bytes += key.len() + row.len();
+        }
+        let Some(next) = view.space_from(space + 1)? else { return Ok(None) };
+        space = next;
+        first.clear();
+    }
+}
+
+impl Drop for OpenDatabase {
+    fn drop(&mut self) {
+        self.0.database.close();
+        self.0.file.close();
+    }
+}
+
+impl fmt::Debug for OpenDatabase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OpenDatabase").finish_non_exhaustive()
+    }
+}
+
+impl From<std::io::Error> for Fault {
+    fn from(error: std::io::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+#[cfg(all(test, feature = "tables"))]
+mod tests;

@@ -1,0 +1,199 @@
+//! The life of the file: it is created with the first row, and its first fault is final.
+//!
+//! A damaged file is renamed at once. To the next start it is then missing, so one mechanism rebuilds
+//! a damaged, a missing and an outdated file.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::{io, iter};
+
+use kontiki_driver::protocol::{Blob, Change, Direction, Store, StoreView, StoredRows};
+use kontiki_storage::{Access, Disk, DiskFile, DiskLock};
+use tokio::sync::Notify;
+
+use super::Fault;
+use super::btree::Btree;
+use crate::sync::lock;
+
+pub(super) struct TableFile {
+    health: Arc<Health>,
+    owner: u64,
+    /// Locked during a change. `None` before the file exists, and after it was closed.
+    open: Mutex<Option<Open>>,
+    view: Mutex<Option<Arc<dyn StoreView>>>,
+}
+
+struct Open {
+    btree: Btree,
+    file: Arc<dyn DiskFile>,
+    _lock: Box<dyn DiskLock>,
+}
+
+/// The first fault of a file.
+#[derive(Debug)]
+pub(super) struct Health {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    fault: OnceLock<Fault>,
+    news: Arc<Notify>,
+}
+
+impl TableFile {
+    /// Opens the file if it exists. A failure becomes its [fault](Self::fault).
+    pub(super) fn open(disk: Arc<dyn Disk>, path: PathBuf, owner: u64, news: Arc<Notify>) -> Self {
+        let found = disk.open(&path, Access::ReadWrite);
+        let health = Arc::new(Health { disk, path, fault: OnceLock::new(), news });
+        let this = Self { health, owner, open: Mutex::default(), view: Mutex::default() };
+        if !found.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+            && let Err(fault) = found.map_err(Fault::from).and_then(|file| this.resume(file))
+        {
+            this.health.fail(fault);
+        }
+        this
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        lock(&self.view).is_some()
+    }
+
+    pub(super) fn fault(&self) -> Option<&Fault> {
+        self.health.fault.get()
+    }
+
+    /// Closes the file after the change in progress. Each change leaves it ready for a quick start, so
+    /// redb need not write anything more.
+    pub(super) fn close(&self) {
+        let mut open = lock(&self.open);
+        self.health.fault.get_or_init(|| Fault::Failed("its node has stopped".into()));
+        *lock(&self.view) = None;
+        *open = None;
+    }
+
+    fn resume(&self, file: Arc<dyn DiskFile>) -> Result<(), Fault> {
+        let _lock = self.lock()?;
+        // A process that was killed may have left its last writes, or the name, without a sync.
+        file.sync_data()?;
+        self.health.sync_dir()?;
+        let btree = Btree::open(Arc::clone(&file), self.owner, &self.health)?;
+        *lock(&self.view) = Some(btree.view()?);
+        *lock(&self.open) = Some(Open { btree, file, _lock });
+        Ok(())
+    }
+
+    /// Gives the file its name only when it is valid, so that a crash leaves nothing like damage.
+    fn create(&self) -> Result<Open, Fault> {
+        let Health { disk, path, .. } = &*self.health;
+        let _lock = self.lock()?;
+        let draft = path.with_added_extension("new");
+        let file = disk.create(&draft)?;
+        let btree = Btree::create(Arc::clone(&file), self.owner, &self.health)?;
+        disk.rename(&draft, path)?;
+        self.health.sync_dir()?;
+        Ok(Open { btree, file, _lock })
+    }
+
+    /// The log has its own lock, but a node that stops releases that before it has saved its tables.
+    fn lock(&self) -> Result<Box<dyn DiskLock>, Fault> {
+        self.health.disk.lock(&self.health.path.with_added_extension("lock"))?.ok_or(Fault::Locked)
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&Btree) -> Result<T, Fault>) -> Result<T, String> {
+        let mut open = lock(&self.open);
+        self.health.check()?;
+        let attempt = || {
+            let Open { btree, file, .. } = match &mut *open {
+                Some(open) => open,
+                none => none.insert(self.create()?),
+            };
+            let result = change(btree)?;
+            if !file.is_at(&self.health.path)? {
+                return Err(Fault::Failed("it was removed or replaced".into()));
+            }
+            let view = btree.view()?;
+            let _earlier = lock(&self.view).replace(view);
+            self.health.news.notify_waiters();
+            Ok(result)
+        };
+        attempt().map_err(|fault| self.health.fail(fault))
+    }
+}
+
+impl Store for TableFile {
+    fn view(&self) -> Result<Arc<dyn StoreView>, String> {
+        let view = lock(&self.view).clone();
+        self.health.check().map(|()| view.unwrap_or_else(|| Arc::new(NoRows)))
+    }
+
+    fn write(&self, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), String> {
+        self.change(|btree| btree.write(changes))
+    }
+
+    fn append(&self, space: u64, rows: &[(&[u8], &[u8])]) -> Result<(), String> {
+        self.change(|btree| btree.append(space, rows))
+    }
+
+    fn clear(&self, space: u64, bytes: usize) -> Result<bool, String> {
+        let is_empty = self.view()?.space_from(space)? != Some(space);
+        Ok(is_empty || self.change(|btree| btree.clear(space, bytes))?)
+    }
+}
+
+impl Health {
+    /// Records a fault unless there is one. Returns the message of the first one.
+    pub(super) fn fail(&self, fault: Fault) -> String {
+        let first = self.fault.get_or_init(|| {
+            tracing::error!(file = %self.path.display(), %fault, "the file of the tables has failed");
+            match matches!(fault, Fault::Damaged(_)).then(|| self.set_aside()) {
+                Some(Err(error)) => Fault::Failed(format!("it {fault}, and cannot be renamed: {error}")),
+                Some(Ok(())) | None => fault,
+            }
+        });
+        self.news.notify_waiters();
+        self.describe(first)
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        self.fault.get().map_or(Ok(()), |fault| Err(self.describe(fault)))
+    }
+
+    fn describe(&self, fault: &Fault) -> String {
+        format!("{} {fault}", self.path.display())
+    }
+
+    /// Keeps earlier damaged files, which may have the only rows of a group.
+    fn set_aside(&self) -> io::Result<()> {
+        let mut names =
+            (1..).map(|number| self.path.with_added_extension(format!("{number}.damaged")));
+        let name = names.find(|name| self.disk.open(name, Access::Read).is_err()).expect("endless");
+        self.disk.rename(&self.path, &name)?;
+        self.sync_dir()
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());
+        self.disk.sync_dir(dir.unwrap_or(Path::new(".")))
+    }
+}
+
+pub(super) fn delete(disk: &dyn Disk, path: &Path) {
+    for path in [path, &path.with_added_extension("lock")] {
+        drop(disk.remove(path)); // The file may not exist.
+    }
+}
+
+struct NoRows;
+
+impl StoreView for NoRows {
+    fn get(&self, _: u64, _: &[u8]) -> Result<Option<Blob>, String> {
+        Ok(None)
+    }
+
+    fn range(&self, _: u64, _: Range<&[u8]>, _: Direction) -> Result<StoredRows, String> {
+        Ok(Box::new(iter::empty()))
+    }
+
+    fn space_from(&self, _: u64) -> Result<Option<u64>, String> {
+        Ok(None)
+    }
+}

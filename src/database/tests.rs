@@ -1,0 +1,300 @@
+//! Tables on a simulated disk, against a map. `KONTIKI_SEEDS` sets the number of seeds.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::RangeBounds;
+
+use kontiki_core::{GroupId, Index, NodeId, ReplicaId};
+use kontiki_driver::protocol::Use;
+use kontiki_driver::sessions::Context;
+use kontiki_driver::tables::{Table, Tables};
+use kontiki_driver::{App, Runner, StateMachine};
+use kontiki_testkit::Dice;
+use kontiki_testkit::disk::{self, Operation, SimDisk};
+use serde::{Deserialize, Serialize};
+
+use super::*;
+
+type Key = (String, i16);
+type Model = BTreeMap<Key, String>;
+
+const ROWS: Table<Key, String> = Table::new("a");
+const NEIGHBOUR: Table<Key, String> = Table::new("b");
+const FILE: &str = "/data/tables.db";
+
+#[derive(Default, Serialize, Deserialize)]
+struct Plain(Tables);
+
+impl App for Plain {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (): ()) {}
+
+    fn tables(&mut self) -> Option<&mut Tables> {
+        Some(&mut self.0)
+    }
+}
+
+struct Bench {
+    open: OpenDatabase,
+    machine: Runner<Plain>,
+}
+
+fn id() -> ReplicaId {
+    ReplicaId { group: GroupId(3), member: NodeId::new(2).expect("not zero") }
+}
+
+fn seeds() -> impl Iterator<Item = Dice> {
+    let count = std::env::var("KONTIKI_SEEDS").map_or(12, |it| it.parse().expect("a number"));
+    (0..count).inspect(|seed| println!("seed {seed}")).map(Dice::new)
+}
+
+fn disk_with(file: Option<&[u8]>) -> SimDisk {
+    let disk = SimDisk::new();
+    disk.create_dir(Path::new("/data")).expect("created");
+    file.inspect(|bytes| disk.put_file(Path::new(FILE), bytes));
+    disk
+}
+
+fn file_on(disk: &SimDisk) -> Option<Vec<u8>> {
+    disk.files().into_iter().find(|(path, _)| path == FILE).map(|(_, bytes)| bytes)
+}
+
+fn has_damaged_file(disk: &SimDisk) -> bool {
+    disk.files().iter().any(|(path, _)| path == "/data/tables.db.1.damaged")
+}
+
+fn key(dice: &mut Dice) -> Key {
+    (dice.pick(&["", "\0", "a", "a\0b", "ab", "é"]).into(), (dice.below(9) as i16 - 4) * 100)
+}
+
+impl Bench {
+    fn open(disk: &SimDisk) -> Option<Self> {
+        let open = OpenDatabase::open(Arc::new(disk.clone()), FILE.into(), 7).ok()?;
+        let machine = Runner::new(Plain::default()).expect("encodable");
+        machine.view().load(open.database(), id(), Use::Replica).ok()?;
+        Some(Self { open, machine })
+    }
+
+    fn write(&self, model: &mut Model, dice: &mut Dice) -> Option<()> {
+        for _ in 0..20 {
+            let key = key(dice);
+            let value = dice
+                .chance(650)
+                .then(|| dice.any().to_string().repeat(dice.pick(&[0, 1, 20, 300])));
+            let old = self.machine.view().edit(|Plain(tables)| {
+                tables.insert(NEIGHBOUR, &key, &String::new());
+                match &value {
+                    Some(value) => tables.insert(ROWS, &key, value),
+                    None => tables.remove(ROWS, &key),
+                }
+            });
+            assert_eq!(old.ok()?, model.remove(&key));
+            model.extend(value.map(|value| (key, value)));
+        }
+        Some(())
+    }
+
+    fn save(&self) -> Option<()> {
+        self.open.database().save(Saving::All);
+        self.read(|_| ())
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&Tables) -> T) -> Option<T> {
+        self.machine.view().look(|it| it.guarded(|it| read(&it.state().0))).ok()
+    }
+
+    fn rows(&self) -> Option<Model> {
+        self.read(|tables| tables.range(ROWS, ..).collect())
+    }
+
+    fn spaces(&self) -> usize {
+        while self.open.database().has_garbage() {
+            self.open.database().collect();
+        }
+        let view = self.open.0.file.view().expect("intact");
+        std::iter::successors(Some(0), |space| view.space_from(space + 1).expect("intact")).count()
+            - 1
+    }
+}
+
+#[test]
+fn ranges_from_both_ends_equal_those_of_a_map() {
+    for mut dice in seeds() {
+        let bench = Bench::open(&disk_with(None)).expect("opened");
+        let mut model = Model::new();
+        for _ in 0..12 {
+            bench.write(&mut model, &mut dice).expect("written");
+            dice.chance(400).then(|| bench.save().expect("saved"));
+            let mut bound = || {
+                [Included(key(&mut dice)), Excluded(key(&mut dice)), Unbounded]
+                    [dice.below(3) as usize]
+                    .clone()
+            };
+            let range = (bound(), bound());
+            let mut expected = model.clone().into_iter().filter(|(key, _)| range.contains(key));
+            let compared = bench.read(|tables| {
+                assert_eq!(tables.count(ROWS), model.len() as u64);
+                let mut found = tables.range(ROWS, range.clone());
+                for _ in 0..model.len() + 3 {
+                    match dice.chance(500) {
+                        true => assert_eq!(found.next(), expected.next()),
+                        false => assert_eq!(found.next_back(), expected.next_back()),
+                    }
+                }
+            });
+            compared.expect("readable");
+        }
+    }
+}
+
+#[test]
+fn a_crash_or_an_error_leaves_the_last_saved_state_or_the_next_one() {
+    for mut dice in seeds() {
+        let mut disk = disk_with(None);
+        let mut saved = Model::new();
+        for _ in 0..8 {
+            let failing =
+                dice.pick(&[Operation::Write, Operation::Sync, Operation::SetLen, Operation::Read]);
+            let has_error = dice.chance(300);
+            has_error.then(|| {
+                disk.inject(failing, 1 + dice.below(20), disk::Fault::Error(disk::Fault::NO_SPACE))
+            });
+            disk.cut_after(dice.below(150));
+            let mut model = saved.clone();
+            if let Some(mut bench) = Bench::open(&disk) {
+                while bench.write(&mut model, &mut dice).and_then(|()| bench.save()).is_some() {
+                    saved = model.clone();
+                    if let Some(mut snapshot) =
+                        bench.machine.snapshot().ok().filter(|_| dice.chance(300))
+                    {
+                        drop(bench.machine.restore(Index(1), &mut snapshot));
+                    }
+                    bench.open.database().collect();
+                }
+            }
+            disk = if has_error || dice.chance(700) {
+                disk.power_cut(dice.any())
+            } else {
+                disk.kill()
+            };
+
+            let bench = Bench::open(&disk).expect("opened");
+            assert!(bench.spaces() <= 1 && !has_damaged_file(&disk));
+            let found = bench.rows().expect("readable");
+            assert!(found == saved || found == model);
+            saved = found;
+        }
+    }
+}
+
+#[test]
+fn a_damaged_file_gives_a_saved_state_or_is_set_aside() {
+    let mut noticed = [0; 5];
+    for mut dice in seeds() {
+        let disk = disk_with(None);
+        let bench = Bench::open(&disk).expect("opened");
+        let mut model = Model::new();
+        let [(old_rows, old), .., (rows, new)] = [(); 6].map(|()| {
+            bench.write(&mut model, &mut dice).and_then(|()| bench.save()).expect("saved");
+            (model.clone(), file_on(&disk).expect("created"))
+        });
+        for kind in (0..noticed.len()).cycle().take(25) {
+            let mut file = new.clone();
+            let at = 4096 + dice.below(old.len().min(new.len()) as u64 - 4096) as usize;
+            let page = at / 4096 * 4096..(at / 4096 + 1) * 4096;
+            match kind {
+                0 => file[dice.pick(&[at, at, at % 512])] ^= 1 << dice.below(8),
+                1 => file[page].fill(0),
+                2 => file[page.clone()].copy_from_slice(&old[page]),
+                3 => file.truncate(dice.pick(&[0, at, page.start])),
+                _ => file[..4096].copy_from_slice(&old[..4096]),
+            }
+            let disk = disk_with(Some(&file));
+            let found = Bench::open(&disk).and_then(|bench| bench.rows());
+            if has_damaged_file(&disk) {
+                assert!(found.is_none_or(|it| it.is_empty()) && file_on(&disk).is_none());
+                noticed[kind] += 1;
+            } else {
+                assert!(
+                    found.as_ref() == Some(if kind == 4 { &old_rows } else { &rows }),
+                    "kind {kind} at {at}"
+                );
+            }
+        }
+    }
+    assert!(!noticed.contains(&0), "{noticed:?}");
+}
+
+#[test]
+fn a_snapshot_has_the_rows_of_its_moment_and_replaced_rows_are_deleted() {
+    let dice = &mut Dice::new(1);
+    let mut bench = Bench::open(&disk_with(None)).expect("opened");
+    let mut model = Model::new();
+    bench.write(&mut model, dice).and_then(|()| bench.save()).expect("saved");
+    bench.write(&mut model, dice).expect("written");
+    let mut snapshot = bench.machine.snapshot().expect("taken");
+    bench.write(&mut model.clone(), dice).and_then(|()| bench.save()).expect("saved");
+    let mut bytes = Vec::new();
+    snapshot.read_to_end(&mut bytes).expect("readable");
+
+    for missing in 1..40 {
+        bench
+            .machine
+            .restore(Index(5), &mut &bytes[..bytes.len() - missing])
+            .expect_err("a row is missing");
+    }
+    bench.machine.restore(Index(5), &mut &bytes[..]).expect("restored");
+    assert_eq!(bench.spaces(), 2, "a crash would return to the old rows");
+    bench.save().expect("saved");
+    assert_eq!(
+        (bench.spaces(), bench.machine.durable(), bench.rows()),
+        (1, Some(Index(5)), Some(model))
+    );
+
+    bench.machine.view().change(|replica| replica.release_rows());
+    bench.open.database().remove(id()).expect("removed");
+    assert_eq!(bench.spaces(), 0);
+}
+
+const FORMAT_1: &[u8] = include_bytes!("../../tests/formats/tables-1.db");
+
+#[test]
+fn recorded_formats_open_and_equal_what_is_written_today() {
+    let model =
+        Model::from([(("a\0b".into(), -7), "one".into()), (("é".into(), 300), "two".into())]);
+    let disk = disk_with(None);
+    let mut today = Bench::open(&disk).expect("opened");
+    for (key, value) in &model {
+        today.machine.view().edit(|it| it.0.insert(ROWS, key, value)).expect("written");
+    }
+    let totals = |bench: &Bench| bench.read(kontiki_driver::codec::encode);
+    let expected = (Some(model), totals(&today));
+
+    let recorded = Bench::open(&disk_with(Some(FORMAT_1))).expect("opened");
+    assert_eq!((recorded.rows(), totals(&recorded)), expected);
+    let snapshot = include_bytes!("../../tests/formats/app-4.snapshot");
+    today.machine.restore(Index(1), &mut &snapshot[..]).expect("restored");
+    assert_eq!((today.rows(), totals(&today)), expected);
+}
+
+#[test]
+fn a_newer_or_locked_file_is_refused_and_that_of_another_log_is_not_used() {
+    let open =
+        |disk: &SimDisk, owner| OpenDatabase::open(Arc::new(disk.clone()), FILE.into(), owner);
+    let mut newer = FORMAT_1.to_vec();
+    newer[488] = 2;
+    let check = crc_fast::crc32_iscsi(&newer[..508]);
+    newer[508..512].copy_from_slice(&check.to_le_bytes());
+    let disk = disk_with(Some(&newer));
+    assert_eq!(open(&disk, 7).expect_err("newer").kind(), Kind::NewerFormat);
+    assert_eq!(file_on(&disk), Some(newer));
+
+    let disk = disk_with(Some(FORMAT_1));
+    let first = open(&disk, 7).expect("opened");
+    assert_eq!(open(&disk, 7).expect_err("in use").kind(), Kind::Locked);
+    drop(first);
+    assert_eq!(open(&disk, 8).expect("opened").database().replicas_of(id().group), []);
+}

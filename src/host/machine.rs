@@ -1,0 +1,194 @@
+//! Runs a state machine of the application in a group of a host.
+
+use std::any::{Any, type_name};
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use bytes::{Buf, Bytes};
+use futures_util::future::join_all;
+use kontiki_core::NodeId;
+use kontiki_driver::StateMachine;
+use kontiki_driver::protocol::Activation;
+use kontiki_driver::sessions::client::Call;
+use kontiki_driver::sessions::{Answer, Frame, Outcome, Request, Sessions};
+use kontiki_platform::Boxed;
+use tokio::time::{Instant, timeout};
+
+use crate::app::identity::AppId;
+use crate::app::relay::{Attempt, Relay};
+use crate::engine::reads::Consistency;
+use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
+use crate::handle::Handle;
+use crate::handle::sessions::{Route, Session};
+use crate::peers::AnswerFn;
+use crate::peers::wire::ReplicaQuestion;
+
+/// A [`StateMachine`] for a group of a host; [`Group::start_machine`](super::Group::start_machine)
+/// starts it. It embeds a table of [`Sessions`], which also keeps the group's active version.
+///
+/// The groups of a host share a few threads, so a machine that waits delays others. They also share
+/// one log, which a [durable](StateMachine::durable) machine frees only up to the index that it
+/// reports after `apply`.
+pub trait HostedMachine: StateMachine<Response = Answer> {
+    /// The version of this release, from 1 on. A new group has version 1, until it
+    /// [activates](MachineNode::activate_version) another one. `apply` finds the active version in
+    /// [`Context::version`](crate::Context::version), and must fail if that is above its own.
+    const VERSION: u32 = 1;
+
+    /// The way in which callers read the state while the machine runs, such as a pool of connections.
+    type Reader: Send + Sync + 'static;
+
+    /// Returns the reader. The host asks once, at the start.
+    fn reader(&self) -> Self::Reader;
+
+    /// Returns the first version that knows this command, which may come from a later release. The
+    /// command is not proposed until the group has activated that version. Returns 1 by default.
+    fn version_of(command: &[u8]) -> u32 {
+        let _ = command;
+        1
+    }
+}
+
+/// This host's replica of a group that runs a [`HostedMachine`]. Clones are cheap. It dereferences to
+/// a [`Handle`], for the status, the members and backups.
+pub struct MachineNode<M: HostedMachine>(Arc<Shared<M::Reader>>);
+
+struct Shared<R> {
+    handle: Handle<Answer>,
+    session: Session,
+    reader: R,
+    /// A version that is known to be active.
+    active: AtomicU32,
+    /// Tells the other replicas the version of this release.
+    _answer: Arc<AnswerFn>,
+}
+
+impl<M: HostedMachine> MachineNode<M> {
+    pub(super) fn new(handle: Handle<Answer>, reader: M::Reader) -> Self {
+        let version = || Bytes::copy_from_slice(&M::VERSION.to_le_bytes());
+        let _answer: Arc<AnswerFn> = Arc::new(move |_, _| Box::pin(std::future::ready(version())));
+        handle.link().questions.answer_for_replica(&_answer);
+        let session = Session::idle(handle.link());
+        Self(Arc::new(Shared { handle, session, reader, active: 1.into(), _answer }))
+    }
+
+    /// Executes a command exactly once, like [`Session::execute`], if its version is active.
+    ///
+    /// # Errors
+    /// [`ExecuteError`] says whether the command was executed.
+    pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
+        let command = command.into();
+        let deadline = self.link().deadline();
+        self.admit(&command, deadline).await?;
+        match self.0.session.run(Call::of_command(&[], command), deadline).await? {
+            Outcome::Executed(response) => Ok(response),
+            _ => Err(ExecuteError::Unknown),
+        }
+    }
+
+    /// Returns the reader once the state on this host has this consistency. Each read needs a call.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn reader(&self, consistency: Consistency) -> Result<&M::Reader, ReadError> {
+        self.read(consistency).await.map(|_| &self.0.reader)
+    }
+
+    /// Activates a [version](HostedMachine::VERSION) for this group. **This cannot be undone.**
+    ///
+    /// # Errors
+    /// The call is refused while a member runs an earlier version, or does not answer.
+    pub async fn activate_version(&self, version: u32) -> Result<(), ActivateError> {
+        let deadline = self.link().deadline();
+        let active = self.raise_to(1, deadline).await?;
+        let members = self.status().members.membership;
+        let ids: Vec<_> = members.members().iter().map(|member| member.id).collect();
+        let releases = join_all(
+            ids.into_iter().map(|id| async move { (id.host(), self.release_of(id).await) }),
+        )
+        .await;
+        match Activation::of(version, active, releases.into_iter()) {
+            Activation::Done => Ok(()),
+            Activation::Superseded => Err(ActivateError::Superseded { active }),
+            Activation::Behind(members) => Err(ActivateError::Behind { version, members }),
+            Activation::Due => Ok(self.raise_to(version, deadline).await.map(drop)?),
+        }
+    }
+
+    async fn release_of(&self, member: NodeId) -> Option<u32> {
+        let link = self.link();
+        if member == self.status().id {
+            return Some(M::VERSION);
+        }
+        let asking = link.questions.ask_replica(member, &ReplicaQuestion::Version);
+        timeout(link.call_timeout / 4, asking).await.ok()?.ok()?.try_get_u32_le().ok()
+    }
+
+    /// Returns the active version, after raising it to `version` if it is lower.
+    async fn raise_to(&self, version: u32, deadline: Instant) -> Result<u32, ExecuteError> {
+        match self.0.session.propose(Sessions::activation(version), deadline).await? {
+            Outcome::Active(active) => Ok(self.0.active.fetch_max(active, Relaxed).max(active)),
+            _ => Err(ExecuteError::Unknown),
+        }
+    }
+
+    async fn admit(&self, command: &[u8], deadline: Instant) -> Result<(), NotExecuted> {
+        let needed = M::version_of(command);
+        if needed <= self.0.active.load(Relaxed) {
+            return Ok(());
+        }
+        match self.raise_to(1, deadline).await {
+            Ok(active) if needed <= active => Ok(()),
+            Ok(active) => Err(NotExecuted::Inactive { needed, active }),
+            Err(ExecuteError::NotExecuted(reason)) => Err(reason),
+            Err(_) => Err(NotExecuted::Unavailable),
+        }
+    }
+}
+
+impl<M: HostedMachine> Relay for MachineNode<M> {
+    fn node(&self) -> &dyn Any {
+        self
+    }
+
+    fn propose(&self, app: AppId, entry: Bytes) -> Boxed<'_, Attempt> {
+        Box::pin(async move {
+            if !app.is_like(AppId::of_machine::<M>(M::VERSION)) {
+                return Attempt::OtherApp(type_name::<M>().to_owned());
+            }
+            let link = self.link();
+            let deadline = link.deadline();
+            if let Some(Frame { request: Request::Execute { command, .. }, .. }) =
+                Frame::decode(&entry)
+                && let Err(refusal) = self.admit(&command, deadline).await
+            {
+                return refusal.into();
+            }
+            Route::propose(&link, entry, deadline)
+                .await
+                .map_or_else(Attempt::Failed, Attempt::Answered)
+        })
+    }
+}
+
+impl<M: HostedMachine> Deref for MachineNode<M> {
+    type Target = Handle<Answer>;
+
+    fn deref(&self) -> &Handle<Answer> {
+        &self.0.handle
+    }
+}
+
+impl<M: HostedMachine> Clone for MachineNode<M> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<M: HostedMachine> fmt::Debug for MachineNode<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.handle.fmt(f)
+    }
+}

@@ -1,0 +1,133 @@
+//! The files in which replicas keep their states, besides snapshots: the database of the tables, and
+//! a directory `machines/{group}-{member}` for each state machine of the application.
+//!
+//! They are deleted only after the tombstone of their replica is durable. The directory goes last, so
+//! that a start finds every deletion that was interrupted.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::{fmt, io};
+
+use kontiki_core::{GroupId, NodeId, ReplicaId, SavedReplica};
+use kontiki_driver::protocol::Database;
+use kontiki_storage::{Disk, list_or_empty};
+
+use crate::sync::lock;
+
+const MACHINES: &str = "machines";
+
+/// The function with which the application deletes its other data of a group.
+#[derive(Clone, Default)]
+pub(crate) struct OnRemoved(pub(crate) Option<Arc<Delete>>);
+
+type Delete = dyn Fn(GroupId) -> io::Result<()> + Send + Sync;
+
+pub(crate) struct StateFiles {
+    disk: Arc<dyn Disk>,
+    pub(super) data_dir: PathBuf,
+    pub(super) database: Arc<Database>,
+    on_removed: OnRemoved,
+    /// The replicas that have a directory.
+    machines: Mutex<BTreeSet<ReplicaId>>,
+}
+
+impl StateFiles {
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        data_dir: &Path,
+        database: Arc<Database>,
+        on_removed: OnRemoved,
+    ) -> Result<Self, String> {
+        let parent = data_dir.join(MACHINES);
+        let names = list_or_empty(&*disk, &parent).map_err(failed("list", &parent))?;
+        let machines = Mutex::new(names.iter().filter_map(|name| replica_of(name)).collect());
+        Ok(Self { disk, data_dir: data_dir.to_owned(), database, on_removed, machines })
+    }
+
+    /// Returns whether only a snapshot can have the state from which a replica's log continues.
+    pub(crate) fn needs_snapshot(&self, replica: &SavedReplica) -> bool {
+        self.database.saved_index(replica.id) < replica.saved.log.base().index
+            && !lock(&self.machines).contains(&replica.id)
+    }
+
+    /// Creates the directory of a state machine, after the data of its predecessors is gone.
+    pub(super) fn create_dir(&self, id: ReplicaId) -> Result<PathBuf, String> {
+        let earlier = self.machines_up_to(id).into_iter().filter(|it| *it != id);
+        { earlier }.try_for_each(|it| self.delete_machine(it))?;
+        let dir = self.dir_of(id);
+        self.disk.create_dir(&dir).map_err(failed("create", &dir))?;
+        lock(&self.machines).insert(id);
+        Ok(dir)
+    }
+
+    /// Returns whether a replica or one of its predecessors has files.
+    pub(super) fn exist(&self, id: ReplicaId) -> bool {
+        !self.machines_up_to(id).is_empty() || self.tables_up_to(id).next().is_some()
+    }
+
+    /// Deletes the files of a removed replica and of its predecessors.
+    pub(super) fn delete(&self, id: ReplicaId) -> Result<(), String> {
+        self.tables_up_to(id).try_for_each(|it| self.database.remove(it))?;
+        self.machines_up_to(id).into_iter().try_for_each(|it| self.delete_machine(it))
+    }
+
+    fn tables_up_to(&self, id: ReplicaId) -> impl Iterator<Item = ReplicaId> {
+        self.database.replicas_of(id.group).into_iter().filter(move |it| *it <= id)
+    }
+
+    fn machines_up_to(&self, id: ReplicaId) -> Vec<ReplicaId> {
+        lock(&self.machines)
+            .range(..=id)
+            .rev()
+            .take_while(|it| it.group == id.group)
+            .copied()
+            .collect()
+    }
+
+    fn delete_machine(&self, id: ReplicaId) -> Result<(), String> {
+        if let Some(delete) = &self.on_removed.0 {
+            delete(id.group).map_err(|error| format!("on_replica_removed has failed: {error}"))?;
+        }
+        let dir = self.dir_of(id);
+        // If the directory returned, the function would delete the data of a successor.
+        let removed =
+            self.remove_tree(&dir).and_then(|()| self.disk.sync_dir(&self.data_dir.join(MACHINES)));
+        removed.map_err(failed("remove", &dir))?;
+        lock(&self.machines).remove(&id);
+        Ok(())
+    }
+
+    /// Removes a file, a link, or a directory with its contents.
+    fn remove_tree(&self, path: &Path) -> io::Result<()> {
+        if self.disk.remove(path).is_ok() {
+            return Ok(());
+        }
+        let names = list_or_empty(&*self.disk, path)?;
+        names.iter().try_for_each(|name| self.remove_tree(&path.join(name)))?;
+        match self.disk.remove_dir(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    fn dir_of(&self, id: ReplicaId) -> PathBuf {
+        self.data_dir.join(MACHINES).join(format!("{:016x}-{:016x}", id.group.0, id.member.get()))
+    }
+}
+
+fn replica_of(name: &str) -> Option<ReplicaId> {
+    let number = |digits: &str| u64::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 16);
+    let (group, member) = name.split_once('-')?;
+    Some(ReplicaId { group: GroupId(number(group)?), member: NodeId::new(number(member)?)? })
+}
+
+fn failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
+    move |error| format!("cannot {verb} {}: {error}", path.display())
+}
+
+impl fmt::Debug for OnRemoved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("OnRemoved").field(&self.0.is_some()).finish()
+    }
+}

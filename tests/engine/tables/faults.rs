@@ -1,0 +1,167 @@
+//! A replica has its rows, or refuses and names the file.
+
+use std::path::Path;
+
+use kontiki::kontiki_storage::Disk;
+use kontiki::{ReadError, StartErrorKind};
+use kontiki_testkit::world::{End, Machine};
+
+use super::*;
+
+const FILE: &str = "/raft/tables.db";
+
+pub(super) fn file(machine: &Machine) -> Vec<u8> {
+    machine.disk().files().into_iter().find(|(path, _)| path == FILE).expect("it exists").1
+}
+
+/// Returns a missing, an outdated or a damaged file.
+fn harmed(kind: u64, old: Vec<u8>, mut new: Vec<u8>) -> Option<Vec<u8>> {
+    new.iter_mut().skip(9000).step_by(4096).for_each(|byte| *byte ^= 1);
+    [None, Some(old), Some(new)][kind as usize].take()
+}
+
+fn replace_file(machine: &Machine, bytes: Option<Vec<u8>>) {
+    machine.kill();
+    match bytes {
+        Some(bytes) => machine.disk().put_file(Path::new(FILE), &bytes),
+        None => machine.disk().remove(Path::new(FILE)).expect("removed"),
+    }
+}
+
+/// Adds 1 in each group, and leaves the command only in the file, which it returns.
+async fn advance(machine: &Machine, nodes: &[Node<Sums>]) -> Vec<u8> {
+    for node in nodes {
+        add(node, 1, 1).await;
+        compact(node).await;
+    }
+    file(machine)
+}
+
+#[test]
+fn a_sole_node_refuses_until_its_file_is_back() {
+    run(async |world| {
+        let nodes = nodes(&world, 1).await;
+        let machine = &world.machine(1);
+        for kind in 0..3 {
+            let old = advance(machine, &nodes.running()).await;
+            let new = advance(machine, &nodes.running()).await;
+            replace_file(machine, harmed(kind, old, new.clone()));
+            let Err(End::Refused(error)) = machine.start().await else { panic!("it has started") };
+            assert_eq!(error.kind(), StartErrorKind::StateLost);
+            assert!(error.to_string().contains(FILE), "{error}");
+
+            replace_file(machine, Some(new));
+            world.settle().await;
+            assert_eq!(sums(&nodes.get(1).await).await, [(1, 2 * kind + 2)]);
+        }
+    });
+}
+
+#[test]
+fn a_host_rebuilds_its_groups_and_only_a_sole_replica_waits_for_the_file() {
+    for kind in 0..3 {
+        run(async |world| {
+            let sole = GroupId(8);
+            let hosts = hosts(&world, 3).await;
+            let host = hosts.get(1).await;
+            host.create(SHARD, [1, 2, 3], "").await.expect("created");
+            host.create(sole, [1], "").await.expect("created");
+            let machine = &world.machine(1);
+            let nodes =
+                [host.root().clone(), open(&hosts, 1, SHARD).await, open(&hosts, 1, sole).await];
+            let old = advance(machine, &nodes).await;
+            let new = advance(machine, &nodes).await;
+            for id in [2, 3] {
+                compact(&open(&hosts, id, SHARD).await).await;
+            }
+
+            replace_file(machine, harmed(kind, old, new.clone()));
+            world.heal().await;
+            sleep(5 * SECOND).await;
+            let host = hosts.get(1).await;
+            assert_eq!(sums(host.root()).await, [(1, 2)]);
+            assert_eq!(sums(&open(&hosts, 1, SHARD).await).await, [(1, 2)]);
+            let error = host.open::<Sums>(sole).await.expect_err("it refuses");
+            assert!(error.to_string().contains(FILE), "{error}");
+
+            replace_file(machine, Some(new));
+            world.settle().await;
+            assert_eq!(sums(&open(&hosts, 1, sole).await).await, [(1, 2)]);
+        });
+    }
+}
+
+#[test]
+fn damage_that_no_call_meets_is_found_and_repaired() {
+    run(async |world| {
+        let nodes = nodes(&world, 3).await;
+        let machine = &world.machine(1);
+        nodes
+            .get(1)
+            .await
+            .execute(Command::Texts { count: 20, key_bytes: 1, bytes: 3000 })
+            .await
+            .expect("executed");
+        let mut bytes = advance(machine, &nodes.running()).await;
+        let row = bytes.windows(6).position(|it| it == b"texts\x09").expect("stored");
+        bytes[row + 100] ^= 1;
+        replace_file(machine, Some(bytes));
+        world.heal().await;
+        sleep(3 * SECOND).await;
+        let end = machine.end().expect("it has stopped").to_string();
+        assert!(end.contains("/raft/tables.db is damaged"), "{end}");
+
+        world.settle().await;
+        let intact =
+            |it: &Sums| it.0.range(TEXTS, ..).filter(|(_, text)| *text == "x".repeat(3000)).count();
+        assert_eq!(nodes.get(1).await.read(intact).await, Ok(20));
+    });
+}
+
+#[test]
+fn a_full_disk_stops_the_node_and_loses_nothing() {
+    run(async |world| {
+        let nodes = nodes(&world, 1).await;
+        let node = nodes.get(1).await;
+        advance(&world.machine(1), &nodes.running()).await;
+        world.machine(1).disk().limit_growth(Some(0));
+        node.execute(Command::Texts { count: 9, key_bytes: 1, bytes: 100_000 })
+            .await
+            .expect("the log has room");
+        sleep(3 * SECOND).await;
+        let end = world.machine(1).end().expect("it has stopped").to_string();
+        assert!(end.contains("/raft/tables.db cannot be used"), "{end}");
+
+        world.settle().await;
+        assert_eq!(nodes.get(1).await.read(|it| it.0.range(TEXTS, ..).count()).await, Ok(9));
+    });
+}
+
+#[test]
+fn a_row_that_cannot_be_read_stops_the_node_and_rejects_no_command() {
+    run(async |world| {
+        let nodes = world.start(1, |builder| {
+            let mut first = Sums::default();
+            first.0.insert(Table::<u64, String>::new("sums"), 1, &"no number".into());
+            builder.start(first)
+        });
+        let nodes = nodes.await;
+        let end = async || {
+            sleep(SECOND).await;
+            world.machine(1).end().expect("it has stopped").to_string()
+        };
+        let other_keys = Table::<u32, u64>::new("sums");
+        assert_eq!(
+            nodes.get(1).await.read(|it| it.0.get(other_keys, 1)).await,
+            Err(ReadError::Stopped)
+        );
+        assert!(end().await.contains("have another type than u32"));
+
+        world.settle().await;
+        assert_eq!(
+            nodes.get(1).await.execute(Command::Add(1, 1)).await,
+            Err(kontiki::ExecuteError::Unknown)
+        );
+        assert!(end().await.contains("cannot read a row of the table `sums`"));
+    });
+}
