@@ -95,8 +95,14 @@ impl<A: App> Node<A> {
     /// after you have corrected the cause.
     ///
     /// # Errors
-    /// The group did not answer. The call can be retried.
+    /// The group did not answer, and the call can be retried. Or this node has lost its state.
     pub async fn force_state(&self) -> Result<(), ExecuteError> {
+        if self.service.look(|replica| replica.is_lost()).await {
+            return Err(NotExecuted::Diverged(
+                "this node has lost its state; choose another one".into(),
+            )
+            .into());
+        }
         let force = Control::Force { node: self.service.id.get() };
         match self.service.propose(&force, self.service.link.deadline()).await? {
             true => self.service.publish().await,

@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `file` | creates and opens the file, and sets it aside if it is damaged |
+//! | `loss` | starts a replica whose state is gone |
 //! | `btree` | keeps ordered rows in redb |
 //! | `pages` | verifies each page that redb reads |
 //!
@@ -11,6 +12,7 @@
 #[cfg_attr(not(feature = "tables"), path = "database/disabled.rs")]
 mod btree;
 mod file;
+mod loss;
 #[cfg(feature = "tables")]
 mod pages;
 
@@ -27,6 +29,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::{StartError, StartErrorKind as Kind};
 use file::TableFile;
+pub(crate) use loss::Loss;
 
 pub(crate) const FILE_NAME: &str = "tables.db";
 /// The longest time for which changes wait before they are saved.
@@ -123,15 +126,6 @@ impl OpenDatabase {
     pub(crate) fn delete(disk: &dyn Disk, path: &Path) {
         file::delete(disk, path);
     }
-}
-
-/// Explains why a sole replica does not start.
-pub(crate) fn lost(dir: &Path) -> String {
-    format!(
-        "{} is missing, outdated or was set aside as damaged, the log no longer has its commands, and \
-         the group has no other voter; put the file back, or restore a backup",
-        dir.join(FILE_NAME).display()
-    )
 }
 
 impl Worker {

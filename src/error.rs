@@ -469,9 +469,9 @@ pub enum StopReason {
     /// The state machine failed. It keeps the state that it has stored.
     #[error("the state machine failed: {0}")]
     StateMachine(String),
-    /// The log was found to be damaged while the node was running. Start the node again: the other
-    /// members then repair its log.
-    #[error("{0}; start this node again to repair its log from the other members")]
+    /// The log or the tables were found damaged while the node was running. Start the node again: the other
+    /// members then repair them.
+    #[error("{0}; start this node again to repair its data from the other members")]
     Damaged(String),
     /// The group has removed this node permanently. Delete its data, unless it is on a host. To add
     /// the node again, use a new id.

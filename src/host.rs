@@ -70,7 +70,7 @@ pub(crate) use lost::lost_groups;
 pub use machine::{HostedMachine, MachineNode};
 pub use remote::{Remote, RemoteMachine};
 pub(crate) use shared::Shared;
-pub(crate) use state_files::{OnRemoved, StateFiles};
+pub(crate) use state_files::{OnRemoved, StateFiles, lacks_snapshot};
 pub use status::GroupStatus;
 pub(crate) use status::{Counts, groups};
 

@@ -28,7 +28,7 @@ use kontiki_grpc::{PeerPort, PeerTls};
 use kontiki_platform::Platform;
 
 use crate::app::{Home, Node, OldEntries};
-use crate::engine::config::Config;
+use crate::engine::config::{Callers, Config};
 use crate::error::StartError;
 use crate::handle::Handle;
 use crate::host::{HostLimits, OnRemoved};
@@ -98,6 +98,7 @@ struct Settings {
     disk_stall_timeout: Option<Duration>,
     lease: Option<Lease>,
     trace: Option<Sink>,
+    callers: Callers,
 }
 
 impl Node<()> {
@@ -322,6 +323,14 @@ impl Builder {
         self
     }
 
+    /// Lets a batch wait up to 2 ms for the clients that were just answered. The store uses this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn remote_callers(mut self) -> Self {
+        self.config.callers = Callers::Remote;
+        self
+    }
+
     /// Reports failures of the directory, the address and joining as [`StartError::Failed`], which
     /// contains their kind, instead of as the variants that contain only a message.
     #[must_use]
@@ -404,6 +413,7 @@ impl Settings {
         set(&mut config.snapshot_entries, self.snapshot_entries);
         set(&mut config.snapshot_bytes, self.snapshot_bytes);
         config.trace = self.trace.clone();
+        config.callers = self.callers;
         config.validate()?;
         Ok(config)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Control, Format, Phase, Registration, Registry};
+use kontiki_driver::protocol::{Control, Format, Phase, Registration, Registry, Replica};
 use kontiki_driver::sessions::Answer;
 use kontiki_platform::Boxed;
 use tokio::time::sleep;
@@ -83,7 +83,13 @@ impl RootRegistry {
 
 impl<R: App> Root for Service<R> {
     fn visit<'a>(&'a self, visit: &'a mut (dyn FnMut(&Registry) + Send)) -> Boxed<'a, ()> {
-        Box::pin(self.look(|replica| visit(replica.registry())))
+        Box::pin(async move {
+            // A root without its state would take every group for unknown.
+            while self.look(Replica::is_lost).await && self.link.stopped.borrow().is_none() {
+                sleep(RETRY_AFTER).await;
+            }
+            self.look(|replica| visit(replica.registry())).await;
+        })
     }
 
     fn register(&self, registration: Registration) -> Boxed<'_, Result<bool, ExecuteError>> {

@@ -36,7 +36,7 @@ const RUN: u64 = PAGE / 4 - 1;
 const SECTOR_BYTES: usize = 512;
 const REDB_HEADER_BYTES: usize = 480;
 /// The size of the writes between two syncs. A sync of the log on the same disk may wait for them.
-const SYNC_BYTES: usize = 4 << 20;
+const SYNC_BYTES: usize = 8 << 20;
 
 #[derive(Debug)]
 pub(super) struct Pages {

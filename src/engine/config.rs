@@ -24,6 +24,16 @@ pub struct Config {
     pub snapshot_bytes: u64,
     /// Records every event and effect of the core. Default: off.
     pub trace: Option<Sink>,
+    pub(crate) callers: Callers,
+}
+
+/// The place from which a caller's next command comes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Callers {
+    #[default]
+    Local,
+    /// Clients across a network, each of which waits for its answer.
+    Remote,
 }
 
 impl Config {
@@ -36,6 +46,7 @@ impl Config {
             snapshot_entries: 100_000,
             snapshot_bytes: 64 << 20,
             trace: None,
+            callers: Callers::default(),
         }
     }
 

@@ -41,6 +41,8 @@ pub(crate) struct Shared<R> {
     pub(crate) checks: Pacer,
     /// A permit for each byte of commands that may still become pending.
     pub(crate) budget: Arc<Semaphore>,
+    /// A permit for each state that may still be fetched from another replica.
+    pub(crate) fetching: Arc<Semaphore>,
     pub(crate) entry_bytes_max: usize,
     /// The longest time that a call may take.
     pub(crate) call_timeout: Duration,

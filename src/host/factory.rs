@@ -7,7 +7,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Instant, ReplicaId, SavedReplica};
+use kontiki_core::{GroupId, Index, Instant, ReplicaId, SavedReplica};
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::host::{self, ReplicaState};
 use kontiki_driver::protocol::{Image, Use};
@@ -21,9 +21,10 @@ use super::machine::{HostedMachine, MachineNode};
 use super::peers::GroupPeers;
 use super::placement::GroupRules;
 use super::shared::{Running, Shared};
+use super::state_files::{REBUILD, lacks_snapshot};
 use crate::app::relay::Relay;
 use crate::app::{Home, Node};
-use crate::database;
+use crate::database::Loss;
 use crate::engine::replica::{Facilities, Replica, Seed};
 use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use crate::handle::{Handle, launch};
@@ -167,15 +168,12 @@ impl Group {
         };
         let machine = open(&dir).map_err(failed)?;
         let reader = machine.reader();
-        let lost = || {
-            format!(
-                "the state machine in {} lacks commands that the log no longer has; put its files back, or \
- delete that directory if other voters can send the state",
-                dir.display()
-            )
-        };
-        let (handle, complete) =
-            launch.create(machine, self.1).map_err(|it| explain_loss(it, lost))?;
+        if launch.has_lost_state(machine.applied()) {
+            return Err(Kind::StateLost.error(format!(
+"the state machine in {} lacks commands that the log no longer has; put its files back, \
+                 restore a backup, or create the file {REBUILD} there to get the state of other voters", dir.display())));
+        }
+        let (handle, complete) = launch.create(machine, self.1)?;
         let node = MachineNode::<M>::new(handle, reader);
         Ok(Started(Outcome::Launched(Box::new(complete(Box::new(node))))))
     }
@@ -224,16 +222,24 @@ impl Launch {
             let view = machine.view();
             view.load(&shared.states.database, id, Use::Replica)
                 .map_err(|it| Kind::State.error(it))?;
-            let (handle, complete) = self.create(machine, options).map_err(|error| {
-                match view.look(|replica| replica.has_tables()) {
-                    true => explain_loss(error, || database::lost(&shared.states.data_dir)),
-                    false => error,
-                }
-            })?;
+            if self.has_lost_state(machine.applied()) {
+                let SavedReplica { saved, knowledge, .. } = &self.saved;
+                let is_current = saved.repair_target.is_none() && !knowledge.is_restored;
+                let members = saved.memberships.last().filter(|_| is_current).map(|(_, it)| &**it);
+                let data_dir = &shared.states.data_dir;
+                Loss { data_dir, member: id.member, members, index: saved.snapshot.index }
+                    .rebuild(&view)?;
+            }
+            let (handle, complete) = self.create(machine, options)?;
             completion = Some(complete);
             Ok(handle)
         })?;
         Ok(completion.expect("the node has started")(Box::new(node)))
+    }
+
+    fn has_lost_state(&self, applied: Index) -> bool {
+        applied < self.saved.saved.log.base().index
+            && lacks_snapshot(&self.shared.files, &self.saved)
     }
 
     /// Creates the replica. Returns its handle, and the function that adds the node around that.
@@ -273,11 +279,6 @@ impl Launch {
         };
         Ok((handle, Box::new(complete)))
     }
-}
-
-/// Names the files of a state that needs no snapshot while they are intact.
-fn explain_loss(error: StartError, describe: impl FnOnce() -> String) -> StartError {
-    if let StartError::Snapshot { .. } = error { Kind::StateLost.error(describe()) } else { error }
 }
 
 /// Returns the span that names a group in log messages. Its level keeps it when only errors are shown.

@@ -11,11 +11,13 @@ use std::{fmt, io};
 
 use kontiki_core::{GroupId, NodeId, ReplicaId, SavedReplica};
 use kontiki_driver::protocol::Database;
-use kontiki_storage::{Disk, list_or_empty};
+use kontiki_storage::{Access, Disk, GroupFiles, list_or_empty};
 
 use crate::sync::lock;
 
 const MACHINES: &str = "machines";
+/// The file with which an operator gives up the state of a machine, in its directory.
+pub(super) const REBUILD: &str = "REBUILD";
 
 /// The function with which the application deletes its other data of a group.
 #[derive(Clone, Default)]
@@ -49,6 +51,18 @@ impl StateFiles {
     pub(crate) fn needs_snapshot(&self, replica: &SavedReplica) -> bool {
         self.database.saved_index(replica.id) < replica.saved.log.base().index
             && !lock(&self.machines).contains(&replica.id)
+    }
+
+    /// Deletes the files of a state machine if the operator has asked for that, and another voter exists.
+    pub(crate) fn begin_rebuild(&self, SavedReplica { id, saved, .. }: &SavedReplica) -> bool {
+        let is_requested = lock(&self.machines).contains(id)
+            && saved
+                .memberships
+                .last()
+                .is_some_and(|(_, it)| it.voters().any(|it| it != id.member))
+            && self.disk.open(&self.dir_of(*id).join(REBUILD), Access::Read).is_ok();
+        let log = |reason: &String| tracing::error!(group = %id.group, reason, "cannot rebuild a replica");
+        is_requested && self.delete_machine(*id).inspect_err(log).is_ok()
     }
 
     /// Creates the directory of a state machine, after the data of its predecessors is gone.
@@ -114,6 +128,13 @@ impl StateFiles {
     fn dir_of(&self, id: ReplicaId) -> PathBuf {
         self.data_dir.join(MACHINES).join(format!("{:016x}-{:016x}", id.group.0, id.member.get()))
     }
+}
+
+/// Returns whether the snapshot that a replica's log names has no file, and no later one has.
+pub(crate) fn lacks_snapshot(files: &GroupFiles, replica: &SavedReplica) -> bool {
+    let newest = files.snapshots(replica.id).newest();
+    newest
+        .is_ok_and(|it| it.is_none_or(|it| it.snapshot().last.index < replica.saved.snapshot.index))
 }
 
 fn replica_of(name: &str) -> Option<ReplicaId> {

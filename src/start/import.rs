@@ -95,13 +95,16 @@ pub fn import(path: impl AsRef<Path>, machine: &impl StateMachine) -> Result<Bac
 }
 
 fn writer(path: &Path, applied: Index) -> Result<BackupWriter, ImportError> {
+    let disk = Platform::current().log_options().disk;
+    if disk.list(path).is_ok() {
+        return Err(at(path)("it is a directory; name a file"));
+    }
     let snapshot = Snapshot {
         last: LogPosition { term: Term(1), index: applied.max(Index(1)) },
         membership: Arc::new(Membership::founded([(founder(), "")]).expect("one founder")),
         membership_index: Index::ZERO,
     };
-    BackupWriter::create_on(Platform::current().log_options().disk, path, &snapshot)
-        .map_err(at(path))
+    BackupWriter::create_on(disk, path, &snapshot).map_err(at(path))
 }
 
 fn write(

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Index, LogStore, Membership, NodeId, ReplicaId};
+use kontiki_core::{GroupId, Index, ReplicaId};
 use kontiki_driver::protocol::{Replica, Use};
 use kontiki_driver::{App, Runner, StateMachine};
 use kontiki_storage::{Identity, SavedGroups, SnapshotError, StateKept, Wal};
 
 use super::Opened;
 use super::causes::{open_error, storage_error};
-use crate::database::{FILE_NAME, OpenDatabase, lost};
+use crate::database::{FILE_NAME, Loss, OpenDatabase};
 use crate::error::{StartError, StartErrorKind as Kind};
-use crate::host::StateFiles;
+use crate::host::{StateFiles, lacks_snapshot};
 
 impl Opened {
     /// Returns true if a state machine that has applied this index cannot catch up from the files of
@@ -47,7 +47,7 @@ impl Opened {
         self.with_snapshot_for(applied, None).map_err(report)
     }
 
-    /// Lets an app continue from its saved tables. If they are lost, the other voters send them again.
+    /// Lets an app continue from its saved tables. If they are lost, it fetches them from another member.
     pub(super) fn load<A: App>(mut self, machine: &Runner<A>) -> Result<Self, StartError> {
         let report = self.report;
         let Identity { node_id, incarnation, .. } = self.recovered.identity;
@@ -59,13 +59,13 @@ impl Opened {
         loaded.map_err(|error| Kind::State.error(error))?;
         self.database = Some(open);
 
-        if !machine.view().look(Replica::has_tables) || !self.is_state_lost(machine.applied())? {
-            return Ok(self);
+        if machine.view().look(Replica::has_tables) && self.is_state_lost(machine.applied())? {
+            let members = self.recovered.memberships.last().map(|(_, it)| &**it);
+            let index = self.recovered.snapshot.index;
+            Loss { data_dir: &self.dir, member: node_id, members, index }
+                .rebuild(&machine.view())?;
         }
-        if is_sole_voter(&self.recovered.memberships, node_id) {
-            return Err(Kind::StateLost.error(lost(&self.dir)));
-        }
-        self.repair_lost_state(machine.applied())
+        Ok(self)
     }
 
     /// Checks the snapshot if the state machine needs it.
@@ -112,17 +112,14 @@ impl Opened {
     }
 }
 
-/// Returns the other groups of a host. A replica whose log begins after a snapshot that is damaged or
-/// missing forgets that log, and gets the state from the other members, unless it keeps its state in
-/// other files. A sole voter without a snapshot may have done so, and keeps its log for their return.
+/// Returns the other groups of a host. A replica whose log begins after a damaged snapshot forgets that
+/// log, and gets the state from the other members. One without the snapshot may keep its state in other
+/// files, so it forgets its log only at the request of the operator.
 pub(super) fn usable_groups(log: &mut Wal, files: &StateFiles) -> SavedGroups {
     let mut groups = log.saved_groups();
-    for replica in groups.replicas.iter_mut().filter(|it| files.needs_snapshot(it)) {
-        let is_current = replica.saved.repair_target.is_none() && !log.knowledge().is_restored;
-        if is_current
-            && is_sole_voter(&replica.saved.memberships, replica.id.member)
-            && matches!(log.groups().snapshots(replica.id).newest(), Ok(None))
-        {
+    for replica in &mut groups.replicas {
+        let has_snapshot = files.needs_snapshot(replica) && !lacks_snapshot(&log.groups(), replica);
+        if !has_snapshot && !files.begin_rebuild(replica) {
             continue;
         }
         match log.repair_snapshot(replica.id) {
@@ -135,8 +132,4 @@ pub(super) fn usable_groups(log: &mut Wal, files: &StateFiles) -> SavedGroups {
         }
     }
     groups
-}
-
-fn is_sole_voter(memberships: &[(Index, Arc<Membership>)], id: NodeId) -> bool {
-    memberships.last().is_some_and(|(_, group)| !group.is_joint() && group.voters().eq([id]))
 }

@@ -56,6 +56,8 @@ pub enum Remedy {
     Repair,
     /// The same, without a fault of this replica: the group has decided for another outcome.
     Adopt,
+    /// The same, because this replica has lost its state. It executes nothing meanwhile.
+    Rebuild,
 }
 
 impl fmt::Display for Divergence {
@@ -70,6 +72,10 @@ impl fmt::Display for Divergence {
                  and if no node serves, call `Node::force_state` on the one to keep"
             }
             Remedy::Adopt => "use another node until this one has fetched the state of the group",
+            Remedy::Rebuild => {
+                "use another node until this one has fetched the state; if no member has it, put the \
+                 file back, or restore a backup"
+            }
         };
         write!(f, "{}; {advice}", self.finding)
     }

@@ -338,7 +338,7 @@ impl<A: App> Replica<A> {
                 self.app.buffer = BytesMut::with_capacity(responses * RESPONSE_BYTES);
             }
             if let Payload::Command(bytes) = &entry.payload {
-                answers.push(match entry.index <= self.fetched {
+                answers.push(match entry.index <= self.fetched || self.is_lost() {
                     true => self.sessions.answer(Outcome::Foreign),
                     false => self.apply_contents(entry, Contents::decode(entry.index, bytes)?)?,
                 });

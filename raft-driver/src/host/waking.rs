@@ -4,8 +4,8 @@
 //! the random delays that keep candidates apart. A replica that gets a message or a caller does not
 //! wait for its place in the queue.
 //!
-//! The queue also waits for the elections that it has caused. Otherwise a slow host would repeat its
-//! unanswered messages, and become slower still.
+//! The queue also waits until the replicas that it has woken sleep again. Otherwise a slow host would
+//! repeat its unanswered votes and heartbeats, and become slower still.
 
 use std::collections::VecDeque;
 use std::mem::discriminant;
@@ -18,14 +18,14 @@ use super::{Host, ReplicaState, Slot};
 
 /// The number of replicas that wake in a tenth of a heartbeat interval.
 const WAKING_MAX: usize = 128;
-/// The number of woken replicas without a leader at which the queue waits.
+/// The number of woken replicas at which the queue waits.
 const ELECTING_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Waking {
     queue: VecDeque<ReplicaId>,
     next_at: Instant,
-    /// The woken replicas that may have no leader yet, and the end of the queue's patience with each.
+    /// The woken replicas that may not sleep yet, and the end of the queue's patience with each.
     electing: Vec<(GroupId, Instant)>,
     /// Restarted replicas do not vote before this time, because they may have granted a lease.
     voting_from: Instant,
@@ -90,9 +90,7 @@ impl Host {
             return;
         }
         self.waking.next_at = now + self.config.heartbeat_interval / 10;
-        let is_electing = |slot: &Slot| {
-            slot.is_ready || (slot.state == ReplicaState::Awake && slot.claim == Claim::NoLeader)
-        };
+        let is_electing = |slot: &Slot| slot.is_ready || slot.state == ReplicaState::Awake;
         let Waking { electing, voting_from, .. } = &mut self.waking;
         electing.retain(|(group, until)| {
             now < *until && self.slots.get(group).is_some_and(is_electing)

@@ -24,7 +24,7 @@ pub use store::{Change, Direction, Store, StoreView, StoredRows};
 
 /// The weight of writes at which they are saved at once. At twice as much, commands wait for the
 /// saving in progress, and at four times, they save by themselves.
-pub(crate) const URGENT_WEIGHT: usize = 8 << 20;
+pub(crate) const URGENT_WEIGHT: usize = 16 << 20;
 /// The size of an image that is worth one round. A larger one waits for more rounds or more writes.
 const IMAGE_BYTES_PER_ROUND: usize = 1 << 20;
 /// The size of the unused rows that are deleted in one transaction.

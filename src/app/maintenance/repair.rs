@@ -36,9 +36,15 @@ impl<A: App> Service<A> {
             }
             loop {
                 let Some(remedy) = remedy_of(&self.facts.borrow()) else { break };
-                let is_due = remedy == Remedy::Repair && Instant::now() >= earliest;
-                if (is_due || remedy == Remedy::Adopt) && Box::pin(self.fetch_from_any()).await {
-                    earliest = Instant::now() + REPAIR_INTERVAL;
+                let is_due = match remedy {
+                    Remedy::Release => false,
+                    Remedy::Repair => Instant::now() >= earliest,
+                    Remedy::Adopt | Remedy::Rebuild => true,
+                };
+                if is_due && Box::pin(self.fetch_from_any()).await {
+                    if remedy != Remedy::Rebuild {
+                        earliest = Instant::now() + REPAIR_INTERVAL;
+                    }
                     break;
                 }
                 let changed = self.until(|facts| (remedy_of(facts) != Some(remedy)).then_some(()));
@@ -49,6 +55,7 @@ impl<A: App> Service<A> {
 
     /// Returns whether the state of a member was installed.
     async fn fetch_from_any(&self) -> bool {
+        let _place = self.link.fetching.acquire().await;
         for member in self.peers() {
             let peer = self.home.process_of(member);
             match self.fetch(member).await {

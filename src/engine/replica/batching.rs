@@ -2,12 +2,15 @@
 //!
 //! A batch costs every node a sync or a message, however small it is. So while many callers are in
 //! flight, the next batch forms from what arrives. The callers that were just answered may join it: the
-//! engine yields to them until a turn brings no further request. It never sleeps for them.
+//! engine yields to them until a turn brings no further request. It sleeps only for callers
+//! [across a network](Callers::Remote), which no yield brings back.
 
 use std::mem;
 use std::time::Duration;
 
 use kontiki_core::Instant;
+
+use crate::engine::config::Callers;
 
 /// The number of callers in flight at which new requests begin to wait.
 const CROWD: usize = 8;
@@ -26,6 +29,9 @@ pub(super) struct Batching<T> {
     /// The time at which the first caller of the next batch came.
     first_at: Instant,
     turn: Turn,
+    callers: Callers,
+    /// The size that the next batch should reach, because answered callers are on their way back.
+    expected: usize,
 }
 
 /// The events of the current turn.
@@ -37,8 +43,10 @@ struct Turn {
 }
 
 impl<T> Batching<T> {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(callers: Callers) -> Self {
         Self {
+            callers,
+            expected: 0,
             requests: Vec::new(),
             waiting: 0,
             in_flight: 0,
@@ -80,6 +88,7 @@ impl<T> Batching<T> {
 
     /// Returns the next batch. Report the end of each request with [`on_answered`](Self::on_answered).
     pub(super) fn take(&mut self) -> Vec<T> {
+        self.expected = 0;
         self.in_flight += mem::take(&mut self.waiting);
         mem::take(&mut self.requests)
     }
@@ -87,6 +96,9 @@ impl<T> Batching<T> {
     pub(super) fn on_answered(&mut self, callers: usize) {
         self.in_flight -= callers;
         self.turn.answered += callers;
+        if self.callers == Callers::Remote && callers >= CROWD {
+            self.expected = (self.waiting + callers) * 3 / 4;
+        }
     }
 
     /// Returns whether callers should run before the next turn. A lone caller needs no batch.
@@ -97,7 +109,7 @@ impl<T> Batching<T> {
 
     /// Returns whether requests wait, but for no earlier batch. They need another turn at once.
     pub(super) fn is_released(&self) -> bool {
-        !self.is_empty() && self.in_flight < CROWD
+        !self.is_empty() && self.in_flight < CROWD && self.waiting >= self.expected
     }
 }
 
@@ -109,7 +121,7 @@ mod tests {
 
     /// Returns a batch with one request, behind this many callers in flight.
     fn behind(callers: usize) -> Batching<usize> {
-        let mut batching = Batching::new();
+        let mut batching = Batching::new(Callers::Local);
         (0..callers).for_each(|caller| batching.push(START, caller));
         assert!(batching.is_due(START), "the first batch does not wait");
         batching.take();
@@ -147,5 +159,21 @@ mod tests {
         let mut batching = behind(CROWD);
         (1..ENOUGH).for_each(|caller| batching.push(START, caller));
         assert!(batching.is_due(START));
+    }
+
+    #[test]
+    fn a_batch_waits_for_most_of_a_crowd_only_if_that_is_remote() {
+        for (callers, expected) in [(Callers::Local, 1), (Callers::Remote, 12)] {
+            let mut batching = Batching::<()>::new(callers);
+            batching.on_arrived(Instant(0), 16);
+            batching.take();
+            batching.on_answered(16);
+            let size = (1..).find(|_| {
+                batching.begin_turn();
+                batching.on_arrived(Instant(0), 1);
+                batching.is_due(Instant(0))
+            });
+            assert_eq!(size, Some(expected));
+        }
     }
 }

@@ -34,6 +34,8 @@ const REQUESTS_MAX: usize = 4096;
 const BLOCKING_MAX: usize = 8;
 /// The maximum number of snapshots that are written at once.
 const BUILDING_MAX: usize = 2;
+/// The maximum number of diverged or lost states that are replaced at once. Each takes a thread.
+const FETCHING_MAX: usize = 4;
 /// The time between the checks of different groups, and the longest delay of one. A check costs as
 /// much as dozens of commands, however small its group is.
 const CHECK_SPACING: Duration = Duration::from_millis(10);
@@ -54,6 +56,7 @@ pub(crate) struct Facilities {
     pub(super) places: Option<Places>,
     pub(super) room: Arc<Semaphore>,
     budget: Arc<Semaphore>,
+    fetching: Arc<Semaphore>,
     checks: Pacer,
 }
 
@@ -95,6 +98,7 @@ impl Facilities {
             places,
             room: permits(REQUESTS_MAX),
             budget: permits(config.proposing_bytes_max),
+            fetching: permits(FETCHING_MAX),
             checks: Pacer::new(CHECK_SPACING, CHECK_DELAY_MAX),
             config,
         };
@@ -145,6 +149,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             requests: Arc::clone(&requests),
             room: Arc::clone(&facilities.room),
             budget: Arc::clone(&facilities.budget),
+            fetching: Arc::clone(&facilities.fetching),
             blocking: facilities.blocking.clone(),
             checks: facilities.checks.clone(),
             entry_bytes_max: config.raft.entry_bytes_max,
@@ -189,10 +194,10 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             jobs_ended: Some(jobs_ended),
             has_room: true,
             queued: 0,
-            proposals: Batching::new(),
+            proposals: Batching::new(config.callers),
             forwarded: Default::default(),
             proposed_bytes: 0,
-            reads: Batching::new(),
+            reads: Batching::new(config.callers),
             snapshots,
             transfers: Transfers::default(),
             shutting_down: None,

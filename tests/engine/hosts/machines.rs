@@ -197,7 +197,7 @@ fn a_moved_replica_deletes_its_files_at_the_latest_after_a_restart() {
 }
 
 #[test]
-fn a_machine_without_its_state_refuses_and_is_rebuilt_once_its_directory_is_deleted() {
+fn a_machine_without_its_state_refuses_and_is_rebuilt_on_request() {
     World::search(0..1, async |world| {
         let (hosts, files) = start(&world).await;
         sleep(SECOND).await;
@@ -210,7 +210,7 @@ fn a_machine_without_its_state_refuses_and_is_rebuilt_once_its_directory_is_dele
         assert!(error.to_string().contains(&dir), "{error}");
 
         world.machine(1).kill();
-        world.machine(1).disk().remove_dir(Path::new(&dir)).expect("removed");
+        world.machine(1).disk().put_file(&Path::new(&dir).join("REBUILD"), &[]);
         world.settle().await;
         assert_eq!(count(&hosts, 1).await, 5);
     });

@@ -92,6 +92,37 @@ fn a_host_rebuilds_its_groups_and_only_a_sole_replica_waits_for_the_file() {
 }
 
 #[test]
+fn replicas_without_their_files_refuse_and_one_file_revives_them_all() {
+    run(async |world| {
+        let hosts = hosts(&world, 3).await;
+        hosts.get(1).await.create(SHARD, [1, 2, 3], "").await.expect("created");
+        let groups = async |id| [hosts.get(id).await.root().clone(), open(&hosts, id, SHARD).await];
+        let mut last = Vec::new();
+        for id in 1..=3 {
+            last = advance(&world.machine(id), &groups(id).await).await;
+        }
+        world.machines().iter().for_each(|it| replace_file(it, None));
+        world.heal().await;
+        sleep(5 * SECOND).await;
+        for node in groups(1).await {
+            let error = node.read(|_| ()).await.expect_err("it refuses");
+            assert!(error.to_string().contains(FILE), "{error}");
+            node.execute(Command::Add(1, 9)).await.expect_err("it refuses");
+            node.force_state().await.expect_err("it has none");
+        }
+        let unknown =
+            hosts.get(1).await.remote::<Sums>(GroupId(9), []).execute(Command::HashMap).await;
+        assert_eq!(unknown, Err(NotExecuted::Unavailable.into()), "the registry is lost too");
+
+        replace_file(&world.machine(3), Some(last));
+        world.settle().await;
+        for node in groups(1).await {
+            assert_eq!(sums(&node).await, [(1, 3)]);
+        }
+    });
+}
+
+#[test]
 fn damage_that_no_call_meets_is_found_and_repaired() {
     run(async |world| {
         let nodes = nodes(&world, 3).await;

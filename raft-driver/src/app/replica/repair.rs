@@ -1,4 +1,4 @@
-//! Replaces a diverged state by that of another node, while entries continue to be applied.
+//! Replaces a diverged or lost state by that of another node, while entries continue to be applied.
 //!
 //! ```text
 //!   begin_repair          the other node takes its snapshot           finish_repair
@@ -11,7 +11,9 @@ use kontiki_core::{Entry, Index};
 
 use super::Replica;
 use crate::app::App;
-use crate::app::comparison::Remedy;
+use crate::app::comparison::{Remedy, Standing};
+use crate::app::format::Format;
+use crate::app::group::Group;
 use crate::app::image::Image;
 use crate::codec::CodecError;
 
@@ -37,6 +39,21 @@ impl Backlog {
 }
 
 impl<A: App> Replica<A> {
+    /// Continues after `applied` without a state, until a repair or a snapshot brings one.
+    ///
+    /// The log stays as it is. So the node still votes and replicates, and its files can be put back.
+    pub fn lose_state(&mut self, applied: Index, finding: String) {
+        self.applied = applied;
+        self.group = Group::new(Format::Two, 1, 0);
+        self.comparison.diverge(finding, Remedy::Rebuild);
+        self.is_news = true;
+    }
+
+    /// Returns whether the replica has [lost](Self::lose_state) its state, and its registry with it.
+    pub fn is_lost(&self) -> bool {
+        matches!(self.standing(), Standing::Diverged(it) if it.remedy == Remedy::Rebuild)
+    }
+
     /// Begins a repair. Returns the index that the snapshot for it must have reached.
     pub fn begin_repair(&mut self) -> Index {
         self.backlog = Backlog { entries: Some(Vec::new()), bytes: 0 };
@@ -58,6 +75,7 @@ impl<A: App> Replica<A> {
         let mut backlog = std::mem::take(&mut self.backlog).entries.ok_or_else(late)?;
         backlog.retain(|entry| entry.index > index);
         let applied = self.applied;
+        let had_diverged = !self.is_lost();
         self.app.changed_at = applied; // Even a first state that seems equal is replaced.
         self.restore(index, image)?;
         self.fetched = index;
@@ -66,7 +84,7 @@ impl<A: App> Replica<A> {
         if let Err(error) = &caught_up {
             self.comparison.diverge(error.to_string(), Remedy::Release);
         }
-        self.repairs += u64::from(caught_up.is_ok());
+        self.repairs += u64::from(had_diverged && caught_up.is_ok());
         caught_up
     }
 }

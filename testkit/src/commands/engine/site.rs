@@ -125,6 +125,9 @@ impl Site {
                 .address(self.address_of(&self.world.machine(id))),
             false => builder.members(machines.map(|it| (it.id(), it.address()))),
         };
+        if id.is_multiple_of(2) {
+            builder = builder.remote_callers();
+        }
         if self.has_leases {
             builder = builder.lease_reads(20_000, Duration::from_millis(5));
         }
