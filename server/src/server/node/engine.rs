@@ -16,6 +16,7 @@ pub(crate) fn builder(config: &ServeConfig, origin: &Origin) -> Builder {
     let mut builder = origin
         .builder(config)
         .data_dir(log_dir(config))
+        .remote_callers()
         .heartbeat_interval(config.heartbeat_interval)
         .election_timeout(config.election_timeout)
         .call_timeout(backend::request_timeout(config))
