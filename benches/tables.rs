@@ -41,7 +41,7 @@ impl App for Store {
         keys.for_each(|key| drop(self.0.insert(ROWS, key, &value)));
     }
 
-    fn tables(&mut self) -> Option<&mut Tables> {
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
         Some(&mut self.0)
     }
 }

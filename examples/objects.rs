@@ -37,7 +37,7 @@ impl App for Shard {
         }
     }
 
-    fn tables(&mut self) -> Option<&mut Tables> {
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
         Some(&mut self.tables)
     }
 }

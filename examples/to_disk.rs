@@ -83,7 +83,7 @@ impl App for Stock {
         if let Command::Move = command { 2 } else { 1 }
     }
 
-    fn tables(&mut self) -> Option<&mut Tables> {
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
         Some(&mut self.tables)
     }
 }

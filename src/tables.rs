@@ -18,7 +18,7 @@
 //!         self.tables.insert(SIZES, name, &size)
 //!     }
 //!
-//!     fn tables(&mut self) -> Option<&mut Tables> {
+//!     fn disk_tables(&mut self) -> Option<&mut Tables> {
 //!         Some(&mut self.tables)
 //!     }
 //! }

@@ -69,7 +69,7 @@ pub mod protocol {
 ///
 /// Every node has a copy of the state in memory and executes the same commands in the same order.
 /// Snapshots hold the state as serde encodes it, and a state decoded from them must behave like the
-/// original. Data that exceeds the memory belongs in [tables](Self::tables).
+/// original. Data that exceeds the memory belongs in [tables](Self::disk_tables).
 ///
 /// Each command, response and snapshot is decoded once, and compared with the original in serde's
 /// data model. A command that would come back changed is refused. Such a response is replaced by an
@@ -138,7 +138,7 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// Returns the [`Tables`] in the state, whose rows stay on disk. Returns `None` by default. This
     /// method must not change the state. [`IS_QUICK`](Self::IS_QUICK) has no effect with tables.
-    fn tables(&mut self) -> Option<&mut Tables> {
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
         None
     }
 }

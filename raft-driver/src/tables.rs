@@ -49,7 +49,7 @@ pub struct Table<K, V> {
 }
 
 /// Ordered tables on disk. Keep this in the state, and return it from
-/// [`App::tables`](crate::App::tables).
+/// [`App::disk_tables`](crate::App::disk_tables).
 ///
 /// ```
 /// # use kontiki_driver::tables::{Table, Tables};
@@ -279,7 +279,7 @@ impl Serialize for Tables {
         match self.place {
             Place::Replica(_) | Place::Nowhere => self.totals.serialize(serializer),
             Place::Own(_) => Err(serde::ser::Error::custom(
-                "no node stores these tables; keep one `Tables` in the state, and return it from `App::tables`",
+                "no node stores these tables; keep one `Tables` in the state, and return it from `App::disk_tables`",
             )),
         }
     }

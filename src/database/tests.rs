@@ -32,7 +32,7 @@ impl App for Plain {
 
     fn apply(&mut self, _: &Context, (): ()) {}
 
-    fn tables(&mut self) -> Option<&mut Tables> {
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
         Some(&mut self.0)
     }
 }

@@ -60,7 +60,7 @@ impl App for Sums {
         }
     }
 
-    fn tables(&mut self) -> Option<&mut Tables> {
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
         Some(&mut self.0)
     }
 }
@@ -228,7 +228,7 @@ fn a_state_is_refused_if_its_rows_would_not_be_stored_or_compared() {
 
         fn apply(&mut self, _: &Context, (): ()) {}
 
-        fn tables(&mut self) -> Option<&mut Tables> {
+        fn disk_tables(&mut self) -> Option<&mut Tables> {
             self.skipped.as_mut()
         }
     }
@@ -237,5 +237,5 @@ fn a_state_is_refused_if_its_rows_would_not_be_stored_or_compared() {
         Runner::new(Careless { skipped, forgotten }).expect_err("refused").to_string()
     };
     assert!(error(Some(Tables::default()), None).contains("serde skips the tables"));
-    assert!(error(None, Some(Tables::default())).contains("return it from `App::tables`"));
+    assert!(error(None, Some(Tables::default())).contains("return it from `App::disk_tables`"));
 }

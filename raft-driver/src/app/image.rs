@@ -195,7 +195,7 @@ impl<A: App> Image<A> {
     /// # Errors
     /// They are not those of the state's tables.
     pub fn with_rows(mut self, rows: Contents) -> Result<Self, CodecError> {
-        if self.state.tables().map_or(0, |tables| tables.sum()) != rows.size.sum {
+        if self.state.disk_tables().map_or(0, |tables| tables.sum()) != rows.size.sum {
             return Err(CodecError(
                 "the rows do not belong to the tables of the state; start the release that wrote \
                  them, and keep the name of the field with the `Tables`"
@@ -271,7 +271,7 @@ impl<A: App> Image<A> {
     }
 
     fn of(sessions: Sessions, group: Group, mut state: A) -> Result<Self, CodecError> {
-        state.tables().into_iter().for_each(Tables::detach);
+        state.disk_tables().into_iter().for_each(Tables::detach);
         let mut survey = Survey::new(group.format.fields());
         let identity = survey.add(0, &state)?.identity;
         Ok(Self { sessions, group, state, survey, rows: Contents::default(), identity })

@@ -159,6 +159,6 @@ pub(super) fn pop_timer<A: App>(state: &mut A, context: &Context) -> Option<A::C
 
 /// Connects a state with the rows of its replica. Panics if its tables have other contents.
 pub(super) fn attach<A: App>(state: &mut A, rows: Option<&Arc<Rows>>) {
-    let is_attached = rows.is_none_or(|rows| state.tables().is_some_and(|it| it.attach(rows)));
+    let is_attached = rows.is_none_or(|rows| state.disk_tables().is_some_and(|it| it.attach(rows)));
     assert!(is_attached, "the `Tables` of the state were replaced; remove their rows instead");
 }

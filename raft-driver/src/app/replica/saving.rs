@@ -38,7 +38,7 @@ pub(super) struct Home {
 
 /// Takes over the rows of a first state, if it has tables.
 pub(super) fn adopt<A: App>(state: &mut A) -> Result<Option<Arc<Rows>>, CodecError> {
-    let Some(mut tables) = state.tables().map(mem::take) else { return Ok(None) };
+    let Some(mut tables) = state.disk_tables().map(mem::take) else { return Ok(None) };
     // The new tables in its place refuse to be serialized.
     if A::ENCODING.encode(state).is_ok() {
         return Err(CodecError(
@@ -47,7 +47,7 @@ pub(super) fn adopt<A: App>(state: &mut A) -> Result<Option<Arc<Rows>>, CodecErr
     }
     let copied = || CodecError("the tables are a copy without rows; use a backup instead".into());
     let rows = tables.adopt().ok_or_else(copied)?;
-    state.tables().into_iter().for_each(|place| mem::swap(place, &mut tables));
+    state.disk_tables().into_iter().for_each(|place| mem::swap(place, &mut tables));
     Ok(Some(rows))
 }
 

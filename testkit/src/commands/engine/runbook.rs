@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki::host::GroupStatus;
-use kontiki::membership::{MemberState, Membership};
-use kontiki::{ExecuteError, GroupId, NotExecuted, StartErrorKind};
+use kontiki::membership::{Change, ChangeSet, MemberState, Membership};
+use kontiki::{ExecuteError, GroupId, NodeId, NotExecuted, StartErrorKind};
 use kontiki_testkit::Dice;
 use kontiki_testkit::history::list::{Input, Output};
 use kontiki_testkit::world::{End, Machine};
@@ -194,6 +194,10 @@ pub(super) async fn evacuate(site: &Site, is_leaving: impl Fn(u64) -> bool) {
                 result =
                     Err(format!("a replica of group {} has no leader: {status:?}", replica.id));
             }
+            let mut awaited = status.awaited_voters.iter().flatten();
+            if let Some(&gone) = awaited.find(|it| hosts.member(it.host()).is_none()) {
+                remove_awaited(site, replica.id, gone, status.id).await;
+            }
             let members = status.members.membership.members();
             let used = || members.iter().map(|it| it.id.host().get());
             let mut dice = site.world.dice();
@@ -220,6 +224,25 @@ pub(super) async fn evacuate(site: &Site, is_leaving: impl Fn(u64) -> bool) {
         result
     })
     .await;
+}
+
+/// Removes a voter that is gone for good, because its successor on a restored host waits for it.
+async fn remove_awaited(site: &Site, group: GroupId, gone: NodeId, successor: NodeId) {
+    for changes in [vec![Change::Cancel, Change::Remove(gone)], vec![Change::Promote(successor)]] {
+        for (machine, _) in site.replicas_of(group).await {
+            let set = ChangeSet { changes: changes.clone(), ..ChangeSet::default() };
+            let changed = on!(machine, |it| operator::text(
+                it.open(group).await.ok()?.change_membership(set).await
+            ));
+            operator::report(
+                site,
+                &machine,
+                format!("replaces a voter of group {group}"),
+                changed.flatten(),
+            );
+        }
+        sleep(Duration::from_secs(5)).await;
+    }
 }
 
 /// Checks that the log of every host with groups is within its limit.

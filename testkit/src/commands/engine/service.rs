@@ -99,7 +99,7 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
         Some(&mut self.timers)
     }
 
-    fn tables(&mut self) -> Option<&mut Tables> {
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
         self.tables.as_mut()
     }
 }

@@ -43,7 +43,7 @@ impl App for Rows {
         self.bytes
     }
 
-    fn tables(&mut self) -> Option<&mut Tables> {
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
         self.tables.as_mut()
     }
 }
