@@ -1,7 +1,7 @@
 //! The files in which replicas keep their states, besides snapshots: the database of the tables, and
 //! a directory `machines/{group}-{member}` for each state machine of the application.
 //!
-//! They are deleted only after the tombstone of their replica is durable. The directory goes last, so
+//! The files are deleted only after the tombstone of their replica is durable. The directory goes last, so
 //! that a start finds every deletion that was interrupted.
 
 use std::collections::BTreeSet;

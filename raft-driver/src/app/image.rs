@@ -193,7 +193,7 @@ impl<A: App> Image<A> {
     /// Adds the rows that came with this image.
     ///
     /// # Errors
-    /// They are not those of the state's tables.
+    /// The rows do not belong to the state's tables.
     pub fn with_rows(mut self, rows: Contents) -> Result<Self, CodecError> {
         if self.state.disk_tables().map_or(0, |tables| tables.sum()) != rows.size.sum {
             return Err(CodecError(

@@ -99,9 +99,9 @@ pub enum Use {
 /// The states to save.
 #[derive(Clone, Copy, Debug)]
 pub enum Saving {
-    /// Those whose changes are worth the size of their image.
+    /// The states whose changes are worth the size of their image.
     Worthwhile,
-    /// All that have changed.
+    /// All states that have changed.
     All,
 }
 
