@@ -22,7 +22,7 @@ const JVM_FLAGS: &[&str] = &[
     "-Dagrona.disable.bounds.checks=true",
     "-Dio.netty.tryReflectionSetAccessible=true",
     "-Dio.netty.leakDetection.level=disabled",
-    "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
 ];
 
 /// Returns the directory of the workspace, `benches/peers`.
