@@ -228,9 +228,9 @@ pub(super) async fn evacuate(site: &Site, is_leaving: impl Fn(u64) -> bool) {
 
 /// Removes a voter that is gone for good, because its successor on a restored host waits for it.
 async fn remove_awaited(site: &Site, group: GroupId, gone: NodeId, successor: NodeId) {
-    for changes in [vec![Change::Cancel, Change::Remove(gone)], vec![Change::Promote(successor)]] {
+    for change in [Change::Cancel, Change::Remove(gone), Change::Promote(successor)] {
         for (machine, _) in site.replicas_of(group).await {
-            let set = ChangeSet { changes: changes.clone(), ..ChangeSet::default() };
+            let set = ChangeSet::from(change.clone());
             let changed = on!(machine, |it| operator::text(
                 it.open(group).await.ok()?.change_membership(set).await
             ));
