@@ -43,7 +43,7 @@ impl TableFile {
     /// Opens the file if it exists. A failure becomes its [fault](Self::fault).
     pub(super) fn open(disk: Arc<dyn Disk>, path: PathBuf, owner: u64, news: Arc<Notify>) -> Self {
         let found = disk.open(&path, Access::ReadWrite);
-        let health = Arc::new(Health { disk, path, fault: OnceLock::new(), news });
+        let health = Health::new(disk, path, news);
         let this = Self { health, owner, open: Mutex::default(), view: Mutex::default() };
         if !found.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
             && let Err(fault) = found.map_err(Fault::from).and_then(|file| this.resume(file))
@@ -140,6 +140,10 @@ impl Store for TableFile {
 }
 
 impl Health {
+    pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, news: Arc<Notify>) -> Arc<Self> {
+        Arc::new(Self { disk, path, fault: OnceLock::new(), news })
+    }
+
     /// Records a fault unless there is one. Returns the message of the first one.
     pub(super) fn fail(&self, fault: Fault) -> String {
         let first = self.fault.get_or_init(|| {

@@ -234,3 +234,75 @@ fn read_exact(file: &dyn DiskFile, into: &mut [u8], offset: u64) -> Result<(), F
         false => Err(Fault::Damaged(format!("it ends before byte {}", offset + into.len() as u64))),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use kontiki_storage::{Access, Disk};
+    use kontiki_testkit::disk::SimDisk;
+
+    use super::*;
+
+    const FILE: &str = "/data/pages";
+
+    fn health(disk: &SimDisk) -> Arc<Health> {
+        Health::new(Arc::new(disk.clone()), FILE.into(), Arc::default())
+    }
+
+    /// Returns a file whose header leads to page 1.
+    fn create(disk: &SimDisk) -> Pages {
+        disk.create_dir("/data".as_ref()).expect("created");
+        let file = disk.create(FILE.as_ref()).expect("created");
+        disk.sync_dir("/data".as_ref()).expect("synced");
+        let pages = Pages::create(file, 7, health(disk));
+        pages.set_len(4 * PAGE).expect("resized");
+        commit(&pages, 1).expect("durable");
+        pages
+    }
+
+    /// Fills a page with its number, and names it in the header.
+    fn commit(pages: &Pages, number: u8) -> Result<(), BackendError> {
+        pages.write(u64::from(number) * PAGE, &[number; PAGE_BYTES])?;
+        pages.write(0, &[number])?;
+        pages.sync_data()
+    }
+
+    /// Returns the last byte of the page that the header names.
+    fn committed(disk: &SimDisk) -> Result<u8, Fault> {
+        let pages = Pages::open(disk.open(FILE.as_ref(), Access::Read)?, 7, health(disk))?;
+        let number = lock(&pages.state).header[0];
+        let mut page = [0; PAGE_BYTES];
+        pages.read_page(number.into(), &mut page)?;
+        Ok(page[PAGE_BYTES - 1])
+    }
+
+    #[test]
+    fn a_power_cut_never_leaves_a_header_without_its_pages() {
+        let mut found = BTreeSet::new();
+        for seed in 0..600 {
+            let disk = SimDisk::new();
+            let pages = create(&disk);
+            disk.cut_after(seed % 6);
+            let is_durable = commit(&pages, 2).is_ok();
+            let page = committed(&disk.power_cut(seed))
+                .unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
+            found.insert((is_durable, page));
+        }
+        assert_eq!(found, [(false, 1), (false, 2), (true, 2)].into());
+    }
+
+    #[test]
+    fn a_header_is_refused_once_its_pages_may_have_been_reused() {
+        let disk = SimDisk::new();
+        let pages = create(&disk);
+        let mut old_header = [0; SECTOR_BYTES];
+        read_exact(&*pages.file, &mut old_header, 0).expect("read");
+        let with_old_header = |number| {
+            commit(&pages, number).expect("durable");
+            write_full(&*pages.file, &old_header, 0).expect("written");
+            committed(&disk)
+        };
+        assert_eq!(with_old_header(2).expect("a crash leaves the same"), 1);
+        let fault = with_old_header(3).expect_err("two commits behind");
+        assert!(fault.to_string().contains("newer than its header"), "{fault}");
+    }
+}
