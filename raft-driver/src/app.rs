@@ -5,6 +5,7 @@
 //! | module | rule |
 //! |---|---|
 //! | `command` | a command is executed only if all of it is decoded |
+//! | `outside` | the entry of a caller that is no member is rewritten before it is proposed |
 //! | `fidelity` | a value is written only if decoding gives it back |
 //! | `format` | a group writes only what all of its members can read |
 //! | `group` | the first state and the active version are replicated |
@@ -19,6 +20,7 @@
 
 mod command;
 mod comparison;
+mod completeness;
 mod digest;
 mod duties;
 mod entry;
@@ -26,6 +28,8 @@ mod fidelity;
 mod format;
 mod group;
 mod image;
+mod outside;
+mod query;
 mod registry;
 mod rejections;
 mod replica;
@@ -42,6 +46,7 @@ use crate::sessions::Context;
 
 use crate::tables::Tables;
 pub(crate) use fidelity::encode_row;
+pub use query::{Queries, Query};
 pub use runner::{Runner, View};
 pub use timers::{TimerId, Timers};
 
@@ -55,7 +60,9 @@ pub mod protocol {
     pub use super::format::Format;
     pub use super::group::{Founding, Phase};
     pub use super::image::Image;
-    pub use super::registry::{Registered, Registration, Registry};
+    pub use super::outside::{rewrite_entry, rewrite_frame};
+    pub use super::query::{AnyQuery, decode_value, encode_value};
+    pub use super::registry::{Directive, Directives, Registered, Registration, Registry};
     pub use super::replica::{Overview, Replica};
     pub use super::runner::Host;
     pub use crate::tables::database::{
@@ -95,6 +102,9 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// A slow command or read then delays heartbeats, and can cause an election. So can a command
     /// that panics in a large state without a [`cheap_copy`](Self::cheap_copy). No data is at risk.
     const IS_QUICK: bool = false;
+
+    /// The [queries](Query) that other processes may ask. None by default.
+    const QUERIES: Queries<Self> = &[];
 
     /// A command, which changes the state. A recursive type must limit its depth when it is
     /// decoded: a stack overflow cannot be caught, and would end the process on every node.

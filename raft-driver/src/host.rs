@@ -24,12 +24,14 @@
 //! | Which replicas give up their entries | `host/shedding.rs` |
 //! | Which snapshots are sent and received at once | `host/transfers.rs` |
 //! | The membership changes of a move | `host/placement.rs` |
+//! | Which replicas move, and where to | `host/planner.rs` |
 //! | The messages of the hosts themselves | `host/note.rs` |
 
 mod claims;
 mod lifecycle;
 mod note;
 pub mod placement;
+pub mod planner;
 mod pulses;
 mod shedding;
 pub mod transfers;

@@ -37,7 +37,7 @@ mod waiters;
 
 #[doc(hidden)]
 pub use app::protocol;
-pub use app::{App, Rejected, Runner, TimerId, Timers, View};
+pub use app::{App, Queries, Query, Rejected, Runner, TimerId, Timers, View};
 pub use applier::{
     Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, describe, preview,
 };

@@ -1,11 +1,9 @@
 //! Encodes and decodes commands and responses, so that nothing in them is lost on the way.
 
-use std::collections::BTreeSet;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use kontiki_core::Index;
-use rmpv::ValueRef;
 
+use super::completeness::check_kept;
 use super::digest::{Digest, Rules, Summary, Survey};
 use super::entry::{Contents, Label};
 use super::fidelity::Original;
@@ -219,33 +217,10 @@ pub(super) fn check_complete<A: App>(
     if shape(&survey.digest) == label.shape {
         return Ok(());
     }
-    let kept = label.encoding.encode(command)?;
-    match paths(bytes)?.difference(&paths(&kept)?).next() {
-        Some(lost) => Err(CodecError(format!("the field `{}` is unknown", &lost[1..]))),
-        None => Ok(()),
-    }
+    check_kept(bytes, &label.encoding.encode(command)?)
 }
 
 /// Returns a hash of the fields in which a command has data.
 fn shape(digest: &Digest) -> u32 {
     digest.used().fold(0, |shape, id| shape ^ id as u32)
-}
-
-/// Returns the paths of all values in MessagePack but nil, each after a dot.
-fn paths(mut bytes: &[u8]) -> Result<BTreeSet<String>, CodecError> {
-    let value = rmpv::decode::read_value_ref(&mut bytes).map_err(CodecError::decoding)?;
-    let (mut paths, mut open) = (BTreeSet::new(), vec![(String::new(), &value)]);
-    while let Some((path, value)) = open.pop() {
-        match value {
-            ValueRef::Nil => continue,
-            ValueRef::Array(items) => open.extend(items.iter().map(|item| (path.clone(), item))),
-            ValueRef::Map(entries) => open.extend(entries.iter().map(|(key, value)| {
-                let name = if let ValueRef::String(key) = key { key.as_str() } else { None };
-                (format!("{path}.{}", name.unwrap_or("*")), value)
-            })),
-            _ => {}
-        }
-        paths.extend(Some(path).filter(|path| !path.is_empty()));
-    }
-    Ok(paths)
 }

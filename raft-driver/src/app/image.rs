@@ -77,15 +77,15 @@ impl Capture {
             && let Some(copy) = state.cheap_copy()
         {
             let threads = Arc::clone(host);
-            return stream::produced(&**host, move |into| {
+            return Ok(stream::produced(Arc::clone(host), move |into| {
                 let (head, written) = self.head(&copy)?;
                 let encoding = written.encoding;
-                let encoded = stream::produced(&*threads, move |into| {
+                let encoded = stream::produced(threads, move |into| {
                     into.write_all(&head).map_err(CodecError::encoding)?;
                     encoding.write(&copy, into)
-                })?;
+                });
                 written.check::<A>(&mut stream::copying(encoded, into))
-            });
+            }));
         }
         let (head, written) = self.head(state)?;
         let bytes = written.encoding.append(state, head)?;

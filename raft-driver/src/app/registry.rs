@@ -1,8 +1,10 @@
-//! The registry in the root of the hosts: the id of every group, and the version of every kind.
+//! The registry in the root of the hosts: the id of every group, the version of every kind, and the
+//! directives for placement.
 //!
 //! An id is registered once, before any host stores its group, so two groups never have one id.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -25,6 +27,37 @@ pub struct Registry {
     /// The groups that each host has removed for good. Recorded from format 3 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     bans: BTreeMap<u64, BTreeSet<u64>>,
+    /// The groups that came with a backup of all groups. Their founders were hosts of another cluster.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    restored: BTreeSet<u64>,
+    #[serde(default, skip_serializing_if = "Directives::is_empty")]
+    directives: Directives,
+}
+
+/// The wishes of the application and its operators for placement.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Directives {
+    /// The zone of each host that takes part.
+    pub zones: BTreeMap<u64, String>,
+    /// The hosts that are to be empty.
+    pub draining: BTreeSet<u64>,
+    /// The groups that placement may move. All others are pinned.
+    pub movable: BTreeSet<u64>,
+    /// True if no move may begin.
+    pub is_paused: bool,
+}
+
+/// A change of the [`Directives`]. Variants may be added only at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Directive {
+    Zone { host: u64, zone: String },
+    Drain(u64),
+    Undrain(u64),
+    Pin(u64),
+    Unpin(u64),
+    Pause,
+    Resume,
 }
 
 /// The record of one id.
@@ -46,6 +79,18 @@ pub enum Registration {
     Kind { kind: String, version: u32 },
     /// Raises the version of a kind, because one of its groups has activated it.
     Activated { kind: String, version: u32 },
+    /// Records an id that has no record, for a group that placement may move. Needs format 3.
+    Movable { cluster: u64, group: u64, founding: Bytes },
+    /// Directs placement. Needs format 3.
+    Direct { cluster: u64, directive: Directive },
+    /// Passes the groups of the cluster `from` to the one that was restored with them. Needs format 3.
+    Restored { from: u64, cluster: u64 },
+}
+
+impl Directives {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl Registry {
@@ -81,6 +126,31 @@ impl Registry {
         cluster == self.cluster && self.created.len() + self.removed.len() >= Self::IDS_MAX
     }
 
+    /// Returns whether a group came with a backup of all groups.
+    pub fn is_restored(&self, cluster: u64, group: u64) -> bool {
+        cluster == self.cluster && self.restored.contains(&group)
+    }
+
+    /// Returns the directives for placement, if this cluster may have any.
+    pub fn directives(&self, cluster: u64) -> Option<&Directives> {
+        (cluster == self.cluster).then_some(&self.directives)
+    }
+
+    /// Returns whether a directive would change nothing.
+    pub fn follows(&self, cluster: u64, directive: &Directive) -> bool {
+        self.directives(cluster).is_some_and(|it| match directive {
+            Directive::Zone { host, zone } => it.zones.get(host) == Some(zone),
+            Directive::Drain(host) => it.draining.contains(host),
+            Directive::Undrain(host) => !it.draining.contains(host),
+            Directive::Pin(group) => !it.movable.contains(group),
+            Directive::Unpin(group) => {
+                it.movable.contains(group) || !self.created.contains_key(group)
+            }
+            Directive::Pause => it.is_paused,
+            Directive::Resume => !it.is_paused,
+        })
+    }
+
     /// Returns the version of a kind.
     pub fn version(&self, kind: &str) -> Option<u32> {
         self.versions.get(kind).copied()
@@ -109,21 +179,53 @@ impl Registry {
                 let known = self.versions.entry(kind).or_default();
                 *known = version.max(*known);
             }
+            Registration::Movable { cluster, group, founding } => {
+                if self.get(cluster, group).is_none() {
+                    self.record(cluster, group, Registered::Created(founding));
+                    self.direct(cluster, Directive::Unpin(group));
+                }
+            }
+            Registration::Direct { cluster, directive } => self.direct(cluster, directive),
+            Registration::Restored { from, cluster } => {
+                self.enter(from);
+                self.restored = self.ids(from).collect();
+                self.cluster = cluster;
+                self.bans.clear();
+                self.directives.zones.clear();
+                self.directives.draining.clear();
+            }
+        }
+    }
+
+    /// Forgets the groups and hosts of another cluster.
+    fn enter(&mut self, cluster: u64) {
+        if cluster != self.cluster {
+            *self = Self { cluster, versions: mem::take(&mut self.versions), ..Self::default() };
+        }
+    }
+
+    fn direct(&mut self, cluster: u64, directive: Directive) {
+        self.enter(cluster);
+        let it = &mut self.directives;
+        match directive {
+            Directive::Zone { host, zone } => _ = it.zones.insert(host, zone),
+            Directive::Drain(host) => _ = it.draining.insert(host),
+            Directive::Undrain(host) => _ = it.draining.remove(&host),
+            Directive::Pin(group) => _ = it.movable.remove(&group),
+            Directive::Unpin(group) => it.movable.extend(self.created.get(&group).map(|_| group)),
+            Directive::Pause => it.is_paused = true,
+            Directive::Resume => it.is_paused = false,
         }
     }
 
     fn record(&mut self, cluster: u64, group: u64, record: Registered) {
-        if cluster != self.cluster {
-            self.cluster = cluster;
-            self.created.clear();
-            self.removed.clear();
-            self.bans.clear();
-        }
+        self.enter(cluster);
         match (self.get(cluster, group), record) {
             (None, _) if self.is_full(cluster) => {}
             (None, Registered::Created(founding)) => _ = self.created.insert(group, founding),
             (None | Some(Registered::Created(_)), Registered::Removed(host)) => {
                 self.created.remove(&group);
+                self.directives.movable.remove(&group);
                 self.removed.insert(group, host);
             }
             (Some(_), _) => {}

@@ -28,8 +28,14 @@ pub fn member_for(membership: &Membership, host: NodeId) -> NodeId {
 
 /// Returns the changes that make `preferred` the only member with a higher priority.
 pub fn plan_preference(membership: &Membership, preferred: NodeId) -> Vec<Change> {
-    let priority = |it: &Member| Change::SetPriority(it.id, (it.id == preferred).into());
-    membership.members().iter().map(priority).collect()
+    plan_priority(membership, preferred, 1)
+}
+
+/// Returns the changes that give `preferred` this priority, and all others none.
+pub fn plan_priority(membership: &Membership, preferred: NodeId, priority: u8) -> Vec<Change> {
+    let set =
+        |it: &Member| Change::SetPriority(it.id, if it.id == preferred { priority } else { 0 });
+    membership.members().iter().map(set).collect()
 }
 
 /// Returns whether the host `from` has no member, and the member `new` awaits no promotion.
@@ -69,7 +75,7 @@ pub fn plan_move(
 }
 
 /// Returns the changes that replace `old` by the member `id`.
-fn replacement(old: &Member, id: NodeId) -> Vec<Change> {
+pub(super) fn replacement(old: &Member, id: NodeId) -> Vec<Change> {
     let new = NewMember { id, address: String::new() };
     let add = if old.state == MemberState::LEARNER { Change::AddLearner } else { Change::AddVoter };
     vec![Change::Remove(old.id), add(new), Change::SetPriority(id, old.priority)]

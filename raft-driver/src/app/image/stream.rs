@@ -1,6 +1,7 @@
 //! Adapters between serde, which pushes bytes, and snapshots, which are pulled.
 
 use std::io::{self, BufWriter, Cursor, Read, Write};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use crate::app::runner::Host;
@@ -16,12 +17,12 @@ type Chunk = Result<Vec<u8>, CodecError>;
 /// The destination of a producer.
 pub(super) type Sink = BufWriter<Sender>;
 
-/// Returns the bytes that `produce` writes on another thread. Its writes fail once the reader is
-/// dropped.
+/// Returns the bytes that `produce` writes on another thread, which starts at the first read. Its
+/// writes fail once the reader is dropped.
 pub(super) fn produced(
-    host: &dyn Host,
+    host: Arc<dyn Host>,
     produce: impl FnOnce(&mut Sink) -> Result<(), CodecError> + Send + 'static,
-) -> Result<Box<dyn Read + Send>, CodecError> {
+) -> Box<dyn Read + Send> {
     let (sender, chunks) = sync_channel(CHUNKS_MAX);
     let job = move || {
         let mut sink = BufWriter::with_capacity(CHUNK_BYTES, Sender(sender.clone()));
@@ -29,8 +30,8 @@ pub(super) fn produced(
         // Ignore the error: the reader was dropped.
         let _ = sender.send(done.map(|()| Vec::new()));
     };
-    host.spawn(Box::new(job)).map_err(CodecError::encoding)?;
-    Ok(Box::new(Chunks { chunks, current: Cursor::default(), is_complete: false }))
+    let start = Box::new(move || host.spawn(Box::new(job)));
+    Box::new(Chunks { start: Some(start), chunks, current: Cursor::default(), is_complete: false })
 }
 
 pub(super) struct Sender(SyncSender<Chunk>);
@@ -50,6 +51,7 @@ impl Write for Sender {
 }
 
 struct Chunks {
+    start: Option<Box<dyn FnOnce() -> io::Result<()> + Send>>,
     chunks: Receiver<Chunk>,
     current: Cursor<Vec<u8>>,
     is_complete: bool,
@@ -57,6 +59,7 @@ struct Chunks {
 
 impl Read for Chunks {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.start.take().map_or(Ok(()), |start| start())?;
         if self.current.position() == self.current.get_ref().len() as u64 && !self.is_complete {
             let chunk = self.chunks.recv().map_err(|_| io::Error::other("the encoder panicked"))?;
             self.current = Cursor::new(chunk.map_err(io::Error::other)?);

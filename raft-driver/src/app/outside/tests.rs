@@ -1,0 +1,103 @@
+use std::marker::PhantomData;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::*;
+use crate::Query;
+use crate::protocol::{AnyQuery, Control, encode_value};
+use crate::sessions::Context;
+
+#[derive(Serialize, Deserialize)]
+struct Release<C, const VERSION: u32, const IS_BINCODE: bool = false>(PhantomData<C>);
+
+impl<C, const VERSION: u32, const IS_BINCODE: bool> App for Release<C, VERSION, IS_BINCODE>
+where
+    C: Serialize + DeserializeOwned + Send + Sync + 'static,
+{
+    const VERSION: u32 = VERSION;
+    const ENCODING: Encoding = if IS_BINCODE { Encoding::Bincode } else { Encoding::MessagePack };
+    type Command = C;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, _: C) {}
+}
+
+#[derive(Serialize, Deserialize)]
+enum Plain {
+    Delete { key: u8 },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Guarded {
+    Delete { key: u8, if_version: Option<u8> },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Other {
+    Touch { key: u8 },
+}
+
+fn frame(command: Bytes, clock_ms: u64) -> Frame {
+    Frame { clock_ms, request: Request::Execute { session: 5, number: 6, answered: 4, command } }
+}
+
+fn entry<A: App>(command: A::Command, clock_ms: u64) -> Bytes {
+    let prepared = Prepared::new::<A>(&command, Format::NEWEST).flatten().expect("encoded");
+    frame(prepared.command.clone(), clock_ms).encode_after(prepared.label())
+}
+
+fn rewrite<A: App>(entry: Bytes) -> Result<Bytes, String> {
+    rewrite_entry::<A>(&entry, Format::NEWEST, 77).map(|it| it.0).map_err(|it| it.0)
+}
+
+#[test]
+fn an_entry_gets_the_label_the_clock_and_the_lifetime_of_the_replica() {
+    type Own = Release<Plain, 1>;
+    let sent = entry::<Release<_, 9>>(Guarded::Delete { key: 1, if_version: None }, u64::MAX);
+    assert_eq!(rewrite::<Own>(sent), Ok(entry::<Own>(Plain::Delete { key: 1 }, 77)));
+    let open =
+        |clock_ms, lifetime_ms| Frame { clock_ms, request: Request::Open { lifetime_ms } }.encode();
+    assert_eq!(rewrite::<Own>(open(u64::MAX, u64::MAX)), Ok(open(77, 3_600_000)));
+}
+
+#[test]
+fn an_older_or_newer_caller_never_executes_another_command() {
+    let guarded = || Guarded::Delete { key: 1, if_version: Some(3) };
+    for sent in [entry::<Release<_, 1>>(guarded(), 0), entry::<Release<_, 3>>(guarded(), 0)] {
+        assert_eq!(
+            rewrite::<Release<Plain, 2>>(sent),
+            Err("the field `Delete.if_version` is unknown".into())
+        );
+    }
+    let touch = entry::<Release<_, 1, true>>(Other::Touch { key: 1 }, 0);
+    assert!(rewrite::<Release<Other, 2, true>>(touch.clone()).is_ok());
+    assert_eq!(
+        rewrite::<Release<Plain, 2, true>>(touch),
+        Err("it has other fields or variants".into())
+    );
+
+    let query = Query::new("", |(), _: Plain| ());
+    assert!(query.answer(&(), &encode_value(&guarded()).expect("encoded")).is_err());
+}
+
+#[test]
+fn control_entries_and_junk_are_refused() {
+    let label = &entry::<Release<_, 1>>(Plain::Delete { key: 1 }, 0)[..Label::BYTES];
+    let nested = |depth| {
+        let command =
+            [&b"\x81\xa6Delete\x82\xa3key\x01\xa1x"[..], &vec![0x91; depth], &[1]].concat();
+        frame(command.into(), 0).encode_after(label)
+    };
+    for junk in [
+        Control::Force { node: 1 }.encode(),
+        Frame { clock_ms: 0, request: Request::Tick }.encode(),
+        frame(vec![0, 1].into(), 0).encode(),
+        Bytes::new(),
+        nested(500),
+        nested(1000),
+        nested(100_000),
+    ] {
+        assert!(rewrite::<Release<Plain, 1>>(junk).is_err());
+    }
+}

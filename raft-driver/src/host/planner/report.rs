@@ -1,0 +1,249 @@
+//! Describes a view and its plan for the application and its operators.
+
+use std::fmt;
+
+use kontiki_core::{GroupId, Membership};
+use serde::{Deserialize, Serialize};
+
+use super::Step;
+use super::view::{GroupView, HostState, HostView, View, is_coming, is_leaving};
+use crate::host::placement::on_host;
+
+/// The state of placement, as the leader of the root sees it.
+// Hosts exchange it in MessagePack, so a new field needs a default.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PlacementStatus {
+    /// True if no move may begin.
+    pub is_paused: bool,
+    /// True if nothing moves, and placement waits neither for a host nor for a replica.
+    pub is_at_rest: bool,
+    /// The reason why some or all moves wait, besides a pause.
+    pub obstacle: Option<String>,
+    /// The hosts, by ascending id.
+    pub hosts: Vec<HostPlacement>,
+    /// The moves in flight.
+    pub moves: Vec<Move>,
+    /// The groups that the failure of one more voter would stop. The root may be among them.
+    pub at_risk: Vec<GroupId>,
+    /// The groups without a majority of working voters, unless they are lost.
+    pub unavailable: Vec<GroupId>,
+    /// The groups without a replica on any host that is not gone.
+    pub lost: Vec<GroupId>,
+    /// The groups that placement leaves alone.
+    pub pinned: Vec<GroupId>,
+}
+
+/// One host in a [`PlacementStatus`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HostPlacement {
+    /// The id of the host.
+    pub id: u64,
+    /// The zone, or an empty text.
+    pub zone: String,
+    /// The state of the host.
+    pub state: HostState,
+    /// True if the host is to be empty.
+    pub is_draining: bool,
+    /// True if the host is to be empty, and is.
+    pub is_drained: bool,
+    /// The number of groups with a member on this host, without the root.
+    pub replicas: u64,
+    /// The number of them that it leads.
+    pub leaders: u64,
+    /// The reason why a host that is gone or being drained cannot become empty.
+    pub obstacle: Option<String>,
+}
+
+/// A move of a replica, or of a vote in the root.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Move {
+    /// The group.
+    pub group: GroupId,
+    /// The host that loses its voter. `None` if the group grows.
+    pub from: Option<u64>,
+    /// The host that gets a voter.
+    pub to: u64,
+    /// The reason.
+    pub reason: MoveReason,
+}
+
+/// The reason for a [`Move`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum MoveReason {
+    /// The old host is gone.
+    Repair,
+    /// The old host is being drained.
+    Drain,
+    /// The group has too few replicas.
+    Growth,
+    /// The new zone has fewer replicas of the group.
+    Zones,
+    /// The new host has fewer replicas.
+    Balance,
+    /// The application has asked for it.
+    Request,
+}
+
+impl View {
+    /// Describes this view, with the steps that are due. Missing groups count as unavailable.
+    pub fn status(&self, steps: &[Step], is_paused: bool) -> PlacementStatus {
+        let groups = || [&self.root].into_iter().chain(&self.groups);
+        let mut moves: Vec<_> =
+            groups().filter_map(|it| self.move_of(it, &it.membership)).collect();
+        let begun = steps.iter().filter(|_| self.has_majority && !is_paused);
+        moves.extend(begun.filter_map(|step| self.move_in(step)));
+
+        let is_at_risk = |it: &&GroupView| {
+            it.survives(None) && it.membership.voters().any(|id| !it.survives(Some(id)))
+        };
+        let stopped = groups().filter(|it| !it.survives(None)).map(|it| it.id);
+        let is_root_due = !is_paused && steps.iter().any(|it| it.group.id == GroupId::ROOT);
+        PlacementStatus {
+            is_paused,
+            is_at_rest: steps.is_empty()
+                && self.is_calm
+                && self.avoided.is_empty()
+                && groups().all(|it| self.is_settled(it)),
+            obstacle: self.obstacle().map(str::to_owned),
+            hosts: self.describe_hosts(is_paused, is_root_due),
+            moves,
+            at_risk: groups().filter(is_at_risk).map(|it| it.id).collect(),
+            unavailable: stopped.chain(self.missing.iter().copied()).collect(),
+            lost: Vec::new(),
+            pinned: self.groups.iter().filter(|it| !it.is_movable).map(|it| it.id).collect(),
+        }
+    }
+
+    /// Adds the missing groups that have turned out to be lost, by ascending id.
+    pub fn add_lost(&self, status: &mut PlacementStatus, lost: Vec<GroupId>) {
+        let Some(first) = lost.first() else { return };
+        for (host, described) in self.hosts.iter().zip(&mut status.hosts) {
+            if host.state == HostState::Gone && self.root.membership.member(host.id).is_some() {
+                described.obstacle =
+                    Some(format!("the host may have the only replica of group {first}; start it"));
+            }
+        }
+        status.unavailable.retain(|group| lost.binary_search(group).is_err());
+        status.lost = lost;
+    }
+
+    /// Returns the move that a step begins.
+    pub fn move_in(&self, Step { group, changes }: &Step) -> Option<Move> {
+        self.move_of(group, &group.membership.changed(changes, |_| true).ok()?)
+    }
+
+    fn move_of(&self, group: &GroupView, membership: &Membership) -> Option<Move> {
+        let members = || membership.members().iter();
+        let host = |id| self.position(id).map(|at| &self.hosts[at]);
+        let to = host(members().find(|it| is_coming(it))?.id)?;
+        let from = members().find(|it| is_leaving(it)).and_then(|it| host(it.id));
+        let in_zone = |zone: &str| {
+            members().filter_map(|it| host(it.id)).filter(|it| it.zone == zone).count()
+        };
+        let reason = match from {
+            Some(from) if from.state == HostState::Gone => MoveReason::Repair,
+            Some(from) if from.is_draining => MoveReason::Drain,
+            _ if !group.is_movable => MoveReason::Request,
+            Some(from) if in_zone(&to.zone) < in_zone(&from.zone) => MoveReason::Zones,
+            Some(_) => MoveReason::Balance,
+            None => MoveReason::Growth,
+        };
+        Some(Move { group: group.id, from: from.map(|it| it.id.get()), to: to.id.get(), reason })
+    }
+
+    fn is_settled(&self, group: &GroupView) -> bool {
+        let mut failing = group.failing.iter().filter_map(|id| self.position(*id));
+        let is_steady = !group.survives(None) || group.leader.is_some() && !group.is_changing();
+        is_steady && failing.all(|at| self.hosts[at].state == HostState::Gone)
+    }
+
+    fn obstacle(&self) -> Option<&'static str> {
+        if !self.has_majority {
+            return Some(
+                "nothing moves, because the leader of the root reaches at most half of the hosts; \
+                 check the network, and remove the hosts that are gone for good",
+            );
+        }
+        (!self.is_calm).then_some(
+            "balancing waits while a host is silent, misses another one, starts, or takes a backup",
+        )
+    }
+
+    fn describe_hosts(&self, is_paused: bool, is_root_due: bool) -> Vec<HostPlacement> {
+        let mut groups = vec![Vec::new(); self.hosts.len()];
+        for group in &self.groups {
+            let hosts = group.membership.members().iter().filter_map(|it| self.position(it.id));
+            hosts.for_each(|at| groups[at].push(group));
+        }
+        let describe = |(host, groups): (&HostView, Vec<&GroupView>)| {
+            let is_empty = groups.is_empty()
+                && match host.state {
+                    HostState::Up => host.stored == 0,
+                    HostState::Silent => false,
+                    HostState::Gone => self.missing.is_empty(),
+                };
+            HostPlacement {
+                id: host.id.get(),
+                zone: host.zone.clone(),
+                state: host.state,
+                is_draining: host.is_draining,
+                is_drained: host.is_draining && is_empty && !is_root_due,
+                replicas: groups.len() as u64,
+                leaders: groups.iter().filter(|it| it.leader == Some(host.id)).count() as u64,
+                obstacle: self.obstacle_on(host, &groups, is_paused),
+            }
+        };
+        self.hosts.iter().zip(groups).map(describe).collect()
+    }
+
+    fn obstacle_on(
+        &self,
+        host: &HostView,
+        groups: &[&GroupView],
+        is_paused: bool,
+    ) -> Option<String> {
+        let first = groups.first().filter(|_| host.is_draining || host.state == HostState::Gone)?;
+        if is_paused {
+            return Some("placement is paused; resume it".to_owned());
+        }
+        let reason = self.reason_to_stay(first)?;
+        let all_stay = groups.iter().all(|it| self.reason_to_stay(it).is_some());
+        all_stay.then(|| format!("group {} {reason}", first.id))
+    }
+
+    /// Returns the reason why no replica of a group will move until an operator acts.
+    fn reason_to_stay(&self, group: &GroupView) -> Option<&'static str> {
+        let may_return =
+            |id| self.position(id).is_some_and(|at| self.hosts[at].state != HostState::Gone);
+        let may_take = |it: &HostView| {
+            (it.is_target() || it.state == HostState::Silent)
+                && on_host(&group.membership, it.id.get()).is_none()
+        };
+        if !group.membership.has_quorum(may_return) {
+            Some("has lost its majority; start its hosts, or salvage it")
+        } else if group.is_changing() {
+            None
+        } else if !group.is_movable {
+            Some("is pinned; move it yourself, or unpin it")
+        } else {
+            (!self.hosts.iter().any(may_take)).then_some("finds no other host; add one")
+        }
+    }
+}
+
+impl fmt::Display for MoveReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Repair => "repair",
+            Self::Drain => "drain",
+            Self::Growth => "growth",
+            Self::Zones => "zones",
+            Self::Balance => "balance",
+            Self::Request => "request",
+        })
+    }
+}

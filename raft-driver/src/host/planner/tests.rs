@@ -1,0 +1,130 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kontiki_core::{Founding, GroupId, Index, NodeId};
+
+use super::*;
+use crate::host::placement::plan_priority;
+
+const RULES: Rules = Rules { replicas: 3, moves_max: 32 };
+
+fn id(number: u64) -> NodeId {
+    NodeId::new(number).expect("not zero")
+}
+
+/// Returns a host for each letter, which is its zone. All groups are on the first three.
+fn view(zones: &str, groups: u64) -> View {
+    let host = |(number, zone): (u64, char)| HostView {
+        id: id(number),
+        zone: zone.into(),
+        state: HostState::Up,
+        is_draining: false,
+        has_room: true,
+        stored: 0,
+    };
+    let founding = Founding::new("", [1, 2, 3].map(id)).expect("valid");
+    let group = |number| GroupView {
+        id: GroupId(number),
+        is_movable: true,
+        leader: Some(id(1)),
+        index: Index::ZERO,
+        membership: Arc::new(founding.membership(GroupId(number))),
+        failing: Vec::new(),
+        stuck: None,
+    };
+    View {
+        hosts: (1..).zip(zones.chars()).map(host).collect(),
+        root: group(0),
+        groups: (1..=groups).map(group).collect(),
+        missing: Vec::new(),
+        has_majority: true,
+        is_calm: true,
+        avoided: BTreeSet::new(),
+    }
+}
+
+/// Takes all steps, of which some stay in flight for a round. Returns the reasons of the moves.
+fn settle(view: &mut View) -> Vec<MoveReason> {
+    let mut reasons = Vec::new();
+    for round in 0..1000 {
+        let mut steps = plan(view, RULES);
+        steps.retain(|it| it.group.id != GroupId::ROOT);
+        if steps.is_empty() && !view.groups.iter().any(GroupView::is_changing) {
+            return reasons;
+        }
+        for step in steps {
+            reasons.extend(view.move_in(&step).map(|it| it.reason));
+            let changed = step.group.membership.changed(&step.changes, |_| true).expect("valid");
+            view.groups[step.group.id.0 as usize - 1].membership = Arc::new(changed);
+        }
+        assert!(view.groups.iter().filter(|it| it.is_changing()).count() <= RULES.moves_max);
+        for group in view.groups.iter_mut().skip(round % 2).step_by(2) {
+            if let Some(moved) = group.membership.promoted(|_| true).and_then(|it| it.after_joint())
+            {
+                group.membership = Arc::new(moved);
+            }
+        }
+        view.groups.iter_mut().for_each(|it| it.leader = it.preferred_leader().map(NodeId::host));
+    }
+    panic!("the planner does not come to rest");
+}
+
+fn replicas(view: &View) -> Vec<u64> {
+    view.status(&[], false).hosts.iter().map(|it| it.replicas).collect()
+}
+
+#[test]
+fn three_hosts_become_five_with_the_least_number_of_moves() {
+    let mut view = view("aaaaa", 500);
+    assert_eq!(settle(&mut view), [MoveReason::Balance; 600]);
+    assert!(view.status(&[], false).hosts.iter().all(|it| (it.replicas, it.leaders) == (300, 100)));
+}
+
+#[test]
+fn zones_come_before_balance() {
+    let mut view = view("aaabbc", 60);
+    let reasons = settle(&mut view);
+    assert_eq!(reasons.iter().filter(|it| **it == MoveReason::Zones).count(), 120);
+    assert!(reasons.len() <= 125, "{reasons:?}");
+    assert_eq!(replicas(&view), [20, 20, 20, 30, 30, 60]);
+    view.hosts[3].state = HostState::Gone;
+    assert_eq!(settle(&mut view), [MoveReason::Repair; 30]);
+    assert_eq!(replicas(&view), [20, 20, 20, 0, 60, 60]);
+}
+
+#[test]
+fn only_a_repair_touches_a_group_with_a_failing_member() {
+    let mut view = view("aaaab", 10);
+    view.groups.iter_mut().for_each(|it| it.failing = vec![id(3)]);
+    view.hosts[1].is_draining = true;
+    assert_eq!(settle(&mut view), []);
+    view.hosts[2].state = HostState::Gone;
+    assert_eq!(settle(&mut view), [MoveReason::Repair; 10]);
+}
+
+#[test]
+fn balancing_needs_calm_and_leaves_the_choices_of_the_application() {
+    let mut view = View { is_calm: false, ..view("aaaaa", 20) };
+    assert_eq!(settle(&mut view), []);
+    view.is_calm = true;
+    for group in &mut view.groups {
+        let changes = plan_priority(&group.membership, id(1), CHOSEN_PRIORITY);
+        group.membership = Arc::new(group.membership.changed(&changes, |_| true).expect("valid"));
+        group.is_movable = group.id.0 > 15;
+    }
+    settle(&mut view);
+    assert_eq!(replicas(&view), [20, 15, 15, 5, 5]);
+    assert!(view.groups.iter().all(|it| it.leader == Some(id(1))));
+}
+
+#[test]
+fn a_new_group_takes_all_zones_and_silent_hosts_last() {
+    let zones = [Some("a"), Some("a"), Some("a"), Some("b"), None];
+    let candidates: Vec<_> =
+        (1..).zip(zones).map(|(at, zone)| Candidate { id: id(at), zone }).collect();
+    let mut counts = [0; 5];
+    for host in (1..=300).flat_map(|group| first_hosts(GroupId(group), candidates.clone(), 3)) {
+        counts[host.get() as usize - 1] += 1;
+    }
+    assert!(matches!(counts, [170..230, 170..230, 170..230, 300, 0]), "{counts:?}");
+}
