@@ -4,7 +4,9 @@
 //! A backup has the format of a snapshot file, with zero as its cluster id. It is written under a
 //! temporary name, synced and renamed, so its path has either the former file or a complete backup.
 
+mod archive;
 mod restore;
+mod restore_groups;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +23,9 @@ use crate::snapshots::format::{
     BLOCK_BYTES, BLOCK_DATA_BYTES, BLOCK_HEAD_BYTES, Header, MAGIC, Trailer, salt_of, seal,
 };
 
+pub use archive::{Archive, ArchiveWriter};
 pub use restore::Restore;
+pub use restore_groups::copy_snapshot;
 
 /// The number of blocks written between syncs. A sync of a log on the same disk waits for them.
 const SYNC_BLOCKS: u64 = 16;
@@ -101,6 +105,16 @@ pub enum BackupError {
     /// The disk failed.
     #[error("{0}")]
     Disk(#[from] DiskError),
+    /// The file is a backup of all groups of a cluster of hosts.
+    #[error(
+        "{} is a backup of all groups of a cluster, not of one; restore it with Builder::restore \
+         and start_host, or take a group out of it with kontiki snapshot extract",
+        file.display()
+    )]
+    OfAllGroups {
+        /// The file.
+        file: PathBuf,
+    },
 }
 
 impl Backup {

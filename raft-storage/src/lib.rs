@@ -174,6 +174,8 @@ mod stream;
 mod successor;
 mod wal;
 
+#[doc(hidden)]
+pub use backup::{Archive, ArchiveWriter, copy_snapshot};
 pub use backup::{Backup, BackupError, BackupWriter, Restore};
 pub use disk::{Access, Disk, DiskFile, DiskLock, RealDisk};
 #[doc(hidden)]

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use kontiki_core::{HardState, Index, Membership, Snapshot, SnapshotSource, Term, TermRuns};
 
-use super::{Backup, BackupError, BackupWriter, open_verified};
+use super::{Archive, Backup, BackupError, BackupWriter, open_verified};
 use crate::check::Crc32c;
 use crate::create::Vacant;
 use crate::open::Recovered;
@@ -68,30 +68,54 @@ impl Wal {
         restore: Restore<'_>,
         options: &Options,
     ) -> Result<(Self, Recovered), BackupError> {
+        if Archive::is_at(&*options.disk, restore.file) {
+            return Err(BackupError::OfAllGroups { file: restore.file.to_owned() });
+        }
         let source = open_verified(&*options.disk, restore.file)?;
-        let last = source.snapshot().last;
-        let term = restore.first_term(&Backup::of(&source))?;
-        let salt = fingerprint(&Backup::of(&source), founders, identity.cluster_id);
-        let cluster_id = successor_id(identity.cluster_id, salt);
-        let vacant = Vacant::claim(dir, Identity { cluster_id, ..identity }, options)?;
-        // The snapshot of an interrupted restore of another backup could hide this one.
-        Snapshots::new(Arc::clone(&options.disk), dir, cluster_id).set_unusable_aside()?;
-
-        let membership = Arc::new(founders.clone());
-        let mut state = State::initial(Arc::clone(&membership));
-        state.log = TermRuns::starting_after(last);
-        state.snapshot = last;
-        state.hard_state = HardState { term, vote: None, commit: last.index };
-
-        let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
-        let header = Header { first_cluster_id: cluster_id, snapshot };
-        let path = dir.join(Name::Whole(last).file());
-        let temporary = dir.join(Name::Building(last).file());
-        let mut writer = BackupWriter::begin(Arc::clone(&options.disk), &path, temporary, header)?;
-        writer.copy(&source)?;
-        writer.finish_checked(source.len_bytes(), source.check())?;
-        Ok(vacant.fill(founders, state)?)
+        let backup = Backup::of(&source);
+        restore_from(
+            &backup,
+            &source,
+            restore.first_term(&backup)?,
+            dir,
+            identity,
+            founders,
+            options,
+        )
     }
+}
+
+/// Creates a log that begins in `term` with `source`, which is all or a part of `backup`.
+pub(super) fn restore_from(
+    backup: &Backup,
+    source: &dyn SnapshotSource,
+    term: Term,
+    dir: &Path,
+    identity: Identity,
+    founders: &Membership,
+    options: &Options,
+) -> Result<(Wal, Recovered), BackupError> {
+    let last = source.snapshot().last;
+    let salt = fingerprint(backup, founders, identity.cluster_id);
+    let cluster_id = successor_id(identity.cluster_id, salt);
+    let vacant = Vacant::claim(dir, Identity { cluster_id, ..identity }, options)?;
+    // The snapshot of an interrupted restore of another backup could hide this one.
+    Snapshots::new(Arc::clone(&options.disk), dir, cluster_id).set_unusable_aside()?;
+
+    let membership = Arc::new(founders.clone());
+    let mut state = State::initial(Arc::clone(&membership));
+    state.log = TermRuns::starting_after(last);
+    state.snapshot = last;
+    state.hard_state = HardState { term, vote: None, commit: last.index };
+
+    let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
+    let header = Header { first_cluster_id: cluster_id, snapshot };
+    let path = dir.join(Name::Whole(last).file());
+    let temporary = dir.join(Name::Building(last).file());
+    let mut writer = BackupWriter::begin(Arc::clone(&options.disk), &path, temporary, header)?;
+    writer.copy(source)?;
+    writer.finish_checked(source.len_bytes(), source.check())?;
+    Ok(vacant.fill(founders, state)?)
 }
 
 /// Returns a checksum of everything on which the founders must agree.
