@@ -72,3 +72,24 @@ tests:
           - { labels: '{alertname="KontikiCertificateExpiresSoon",instance="bad",kind="own"}', value: 1 }
           - { labels: '{alertname="KontikiCertificateExpiresSoon",instance="bad",kind="trusted"}', value: 1 }
           - { labels: '{alertname="KontikiCertificateExpiresNow",instance="bad",kind="own"}', value: 1 }
+
+  # The cluster "good" is being repaired.
+  - interval: 1m
+    input_series:
+      - { series: 'kontiki_placement_groups_lost{job="kontiki",namespace="bad"}', values: 1x70 }
+      - { series: 'kontiki_placement_groups_unavailable{job="kontiki",namespace="bad"}', values: 1x70 }
+      - { series: 'kontiki_placement_groups_at_risk{job="kontiki",namespace="bad"}', values: 1x70 }
+      - { series: 'kontiki_placement_hosts_gone{job="kontiki",namespace="bad"}', values: 1x70 }
+      - { series: 'kontiki_placement_hosts_blocked{job="kontiki",namespace="bad"}', values: 1x70 }
+      - { series: 'kontiki_placement_paused{job="kontiki",namespace="bad"}', values: 1x70 }
+      - { series: 'kontiki_placement_groups_at_risk{job="kontiki",namespace="good"}', values: 0x60 9x9 }
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing",namespace!=""})
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="KontikiGroupsLost",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiGroupsUnavailable",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiGroupsAtRisk",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiHostGone",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiPlacementBlocked",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiPlacementPaused",namespace="bad"}', value: 1 }

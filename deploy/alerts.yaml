@@ -77,3 +77,47 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot make {{ $labels.port }} connections once {{ $labels.subject }} has expired. Renew it."
+
+  # For embedded hosts with placement. Only the leader of their root has these metrics.
+  - name: kontiki-placement
+    rules:
+      - alert: KontikiGroupsLost
+        expr: max without (instance, pod) (kontiki_placement_groups_lost{job=~".*kontiki.*"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} groups have no replica left. Run kontiki status, and start their hosts or restore a backup."
+
+      - alert: KontikiGroupsUnavailable
+        expr: max without (instance, pod) (kontiki_placement_groups_unavailable{job=~".*kontiki.*"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} groups have no majority. Run kontiki status, and start their hosts."
+
+      - alert: KontikiGroupsAtRisk
+        expr: max without (instance, pod) (kontiki_placement_groups_at_risk{job=~".*kontiki.*"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} groups are one failure from an outage. Run kontiki status."
+
+      - alert: KontikiHostGone
+        expr: max without (instance, pod) (kontiki_placement_hosts_gone{job=~".*kontiki.*"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} hosts are gone. Start them, or remove them from the root."
+
+      - alert: KontikiPlacementBlocked
+        expr: max without (instance, pod) (kontiki_placement_hosts_blocked{job=~".*kontiki.*"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Replicas cannot leave a host that is gone or drained. kontiki status says why."
+
+      - alert: KontikiPlacementPaused
+        expr: max without (instance, pod) (kontiki_placement_paused{job=~".*kontiki.*"}) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Placement is paused, and repairs nothing. Run kontiki placement resume."

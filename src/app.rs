@@ -7,6 +7,8 @@ mod host;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) mod identity;
 mod maintenance;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub(crate) mod querying;
 mod reading;
 mod registry;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]

@@ -191,6 +191,9 @@ pub enum NotExecuted {
         /// The last index that this node knows to be committed.
         committed: Index,
     },
+    /// The nodes refuse a caller that is no member, or its command. The text says what to do.
+    #[error("the command was not executed: {0}")]
+    Refused(String),
 }
 
 pub(crate) fn lost(group: GroupId) -> String {
@@ -200,7 +203,7 @@ pub(crate) fn lost(group: GroupId) -> String {
     )
 }
 
-fn no_group(group: GroupId) -> String {
+pub(crate) fn no_group(group: GroupId) -> String {
     match group {
         GroupId::ROOT => "group 0 is the root; call it through Host::root".to_owned(),
         _ => format!("group {group} was never created, or was removed; correct the id"),
@@ -522,7 +525,7 @@ mod tests {
     fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
         let mut expected = [
             variants!(ExecuteError: NotExecuted, Unknown, Executed),
-            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown, Behind),
+            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown, Behind, Refused),
             variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged, ReplicaDown),
         ]
         .concat();

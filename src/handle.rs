@@ -2,7 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod launch;
-mod leading;
+pub(crate) mod leading;
 pub mod metrics;
 pub(crate) mod replace;
 pub mod sessions;

@@ -21,6 +21,8 @@
 //! The hosts are the members of the *root* group, an ordinary [`Node`] that never sleeps. Its `App`
 //! is the place for what all hosts must know, such as the group of each key.
 
+mod arranging;
+mod backup;
 mod call_places;
 mod creating;
 mod departure;
@@ -40,13 +42,14 @@ mod question;
 mod receiving;
 mod remote;
 mod restored;
+mod rules;
 mod search;
 mod sending;
 mod shared;
 mod state_files;
 mod status;
 
-use std::any::type_name;
+use std::any::{Any, type_name};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -55,20 +58,30 @@ use std::sync::atomic::Ordering;
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::App;
 use kontiki_platform::JoinSet;
-use tokio::time::timeout_at;
 
 use crate::app::identity::AppId;
+use crate::app::relay::AnyNode;
 use crate::app::{Node, RootRegistry};
 use crate::error::StopReason;
+use arranging::{Arrangement, arrange};
+use creating::ChosenBy;
 pub(crate) use disaster::write_backup;
 pub use error::HostError;
 pub(crate) use factory::Factory;
 pub use factory::{Group, Started};
 pub(crate) use groups::{HostGroups, Setup};
 pub use kontiki_driver::host::HostLimits;
+pub use kontiki_driver::host::planner::{
+    HostPlacement, HostState, Move, MoveReason, PlacementStatus,
+};
 pub(crate) use lost::lost_groups;
 pub use machine::{HostedMachine, MachineNode};
-pub use remote::{Remote, RemoteMachine};
+use placement::Controller;
+pub(crate) use placement::Freshness;
+pub use placement::Placement;
+pub(crate) use remote::CallerService;
+use remote::Origin;
+pub use remote::{Caller, CallerBuilder, ConnectError, QueryError, Remote, RemoteMachine};
 pub(crate) use shared::Shared;
 pub(crate) use state_files::{OnRemoved, StateFiles, lacks_snapshot};
 pub use status::GroupStatus;
@@ -78,16 +91,19 @@ pub(crate) use status::{Counts, groups};
 /// starts it. Clones are cheap and share it. It stops with its [root](Self::root), which stops when
 /// the last clone of both is dropped. Dropping the handles of other groups stops nothing.
 ///
-/// Hosts are named by the numbers that their builders were given. All calls end within the call
-/// timeout, and can be repeated.
+/// Hosts are named by the numbers that their builders were given. All calls can be repeated, and
+/// end within the call timeout unless they say otherwise.
 pub struct Host<R> {
     root: Node<R>,
     shared: Arc<Shared>,
 }
 
 impl<R: App> Host<R> {
-    pub(crate) fn new(root: Node<R>, shared: Arc<Shared>) -> Self {
-        shared.on_root_started(root.session(), RootRegistry::of(&root));
+    pub(crate) fn new(root: Node<R>, shared: Arc<Shared>, placement: Option<Placement>) -> Self {
+        shared.on_root_started(root.relay().session().clone(), RootRegistry::of(&root));
+        if let Some(settings) = placement {
+            Controller::start(Arc::clone(&shared), settings);
+        }
         Self { root, shared }
     }
 
@@ -106,6 +122,10 @@ impl<R: App> Host<R> {
     /// Creates a group with a voter on each of these hosts, which need not include this one. The
     /// function of [`start_host`](crate::Builder::start_host) gets `kind` to select the `App`.
     ///
+    /// With [placement](crate::Builder::placement), pass no hosts: `create(group, [], kind)`. A group
+    /// with a list of hosts is [pinned](Self::pin). For a group from a [backup](Self::backup) of all
+    /// groups, the list is ignored.
+    ///
     /// The call returns once a majority of the hosts has stored the group; the others follow when
     /// they are reachable. Repeating it with the same arguments, on any host, changes nothing.
     /// The root registers the id, so the call also needs a majority of the root.
@@ -120,8 +140,17 @@ impl<R: App> Host<R> {
         hosts: impl IntoIterator<Item = u64>,
         kind: &str,
     ) -> Result<(), HostError> {
+        let shared = &self.shared;
+        let hosts: Vec<_> = hosts.into_iter().take(Founding::FOUNDERS_MAX + 1).collect();
+        if let Some(controller) = shared.controller.get().filter(|_| hosts.is_empty()) {
+            return shared
+                .in_time(group, Box::pin(placement::create(shared, controller, group, kind)))
+                .await;
+        }
         let founding = founding(group, hosts, kind)?;
-        self.in_time(group, creating::create(&self.shared, group, &founding)).await
+        shared
+            .in_time(group, creating::create(shared, group, &founding, ChosenBy::Application))
+            .await
     }
 
     /// Returns the node of this host's replica of a group. Waits while the replica is starting.
@@ -150,8 +179,8 @@ impl<R: App> Host<R> {
         group: GroupId,
         requested: &'static str,
     ) -> Result<N, HostError> {
-        let replica = self.in_time(group, self.shared.started(group)).await?;
-        if let Some(node) = replica.service.node().downcast_ref::<N>() {
+        let replica = self.shared.in_time(group, self.shared.started(group)).await?;
+        if let Some(node) = (&*replica.service as &dyn Any).downcast_ref::<N>() {
             return Ok(node.clone());
         }
         // The caller may have the right type, and the replica may have failed for the wrong one. It
@@ -175,7 +204,7 @@ impl<R: App> Host<R> {
         group: GroupId,
         hosts: impl IntoIterator<Item = u64>,
     ) -> Remote<A> {
-        Remote::new(Arc::clone(&self.shared), group, AppId::of::<A>(), hosts)
+        Remote::new(Origin::Host(Arc::clone(&self.shared)), group, AppId::of::<A>(), hosts)
     }
 
     /// Works like [`remote`](Self::remote) for a group that runs a [state machine](Group::start_machine).
@@ -186,7 +215,7 @@ impl<R: App> Host<R> {
         hosts: impl IntoIterator<Item = u64>,
     ) -> RemoteMachine {
         RemoteMachine(Remote::new(
-            Arc::clone(&self.shared),
+            Origin::Host(Arc::clone(&self.shared)),
             group,
             AppId::of_machine::<M>(M::VERSION),
             hosts,
@@ -194,8 +223,8 @@ impl<R: App> Host<R> {
     }
 
     /// Replaces the replica on the host `from` by one on the host `to`. An old voter leaves, and is
-    /// deleted, once the new one has caught up; a learner leaves at once. Call this on a host that has
-    /// a replica. A finished move can be repeated there, and on `from`.
+    /// deleted, once the new one has caught up; a learner leaves at once. Any host takes the call.
+    /// With placement, it [pins](Self::pin) the group, and so needs a majority of the root.
     ///
     /// A group moves one voter at a time. To cancel a pending move, swap `from` and `to`.
     ///
@@ -204,16 +233,19 @@ impl<R: App> Host<R> {
     /// [`HostError::MoveCancelled`] if another call cancels the move. After
     /// [`HostError::TimedOut`] the move may continue; repeat the call to wait for it.
     pub async fn move_replica(&self, group: GroupId, from: u64, to: u64) -> Result<(), HostError> {
-        self.in_time(group, moving::move_replica(&self.shared, group, from, to)).await
+        self.shared
+            .in_time(group, arrange(&self.shared, group, Arrangement::Move { from, to }))
+            .await
     }
 
-    /// Lets the replica on this `host` lead the group whenever it is up to date. Call this on a host
-    /// that has a replica. Without it, the leaders of the groups spread over their founders.
+    /// Lets the replica on this `host` lead the group whenever it is up to date. Any host takes the
+    /// call. Without it, the leaders spread over the hosts. Placement moves this replica only off a host
+    /// that is gone or drained.
     ///
     /// # Errors
     /// See [`HostError`].
     pub async fn prefer_leader(&self, group: GroupId, host: u64) -> Result<(), HostError> {
-        self.in_time(group, placement::prefer_leader(&self.shared, group, host)).await
+        self.shared.in_time(group, arrange(&self.shared, group, Arrangement::Leader(host))).await
     }
 
     /// Deletes this host's replica of a group **permanently**, without asking the other members. To
@@ -231,7 +263,7 @@ impl<R: App> Host<R> {
         if group == GroupId::ROOT {
             return Err(HostError::Root);
         }
-        self.in_time(group, creating::remove(&self.shared, group)).await
+        self.shared.in_time(group, creating::remove(&self.shared, group)).await
     }
 
     /// Lets a group continue with the state on this [restored](crate::Builder::restored) host, which
@@ -243,7 +275,7 @@ impl<R: App> Host<R> {
     /// The errors of [`open`](Self::open), and the reason why the replica is down if it cannot continue
     /// alone. The call times out while a host does not answer, because the group may have moved there.
     pub async fn accept_loss(&self, group: GroupId) -> Result<(), HostError> {
-        self.in_time(group, doubt::accept_loss(&self.shared, group)).await
+        self.shared.in_time(group, doubt::accept_loss(&self.shared, group)).await
     }
 
     /// Returns the replicas of this host, without the root, by ascending id.
@@ -267,7 +299,8 @@ impl<R: App> Host<R> {
         let counts = Counts::of(&self.groups().await?);
         let replicas = groups.into_iter().filter_map(|group| self.shared.replica(group)?.ok());
         let links = [self.root.link()].into_iter().chain(replicas.map(|it| it.link.clone()));
-        Ok(metrics::page(&counts, self.shared.files.live_bytes(), links))
+        let placement = self.shared.controller.get().and_then(Controller::last_status);
+        Ok(metrics::page(&counts, self.shared.files.live_bytes(), placement.as_deref(), links))
     }
 
     /// Stops all groups, then the root. Leaders transfer their leadership first, and open calls
@@ -283,22 +316,6 @@ impl<R: App> Host<R> {
         }
         while stopping.join_next().await.is_some() {}
         self.root.shutdown().await
-    }
-
-    async fn in_time<T>(
-        &self,
-        group: GroupId,
-        call: impl Future<Output = Result<T, HostError>>,
-    ) -> Result<T, HostError> {
-        let late = |_| match self.shared.registry().is_unconverted() {
-            true => HostError::EarlierRelease,
-            false => HostError::TimedOut(group),
-        };
-        let result = timeout_at(self.root.link().deadline(), call).await.map_err(late)?;
-        result.map_err(|error| match (error, self.shared.replica(group)) {
-            (HostError::Members(error), Some(Ok(replica))) => replica.link.name_group(error).into(),
-            (error, _) => error,
-        })
     }
 }
 

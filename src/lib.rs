@@ -135,7 +135,13 @@
 //!
 //! One leader orders all commands of a group. To scale beyond it, give each shard a group of its
 //! own. A [`Host`] runs thousands of groups in one process, on one log and one set of connections,
-//! and its idle groups sleep. [`Builder::start_host`] starts one.
+//! and its idle groups sleep. [`Builder::start_host`] starts one. With a [`Placement`], the hosts
+//! rebuild lost replicas and stay balanced.
+//!
+//! # Call from another process
+//!
+//! A [`Caller`] has neither a log nor a vote. It executes commands exactly once, and reads with a
+//! [`Query`].
 //!
 //! # Test your service
 //!
@@ -192,11 +198,11 @@ pub use handle::backup::BackupError;
 pub use handle::metrics;
 pub use handle::sessions;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-pub use host::Host;
+pub use host::{Caller, Host, Placement};
 pub use kontiki_core::{GroupId, Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::tables::{Table, Tables};
-pub use kontiki_driver::{App, Rejected, TimerId, Timers, codec, trace};
+pub use kontiki_driver::{App, Queries, Query, Rejected, TimerId, Timers, codec, trace};
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use start::Builder;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -210,7 +216,7 @@ pub use kontiki_core;
 #[cfg(feature = "tls")]
 pub use kontiki_grpc::PeerTls;
 #[cfg(feature = "grpc-plaintext")]
-pub use kontiki_grpc::{self, PeerPort};
+pub use kontiki_grpc::{self, CallerLimits, PeerPort};
 #[cfg(feature = "wal")]
 pub use kontiki_storage;
 

@@ -71,6 +71,9 @@ pub(crate) trait HostPeers: Peers {
     /// Returns whether a host's machine answers, but without a node or with another disk.
     fn is_absent(&self, host: NodeId) -> bool;
 
+    /// Works like [`ask`](Peers::ask), but the question may wait without delaying others.
+    fn ask_on_line(&self, host: NodeId, question: Bytes) -> Asking;
+
     /// Sends and removes the messages. Must not block.
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>);
 }

@@ -2,6 +2,7 @@
 
 mod addresses;
 pub mod admin;
+mod archive;
 mod causes;
 mod connect;
 mod disaster;
@@ -24,15 +25,16 @@ use std::time::Duration;
 use kontiki_core::Lease;
 use kontiki_driver::trace::Sink;
 use kontiki_driver::{App, StateMachine};
-use kontiki_grpc::{PeerPort, PeerTls};
+use kontiki_grpc::{CallerLimits, PeerPort, PeerTls};
 use kontiki_platform::Platform;
 
 use crate::app::{Home, Node, OldEntries};
 use crate::engine::config::{Callers, Config};
 use crate::error::StartError;
 use crate::handle::Handle;
-use crate::host::{HostLimits, OnRemoved};
+use crate::host::{HostLimits, OnRemoved, Placement};
 
+use open::Program;
 pub use opened::Opened;
 
 /// The delay of commit indexes for followers that do not wait for them. Under load, the next append
@@ -80,6 +82,8 @@ pub struct Builder {
     snapshot_bytes_per_second: Option<u64>,
     host_limits: HostLimits,
     on_removed: OnRemoved,
+    placement: Option<Placement>,
+    caller_limits: Option<CallerLimits>,
     report: causes::Report,
 }
 
@@ -135,6 +139,8 @@ impl Builder {
             snapshot_bytes_per_second: None,
             host_limits: HostLimits::default(),
             on_removed: OnRemoved::default(),
+            placement: None,
+            caller_limits: None,
             report: StartError::into_textual,
         }
     }
@@ -349,10 +355,13 @@ impl Builder {
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn start<A: App>(self, app: A) -> Result<Node<A>, StartError> {
-        let opened = self.open().await?;
-        Node::launch(app, Home::Own(OldEntries::Removed), |machine| {
+        let opened = self.open_for(Program::App).await?;
+        let callers = opened.callers.clone();
+        let node = Node::launch(app, Home::Own(OldEntries::Removed), |machine| {
             opened.load(&machine)?.start(machine)
-        })
+        })?;
+        callers.inspect(|it| it.on_started(node.weak_relay(), None));
+        Ok(node)
     }
 
     /// Starts the node with a state machine that you have implemented yourself.
@@ -376,8 +385,12 @@ impl Builder {
     /// # Errors
     /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
     pub async fn open(self) -> Result<Opened, StartError> {
+        self.open_for(Program::Machine).await
+    }
+
+    async fn open_for(self, program: Program) -> Result<Opened, StartError> {
         let report = self.report;
-        self.platform.clone().scope(Box::pin(open::open(self))).await.map_err(report)
+        self.platform.clone().scope(Box::pin(open::open(self, program))).await.map_err(report)
     }
 }
 

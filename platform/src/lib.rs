@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub use pool::{Pool, Threads};
 pub use simulated::{Boxed, Listener, Simulated, Socket, Work};
-pub use task::{JoinSet, spawn, spawn_blocking, spawn_pipe_thread};
+pub use task::{JoinSet, in_task, spawn, spawn_blocking, spawn_pipe_thread};
 
 thread_local! {
     static CURRENT: RefCell<Platform> = const { RefCell::new(Platform(None)) };

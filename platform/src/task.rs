@@ -51,6 +51,15 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
     Platform::current().spawn(future)
 }
 
+/// Runs a future in a task of its own, which ends when the result is dropped. Its panic is passed on.
+pub async fn in_task<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
+    match JoinSet::from_iter([future]).join_next().await {
+        Some(Ok(output)) => output,
+        Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        _ => std::future::pending().await, // The runtime or the process is ending.
+    }
+}
+
 /// Runs a job that may block on the current platform.
 pub fn spawn_blocking<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,

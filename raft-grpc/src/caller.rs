@@ -6,7 +6,7 @@
 //! therefore cannot displace members on other hosts. A member on the same host still gets in,
 //! because its handshake takes only milliseconds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
 use tonic::Request;
 
-use crate::tls::PeerCertificate;
+use crate::tls::{PeerCertificate, Tls};
 
 /// The most bytes that a connection may send before its handshake is accepted. A handshake takes
 /// less than a quarter of that, certificates included.
@@ -29,6 +29,13 @@ const BYTES_MAX: usize = 64 << 10;
 const CONNECTIONS_MAX: usize = 64;
 /// The most connections of accepted [operators](crate::operator).
 pub(crate) const OPERATORS_MAX: usize = 32;
+
+/// The purpose of a connection that is not that of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Operator,
+    Caller,
+}
 
 /// The connections without an accepted handshake.
 #[derive(Debug)]
@@ -42,8 +49,8 @@ pub(crate) struct Callers {
 struct Waiting {
     /// The oldest connection first.
     connections: BTreeMap<u64, WaitingConnection>,
-    /// The connections that were accepted for the admin service.
-    operators: BTreeSet<u64>,
+    /// The connections that were accepted without being those of members.
+    roles: BTreeMap<u64, Role>,
     next: u64,
 }
 
@@ -139,15 +146,20 @@ impl Caller {
         }
     }
 
-    /// Lifts the limits for an operator. Returns `false` if too many are connected.
-    pub(crate) fn accept_operator(&self) -> bool {
+    /// Returns whether the certificate allows nothing but the calls of a service.
+    pub(crate) fn may_only_call(&self) -> bool {
+        self.certificate.as_deref().is_some_and(Tls::is_of_caller)
+    }
+
+    /// Lifts the limits, unless `max` other connections have this role.
+    pub(crate) fn accept_as(&self, role: Role, max: usize) -> bool {
         let mut waiting = self.callers.lock();
-        let is_full = waiting.operators.len() >= OPERATORS_MAX;
+        let is_full = waiting.roles.values().filter(|it| **it == role).count() >= max;
         if is_full && waiting.connections.contains_key(&self.number) {
             return false;
         }
         if let Some(connection) = waiting.connections.remove(&self.number) {
-            waiting.operators.insert(self.number);
+            waiting.roles.insert(self.number, role);
             let _ = connection.lift.send(()); // Ignore the error: the connection has closed.
         }
         true
@@ -194,7 +206,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let mut waiting = self.caller.callers.lock();
         waiting.connections.remove(&self.caller.number);
-        waiting.operators.remove(&self.caller.number);
+        waiting.roles.remove(&self.caller.number);
     }
 }
 
@@ -327,14 +339,17 @@ mod tests {
         let mut operators = Vec::new();
         for _ in 0..OPERATORS_MAX {
             let (calling, called) = connect(&listener, &callers).await;
-            assert!(called.caller.accept_operator());
+            assert!(called.caller.accept_as(Role::Operator, OPERATORS_MAX));
             operators.push((calling, called));
         }
         let (mut calling, mut further) = connect(&listener, &callers).await;
-        assert!(!further.caller.accept_operator());
-        assert!(operators[0].1.caller.accept_operator(), "an accepted one calls again");
+        assert!(!further.caller.accept_as(Role::Operator, OPERATORS_MAX));
+        assert!(
+            operators[0].1.caller.accept_as(Role::Operator, OPERATORS_MAX),
+            "an accepted one calls again"
+        );
         operators.pop();
-        assert!(further.caller.accept_operator());
+        assert!(further.caller.accept_as(Role::Operator, OPERATORS_MAX));
         calling.write_all(&[7; BYTES_MAX + 1]).await.expect("sent");
         read(&mut further, BYTES_MAX + 1).await.expect("no limit");
     }

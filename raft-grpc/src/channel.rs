@@ -34,7 +34,7 @@ pub(crate) struct Channel {
 pub(crate) enum Expected {
     /// One for this node.
     Node(NodeId),
-    /// One for any node. Its answer is only a hint.
+    /// One for any node.
     AnyNode,
     /// One for the host in the address.
     Host,
@@ -59,11 +59,11 @@ impl Dialer<'_> {
     /// Opens a connection that is [kept alive](liveness).
     pub(crate) async fn keep(
         &self,
-        peer: NodeId,
+        expected: Expected,
         address: &Uri,
         watchdog: Watchdog,
     ) -> Result<Channel, Failure> {
-        let connected = self.connect(Expected::Node(peer), address, watchdog).await;
+        let connected = self.connect(expected, address, watchdog).await;
         let channel = connected.map_err(|error| Failure::caused_by(&*error))?;
         let ticking = liveness::start_ticking(self.runtime, self.config, channel.clone());
         Ok(Channel { _ticking: Some(Arc::new(ticking)), ..channel })

@@ -118,17 +118,21 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    pub(crate) fn may_be_kin(&self, other: &Self) -> bool {
+        let is_undecided = self.marks.is_empty() || other.marks.is_empty();
+        self.group.cluster == other.group.cluster
+            && (is_undecided || !self.marks.is_disjoint(&other.marks))
+    }
+
     fn outdates(&self, other: &Self) -> bool {
-        let may_be_kin = self.marks.is_empty()
-            || other.marks.is_empty()
-            || !self.marks.is_disjoint(&other.marks);
-        may_be_kin
-            && self.group.cluster == other.group.cluster
-            && self.group.index > other.group.index
+        self.may_be_kin(other) && self.group.index > other.group.index
     }
 }
 
-fn prepare(addresses: &str, config: &Config) -> Result<(Option<Tls>, Vec<Uri>), DiscoverError> {
+pub(crate) fn prepare(
+    addresses: &str,
+    config: &Config,
+) -> Result<(Option<Tls>, Vec<Uri>), DiscoverError> {
     let tls = config.load_tls().map_err(DiscoverError::Config)?;
     let parsed = address::parse_all(addresses, tls.is_some())
         .map_err(|reason| DiscoverError::Address { address: addresses.to_owned(), reason })?;
@@ -159,7 +163,7 @@ pub(crate) async fn ask(
     }
 }
 
-fn read(answer: proto::Introduction) -> Result<Found, Failure> {
+pub(crate) fn read(answer: proto::Introduction) -> Result<Found, Failure> {
     if answer.version != VERSION {
         let theirs = answer.version;
         return Err(format!(
@@ -180,6 +184,26 @@ fn read(answer: proto::Introduction) -> Result<Found, Failure> {
     })
 }
 
+impl Shared {
+    pub(crate) fn introduction(&self) -> Result<proto::Introduction, Status> {
+        let identity = &self.identity;
+        let Some((index, membership)) = self.peers().membership.clone() else {
+            let node = identity.node;
+            return Err(Status::unavailable(format!("node {node} has not joined a cluster yet")));
+        };
+        let joined = membership.members().iter().filter(|it| it.incarnation.is_some());
+        Ok(proto::Introduction {
+            version: VERSION,
+            cluster: identity.cluster.0,
+            node: identity.node.get(),
+            marks: joined.clone().filter_map(|member| member.incarnation).map(mark).collect(),
+            joined: joined.map(|member| member.id.get()).collect(),
+            membership: Membership::clone(&membership).without_incarnations().encode().into(),
+            membership_index: index.0,
+        })
+    }
+}
+
 /// The service for nodes that want to join, and for confirming handshakes.
 #[derive(Debug)]
 pub(crate) struct DiscoveryService {
@@ -192,21 +216,7 @@ impl Discovery for DiscoveryService {
         &self,
         _request: Request<proto::IntroduceRequest>,
     ) -> Result<Response<proto::Introduction>, Status> {
-        let identity = &self.shared.identity;
-        let Some((index, membership)) = self.shared.peers().membership.clone() else {
-            let node = identity.node;
-            return Err(Status::unavailable(format!("node {node} has not joined a cluster yet")));
-        };
-        let joined = membership.members().iter().filter(|it| it.incarnation.is_some());
-        Ok(Response::new(proto::Introduction {
-            version: VERSION,
-            cluster: identity.cluster.0,
-            node: identity.node.get(),
-            marks: joined.clone().filter_map(|member| member.incarnation).map(mark).collect(),
-            joined: joined.map(|member| member.id.get()).collect(),
-            membership: Membership::clone(&membership).without_incarnations().encode().into(),
-            membership_index: index.0,
-        }))
+        self.shared.introduction().map(Response::new)
     }
 
     async fn confirm(

@@ -96,6 +96,8 @@ mod hello;
 mod host;
 mod inbound_streams;
 mod kinship;
+#[doc(hidden)]
+pub mod line;
 mod link;
 mod liveness;
 mod log_limit;
@@ -138,6 +140,7 @@ pub use host::HostInbound;
 pub use kontiki_core::Incarnation;
 #[cfg(feature = "tls")]
 pub use kontiki_tls;
+pub use line::CallerLimits;
 pub use mount::PeerPort;
 pub use questions::QuestionError;
 pub use refusal::Refused;
@@ -148,7 +151,7 @@ pub use sockets::listen_on_platform;
 pub use stats::{LaneStats, PeerStats, RoundTrips, TransferStats};
 pub use tls::PeerTls;
 #[cfg(feature = "tls")]
-pub use tls::{AllowedNames, node_uri};
+pub use tls::{AllowedNames, CALLER_URI, node_uri};
 pub use transport::GrpcTransport;
 #[doc(hidden)]
 pub use {address::is_address, discovery::survey, kinship::Standing};

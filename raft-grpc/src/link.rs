@@ -21,7 +21,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep, timeout};
 use tonic::{Request, Streaming};
 
-use crate::channel::Channel;
+use crate::channel::{Channel, Expected};
 use crate::config::{Config, PATIENCE_MAX};
 use crate::failure::Failure;
 use crate::hello::StreamKind;
@@ -102,7 +102,7 @@ async fn open(
         Lane::Control => Watchdog::strict(&shared.config),
         Lane::Bulk => Watchdog::beside_control(&shared.config, peer),
     };
-    let channel = shared.dialer(patience).keep(peer.id, address, watchdog).await?;
+    let channel = shared.dialer(patience).keep(Expected::Node(peer.id), address, watchdog).await?;
     let mut client = client(&shared.config, channel.clone());
     let session = outgoing.session();
     let mut request = Request::new(outgoing);

@@ -208,7 +208,7 @@ impl Stream for Ticks {
     }
 }
 
-fn every(period: Duration) -> Interval {
+pub(crate) fn every(period: Duration) -> Interval {
     let mut times = interval_at(Instant::now() + period, period.max(Duration::from_millis(1)));
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     times

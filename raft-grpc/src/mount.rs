@@ -86,7 +86,7 @@ impl GrpcTransport {
 }
 
 impl NamedService for PeerPort {
-    // Tonic makes a route of this name, in which the braces match all four services of the package.
+    // Tonic makes a route of this name, in which the braces match all services of the package.
     const NAME: &str = "kontiki.raft.v1.{service}";
 }
 

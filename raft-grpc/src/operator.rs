@@ -16,12 +16,14 @@ use tokio::sync::Semaphore;
 pub use tonic::async_trait;
 use tonic::{Request, Response, Status};
 
-use self::backup::BACKUPS_MAX;
-use crate::caller::{Caller, OPERATORS_MAX};
+use self::backup::{BACKUPS_MAX, Scope};
+use crate::caller::{Caller, OPERATORS_MAX, Role};
 use crate::proto::operator_server::Operator;
 pub use crate::proto::{
-    AppState, BackupPart, BackupRequest, GroupState, HostState, InspectRequest, MemberView,
-    NodeState, ReplaceRequest, Replication, TransferRequest, operator_client::OperatorClient,
+    AppState, BackupPart, BackupRequest, GroupIds, GroupState, HostState, InspectRequest,
+    MemberView, NodeState, PlaceRequest, PlacedHost, PlacementState, ReplaceRequest, ReplicaMove,
+    Replication, TransferRequest, operator_client::OperatorClient,
+    place_request::Action as PlaceAction,
 };
 use crate::shared::Shared;
 use crate::tls::Tls;
@@ -51,6 +53,16 @@ pub trait Operated: Send + Sync + 'static {
 
     /// Takes a snapshot with every acknowledged command, for a backup. This may take long.
     async fn snapshot(&self) -> Result<Arc<dyn SnapshotSource>, Failure>;
+
+    /// Takes one backup of all groups of the hosts. This may take long.
+    async fn backup_all_groups(&self) -> Result<Arc<dyn SnapshotSource>, Failure> {
+        Err(Failure::not_a_host())
+    }
+
+    /// Directs the placement of groups, and returns its state afterwards.
+    async fn place(&self, _: Option<PlaceAction>) -> Result<PlacementState, Failure> {
+        Err(Failure::not_a_host())
+    }
 }
 
 /// A failed call, with a message for the operator.
@@ -61,6 +73,13 @@ pub enum Failure {
     Refused(String),
     /// The call may have been executed. If it changes nothing, another node may answer it.
     Unavailable(String),
+}
+
+impl Failure {
+    /// Returns the refusal of a call that only hosts take.
+    pub fn not_a_host() -> Self {
+        Self::Refused("this node runs a single group; use this command on hosts".to_owned())
+    }
 }
 
 /// The callers that may operate a node.
@@ -137,12 +156,37 @@ impl OperatorService {
                 }
             }));
         }
-        if caller.is_some_and(|caller| !caller.accept_operator()) {
+        if caller.is_some_and(|caller| !caller.accept_as(Role::Operator, OPERATORS_MAX)) {
             return Err(Status::resource_exhausted(format!(
                 "this node has {OPERATORS_MAX} connections of operators; close one, or try again later"
             )));
         }
         Ok(served)
+    }
+
+    async fn send_backup(
+        &self,
+        request: Request<BackupRequest>,
+        scope: Scope,
+    ) -> Result<Response<backup::Parts>, Status> {
+        let Served { node, backups, .. } = self.admit(&request)?;
+        log(&request, "backup");
+        let permit = Arc::clone(backups).try_acquire_owned().map_err(|_| {
+            Status::resource_exhausted(format!(
+                "this node is sending {BACKUPS_MAX} backups already; try again when one has ended"
+            ))
+        })?;
+        // Fail before the response begins, so that the caller can try another node.
+        node.catch_up().await?;
+        let Shared { identity, config, .. } = &*self.shared;
+        let stall_timeout = config.snapshot_stall_timeout;
+        Ok(Response::new(backup::send(
+            identity.node,
+            Arc::clone(node),
+            scope,
+            stall_timeout,
+            permit,
+        )))
     }
 
     /// Rejects addresses that this node could not connect to.
@@ -166,6 +210,7 @@ impl OperatorService {
 #[async_trait]
 impl Operator for OperatorService {
     type BackupStream = backup::Parts;
+    type BackupAllGroupsStream = backup::Parts;
 
     async fn inspect(
         &self,
@@ -213,18 +258,26 @@ impl Operator for OperatorService {
         &self,
         request: Request<BackupRequest>,
     ) -> Result<Response<backup::Parts>, Status> {
-        let Served { node, backups, .. } = self.admit(&request)?;
-        log(&request, "backup");
-        let permit = Arc::clone(backups).try_acquire_owned().map_err(|_| {
-            Status::resource_exhausted(format!(
-                "this node is sending {BACKUPS_MAX} backups already; try again when one has ended"
-            ))
-        })?;
-        // Fail before the response begins, so that the caller can try another node.
-        node.catch_up().await?;
-        let Shared { identity, config, .. } = &*self.shared;
-        let stall_timeout = config.snapshot_stall_timeout;
-        Ok(Response::new(backup::send(identity.node, Arc::clone(node), stall_timeout, permit)))
+        self.send_backup(request, Scope::Node).await
+    }
+
+    async fn backup_all_groups(
+        &self,
+        request: Request<BackupRequest>,
+    ) -> Result<Response<backup::Parts>, Status> {
+        self.send_backup(request, Scope::AllGroups).await
+    }
+
+    async fn place(
+        &self,
+        request: Request<PlaceRequest>,
+    ) -> Result<Response<PlacementState>, Status> {
+        let node = &self.admit(&request)?.node;
+        let action = request.get_ref().action;
+        if let Some(action) = action {
+            log(&request, &format!("placement: {action:?}"));
+        }
+        Ok(Response::new(node.place(action).await?))
     }
 }
 

@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::event::{PeerEvent, report};
 use crate::failure::Failure;
 use crate::inbound_streams::InboundStreams;
+use crate::line::PeerLine;
 use crate::log_limit::LogLimiter;
 use crate::questions::QuestionConnection;
 use crate::queue::{Limits, Queue};
@@ -76,6 +77,7 @@ pub(crate) struct Peer {
     /// The snapshot that is being sent to the peer.
     pub(crate) outgoing_transfer: OutgoingTransfer,
     pub(crate) questions: QuestionConnection,
+    pub(crate) line: PeerLine,
     state: Mutex<State>,
 }
 
@@ -146,6 +148,7 @@ impl Peer {
             has_called: PerLane::default(),
             outgoing_transfer: OutgoingTransfer::default(),
             questions: QuestionConnection::default(),
+            line: PeerLine::default(),
             state: Mutex::new(state),
         }
     }

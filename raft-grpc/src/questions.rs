@@ -14,7 +14,7 @@ use kontiki_core::{Lane, NodeId};
 use tokio::sync::Mutex;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::channel::Channel;
+use crate::channel::{Channel, Expected};
 use crate::config::PATIENCE_MAX;
 use crate::failure::Failure;
 use crate::hello::{QUESTIONS_REVISION, StreamKind};
@@ -26,7 +26,7 @@ use crate::shared::Shared;
 use crate::transport::GrpcTransport;
 
 /// The handshake needs a kind of stream, which the receiver of a question ignores.
-const STREAM: StreamKind = StreamKind::Messages(Lane::Control);
+pub(crate) const STREAM: StreamKind = StreamKind::Messages(Lane::Control);
 
 /// The reason why a question has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,8 +60,7 @@ impl GrpcTransport {
     ) -> impl Future<Output = Result<Bytes, QuestionError>> + Send + use<> {
         let shared = Arc::clone(&self.shared);
         async move {
-            let unknown = || QuestionError::Failed(format!("node {peer} is not a peer"));
-            let peer = shared.peer(peer).ok_or_else(unknown)?;
+            let peer = find_peer(&shared, peer)?;
             let channel = channel(&shared, &peer).await?;
             let answer = call(&shared, &peer, channel, Some(question)).await;
             if answer.is_err() {
@@ -78,15 +77,21 @@ impl GrpcTransport {
         A: Future<Output = Bytes> + Send + 'static,
     {
         let Answerer(answerer) = &self.shared.answerer;
-        answerer.get_or_init(|| Box::new(move |from, question| Box::pin(answer(from, question))));
+        answerer.get_or_init(|| Arc::new(move |from, question| Box::pin(answer(from, question))));
     }
 }
 
 /// The function that answers questions, once it is set.
 #[derive(Default)]
-pub(crate) struct Answerer(OnceLock<Box<AnswerFn>>);
+pub(crate) struct Answerer(OnceLock<Arc<AnswerFn>>);
 
 type AnswerFn = dyn Fn(NodeId, Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> + Send + Sync;
+
+impl Answerer {
+    pub(crate) fn function(&self) -> Result<&Arc<AnswerFn>, Status> {
+        self.0.get().ok_or_else(|| Status::unimplemented("this node takes no questions"))
+    }
+}
 
 impl fmt::Debug for Answerer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -116,7 +121,8 @@ async fn channel(shared: &Shared, peer: &Arc<Peer>) -> Result<Channel, QuestionE
         return Ok(channel.clone());
     }
     let watchdog = Watchdog::beside_control(&shared.config, peer);
-    let channel = shared.dialer(PATIENCE_MAX).keep(peer.id, &address, watchdog).await?;
+    let channel =
+        shared.dialer(PATIENCE_MAX).keep(Expected::Node(peer.id), &address, watchdog).await?;
     call(shared, peer, channel.clone(), None).await?;
     *connection = Some((stream, channel.clone()));
     Ok(channel)
@@ -135,12 +141,20 @@ async fn call(
     let question = question.map(|payload| proto::Question { payload });
     let mut request = Request::new(tokio_stream::iter(question));
     shared.hello(peer, STREAM).write(request.metadata_mut());
-    let response = client.ask(request).await.map_err(|status| match status.code() {
-        Code::Unimplemented => QuestionError::Unsupported,
-        _ => Failure::from(status).into(),
-    })?;
+    let response = client.ask(request).await.map_err(error_of)?;
     shared.check_hello_reply(peer, response.metadata()).map_err(Failure::from)?;
     Ok(response.into_inner().payload)
+}
+
+pub(crate) fn find_peer(shared: &Shared, id: NodeId) -> Result<Arc<Peer>, QuestionError> {
+    shared.peer(id).ok_or_else(|| QuestionError::Failed(format!("node {id} is not a peer")))
+}
+
+pub(crate) fn error_of(status: Status) -> QuestionError {
+    match status.code() {
+        Code::Unimplemented => QuestionError::Unsupported,
+        _ => Failure::from(status).into(),
+    }
 }
 
 impl From<Failure> for QuestionError {
@@ -156,9 +170,7 @@ impl proto::questions_server::Questions for PeerService {
         request: Request<Streaming<proto::Question>>,
     ) -> Result<Response<proto::Answer>, Status> {
         let (_, peer) = self.accept_handshake(&request).await?;
-        let Some(answer) = self.shared.answerer.0.get() else {
-            return Err(Status::unimplemented("this node takes no questions"));
-        };
+        let answer = self.shared.answerer.function()?;
         let payload = match request.into_inner().message().await? {
             Some(question) => answer(peer.id, question.payload).await,
             None => Bytes::new(),

@@ -62,7 +62,7 @@ pub(crate) enum HandshakeError {
     Version { theirs: u32, node: NodeId },
     #[error(
         "node {from} belongs to cluster {theirs}, node {node} to cluster {ours}; one of them has \
-         the peer address or the data directory of another cluster"
+         the peer address or the data directory of another cluster, or began with another backup"
     )]
     Cluster { from: NodeId, theirs: ClusterId, node: NodeId, ours: ClusterId },
     #[error(

@@ -18,6 +18,7 @@ use crate::event::PeerEvent;
 use crate::hello::{ConnectReason, Hello, REVISION, StreamKind};
 use crate::host::HostInbound;
 use crate::kinship::{Claim, Kinship};
+use crate::line::ServedCallers;
 use crate::log_limit::LogLimiter;
 use crate::moved::Whereabouts;
 use crate::operator::OperatedNode;
@@ -55,6 +56,7 @@ pub(crate) struct Shared {
     pub(crate) rate_limit: RateLimit,
     pub(crate) answerer: Answerer,
     pub(crate) operated: OperatedNode,
+    pub(crate) served_callers: ServedCallers,
     pub(crate) kinship: Kinship,
     pub(crate) whereabouts: Whereabouts,
     /// Notified when the streams from other nodes must end.
@@ -105,6 +107,7 @@ impl Shared {
             rate_limit: RateLimit::new(config.snapshot_bytes_per_second),
             answerer: Answerer::default(),
             operated: OperatedNode::default(),
+            served_callers: ServedCallers::default(),
             kinship: Kinship::default(),
             whereabouts: Whereabouts::new(),
             closing: Arc::default(),

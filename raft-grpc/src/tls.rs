@@ -7,6 +7,8 @@
 //! | the URI `urn:kontiki:node:ID` ([`node_uri`]) | the node with this id, at any address |
 //! | only DNS names and IP addresses, as for etcd | the node whose address has one of these hosts |
 //!
+//! A certificate with [`CALLER_URI`] is valid for no node.
+//!
 //! Both sides check it. A node that connects knows which node it wants. A node that accepts a
 //! connection compares the certificate with the sender of the handshake, and with the address at
 //! which that node has [confirmed](crate::confirm) the handshake.
@@ -29,6 +31,9 @@ use crate::refusal::HandshakeError;
 use crate::stream::Stream;
 
 const NODE_URI: &str = "urn:kontiki:node:";
+
+/// The URI in a certificate that allows commands and queries, and nothing else.
+pub const CALLER_URI: &str = "urn:kontiki:caller";
 
 /// Returns the certificates that the caller has presented to another server.
 pub(crate) type ReadCertificates =
@@ -179,6 +184,10 @@ impl Tls {
         Ok(certificate)
     }
 
+    pub(crate) fn is_of_caller(certificate: &PeerCertificate) -> bool {
+        certificate.uris().iter().any(|uri| uri == CALLER_URI)
+    }
+
     /// Returns whether callers need a certificate.
     pub(crate) fn has_authority(&self) -> bool {
         self.has_authority
@@ -195,6 +204,9 @@ impl Tls {
             self.check_allowed(certificate)?;
             let named = nodes(certificate);
             match expected {
+                _ if Self::is_of_caller(certificate) => {
+                    Err(format!("the server's certificate is for {CALLER_URI}, not for a node"))
+                }
                 Expected::AnyNode if !named.is_empty() => Ok(()),
                 Expected::Node(node) if named.contains(&node_uri(node)) => Ok(()),
                 Expected::Node(node) if !named.is_empty() => Err(format!(

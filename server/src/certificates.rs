@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kontiki::NodeId;
-use kontiki::kontiki_grpc::node_uri;
+use kontiki::kontiki_grpc::{CALLER_URI, node_uri};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer,
     DistinguishedName, DnType, Error, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair,
@@ -70,7 +70,7 @@ impl Authority {
 
     /// Makes a certificate for `holder`.
     pub fn issue(&self, holder: Holder, days: u32) -> Result<CertificateAndKey, Error> {
-        let mut params = match holder {
+        let params = match holder {
             Holder::Client(name) => params(&name, days),
             Holder::Member { name, id, hosts } => {
                 let mut params = params(&name, days);
@@ -82,6 +82,21 @@ impl Authority {
                 params
             }
         };
+        self.sign(params)
+    }
+
+    /// Makes a certificate that allows only the commands and queries of an embedded service.
+    pub(crate) fn issue_for_caller(
+        &self,
+        name: &str,
+        days: u32,
+    ) -> Result<CertificateAndKey, Error> {
+        let mut params = params(name, days);
+        params.subject_alt_names.push(SanType::URI(CALLER_URI.try_into()?));
+        self.sign(params)
+    }
+
+    fn sign(&self, mut params: CertificateParams) -> Result<CertificateAndKey, Error> {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;

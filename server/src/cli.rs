@@ -13,6 +13,7 @@ mod import;
 mod kv;
 mod logging;
 mod member;
+mod placement;
 mod recover;
 mod roles;
 mod serve;
@@ -69,6 +70,9 @@ enum Command {
     /// List and change the members, and transfer leadership
     #[command(subcommand)]
     Member(member::MemberCommand),
+    /// Drain hosts of an embedded service, pin its groups, and pause their placement
+    #[command(subcommand)]
+    Placement(placement::PlacementCommand),
     /// Enable and disable users
     #[command(subcommand)]
     Auth(users::AuthCommand),
@@ -119,6 +123,7 @@ pub fn main() -> ExitCode {
         Command::Watchdog(args) => elect::watchdog(args, inherited_umask),
         Command::Status(args) => status::run(args),
         Command::Member(command) => member::run(command),
+        Command::Placement(command) => placement::run(command),
         Command::Auth(command) => users::auth(command),
         Command::User(command) => users::user(command),
         Command::Role(command) => roles::run(command),

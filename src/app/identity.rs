@@ -28,6 +28,11 @@ impl AppId {
         Self { version, path: !hash(path), name: !hash(name) }
     }
 
+    /// Returns whether both have the same name, in whichever module or crate.
+    pub(crate) fn is_named_like(self, other: Self) -> bool {
+        self.name == other.name
+    }
+
     /// Returns whether both are the same type, or versions of it.
     pub(crate) fn is_like(self, other: Self) -> bool {
         if self.version == other.version {

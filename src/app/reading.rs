@@ -39,21 +39,7 @@ impl<A: App> Node<A> {
         consistency: Consistency,
         mut read: impl FnMut(&A) -> T,
     ) -> Result<T, ReadError> {
-        let service = &self.service;
-        let mut deadline = service.link.deadline();
-        let permit = service.link.read(consistency).await?;
-        let decided = if let Consistency::Stale { .. } = consistency {
-            deadline = service.link.deadline();
-            Index::ZERO
-        } else {
-            service.readable(deadline).await?;
-            permit.index
-        };
-        let seen = service.look_at_sound(decided, deadline, |it| read(it.state())).await?;
-        if permit.still_valid() {
-            return Ok(seen);
-        }
-        self.read(read).await
+        self.service.read_with(consistency, |replica| read(replica.state())).await
     }
 
     /// Waits until `holds` returns true for the state of this node, without a timeout. The first
@@ -143,6 +129,27 @@ impl<A: App> Service<A> {
         let permit = self.link.read_until(ReadKind::Confirmed, deadline).await?;
         self.readable(deadline).await?;
         self.look_at_sound(permit.index, deadline, read).await
+    }
+
+    pub(super) async fn read_with<T>(
+        &self,
+        consistency: Consistency,
+        mut read: impl FnMut(&Replica<A>) -> T,
+    ) -> Result<T, ReadError> {
+        let mut deadline = self.link.deadline();
+        let permit = self.link.read(consistency).await?;
+        let decided = if let Consistency::Stale { .. } = consistency {
+            deadline = self.link.deadline();
+            Index::ZERO
+        } else {
+            self.readable(deadline).await?;
+            permit.index
+        };
+        let seen = self.look_at_sound(decided, deadline, &mut read).await?;
+        if permit.still_valid() {
+            return Ok(seen);
+        }
+        self.read(read).await
     }
 
     async fn readable(&self, deadline: Instant) -> Result<(), ReadError> {

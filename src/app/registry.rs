@@ -75,6 +75,10 @@ impl RootRegistry {
         }
     }
 
+    pub(crate) fn is_founded(&self) -> bool {
+        self.0.facts().borrow().overview.phase == Phase::Founded
+    }
+
     /// Returns true while members of the root may run a release that has no registry.
     pub(crate) fn is_unconverted(&self) -> bool {
         self.0.facts().borrow().overview.phase == Phase::Unconverted

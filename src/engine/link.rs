@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{ChangeSet, GroupId, Index, NodeId, SnapshotStore};
-use kontiki_driver::ReadKind;
+use kontiki_driver::{Captured, ReadKind};
 use kontiki_platform::{Boxed, Platform};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -57,6 +57,9 @@ pub(crate) struct Shared<R> {
     pub(crate) status: Arc<Mutex<Status>>,
     pub(crate) questions: Questions,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    /// Captures the state machine between two of its tasks. The call blocks.
+    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
+    pub(crate) capture: Box<dyn Fn() -> Result<Captured, String> + Send + Sync>,
     pub(crate) metrics: Sources,
     pub(crate) platform: Platform,
     /// Set for the replicas of a host, including its root.
@@ -296,7 +299,7 @@ impl<R: Send + 'static> Link<R> {
 }
 
 /// Returns when a call that begins now ends at the latest.
-fn deadline(call_timeout: Duration) -> Instant {
+pub(crate) fn deadline(call_timeout: Duration) -> Instant {
     let now = Instant::now();
     now.checked_add(call_timeout).unwrap_or_else(|| now + FOREVER)
 }

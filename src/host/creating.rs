@@ -41,17 +41,30 @@ pub(super) enum Reserved {
     Exists,
 }
 
+/// The party that has chosen the founders of a group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ChosenBy {
+    Application,
+    Placement,
+}
+
 pub(super) async fn create(
     shared: &Arc<Shared>,
     group: GroupId,
     founding: &Founding,
+    chosen_by: ChosenBy,
 ) -> Result<(), HostError> {
     let is_repeated = shared.newest_record(group).await?.is_some();
-    while let (Reserved::Pending, hosts) = reserve(shared, group, founding).await? {
+    while let (Reserved::Pending, hosts) = reserve(shared, group, founding, chosen_by).await? {
         let create = || Question::Create { group, founding: founding.encode() };
         let patience = shared.election_timeout * STORING_TIMEOUTS;
         let mut stored = departed(shared, founding);
-        for (host, presence) in ask_all(shared, &hosts, patience, create).await {
+        let answers = ask_all(shared, &hosts, patience, create).await;
+        // A replica may have moved away just now. The next reservation finds out.
+        if answers.iter().any(|(_, it)| matches!(it, Presence::Absent { was_removed: true, .. })) {
+            continue;
+        }
+        for (host, presence) in answers {
             check(group, founding, host, &presence)?;
             stored += usize::from(matches!(presence, Presence::Replica(_)));
         }
@@ -68,19 +81,26 @@ pub(super) async fn reserve(
     shared: &Arc<Shared>,
     group: GroupId,
     founding: &Founding,
+    chosen_by: ChosenBy,
 ) -> Result<(Reserved, Vec<NodeId>), HostError> {
     loop {
         let record = shared.newest_record(group).await?;
+        // The founders of a restored group were hosts of another cluster, so only its kind counts.
+        let is_restored = shared.is_restored(group).await;
+        let check_other = |other: &[u8]| match Founding::decode(other) {
+            Some(other) if is_restored && other.kind() == founding.kind() => Ok(()),
+            _ => check_founding(group, founding, other),
+        };
         match &record {
-            Some(record) => {
-                // The removal of one replica does not end a group that has others.
-                if let Registered::Removed(_) = record
-                    && let Search::Found(other) = search::search(shared, group).await
-                {
-                    check_founding(group, founding, &other)?;
-                    return Ok((Reserved::Exists, Vec::new()));
-                }
-                check_record(group, founding, record)?;
+            Some(Registered::Created(other)) => check_other(other)?,
+            // The removal of one replica does not end a group that has others.
+            Some(Registered::Removed(host)) => {
+                return match search::search(shared, group).await {
+                    Search::Found(other) => {
+                        check_other(&other).map(|()| (Reserved::Exists, Vec::new()))
+                    }
+                    _ => Err(HostError::Removed { group, host: *host }),
+                };
             }
             None => {
                 let mut founders = founding.founders().iter();
@@ -88,7 +108,7 @@ pub(super) async fn reserve(
             }
         }
         let found = find_on_founders(shared, group, founding).await?;
-        if record.is_some() && search::is_past_founding(shared, founding, &found) {
+        if is_restored || record.is_some() && search::is_past_founding(shared, founding, &found) {
             match search::search(shared, group).await {
                 Search::Found(_) => return Ok((Reserved::Exists, Vec::new())),
                 Search::Nowhere(_) => return Err(HostError::Lost(group)),
@@ -99,8 +119,11 @@ pub(super) async fn reserve(
         found.iter().try_for_each(|(host, it)| check(group, founding, *host, it))?;
         if is_majority(founding, found.len() + departed(shared, founding)) {
             let created = Registered::Created(founding.encode().into());
-            check_record(group, founding, &register(shared, group, created).await?)?;
+            check_record(group, founding, &register(shared, group, created, chosen_by).await?)?;
             return Ok((Reserved::Pending, found.iter().map(|(host, _)| *host).collect()));
+        }
+        if record.is_some() && search::has_spread(shared, group, founding).await {
+            return Ok((Reserved::Exists, Vec::new()));
         }
         shared.pause().await;
     }
@@ -125,7 +148,7 @@ pub(super) async fn remove(shared: &Arc<Shared>, group: GroupId) -> Result<(), H
             None => shared.pause().await,
         }
     }
-    register(shared, group, Registered::Removed(shared.id.get())).await?;
+    register(shared, group, Registered::Removed(shared.id.get()), ChosenBy::Application).await?;
     ban().await
 }
 
@@ -134,6 +157,7 @@ async fn register(
     shared: &Shared,
     group: GroupId,
     record: Registered,
+    chosen_by: ChosenBy,
 ) -> Result<Registered, HostError> {
     let (cluster, is_removal) = (shared.cluster, matches!(record, Registered::Removed(_)));
     let needs_ban = is_removal && shared.registry().format() >= Format::Three;
@@ -144,7 +168,12 @@ async fn register(
         Some(found) => Some(Ok(found)),
         None => registry.is_full(cluster).then_some(Err(HostError::TooManyIds(group))),
     };
-    let registration = Registration::Group { cluster, group: group.0, record };
+    let registration = match (record, chosen_by) {
+        (Registered::Created(founding), ChosenBy::Placement) => {
+            Registration::Movable { cluster, group: group.0, founding }
+        }
+        (record, _) => Registration::Group { cluster, group: group.0, record },
+    };
     shared.registry().register(registration, decided).await.ok_or(HostError::Stopped)?
 }
 

@@ -17,9 +17,11 @@ use kontiki_driver::{
     App, Applier, Batch, Runner, StateMachine, Task, TaskError, TaskOutput, preview,
 };
 use kontiki_platform::Platform;
-use kontiki_storage::{Backup, BackupWriter, GroupReader, Restore, SnapshotFile};
+use kontiki_storage::{
+    Archive, Backup, BackupError, BackupWriter, GroupReader, Restore, SnapshotFile, copy_snapshot,
+};
 
-use super::creating::{self, Presence, Reserved, check, presence};
+use super::creating::{self, ChosenBy, Presence, Reserved, check, presence};
 use super::factory::Trial;
 use super::{Host, HostError, founding};
 use crate::engine::reads::Consistency;
@@ -60,6 +62,9 @@ impl<R: App> Host<R> {
             .blocking(group, move || {
                 let now = Platform::current().unix_time();
                 let disk = Platform::current().log_options().disk;
+                if Archive::is_at(&*disk, &path) {
+                    return Err(BackupError::OfAllGroups { file: path }.into());
+                }
                 let term =
                     Restore::new(&path, now).first_term(&Backup::verify_on(&*disk, &path)?)?;
                 Ok((Arc::new(SnapshotFile::open_on(&*disk, &path)?), term))
@@ -67,22 +72,27 @@ impl<R: App> Host<R> {
             .await?;
         self.try_backup(group, kind, &file).await?;
         let founding = founding.with_backup(checksum(&file));
-        let reserved = self.in_time(group, creating::reserve(shared, group, &founding)).await?;
+        let reserved = self
+            .shared
+            .in_time(group, creating::reserve(shared, group, &founding, ChosenBy::Application))
+            .await?;
         if let (Reserved::Exists, _) = reserved {
             return Ok(());
         }
-        if let Presence::Absent { .. } = self.in_time(group, creating::find(shared, group)).await? {
+        if let Presence::Absent { .. } =
+            self.shared.in_time(group, creating::find(shared, group)).await?
+        {
             let store = shared.files.snapshots(ReplicaId { group, member: shared.id });
             let snapshot = first_snapshot(group, &founding, &file);
             let (copied, created) = (snapshot.clone(), founding.clone());
-            self.blocking(group, move || copy(&file, &*store, &copied)).await?;
+            self.blocking(group, move || copy_snapshot(&*file, &*store, &copied)).await?;
             let restore = shared.change(move |host| {
                 presence(&created, host.restore(group, &created, snapshot, term))
             });
-            check(group, &founding, shared.id, &self.in_time(group, restore).await?)?;
+            check(group, &founding, shared.id, &self.shared.in_time(group, restore).await?)?;
         }
         // A leader confirms a read only after it has committed an entry behind the snapshot.
-        let replica = self.in_time(group, shared.started(group)).await?;
+        let replica = self.shared.in_time(group, shared.started(group)).await?;
         let confirmed = async {
             loop {
                 match replica.link.read(Consistency::Linearizable).await {
@@ -95,7 +105,7 @@ impl<R: App> Host<R> {
                 }
             }
         };
-        self.in_time(group, confirmed).await
+        self.shared.in_time(group, confirmed).await
     }
 
     /// Fails unless the `App` that the application chooses for this group reads the backup.
@@ -106,7 +116,7 @@ impl<R: App> Host<R> {
         file: &Arc<SnapshotFile>,
     ) -> Result<(), HostError> {
         let factory = self.shared.call(|groups| Arc::clone(&groups.factory));
-        let factory = self.in_time(group, factory).await?;
+        let factory = self.shared.in_time(group, factory).await?;
         let state = StateReader { file: Arc::clone(file), offset: 0 };
         let state = Box::new(BufReader::with_capacity(CHUNK_BYTES, state));
         let trial = Trial { group, kind: kind.into(), state };
@@ -183,20 +193,6 @@ fn checksum(file: &SnapshotFile) -> u32 {
 fn first_snapshot(group: GroupId, founding: &Founding, file: &SnapshotFile) -> Snapshot {
     let membership = Arc::new(founding.membership(group));
     Snapshot { last: file.snapshot().last, membership, membership_index: Index::ZERO }
-}
-
-fn copy(
-    from: &SnapshotFile,
-    store: &dyn SnapshotStore,
-    snapshot: &Snapshot,
-) -> Result<(), Failure> {
-    let (mut sink, mut chunk) = (store.build(snapshot)?, vec![0; CHUNK_BYTES]);
-    loop {
-        match from.read_at(sink.offset(), &mut chunk)? {
-            0 => return sink.publish(),
-            count => sink.write(&chunk[..count])?,
-        }
-    }
 }
 
 /// Executes all of a replica's log. Returns its last entry, and the encoded state after it.

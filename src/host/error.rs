@@ -16,14 +16,14 @@ pub enum HostError {
     Root,
     /// The hosts or the kind of a new group are invalid.
     #[error(
-        "cannot create group {0}: give 1 to {hosts} different hosts, and a kind of at most {kind} \
-         bytes",
+        "cannot create group {0}: give 1 to {hosts} different hosts, or none with \
+         Builder::placement, and a kind of at most {kind} bytes",
         hosts = Founding::FOUNDERS_MAX,
         kind = Founding::KIND_BYTES_MAX
     )]
     InvalidGroup(GroupId),
     /// The call names a host that is not a member of the root.
-    #[error("there is no host {0}; add it to the members of the root first")]
+    #[error("there is no host {0}; correct the id, or add it to the members of the root first")]
     UnknownHost(u64),
 
     /// The group exists, and was created with other arguments.
@@ -186,6 +186,34 @@ pub enum HostError {
     /// The replica is down. For a creation, no reachable host has a better one.
     #[error(transparent)]
     ReplicaDown(Box<ReplicaDown>),
+    /// The call was passed to a host with a replica of the group, and has failed there.
+    #[error("on host {host}: {reason}")]
+    OnHost {
+        /// The host.
+        host: u64,
+        /// Its error.
+        reason: String,
+    },
+    /// This host, or the leader of the root, was started without placement.
+    #[error("host {0} has no placement; start all hosts with Builder::placement")]
+    NoPlacement(u64),
+    /// A host may run a release of Kontiki without placement and backups of all groups.
+    #[error("a host may run an earlier release of Kontiki; upgrade or remove it, and retry")]
+    NotUpgraded,
+    /// The group was never created, or was removed.
+    #[error("{}", crate::error::no_group(*.0))]
+    NoGroup(GroupId),
+    /// The remaining replicas cannot leave a host. They do once the cause is corrected.
+    #[error("the drain of host {host} cannot finish: {reason}")]
+    CannotDrain {
+        /// The host.
+        host: u64,
+        /// The cause.
+        reason: String,
+    },
+    /// No backup of all groups was written, for this reason. An earlier file is unchanged.
+    #[error("cannot back up all groups: {0}")]
+    NoBackup(String),
 }
 
 error_from!(HostError);

@@ -19,10 +19,10 @@ use tokio::sync::oneshot;
 
 use super::machine::{HostedMachine, MachineNode};
 use super::peers::GroupPeers;
-use super::placement::GroupRules;
+use super::rules::GroupRules;
 use super::shared::{Running, Shared};
 use super::state_files::{REBUILD, lacks_snapshot};
-use crate::app::relay::Relay;
+use crate::app::relay::AnyNode;
 use crate::app::{Home, Node};
 use crate::database::Loss;
 use crate::engine::replica::{Facilities, Replica, Seed};
@@ -82,7 +82,7 @@ pub(super) struct Launched {
     pub(super) stopped: watch::Sender<Option<StopReason>>,
 }
 
-type Complete = Box<dyn FnOnce(Box<dyn Relay>) -> Launched>;
+type Complete = Box<dyn FnOnce(Box<dyn AnyNode>) -> Launched>;
 
 /// A replica of any state machine.
 pub(super) trait Hosted: Send {

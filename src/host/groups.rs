@@ -48,7 +48,7 @@ pub(crate) struct HostGroups {
     pub(super) host: Host,
     shared: Arc<Shared>,
     pub(super) factory: Arc<Factory>,
-    facilities: Arc<Facilities>,
+    pub(super) facilities: Arc<Facilities>,
     threads: Threads,
     /// False until the root has committed the identity of this disk. Until then, the host knows no
     /// other hosts, and creates no group.

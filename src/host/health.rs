@@ -63,9 +63,7 @@ pub(super) async fn of_replica(shared: &Shared, group: GroupId) -> Health {
 
 /// Returns this host, the founders, and then the others.
 fn reachable_hosts(shared: &Shared, founding: &Founding) -> Vec<NodeId> {
-    let root = shared.root().link().members.borrow().clone();
-    let all = root.membership.members().iter().map(|member| member.id);
-    let mut hosts: Vec<_> = all.filter(|id| shared.is_reachable(*id)).collect();
+    let mut hosts = shared.reachable_hosts();
     hosts.sort_by_key(|id| (*id != shared.id, !founding.founders().contains(id)));
     hosts
 }

@@ -77,7 +77,7 @@ async fn find_lost(shared: &Arc<Shared>, lost: &mut Vec<(GroupId, String)>) -> O
 
 /// Returns those of the groups that no host has, or `None` if a host does not answer.
 async fn lacking_everywhere(shared: &Shared, mut groups: Vec<GroupId>) -> Option<Vec<GroupId>> {
-    let hosts = Arc::clone(&shared.root().link().members.borrow().membership);
+    let hosts = shared.hosts();
     for host in hosts.members().iter().map(|member| member.id) {
         if groups.is_empty() {
             break;

@@ -1,6 +1,6 @@
 //! Runs a state machine of the application in a group of a host.
 
-use std::any::{Any, type_name};
+use std::any::type_name;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,14 +10,15 @@ use bytes::{Buf, Bytes};
 use futures_util::future::join_all;
 use kontiki_core::NodeId;
 use kontiki_driver::StateMachine;
-use kontiki_driver::protocol::Activation;
+use kontiki_driver::protocol::{Activation, rewrite_frame};
 use kontiki_driver::sessions::client::Call;
 use kontiki_driver::sessions::{Answer, Frame, Outcome, Request, Sessions};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, timeout};
 
 use crate::app::identity::AppId;
-use crate::app::relay::{Attempt, Relay};
+use crate::app::querying::{Queried, QueryCall};
+use crate::app::relay::{AnyNode, Attempt, Relay, Sender};
 use crate::engine::reads::Consistency;
 use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
 use crate::handle::Handle;
@@ -148,15 +149,31 @@ impl<M: HostedMachine> MachineNode<M> {
     }
 }
 
-impl<M: HostedMachine> Relay for MachineNode<M> {
-    fn node(&self) -> &dyn Any {
+impl<M: HostedMachine> AnyNode for MachineNode<M> {
+    fn relay(&self) -> &dyn Relay {
         self
     }
+}
 
-    fn propose(&self, app: AppId, entry: Bytes) -> Boxed<'_, Attempt> {
+impl<M: HostedMachine> Relay for MachineNode<M> {
+    fn session(&self) -> &Session {
+        &self.0.session
+    }
+
+    fn query(&self, _: Sender, _: AppId, _: QueryCall) -> Boxed<'_, Queried> {
+        Box::pin(async { Queried::OtherApp(type_name::<M>().to_owned()) })
+    }
+
+    fn propose(&self, sender: Sender, app: AppId, mut entry: Bytes) -> Boxed<'_, Attempt> {
         Box::pin(async move {
-            if !app.is_like(AppId::of_machine::<M>(M::VERSION)) {
+            if !sender.accepts(app, AppId::of_machine::<M>(M::VERSION)) {
                 return Attempt::OtherApp(type_name::<M>().to_owned());
+            }
+            if sender == Sender::Outside {
+                match rewrite_frame(&entry, self.0.session.clock_ms()) {
+                    Ok(frame) => entry = frame.encode(),
+                    Err(error) => return Attempt::Refused(error.to_string()),
+                }
             }
             let link = self.link();
             let deadline = link.deadline();

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::HostError;
 use super::creating::{self, Presence};
+use super::placement;
 use super::question::{Question, Reply};
 use super::shared::Shared;
 use crate::engine::link::Link;
@@ -53,6 +54,7 @@ async fn move_through_replica(
     })?;
     if !changes.is_empty() {
         check_room(shared, group, new).await?;
+        placement::pin_for_move(shared, group).await?;
         let set = ChangeSet { changes, expected: Some(index), force: false };
         match link.change_membership(set).await {
             // This replica may be gone before it hears the outcome.

@@ -1,134 +1,146 @@
-//! Changes the members of a group in terms of hosts.
+//! The calls that direct and show placement. Its rules are in `kontiki_driver::host::planner`.
 
-use std::sync::{Arc, Weak};
+mod controller;
+mod new_groups;
+mod settings;
+mod survey;
 
-use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, NodeId};
-use kontiki_driver::host::placement::{on_host, plan_preference};
-use kontiki_platform::Boxed;
-use tokio::time::timeout_at;
+use kontiki_core::{GroupId, NodeId};
+use kontiki_driver::App;
+use kontiki_driver::protocol::{Directive, Registered, Registration, Registry, decode_value};
+use tokio::time::sleep;
 
-use super::HostError;
-use super::departure;
+use super::question::{Question, Reply};
 use super::shared::Shared;
-use crate::engine::link::{HostRules, Link};
-use crate::error::ChangeMembershipError;
-use crate::handle::sessions::{Answer, Session};
-use crate::status::Members;
+use super::{Host, HostError, PlacementStatus};
+use crate::handle::replace::current_id;
+pub(crate) use controller::Freshness;
+pub(super) use controller::{Controller, answer};
+pub(super) use new_groups::create;
+pub use settings::Placement;
+pub(super) use survey::{survey, take_step};
 
-/// The rules for the root of a host.
-pub(super) struct RootRules(pub(super) Weak<Shared>);
-
-/// The rules for any other group.
-pub(super) struct GroupRules {
-    shared: Weak<Shared>,
-    root: Session,
-    group: GroupId,
-    pub(super) names_group: bool,
-}
-
-impl HostRules for RootRules {
-    fn clock_ms(&self) -> Option<u64> {
-        None
+/// [Placement](Placement). Any host takes these calls. They need a majority of the root, which
+/// remembers their effects, and they fail with [`HostError::NoPlacement`] without the setting.
+impl<R: App> Host<R> {
+    /// Returns the hosts, the moves in flight, and the groups in danger, from a survey of all hosts
+    /// that begins after this call.
+    pub async fn placement(&self) -> Result<PlacementStatus, HostError> {
+        self.shared.placement(Freshness::Next).await
     }
 
-    fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
-        Box::pin(async move {
-            let shared = self.0.upgrade().ok_or(ChangeMembershipError::Stopped)?;
-            let checks = async {
-                for change in &set.changes {
-                    if let Change::Remove(host) = change {
-                        departure::check(&shared, *host, &set).await?;
-                    }
-                }
-                Ok(())
-            };
-            let checked = timeout_at(shared.root().link().deadline(), checks).await;
-            checked.unwrap_or(Err(ChangeMembershipError::Busy)).map(|()| set)
-        })
-    }
-}
-
-impl GroupRules {
-    pub(super) fn new(shared: &Arc<Shared>, group: GroupId) -> Self {
-        Self {
-            shared: Arc::downgrade(shared),
-            root: shared.root().clone(),
-            group,
-            names_group: false,
-        }
-    }
-}
-
-impl HostRules for GroupRules {
-    fn clock_ms(&self) -> Option<u64> {
-        Some(self.root.clock_ms())
-    }
-
-    fn process_of(&self, member: NodeId) -> NodeId {
-        member.host()
-    }
-
-    fn named_group(&self) -> Option<GroupId> {
-        self.names_group.then_some(self.group)
-    }
-
-    fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
-        Box::pin(async move {
-            match self.shared.upgrade().and_then(|it| it.replica(self.group)?.ok()) {
-                Some(replica) => check_placement(&self.root, &replica.link, set).await,
-                None => Ok(set), // The replica has stopped, and refuses the request itself.
+    /// Moves all replicas off a host, and gives its vote in the root to a learner if there is one. The
+    /// host can then be removed from the root. Until [`undrain`](Self::undrain), it gets only the new groups
+    /// that would otherwise have too few replicas.
+    ///
+    /// The call waits until the host is empty, without a timeout. The moves continue if the future is
+    /// dropped, and [`placement`](Self::placement) shows their progress.
+    ///
+    /// # Errors
+    /// [`HostError::CannotDrain`] if only replicas are left that cannot move.
+    pub async fn drain(&self, host: u64) -> Result<(), HostError> {
+        let host = self.shared.present_id(host);
+        self.shared.direct(Directive::Drain(host)).await?;
+        loop {
+            let found = self.placement().await?.hosts.into_iter().find(|it| it.id == host);
+            let Some(state) = found.filter(|it| !it.is_drained) else { return Ok(()) };
+            let cancelled = (!state.is_draining).then(|| "undrain was called".to_owned());
+            if let Some(reason) = cancelled.or(state.obstacle) {
+                return Err(HostError::CannotDrain { host, reason });
             }
-        })
+            sleep(self.shared.election_timeout / 4).await;
+        }
+    }
+
+    /// Lets a host take replicas again.
+    pub async fn undrain(&self, host: u64) -> Result<(), HostError> {
+        self.shared.direct(Directive::Undrain(self.shared.present_id(host))).await
+    }
+
+    /// Lets placement leave a group alone, also when one of its hosts is gone.
+    pub async fn pin(&self, group: GroupId) -> Result<(), HostError> {
+        self.shared.direct(Directive::Pin(group.0)).await
+    }
+
+    /// Lets placement move a group that was pinned, created with a list of hosts, or
+    /// [moved](Self::move_replica).
+    pub async fn unpin(&self, group: GroupId) -> Result<(), HostError> {
+        self.shared.direct(Directive::Unpin(group.0)).await
+    }
+
+    /// Lets placement begin no further moves, not even repairs. Those that it has decided still end.
+    pub async fn pause_placement(&self) -> Result<(), HostError> {
+        self.shared.direct(Directive::Pause).await
+    }
+
+    /// Ends a [pause](Self::pause_placement).
+    pub async fn resume_placement(&self) -> Result<(), HostError> {
+        self.shared.direct(Directive::Resume).await
     }
 }
 
-/// Refuses to add a member on an unknown host, or a second one on any host. The result is refused in
-/// turn if the members change before it is executed.
-async fn check_placement(
-    root: &Session,
-    link: &Link<Answer>,
-    mut set: ChangeSet,
-) -> Result<ChangeSet, ChangeMembershipError> {
-    let added = set.changes.iter().filter_map(|change| match change {
-        Change::AddVoter(member) | Change::AddLearner(member) => Some(member.id),
-        _ => None,
-    });
-    let added: Vec<NodeId> = added.collect();
-    if added.is_empty() {
-        return Ok(set);
+impl Shared {
+    /// Returns the id of a host, which has changed if it has lost its disk.
+    pub(crate) fn present_id(&self, host: u64) -> u64 {
+        NodeId::new(host).map_or(host, |id| current_id(&self.hosts(), id).get())
     }
-    let is_host = |hosts: &Members, id: NodeId| hosts.membership.member(id.host()).is_some();
-    let mut hosts = root.link().members.borrow().clone();
-    if !added.iter().all(|id| is_host(&hosts, *id)) {
-        hosts = root.link().newest_members().await?;
+
+    pub(crate) async fn direct(&self, directive: Directive) -> Result<(), HostError> {
+        self.check_placement()?;
+        self.in_time(GroupId::ROOT, record(self, directive)).await
     }
-    let group = link.newest_members().await?;
-    let mut members: Vec<NodeId> = group.membership.members().iter().map(|it| it.id).collect();
-    for id in added {
-        if !is_host(&hosts, id) {
-            return Err(ChangeMembershipError::Refused(ChangeError::UnknownMember(id.host())));
-        }
-        if let Some(other) = members.iter().find(|it| **it != id && it.host() == id.host()) {
-            return Err(ChangeMembershipError::Refused(ChangeError::DuplicateMember(*other)));
-        }
-        members.push(id);
+
+    pub(crate) async fn placement(
+        &self,
+        freshness: Freshness,
+    ) -> Result<PlacementStatus, HostError> {
+        self.check_placement()?;
+        self.in_time(GroupId::ROOT, ask_leader(self, freshness)).await
     }
-    set.expected.get_or_insert(group.index);
-    Ok(set)
+
+    fn check_placement(&self) -> Result<(), HostError> {
+        self.controller.get().map(drop).ok_or(HostError::NoPlacement(self.id.get()))
+    }
 }
 
-pub(super) async fn prefer_leader(
-    shared: &Shared,
-    group: GroupId,
-    host: u64,
-) -> Result<(), HostError> {
-    shared.known_host(host)?;
-    let link = shared.started(group).await?.link.clone();
-    let membership = link.newest_members().await?.membership;
-    let preferred = on_host(&membership, host).ok_or(HostError::NoReplica { group, host })?.id;
-    let changes = plan_preference(&membership, preferred);
-    match link.change_membership(ChangeSet { changes, ..ChangeSet::default() }).await {
-        Ok(_) | Err(ChangeMembershipError::Refused(ChangeError::NothingChanges)) => Ok(()),
-        Err(error) => Err(error.into()),
+/// Keeps placement from undoing a move of the application.
+pub(super) async fn pin_for_move(shared: &Shared, group: GroupId) -> Result<(), HostError> {
+    if shared.controller.get().is_none() {
+        return Ok(());
     }
+    match record(shared, Directive::Pin(group.0)).await {
+        Err(HostError::NoGroup(_) | HostError::NotUpgraded) => Ok(()),
+        recorded => recorded,
+    }
+}
+
+async fn record(shared: &Shared, directive: Directive) -> Result<(), HostError> {
+    shared.wait_for_upgrade().await?;
+    match directive {
+        Directive::Drain(host) | Directive::Undrain(host) => _ = shared.known_host(host)?,
+        Directive::Pin(group) | Directive::Unpin(group) => {
+            let Some(Registered::Created(_)) = shared.newest_record(GroupId(group)).await? else {
+                return Err(HostError::NoGroup(GroupId(group)));
+            };
+        }
+        Directive::Zone { .. } | Directive::Pause | Directive::Resume => {}
+    }
+    let cluster = shared.cluster;
+    let registration = Registration::Direct { cluster, directive: directive.clone() };
+    let is_done = |registry: &Registry| registry.follows(cluster, &directive).then_some(());
+    shared.registry().register(registration, is_done).await.ok_or(HostError::Stopped)
+}
+
+async fn ask_leader(shared: &Shared, freshness: Freshness) -> Result<PlacementStatus, HostError> {
+    while !shared.has_stopped() {
+        if let Some(leader) = shared.root().link().leadership().current().leader
+            && let Ok(Reply::Placement(status)) =
+                shared.ask(leader, Question::Placement(freshness)).await
+        {
+            let status = status.ok_or(HostError::NoPlacement(leader.get()))?;
+            return decode_value(&status).map_err(|_| HostError::NotUpgraded);
+        }
+        shared.pause().await;
+    }
+    Err(HostError::Stopped)
 }

@@ -2,24 +2,32 @@
 //!
 //! Requests are part of the peer protocol, in bincode. Append variants, and never change one: a host
 //! that cannot decode a question replies [`Reply::Refused`], and so, in effect, does a node that is
-//! not a host. The transport limits their size, and their number to 32 for each pair of hosts.
+//! not a host. The transport limits their size. Those that earlier releases know are also limited to
+//! 32 for each pair of hosts; the others travel on a line, and may wait.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
+use futures_util::TryFutureExt;
+use kontiki_core::{ChangeSet, Founding, GroupId, NodeId, ReplicaId};
 use kontiki_driver::codec::{decode, encode};
+use kontiki_driver::host::planner::Survey;
+use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 
+use super::arranging::{self, Arrangement, NotArranged};
+use super::backup::{self, BackupStep, Mark, Piece};
 use super::creating::{self, Presence};
 use super::departure;
 use super::health::{self, Health};
 use super::lost;
+use super::placement::{self, Freshness};
 use super::receiving::Offer;
-use super::remote;
+use super::remote::{Absence, Request, answer_on_host};
 use super::shared::Shared;
 use crate::app::identity::AppId;
-use crate::app::relay::Attempt;
+use crate::app::querying::Queried;
+use crate::app::relay::{Attempt, Sender};
 use crate::peers::{AnswerFn, AskError, wire};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -67,6 +75,17 @@ pub(super) enum Question {
     },
     /// Asks whether the host's replica of a group is down.
     Health(GroupId),
+    Remote(Request),
+    /// Asks the host's replica for a move or a preferred leader.
+    Arrange(GroupId, Arrangement),
+    /// Asks for the state of all replicas, for placement.
+    Survey,
+    /// Asks the host's replica to take a step of placement.
+    Step(GroupId, ChangeSet),
+    /// Asks the leader of the root for the state of placement.
+    Placement(Freshness),
+    /// A step of the backup with this random id.
+    Backup(u64, BackupStep),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -77,7 +96,7 @@ pub(super) enum Reply {
     /// The result of the proposal, and the leader that the replica knows.
     Proposed(Attempt, Option<NodeId>),
     OfReplica(Bytes),
-    /// The host receives as many snapshots as it may.
+    /// The question had no effect, and may succeed later.
     Busy,
     /// The host has this many bytes of the snapshot. If that is all, the snapshot is durable.
     Received(u64),
@@ -87,6 +106,31 @@ pub(super) enum Reply {
     Member(Option<NodeId>),
     HasBanned(bool),
     Health(Health),
+    /// The result of the query, and the leader that the replica knows.
+    Queried(Queried, Option<NodeId>),
+    Absence(Option<Absence>),
+    /// The request of a caller that is no member had no effect, and a retry would have none.
+    Invalid(String),
+    Done,
+    NotArranged(NotArranged),
+    Survey(Survey),
+    /// A `PlacementStatus` in MessagePack, or `None` if the host has no placement.
+    Placement(Option<Bytes>),
+    Marks(Vec<(GroupId, Mark)>),
+    Piece(Piece),
+}
+
+impl Question {
+    fn needs_line(&self) -> bool {
+        use Question::{Arrange, Backup, Placement, Remote, Step, Survey};
+        matches!(self, Remote(_) | Arrange(..) | Survey | Step(..) | Placement(_) | Backup(..))
+    }
+}
+
+impl Reply {
+    pub(super) fn encode(&self) -> Bytes {
+        encode(self).expect("a reply is plain data")
+    }
 }
 
 /// The two replicas between which a question travels.
@@ -109,13 +153,20 @@ impl Shared {
     /// The connection has failed. The question may have been delivered.
     pub(super) async fn ask(&self, host: NodeId, question: Question) -> Result<Reply, String> {
         if host == self.id {
-            return Ok(Box::pin(self.answer(host, question)).await);
+            return Ok(self.strong().answer(host, question).await);
         }
+        let needs_line = question.needs_line();
         let question = encode(&question).map_err(|error| error.to_string())?;
         let question = wire::Question::ForHost(question).encode();
-        let asking = self.transport().upgrade().ok_or("this host has stopped")?.ask(host, question);
+        let asking = match self.transport().upgrade().ok_or("this host has stopped")? {
+            transport if needs_line => transport.ask_on_line(host, question),
+            transport => transport.ask(host, question),
+        };
         match asking.await.map(wire::Answer::decode) {
             Ok(Some(wire::Answer::Given(reply))) => decode(&reply).map_err(|it| it.to_string()),
+            Err(AskError::Unsupported(_)) if needs_line => {
+                Ok(Reply::Refused(format!("node {host} runs an earlier release; upgrade it")))
+            }
             Ok(_) | Err(AskError::Unsupported(_)) => {
                 Ok(Reply::Refused(format!("node {host} is not a host; start it with start_host")))
             }
@@ -134,17 +185,17 @@ impl Shared {
                     (None, _) => Reply::Refused("the host has stopped".to_owned()),
                     (_, Err(error)) => Reply::Refused(error.to_string()),
                 };
-                encode(&reply).expect("a reply is plain data")
+                reply.encode()
             })
         })
     }
 
-    async fn answer(&self, from: NodeId, question: Question) -> Reply {
-        let member = |Address { group, fingerprint, from: sender, to }| {
+    fn answer<'a>(self: &'a Arc<Self>, from: NodeId, question: Question) -> Boxed<'a, Reply> {
+        let member = move |Address { group, fingerprint, from: sender, to }| {
             let replica = self.member(ReplicaId { group, member: to }, fingerprint);
             replica.filter(|_| sender.host() == from).ok_or("the replica does not run".to_owned())
         };
-        let reply = async {
+        let reply = async move {
             Ok(match question {
                 Question::Find(group) => {
                     Reply::Found(creating::find(self, group).await.map_err(|it| it.to_string())?)
@@ -158,8 +209,18 @@ impl Shared {
                     )
                 }
                 Question::Propose { group, app, entry } => {
-                    remote::propose_for_remote(self, group, app, entry).await?
+                    answer_on_host(self, Sender::Host, Request::Propose { group, app, entry }).await
                 }
+                Question::Remote(request) => answer_on_host(self, Sender::Host, request).await,
+                Question::Arrange(group, it) => Box::pin(arranging::answer(self, group, it)).await,
+                Question::Survey => {
+                    Reply::Survey(placement::survey(self).await.map_err(|it| it.to_string())?)
+                }
+                Question::Step(group, set) => {
+                    Box::pin(placement::take_step(self, group, set)).await?
+                }
+                Question::Placement(freshness) => placement::answer(self, freshness).await,
+                Question::Backup(id, step) => Box::pin(backup::answer(self, id, step)).await?,
                 Question::ForReplica { address, question } => {
                     let answerer = member(address)?.answerer().clone();
                     Reply::OfReplica(answerer.answer(address.from, question).await)
@@ -185,7 +246,7 @@ impl Shared {
                 }
             })
         };
-        reply.await.unwrap_or_else(Reply::Refused)
+        Box::pin(reply.unwrap_or_else(Reply::Refused))
     }
 }
 

@@ -1,7 +1,12 @@
-//! Executes commands in a group from a host that may have no replica of it.
+//! Executes commands in a group from a process that may have no replica of it.
 //!
 //! The session stays with the caller, and any replica proposes its entries. So a retry through
 //! another replica is recognised like any other.
+
+mod caller;
+mod origin;
+mod querying;
+mod serving;
 
 use std::fmt;
 use std::future::poll_fn;
@@ -13,33 +18,32 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use kontiki_core::{GroupId, Instant, NodeId, ReplicaId};
-use kontiki_driver::protocol::{Format, Prepared, Registered};
+use kontiki_driver::protocol::{Format, Prepared};
 use kontiki_driver::sessions::client::{Call, NoAnswer};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::transfer::time_on_slow_link;
 use kontiki_driver::{App, Rejected};
 use tokio::time::{self, timeout_at};
 
-use super::HostError;
-use super::question::{Question, Reply};
-use super::search::{self, Search};
-use super::shared::Shared;
-use super::status::could_not_start;
+use super::question::Reply;
 use crate::app::conclude;
 use crate::app::identity::AppId;
 use crate::app::relay::Attempt;
 use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
 use crate::handle::sessions::{Calls, Route};
 use crate::sync::lock;
+pub use caller::{Caller, CallerBuilder, ConnectError};
+pub(super) use origin::Origin;
+pub use querying::QueryError;
+pub(crate) use serving::CallerService;
+pub(super) use serving::{Absence, Request, answer_on_host};
 
 /// The time after which a call also tries other hosts, in election timeouts. The time that its entry may
 /// need on the wire is added, because a second copy would slow the first one down.
 const PATIENCE_TIMEOUTS: u32 = 2;
 
-/// Executes commands in a group through any host that has a replica of it; see
-/// [`Host::remote`](super::Host::remote). Clones are cheap, and share one session.
-///
-/// A function cannot travel, so read from another host with a command that changes nothing.
+/// Executes commands and queries in a group, through any node that has a replica of it; see
+/// [`Host::remote`](super::Host::remote) and [`Caller::remote`]. Clones are cheap, and share one session.
 pub struct Remote<A> {
     caller: Arc<RemoteCaller>,
     app: PhantomData<fn(A)>,
@@ -50,7 +54,7 @@ pub struct Remote<A> {
 pub struct RemoteMachine(pub(super) Remote<Bytes>);
 
 struct RemoteCaller {
-    shared: Arc<Shared>,
+    origin: Origin,
     group: GroupId,
     app: AppId,
     calls: Calls,
@@ -72,14 +76,14 @@ struct RemoteRoute<'a> {
 
 impl<A> Remote<A> {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        origin: Origin,
         group: GroupId,
         app: AppId,
         hosts: impl IntoIterator<Item = u64>,
     ) -> Self {
         let hosts = Mutex::new(hosts.into_iter().filter_map(NodeId::new).collect());
         let caller = RemoteCaller {
-            shared,
+            origin,
             group,
             app,
             calls: Calls::new(),
@@ -98,7 +102,7 @@ impl RemoteMachine {
     /// See [`Remote::execute`].
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
         let caller = &self.0.caller;
-        let deadline = caller.shared.root().link().deadline();
+        let deadline = caller.origin.deadline();
         match caller.run(Call::of_command(&[], command.into()), deadline).await? {
             Outcome::Executed(response) => Ok(response),
             _ => Err(ExecuteError::Unknown),
@@ -115,9 +119,9 @@ impl<A: App> Remote<A> {
     /// has a replica.
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
         let caller = &self.caller;
-        let deadline = caller.shared.root().link().deadline();
+        let deadline = caller.origin.deadline();
         // This host may lag behind the format of the root. A replica refuses what its group cannot read.
-        let prepared = Prepared::new::<A>(&command, caller.shared.registry().format())
+        let prepared = Prepared::new::<A>(&command, caller.origin.format())
             .or_else(|_| Prepared::new::<A>(&command, Format::NEWEST))
             .map_err(NotExecuted::Encode)?;
         let mut prepared = prepared.map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))?;
@@ -125,7 +129,10 @@ impl<A: App> Remote<A> {
             return Err(ExecuteError::Unknown);
         };
         conclude::<A, _>(&prepared, &response, |reject| async move {
-            caller.run(Call::of_entry(reject.encode()), deadline).await == Ok(Outcome::Ticked)
+            // A replica does this before it answers a caller that is no member.
+            matches!(caller.origin, Origin::Outside(_))
+                || caller.run(Call::of_entry(reject.encode()), deadline).await
+                    == Ok(Outcome::Ticked)
         })
         .await
     }
@@ -145,9 +152,13 @@ impl RemoteCaller {
     /// Returns all hosts in the order in which they are tried.
     fn candidates(&self) -> impl Iterator<Item = NodeId> + use<> {
         let first = lock(&self.hosts).clone();
-        let all = Arc::clone(&self.shared.root().link().members.borrow().membership);
+        let all = self.origin.members();
         let rest = (0..all.members().len()).map(move |at| all.members()[at].id);
         first.clone().into_iter().chain(rest.filter(move |host| !first.contains(host)))
+    }
+
+    fn process_of(&self, member: NodeId) -> NodeId {
+        if self.group == GroupId::ROOT { member } else { member.host() }
     }
 
     fn try_first(&self, host: NodeId) {
@@ -168,33 +179,8 @@ impl RemoteCaller {
         self.is_unavailable.store(true, Relaxed);
         let _turn = self.retrying.lock().await;
         if self.is_unavailable.load(Relaxed) {
-            self.shared.pause().await;
+            self.origin.pause().await;
         }
-    }
-
-    /// Returns the reason why no host has a replica, if waiting does not help.
-    async fn absence(&self) -> Option<NotExecuted> {
-        let Self { shared, group, .. } = self;
-        let record = || shared.registry().look(|it| it.get(shared.cluster, group.0));
-        let mut known = record().await;
-        if known.is_none() {
-            known = shared.newest_record(*group).await.ok()?;
-        }
-        let is_nowhere = match &known {
-            None => return Some(NotExecuted::NoGroup(*group)),
-            Some(Registered::Created(founding)) => {
-                search::is_lost(shared, *group, founding).await?
-            }
-            // The first removal of a replica is registered, so silent hosts may have others.
-            Some(Registered::Removed(_)) => {
-                matches!(search::search(shared, *group).await, Search::Nowhere(_))
-            }
-        };
-        // The search has caught up with the root, and with a removal.
-        is_nowhere.then_some(match record().await {
-            None | Some(Registered::Removed(_)) => NotExecuted::NoGroup(*group),
-            Some(Registered::Created(_)) => NotExecuted::Lost(*group),
-        })
     }
 
     /// Proposes an entry through one host. `None` if it has no replica.
@@ -204,21 +190,23 @@ impl RemoteCaller {
         entry: Bytes,
         deadline: time::Instant,
     ) -> Option<Attempt> {
-        let shared = &self.shared;
-        let Ok(_place) = timeout_at(deadline, shared.calling.take(host, self.group)).await else {
+        let origin = &self.origin;
+        let Ok(_place) = origin.take_place(host, self.group, deadline).await else {
             return Some(Attempt::Failed(NoAnswer::Overloaded));
         };
-        let question = Question::Propose { group: self.group, app: self.app, entry };
-        match timeout_at(deadline, shared.ask(host, question)).await {
+        let request = Request::Propose { group: self.group, app: self.app, entry };
+        match timeout_at(deadline, origin.ask(host, request)).await {
             Ok(Ok(Reply::Proposed(attempt, leader))) => {
                 match attempt {
                     Attempt::Failed(_) | Attempt::Diverged(_) | Attempt::Down(_) => {
                         self.try_last(host)
                     }
-                    _ => self.try_first(leader.map_or(host, NodeId::host)),
+                    _ => self.try_first(leader.map_or(host, |it| self.process_of(it))),
                 }
                 Some(attempt)
             }
+            Ok(Ok(Reply::Busy)) => Some(Attempt::Failed(NoAnswer::Overloaded)),
+            Ok(Ok(Reply::Invalid(reason))) => Some(Attempt::Refused(reason)),
             Ok(Ok(_)) => None,
             Ok(Err(_)) | Err(_) => {
                 self.try_last(host);
@@ -230,11 +218,11 @@ impl RemoteCaller {
 
 impl Route for RemoteRoute<'_> {
     fn now(&self) -> Instant {
-        self.caller.shared.root().link().clock.now()
+        self.caller.origin.now()
     }
 
     fn root_clock_ms(&self) -> Option<u64> {
-        Some(self.caller.shared.root().clock_ms())
+        self.caller.origin.host().map(|host| host.root().clock_ms())
     }
 
     fn delay(&self) -> NotExecuted {
@@ -244,7 +232,7 @@ impl Route for RemoteRoute<'_> {
     /// A host that is late may hang, or its group may just be slow. So the call keeps waiting for it,
     /// and tries the other hosts meanwhile. The first answer counts.
     async fn propose(&self, entry: Bytes, deadline: time::Instant) -> Result<Answer, NoAnswer> {
-        let patience = self.caller.shared.election_timeout * PATIENCE_TIMEOUTS
+        let patience = self.caller.origin.election_timeout() * PATIENCE_TIMEOUTS
             + time_on_slow_link(entry.len());
         let mut rounds = Vec::new();
         let mut is_unknown = false;
@@ -271,16 +259,16 @@ impl RemoteRoute<'_> {
 
     /// Proposes an entry through one host after the other, until one takes it.
     async fn try_hosts(&self, entry: &Bytes, deadline: time::Instant) -> Result<Answer, NoAnswer> {
-        let (caller, root) = (self.caller, self.caller.shared.root().link());
-        if entry.len() > root.entry_bytes_max {
+        let caller = self.caller;
+        if caller.origin.host().is_some_and(|it| entry.len() > it.root().link().entry_bytes_max) {
             return Err(NoAnswer::TooLarge);
         }
-        if caller.shared.has_stopped() {
+        if caller.origin.has_stopped() {
             return Err(NoAnswer::Stopped);
         }
         *lock(&self.refusal) = None;
         let (mut has_replica, mut unfit) = (false, None);
-        for host in caller.candidates().filter(|host| caller.shared.is_reachable(*host)) {
+        for host in caller.candidates().filter(|host| caller.origin.is_reachable(*host)) {
             if lock(&self.asked).contains(&host) {
                 has_replica = true;
                 continue;
@@ -303,6 +291,7 @@ impl RemoteRoute<'_> {
                     unfit = Some(NotExecuted::ReplicaDown(ReplicaDown::new(replica, reason)));
                     continue;
                 }
+                Some(Attempt::Refused(reason)) => NotExecuted::Refused(reason),
                 Some(Attempt::OtherApp(app)) => NotExecuted::OtherApp { group: caller.group, app },
                 Some(Attempt::Answered(answer)) => {
                     caller.is_unavailable.store(false, Relaxed);
@@ -320,8 +309,13 @@ impl RemoteRoute<'_> {
         }
         let refusal = match unfit {
             _ if has_replica => None,
-            None => Box::pin(timeout_at(deadline, caller.absence())).await.ok().flatten(),
-            Some(_) if caller.candidates().all(|host| caller.shared.is_reachable(host)) => unfit,
+            None => {
+                Box::pin(caller.origin.absence(caller.group, deadline)).await.map(|it| match it {
+                    Absence::NoGroup => NotExecuted::NoGroup(caller.group),
+                    Absence::Lost => NotExecuted::Lost(caller.group),
+                })
+            }
+            Some(_) if caller.candidates().all(|host| caller.origin.is_reachable(host)) => unfit,
             Some(_) => {
                 // A sound replica may come back. If none does, the call ends with this reason.
                 *lock(&self.refusal) = unfit;
@@ -331,36 +325,11 @@ impl RemoteRoute<'_> {
         if let Some(refusal) = refusal {
             return Err(self.refuse(refusal));
         }
+        *lock(&self.refusal) = caller.origin.refusal().map(NotExecuted::Refused);
         // Either outcome ends the wait.
-        let _ = timeout_at(deadline, caller.wait_for_retry()).await;
+        let _ = Box::pin(timeout_at(deadline, caller.wait_for_retry())).await;
         Err(NoAnswer::LeaderChanged) // A replica may be starting or moving, so retry.
     }
-}
-
-pub(super) async fn propose_for_remote(
-    shared: &Shared,
-    group: GroupId,
-    app: AppId,
-    entry: Bytes,
-) -> Result<Reply, String> {
-    let down = |reason| Ok(Reply::Proposed(Attempt::Down(reason), None));
-    let replica = match shared.started(group).await {
-        Ok(replica) => replica,
-        Err(HostError::Failed { reason, .. }) => {
-            return down(could_not_start(&reason));
-        }
-        Err(error) => return Err(error.to_string()),
-    };
-    if let Some(it) = replica.link.down() {
-        return down(it.reason);
-    }
-    // Waiting here for a leader would keep one of the caller's places from other groups.
-    if replica.link.leadership().current().leader.is_none() {
-        replica.link.requests.ring(); // A replica with a caller does not wait for its turn to wake.
-        return Ok(Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None));
-    }
-    let attempt = replica.service.propose(app, entry).await;
-    Ok(Reply::Proposed(attempt, replica.link.leadership().current().leader))
 }
 
 /// Waits until one of the futures completes, and removes it.

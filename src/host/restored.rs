@@ -40,6 +40,7 @@ fn past(shared: &Shared, registry: &Registry) -> Past {
         if registry.has_banned(shared.cluster, shared.id.get(), group.0) {
             past.banned.push(group);
         } else if let Some(Registered::Created(founding)) = registry.get(shared.cluster, group.0)
+            && !registry.is_restored(shared.cluster, group.0)
             && let Some(founding) = Founding::decode(&founding)
             && founding.founders().contains(&shared.id)
         {

@@ -30,7 +30,7 @@ pub(super) async fn search(shared: &Arc<Shared>, group: GroupId) -> Search {
 }
 
 async fn search_once(shared: &Arc<Shared>, group: GroupId) -> Search {
-    let all = Arc::clone(&shared.root().link().members.borrow().membership);
+    let all = shared.hosts();
     let hosts = all.members().iter().map(|it| it.id).filter(|id| shared.is_reachable(*id));
     let hosts: Vec<NodeId> = hosts.collect();
     let answers =
@@ -44,6 +44,15 @@ async fn search_once(shared: &Arc<Shared>, group: GroupId) -> Search {
         None if answers.len() == all.members().len() => Search::Nowhere(answers),
         None => Search::Undecided,
     }
+}
+
+/// Returns whether another host than its founders has a replica of a group.
+pub(super) async fn has_spread(shared: &Arc<Shared>, group: GroupId, founding: &Founding) -> bool {
+    let mut hosts = shared.reachable_hosts();
+    hosts.retain(|id| !founding.founders().contains(id));
+    let answers =
+        creating::ask_all(shared, &hosts, shared.election_timeout, || Question::Find(group)).await;
+    answers.iter().any(|(_, presence)| matches!(presence, Presence::Replica(_)))
 }
 
 /// Returns whether the founders can no longer store a group: one has given its replica away, or
@@ -66,6 +75,7 @@ pub(super) fn is_past_founding(
 pub(super) async fn is_lost(shared: &Arc<Shared>, group: GroupId, founding: &[u8]) -> Option<bool> {
     match search(shared, group).await {
         Search::Found(_) => Some(false),
+        Search::Nowhere(_) if shared.is_restored(group).await => Some(true),
         Search::Nowhere(answers) => Some(
             Founding::decode(founding).is_some_and(|it| is_past_founding(shared, &it, &answers)),
         ),

@@ -5,24 +5,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
-use kontiki_driver::protocol::Registered;
+use kontiki_core::{Founding, GroupId, Membership, NodeId, ReplicaId};
+use kontiki_driver::protocol::{Format, Registered};
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::transfer::Receiver;
 use kontiki_driver::{Applied, host};
 use kontiki_storage::GroupFiles;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::HostError;
+use super::backup::Backups;
 use super::call_places::CallPlaces;
 use super::groups::HostGroups;
-use super::placement::RootRules;
+use super::placement::Controller;
 use super::receiving::Receiving;
+use super::rules::RootRules;
 use super::state_files::StateFiles;
 use super::{departure, restored};
 use crate::app::RootRegistry;
-use crate::app::relay::Relay;
+use crate::app::relay::AnyNode;
 use crate::engine::callers::Caller;
 use crate::engine::completion::{Completion, Completions};
 use crate::engine::link::Link;
@@ -40,6 +42,7 @@ pub(crate) type Call = Box<dyn FnOnce(&mut HostGroups) + Send>;
 
 /// The shared state of a host, which keeps neither the host running nor its connections open.
 pub(crate) struct Shared {
+    this: Weak<Self>,
     pub(super) cluster: u64,
     pub(super) id: NodeId,
     pub(super) election_timeout: Duration,
@@ -58,6 +61,9 @@ pub(crate) struct Shared {
     pub(super) calling: CallPlaces,
     /// Held during a search for awaited members, so that only one waits for silent hosts.
     pub(super) searching: tokio::sync::Mutex<()>,
+    /// Set at the start of a host with placement.
+    pub(super) controller: OnceLock<Controller>,
+    pub(super) backups: Backups,
     /// True once all replicas are asked to stop.
     pub(super) is_shutting_down: AtomicBool,
 }
@@ -75,7 +81,7 @@ pub(super) struct Running {
     pub(super) founding: Founding,
     pub(super) link: Link<Answer>,
     pub(super) completions: Completions<(Caller<Answer>, Option<Applied<Answer>>)>,
-    pub(super) service: Box<dyn Relay>,
+    pub(super) service: Box<dyn AnyNode>,
     /// Locked while the disk works.
     pub(super) receiver: Mutex<Receiver>,
 }
@@ -97,7 +103,8 @@ impl Shared {
         states: StateFiles,
     ) -> (Arc<Self>, mpsc::Receiver<Call>) {
         let (calls, called) = mpsc::channel(CALLS_MAX);
-        let shared = Self {
+        let shared = Arc::new_cyclic(|this| Self {
+            this: this.clone(),
             cluster,
             id,
             election_timeout,
@@ -112,9 +119,15 @@ impl Shared {
             pacing: tokio::sync::Mutex::default(),
             calling: CallPlaces::default(),
             searching: tokio::sync::Mutex::default(),
+            controller: OnceLock::new(),
+            backups: Backups::default(),
             is_shutting_down: AtomicBool::new(false),
-        };
-        (Arc::new(shared), called)
+        });
+        (shared, called)
+    }
+
+    pub(super) fn strong(&self) -> Arc<Self> {
+        self.this.upgrade().expect("it is borrowed")
     }
 
     pub(super) fn on_root_started(self: &Arc<Self>, session: Session, registry: RootRegistry) {
@@ -126,7 +139,7 @@ impl Shared {
         self.root().link().platform.spawn(restored::catch_up(Arc::clone(self)));
     }
 
-    pub(super) fn has_root(&self) -> bool {
+    pub(crate) fn has_root(&self) -> bool {
         self.root.get().is_some()
     }
 
@@ -149,6 +162,44 @@ impl Shared {
 
     pub(super) fn transport(&self) -> &Weak<dyn HostPeers> {
         &self.transport
+    }
+
+    /// Returns the members of the root.
+    pub(super) fn hosts(&self) -> Arc<Membership> {
+        Arc::clone(&self.root().link().members.borrow().membership)
+    }
+
+    /// Returns this host, and those to which it has a connection.
+    pub(super) fn reachable_hosts(&self) -> Vec<NodeId> {
+        self.hosts().members().iter().map(|it| it.id).filter(|id| self.is_reachable(*id)).collect()
+    }
+
+    /// Returns the link of the root, or of a replica that has started.
+    pub(super) fn link_of(&self, group: GroupId) -> Option<Link<Answer>> {
+        match group {
+            GroupId::ROOT => Some(self.root().link().clone()),
+            _ => Some(self.replica(group)?.ok()?.link.clone()),
+        }
+    }
+
+    /// Returns whether a group came with a backup of all groups.
+    pub(super) async fn is_restored(&self, group: GroupId) -> bool {
+        self.registry().look(|it| it.is_restored(self.cluster, group.0)).await
+    }
+
+    /// Waits until this host has all registrations, and all hosts know placement and backups of all groups.
+    pub(super) async fn wait_for_upgrade(&self) -> Result<(), HostError> {
+        let deadline = Instant::now() + self.root().link().call_timeout / 2;
+        loop {
+            self.newest_record(GroupId::ROOT).await?;
+            if self.registry().format() >= Format::Three {
+                return Ok(());
+            }
+            if Instant::now() >= deadline && self.registry().is_founded() {
+                return Err(HostError::NotUpgraded);
+            }
+            self.pause().await;
+        }
     }
 
     /// Returns the id of a member of the root.
@@ -180,6 +231,23 @@ impl Shared {
                 Err(_) => self.pause().await,
             }
         }
+    }
+
+    /// Ends a call at the call timeout.
+    pub(super) async fn in_time<T>(
+        &self,
+        group: GroupId,
+        call: impl Future<Output = Result<T, HostError>>,
+    ) -> Result<T, HostError> {
+        let late = |_| match self.registry().is_unconverted() {
+            true => HostError::EarlierRelease,
+            false => HostError::TimedOut(group),
+        };
+        let result = timeout_at(self.root().link().deadline(), call).await.map_err(late)?;
+        result.map_err(|error| match (error, self.replica(group)) {
+            (HostError::Members(error), Some(Ok(replica))) => replica.link.name_group(error).into(),
+            (error, _) => error,
+        })
     }
 
     pub(super) async fn pause(&self) {

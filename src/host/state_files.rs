@@ -13,6 +13,7 @@ use kontiki_core::{GroupId, NodeId, ReplicaId, SavedReplica};
 use kontiki_driver::protocol::Database;
 use kontiki_storage::{Access, Disk, GroupFiles, list_or_empty};
 
+use super::backup::OUTGOING;
 use crate::sync::lock;
 
 const MACHINES: &str = "machines";
@@ -41,6 +42,10 @@ impl StateFiles {
         database: Arc<Database>,
         on_removed: OnRemoved,
     ) -> Result<Self, String> {
+        let names = list_or_empty(&*disk, data_dir).map_err(failed("list", data_dir))?;
+        for left in names.iter().filter(|it| it.starts_with(OUTGOING)).map(|it| data_dir.join(it)) {
+            disk.remove(&left).map_err(failed("remove", &left))?;
+        }
         let parent = data_dir.join(MACHINES);
         let names = list_or_empty(&*disk, &parent).map_err(failed("list", &parent))?;
         let machines = Mutex::new(names.iter().filter_map(|name| replica_of(name)).collect());

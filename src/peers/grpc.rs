@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{Index, Membership, NodeId};
+use kontiki_grpc::QuestionError;
 
 use super::{Answerer, AskError, Asking, OutgoingSnapshot, Peers};
 
@@ -43,13 +44,7 @@ impl Peers for kontiki_grpc::GrpcTransport {
     }
 
     fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
-        let asking = Self::ask(self, peer, question);
-        Box::pin(async move {
-            asking.await.map_err(|error| match error {
-                kontiki_grpc::QuestionError::Unsupported => AskError::Unsupported(peer),
-                failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
-            })
-        })
+        asking(peer, Self::ask(self, peer, question))
     }
 
     fn answer_with(&self, answerer: Answerer) {
@@ -66,7 +61,23 @@ impl super::HostPeers for kontiki_grpc::GrpcTransport {
         Self::is_absent(self, host)
     }
 
+    fn ask_on_line(&self, host: NodeId, question: Bytes) -> Asking {
+        asking(host, Self::ask_on_line(self, host, question))
+    }
+
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>) {
         Self::send_to_hosts(self, messages);
     }
+}
+
+fn asking(
+    peer: NodeId,
+    answer: impl Future<Output = Result<Bytes, QuestionError>> + Send + 'static,
+) -> Asking {
+    Box::pin(async move {
+        answer.await.map_err(|error| match error {
+            QuestionError::Unsupported => AskError::Unsupported(peer),
+            failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
+        })
+    })
 }

@@ -4,6 +4,7 @@
 //! purpose, and is not part of the stable API.
 
 mod groups;
+mod placement;
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -11,14 +12,15 @@ use kontiki_core::{
     AfterLeaving, ChangeError, ChangeSet, Index, Member, MemberState, NodeId, SnapshotSource,
 };
 use kontiki_grpc::operator::{
-    AppState, Failure, MemberView, NodeState, Operated, Replication, async_trait,
+    AppState, Failure, MemberView, NodeState, Operated, PlaceAction, PlacementState, Replication,
+    async_trait,
 };
 use tokio::time::timeout_at;
 
 use crate::engine::reads::Consistency;
 use crate::error::{ChangeMembershipError, TransferLeadershipError};
 use crate::handle::{Handle, WeakHandle};
-use crate::host::{self, Shared};
+use crate::host::{self, HostError, Shared};
 use crate::status::{AppStatus, PeerStatus, Status};
 
 /// The node behind the admin service. It does not keep the node running.
@@ -39,6 +41,25 @@ impl<R: Send + 'static> Admin<R> {
         self.node.get_or_init(|| WeakHandle::of(node));
     }
 
+    /// Fails at once, because the command line gives up on a node before its call timeout.
+    fn check_leader(&self) -> Result<(), Failure> {
+        let reason = || "no leader is known; start a majority of the voters".to_owned();
+        self.node()?
+            .leadership()
+            .current()
+            .leader
+            .map(drop)
+            .ok_or_else(|| Failure::Unavailable(reason()))
+    }
+
+    fn host(&self) -> Result<Arc<Shared>, Failure> {
+        self.node()?;
+        let host = self.host.upgrade().ok_or_else(Failure::not_a_host)?;
+        host.has_root()
+            .then_some(host)
+            .ok_or_else(|| Failure::Unavailable("the host is starting".to_owned()))
+    }
+
     fn node(&self) -> Result<Handle<R>, Failure> {
         let node = self.node.get().and_then(WeakHandle::upgrade);
         node.ok_or_else(|| Failure::Unavailable("the node is starting or stopping".to_owned()))
@@ -50,10 +71,12 @@ impl<R: Send + 'static> Operated for Admin<R> {
     async fn inspect(&self) -> Result<NodeState, Failure> {
         let node = self.node()?;
         let mut state = describe(self.cluster, &node.status());
-        if let Some(host) = self.host.upgrade() {
+        if let Ok(host) = self.host() {
             let groups = host::groups(&host).await;
             let groups = groups.map_err(|error| Failure::Unavailable(error.to_string()))?;
-            state.host = Some(groups::describe(groups, host::lost_groups(&host).await));
+            let (lost, placement) =
+                tokio::join!(host::lost_groups(&host), placement::inspect(&host));
+            state.host = Some(groups::describe(groups, lost, placement));
         }
         Ok(state)
     }
@@ -88,7 +111,17 @@ impl<R: Send + 'static> Operated for Admin<R> {
         })
     }
 
+    async fn place(&self, action: Option<PlaceAction>) -> Result<PlacementState, Failure> {
+        self.check_leader()?;
+        placement::place(&*self.host()?, action).await.map_err(host_failure)
+    }
+
+    async fn backup_all_groups(&self) -> Result<Arc<dyn SnapshotSource>, Failure> {
+        self.host()?.backup_to_send().await.map_err(host_failure)
+    }
+
     async fn catch_up(&self) -> Result<(), Failure> {
+        self.check_leader()?;
         let read = self.node()?.read(Consistency::Linearizable).await;
         read.map(drop).map_err(|error| Failure::Unavailable(error.to_string()))
     }
@@ -107,6 +140,13 @@ fn change_failure(error: ChangeMembershipError) -> Failure {
             Failure::Refused(format!("{error} with kontiki member cancel"))
         }
         E::Unknown => Failure::Unavailable(error.to_string()),
+        _ => Failure::Refused(error.to_string()),
+    }
+}
+
+fn host_failure(error: HostError) -> Failure {
+    match error {
+        HostError::TimedOut(_) | HostError::Stopped => Failure::Unavailable(error.to_string()),
         _ => Failure::Refused(error.to_string()),
     }
 }

@@ -33,6 +33,9 @@ impl Builder {
     /// founders and the [given id](Self::cluster_id). It refuses the nodes of the old group, and
     /// founders with another backup or none. Its fencing tokens are above those of the old group.
     ///
+    /// Hosts also take a [backup of all groups](crate::Host::backup). Each voter of a group returns to its
+    /// host if that is a founder, and otherwise goes to the founder with the fewest replicas.
+    ///
     /// The file is verified before anything is changed. An interrupted start can be repeated.
     #[must_use]
     pub fn restore(mut self, backup: impl Into<PathBuf>) -> Self {
@@ -115,7 +118,7 @@ impl Builder {
 }
 
 /// Returns the time since 1970, from which the first term of a new group is derived.
-async fn time_for_term() -> Duration {
+pub(super) async fn time_for_term() -> Duration {
     sleep(CLOCK_PAUSE).await;
     Platform::current().unix_time()
 }

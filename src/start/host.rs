@@ -7,12 +7,21 @@ use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::App;
 
 use super::Builder;
+use super::open::Program;
 use crate::app::{Home, Node, OldEntries};
 use crate::error::StartError;
-use crate::host::{Group, Host, HostLimits, OnRemoved, Started};
+use crate::host::{Group, Host, HostLimits, OnRemoved, Placement, Started};
 
 /// Many groups in one process; see [`host`](crate::host).
 impl Builder {
+    /// Lets the hosts place, repair and balance the groups that are [created](Host::create) without a
+    /// list of hosts. This includes [`rejoin`](Self::rejoin), so a host may return with an empty disk.
+    #[must_use]
+    pub fn placement(mut self, placement: Placement) -> Self {
+        self.placement = Some(placement);
+        self.rejoin()
+    }
+
     /// Sets the limits that the groups of a host share. All other settings apply to each group.
     #[must_use]
     pub fn host_limits(mut self, limits: HostLimits) -> Self {
@@ -59,7 +68,9 @@ impl Builder {
         }
         let limits = self.host_limits;
         let on_removed = self.on_removed.clone();
-        let opened = self.open().await?;
+        let placement = self.placement.clone();
+        let opened = self.open_for(Program::Host).await?;
+        let callers = opened.callers.clone();
         let mut shared = None;
         let root = Node::launch(root, Home::Own(OldEntries::Removed), |machine| {
             let (root, host) = opened.load(&machine)?.start_host(
@@ -71,6 +82,10 @@ impl Builder {
             shared = Some(host);
             Ok(root)
         })?;
-        Ok(Host::new(root, shared.expect("the root has started")))
+        let shared = shared.expect("the root has started");
+        let host = Host::new(root, Arc::clone(&shared), placement);
+        callers
+            .inspect(|it| it.on_started(host.root().weak_relay(), Some(Arc::downgrade(&shared))));
+        Ok(host)
     }
 }

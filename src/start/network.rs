@@ -1,7 +1,7 @@
 //! The settings of a node's connections: its addresses, its port and its certificates.
 
 use kontiki_core::NodeId;
-use kontiki_grpc::{PeerPort, PeerTls, is_address};
+use kontiki_grpc::{CallerLimits, PeerPort, PeerTls, is_address};
 
 use super::Builder;
 use crate::error::StartError;
@@ -71,6 +71,19 @@ impl Builder {
     pub fn admin_without_tls(mut self) -> Self {
         self.has_open_admin = true;
         self
+    }
+
+    /// Lets processes that are no members [call](crate::Caller) this node or host at its peer address.
+    /// Off by default. Set it on all members.
+    ///
+    /// With [TLS](Self::tls), a caller needs a certificate of `kontiki cert caller`, which allows
+    /// nothing else. Without TLS, anyone who can connect may execute commands and queries.
+    ///
+    /// Under load, a batch of commands then waits up to 2 ms for the callers that were just answered.
+    #[must_use]
+    pub fn serve_callers(mut self, limits: CallerLimits) -> Self {
+        self.caller_limits = Some(limits);
+        self.remote_callers()
     }
 
     /// Returns this node's address according to the settings.

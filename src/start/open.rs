@@ -2,11 +2,12 @@
 //! the existing log, from the group that the node joins, or from the settings of a new group.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use kontiki_core::{Incarnation, Index, LogStore, Membership, NodeId};
-use kontiki_grpc::Standing;
+use kontiki_grpc::{CallerLimits, Standing};
 use kontiki_storage::{
-    Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
+    Archive, Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
 };
 
 use super::causes::{create_error, open_error, storage_error};
@@ -17,6 +18,7 @@ use super::listen::address_in;
 use super::servers::PeerListener;
 use super::{Builder, Opened};
 use crate::error::{StartError, StartErrorKind as Kind, advice};
+use crate::host::CallerService;
 
 /// The log of a node, and its way into the group.
 struct Begun {
@@ -28,10 +30,19 @@ struct Begun {
     others: BTreeMap<NodeId, String>,
 }
 
-pub(super) async fn open(mut builder: Builder) -> Result<Opened, StartError> {
+/// The kind of start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Program {
+    Machine,
+    App,
+    Host,
+}
+
+pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opened, StartError> {
     let id = node_id(builder.id)?;
     let mut config = builder.config.config(id)?;
     builder.transport(id)?;
+    builder.check_for(program, config.raft.election_timeout).map_err(StartError::Settings)?;
     if builder.platform.simulated().is_none() {
         // The program may change its working directory later.
         builder.data_dir = std::path::absolute(&builder.data_dir).unwrap_or(builder.data_dir);
@@ -41,6 +52,7 @@ pub(super) async fn open(mut builder: Builder) -> Result<Opened, StartError> {
     // `Opened` checks later whether the state machine needs the snapshot.
     options.state_kept = StateKept::Elsewhere;
 
+    builder.find_staged_backup(&options);
     let found = Wal::identity_in(&builder.data_dir, &options).map_err(open_error)?;
     if builder.is_restored && found.is_none() {
         return Err(Kind::NoLog.error(format!(
@@ -50,9 +62,13 @@ pub(super) async fn open(mut builder: Builder) -> Result<Opened, StartError> {
         )));
     }
     let Begun { mut log, recovered, listeners, standing, others } = match found {
-        Some(found) => builder.resume(found, id, &options).await?,
-        None => builder.begin(id, &options).await?,
+        Some(found) => {
+            builder.finish_restore(found, &options).await?;
+            builder.resume(found, id, &options).await?
+        }
+        None => builder.begin(id, program, &options).await?,
     };
+    builder.remove_restore_files(&options)?;
     // Refuse before the state machine is opened, so that nothing on this disk changes.
     if let Some(contradiction) = log.knowledge().contradiction {
         return Err(StartError::Contradiction(contradiction));
@@ -84,6 +100,7 @@ pub(super) async fn open(mut builder: Builder) -> Result<Opened, StartError> {
         network,
         has_open_admin: builder.has_open_admin,
         rejoins: builder.rejoins,
+        callers: builder.caller_limits.map(CallerService::new),
         dir: builder.data_dir,
         report: builder.report,
         platform: builder.platform,
@@ -142,7 +159,12 @@ impl Builder {
 
     /// Begins with an empty directory. The node listens only after it has asked the others, so that
     /// founders which start together do not wait for each other's answers.
-    async fn begin(&self, id: NodeId, options: &Options) -> Result<Begun, StartError> {
+    async fn begin(
+        &self,
+        id: NodeId,
+        program: Program,
+        options: &Options,
+    ) -> Result<Begun, StartError> {
         let alone = || Membership::founded([(id, self.given_address().unwrap_or_default())]);
         let founders = self.founders(id)?.or_else(alone).ok_or_else(zero_members)?;
         self.recover_log(None, id, options).await?;
@@ -152,6 +174,9 @@ impl Builder {
         let listeners = self.bind_as(id, &founders).await?;
         let identity = new_identity(id, self.cluster_id.unwrap_or_default());
         let (log, recovered) = match &self.backup {
+            Some(backup) if program == Program::Host && Archive::is_at(&*options.disk, backup) => {
+                self.restore_host(backup, identity, founders, options).await?
+            }
             Some(backup) => self.restore_log(backup, identity, founders, options).await?,
             None => self.create_log(identity, &founders, options)?,
         };
@@ -181,6 +206,27 @@ impl Builder {
 }
 
 impl Builder {
+    /// Checks the settings that only some programs may have.
+    fn check_for(&self, program: Program, election_timeout: Duration) -> Result<(), String> {
+        if let Some(CallerLimits { connections, calls, calls_per_second, call_bytes, .. }) =
+            self.caller_limits
+        {
+            if program == Program::Machine {
+                return Err("serve_callers needs an App or a host; use start or start_host".into());
+            }
+            if [connections, calls, calls_per_second, call_bytes].contains(&0) {
+                return Err(
+                    "a limit of callers is zero; raise it, or leave out serve_callers".into()
+                );
+            }
+        }
+        match &self.placement {
+            Some(placement) if program == Program::Host => placement.validate(election_timeout),
+            Some(_) => Err("placement needs a host; use start_host".into()),
+            None => Ok(()),
+        }
+    }
+
     /// Logs a difference between the members in the settings and those in the log.
     fn note_founders(&self, recovered: &Recovered) {
         let Some((_, newest)) = recovered.memberships.last() else { return };

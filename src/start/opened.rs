@@ -24,7 +24,9 @@ use crate::engine::replica::Facilities;
 use crate::error::StartError;
 use crate::handle::Handle;
 use crate::handle::launch::{self, Parts};
-use crate::host::{Factory, HostGroups, HostLimits, OnRemoved, Setup, Shared, StateFiles};
+use crate::host::{
+    CallerService, Factory, HostGroups, HostLimits, OnRemoved, Setup, Shared, StateFiles,
+};
 use crate::peers::Inbox;
 use crate::start::admin::Admin;
 use crate::start::scrub;
@@ -57,6 +59,7 @@ pub struct Opened {
     pub(super) network: Network,
     pub(super) has_open_admin: bool,
     pub(super) rejoins: bool,
+    pub(super) callers: Option<Arc<CallerService>>,
     pub(super) report: Report,
     pub(super) dir: PathBuf,
     pub(super) options: Options,
@@ -243,6 +246,9 @@ impl Opened {
         let admin = Arc::new(Admin::new(cluster.0, weak_host));
         if let Some(access) = operators {
             transport.serve_operators(access, admin.clone());
+        }
+        if let Some(callers) = opened.callers {
+            callers.serve_on(&transport);
         }
         network.port.iter().for_each(|port| transport.mount(port));
         let servers = Servers::start(&transport, network.listeners);

@@ -1,6 +1,8 @@
 //! Hosts with many groups, on the real log and the real transport. Most run on simulated machines.
 
+mod backups;
 mod batches;
+mod callers;
 mod calls;
 mod disasters;
 mod down;
@@ -14,6 +16,7 @@ mod machines;
 mod malformed;
 mod moves;
 mod naming;
+mod placement;
 mod release;
 mod restarts;
 mod restored;
@@ -26,7 +29,7 @@ mod watching;
 use std::time::Duration;
 
 use kontiki::host::{Group, GroupStatus, Started};
-use kontiki::{App, Builder, Context, GroupId, Host, Node, StartError};
+use kontiki::{App, Builder, Context, GroupId, Host, Node, Queries, Query, StartError};
 use kontiki_testkit::world::{Cluster, World};
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +51,14 @@ impl App for Root {
 #[derive(Default, Serialize, Deserialize)]
 struct Texts(Vec<String>);
 
+const ALL: Query<Texts, (), Vec<String>> = Query::new("all", |texts, ()| texts.0.clone());
+/// Panics if there is no such text.
+const AT: Query<Texts, usize, String> = Query::new("at", |texts, at| texts.0[at].clone());
+const AWAITED: Query<Texts, usize, String> =
+    Query::waiting("awaited", |it, at| it.0.get(at).cloned());
+
 impl App for Texts {
+    const QUERIES: Queries<Self> = &[&ALL, &AT, &AWAITED];
     type Command = String;
     type Response = usize;
 

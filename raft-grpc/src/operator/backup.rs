@@ -25,6 +25,12 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 pub(super) type Parts = ReceiverStream<Result<BackupPart, Status>>;
 
+/// The contents of a backup.
+pub(super) enum Scope {
+    Node,
+    AllGroups,
+}
+
 impl BackupPart {
     /// Returns the description of the backup, which the first part has.
     ///
@@ -41,6 +47,7 @@ impl BackupPart {
 pub(super) fn send(
     id: NodeId,
     node: Arc<dyn Operated>,
+    scope: Scope,
     stall_timeout: Duration,
     permit: OwnedSemaphorePermit,
 ) -> Parts {
@@ -50,7 +57,7 @@ pub(super) fn send(
         let result = tokio::select! {
             biased;
             () = transfer.parts.closed() => Ok(()),
-            result = transfer.run(id, &*node) => result,
+            result = transfer.run(id, &*node, scope) => result,
         };
         drop(permit);
         if let Err(status) = result {
@@ -67,8 +74,11 @@ struct Transfer {
 }
 
 impl Transfer {
-    async fn run(&self, id: NodeId, node: &dyn Operated) -> Result<(), Status> {
-        let source = node.snapshot().await?;
+    async fn run(&self, id: NodeId, node: &dyn Operated, scope: Scope) -> Result<(), Status> {
+        let source = match scope {
+            Scope::Node => node.snapshot().await?,
+            Scope::AllGroups => node.backup_all_groups().await?,
+        };
         let offer = Some(encode_offer(&offer(id, &*source)));
         self.put(Ok(BackupPart { offer, node: id.get(), data: Bytes::new() })).await?;
         let mut offset = 0;

@@ -2058,6 +2058,98 @@ pub struct HostState {
     /// Those that lack a member.
     #[prost(uint64, tag = "7")]
     pub incomplete: u64,
+    /// Absent without placement, or if the leader of the root does not answer.
+    #[prost(message, optional, tag = "8")]
+    pub placement: ::core::option::Option<PlacementState>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlaceRequest {
+    /// Absent to change nothing.
+    #[prost(oneof = "place_request::Action", tags = "1, 2, 3, 4, 5")]
+    pub action: ::core::option::Option<place_request::Action>,
+}
+/// Nested message and enum types in `PlaceRequest`.
+pub mod place_request {
+    /// Absent to change nothing.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Action {
+        /// Hosts.
+        #[prost(uint64, tag = "1")]
+        Drain(u64),
+        #[prost(uint64, tag = "2")]
+        Undrain(u64),
+        /// Groups.
+        #[prost(uint64, tag = "3")]
+        Pin(u64),
+        #[prost(uint64, tag = "4")]
+        Unpin(u64),
+        #[prost(bool, tag = "5")]
+        IsPaused(bool),
+    }
+}
+/// The fields are those of kontiki::host::PlacementStatus.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlacementState {
+    #[prost(bool, tag = "1")]
+    pub is_paused: bool,
+    #[prost(bool, tag = "2")]
+    pub is_at_rest: bool,
+    #[prost(string, optional, tag = "3")]
+    pub obstacle: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub hosts: ::prost::alloc::vec::Vec<PlacedHost>,
+    #[prost(message, repeated, tag = "5")]
+    pub moves: ::prost::alloc::vec::Vec<ReplicaMove>,
+    #[prost(message, optional, tag = "6")]
+    pub at_risk: ::core::option::Option<GroupIds>,
+    #[prost(message, optional, tag = "7")]
+    pub unavailable: ::core::option::Option<GroupIds>,
+    #[prost(message, optional, tag = "8")]
+    pub lost: ::core::option::Option<GroupIds>,
+    /// The present id of the host that the request names.
+    #[prost(uint64, tag = "9")]
+    pub host: u64,
+    #[prost(message, optional, tag = "10")]
+    pub pinned: ::core::option::Option<GroupIds>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlacedHost {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub zone: ::prost::alloc::string::String,
+    /// One of: up, silent, gone.
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub is_draining: bool,
+    #[prost(bool, tag = "5")]
+    pub is_drained: bool,
+    #[prost(uint64, tag = "6")]
+    pub replicas: u64,
+    #[prost(uint64, tag = "7")]
+    pub leaders: u64,
+    #[prost(string, optional, tag = "8")]
+    pub obstacle: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaMove {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(uint64, optional, tag = "2")]
+    pub from: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "3")]
+    pub to: u64,
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupIds {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// At most 1,000.
+    #[prost(uint64, repeated, tag = "2")]
+    pub first: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupState {
@@ -2372,6 +2464,53 @@ pub mod operator_client {
                 .insert(GrpcMethod::new("kontiki.raft.v1.Operator", "Backup"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Sends one backup of the root and of all other groups of the hosts.
+        pub async fn backup_all_groups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BackupPart>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::StreamCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kontiki.raft.v1.Operator/BackupAllGroups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("kontiki.raft.v1.Operator", "BackupAllGroups"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Directs the placement of groups, and returns its state afterwards.
+        pub async fn place(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlaceRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlacementState>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::StreamCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kontiki.raft.v1.Operator/Place",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("kontiki.raft.v1.Operator", "Place"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2421,6 +2560,25 @@ pub mod operator_server {
             &self,
             request: tonic::Request<super::BackupRequest>,
         ) -> std::result::Result<tonic::Response<Self::BackupStream>, tonic::Status>;
+        /// Server streaming response type for the BackupAllGroups method.
+        type BackupAllGroupsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BackupPart, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Sends one backup of the root and of all other groups of the hosts.
+        async fn backup_all_groups(
+            &self,
+            request: tonic::Request<super::BackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::BackupAllGroupsStream>,
+            tonic::Status,
+        >;
+        /// Directs the placement of groups, and returns its state afterwards.
+        async fn place(
+            &self,
+            request: tonic::Request<super::PlaceRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlacementState>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct OperatorServer<T> {
@@ -2716,6 +2874,95 @@ pub mod operator_server {
                     };
                     Box::pin(fut)
                 }
+                "/kontiki.raft.v1.Operator/BackupAllGroups" => {
+                    #[allow(non_camel_case_types)]
+                    struct BackupAllGroupsSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::ServerStreamingService<super::BackupRequest>
+                    for BackupAllGroupsSvc<T> {
+                        type Response = super::BackupPart;
+                        type ResponseStream = T::BackupAllGroupsStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::backup_all_groups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BackupAllGroupsSvc(inner);
+                        let codec = crate::codec::StreamCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kontiki.raft.v1.Operator/Place" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlaceSvc<T: Operator>(pub Arc<T>);
+                    impl<T: Operator> tonic::server::UnaryService<super::PlaceRequest>
+                    for PlaceSvc<T> {
+                        type Response = super::PlacementState;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlaceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::place(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlaceSvc(inner);
+                        let codec = crate::codec::StreamCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -2753,6 +3000,419 @@ pub mod operator_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "kontiki.raft.v1.Operator";
     impl<T> tonic::server::NamedService for OperatorServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LineCall {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Absent to cancel the call.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub payload: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LineReply {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(oneof = "line_reply::Body", tags = "2, 3, 4, 5")]
+    pub body: ::core::option::Option<line_reply::Body>,
+}
+/// Nested message and enum types in `LineReply`.
+pub mod line_reply {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Body {
+        #[prost(bytes, tag = "2")]
+        Payload(::prost::bytes::Bytes),
+        /// The call exceeds a limit, and had no effect.
+        #[prost(bool, tag = "3")]
+        IsBusy(bool),
+        /// The answer was dropped, because too many wait to be read.
+        #[prost(bool, tag = "4")]
+        IsDropped(bool),
+        #[prost(message, tag = "5")]
+        Greeting(super::Greeting),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Greeting {
+    #[prost(message, optional, tag = "1")]
+    pub introduction: ::core::option::Option<Introduction>,
+    /// The size limit of a payload. A larger one ends the line.
+    #[prost(uint64, tag = "2")]
+    pub call_bytes_max: u64,
+}
+/// Generated client implementations.
+pub mod lines_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct LinesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> LinesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LinesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            LinesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The line of a member, with the handshake of raft.proto in its metadata.
+        pub async fn of_peer(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::LineCall>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LineReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::StreamCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kontiki.raft.v1.Lines/OfPeer",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("kontiki.raft.v1.Lines", "OfPeer"));
+            self.inner.streaming(req, path, codec).await
+        }
+        /// The line of a process that is no member. The first reply is a greeting, and so is one after each
+        /// change of the members.
+        pub async fn of_caller(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::LineCall>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LineReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::StreamCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kontiki.raft.v1.Lines/OfCaller",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("kontiki.raft.v1.Lines", "OfCaller"));
+            self.inner.streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod lines_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with LinesServer.
+    #[async_trait]
+    pub trait Lines: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the OfPeer method.
+        type OfPeerStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LineReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The line of a member, with the handshake of raft.proto in its metadata.
+        async fn of_peer(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::LineCall>>,
+        ) -> std::result::Result<tonic::Response<Self::OfPeerStream>, tonic::Status>;
+        /// Server streaming response type for the OfCaller method.
+        type OfCallerStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LineReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The line of a process that is no member. The first reply is a greeting, and so is one after each
+        /// change of the members.
+        async fn of_caller(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::LineCall>>,
+        ) -> std::result::Result<tonic::Response<Self::OfCallerStream>, tonic::Status>;
+    }
+    #[derive(Debug)]
+    pub struct LinesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> LinesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for LinesServer<T>
+    where
+        T: Lines,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/kontiki.raft.v1.Lines/OfPeer" => {
+                    #[allow(non_camel_case_types)]
+                    struct OfPeerSvc<T: Lines>(pub Arc<T>);
+                    impl<T: Lines> tonic::server::StreamingService<super::LineCall>
+                    for OfPeerSvc<T> {
+                        type Response = super::LineReply;
+                        type ResponseStream = T::OfPeerStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::LineCall>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Lines>::of_peer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OfPeerSvc(inner);
+                        let codec = crate::codec::StreamCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kontiki.raft.v1.Lines/OfCaller" => {
+                    #[allow(non_camel_case_types)]
+                    struct OfCallerSvc<T: Lines>(pub Arc<T>);
+                    impl<T: Lines> tonic::server::StreamingService<super::LineCall>
+                    for OfCallerSvc<T> {
+                        type Response = super::LineReply;
+                        type ResponseStream = T::OfCallerStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::LineCall>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Lines>::of_caller(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OfCallerSvc(inner);
+                        let codec = crate::codec::StreamCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for LinesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "kontiki.raft.v1.Lines";
+    impl<T> tonic::server::NamedService for LinesServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

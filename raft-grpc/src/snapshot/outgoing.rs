@@ -14,6 +14,7 @@ use tonic::{Request, Streaming};
 
 use super::chunks::Chunks;
 use super::{Progress, encode_offer};
+use crate::channel::Expected;
 use crate::config::PATIENCE_MAX;
 use crate::failure::Failure;
 use crate::hello::StreamKind;
@@ -231,8 +232,11 @@ impl Transfer {
     async fn attempt(&mut self, address: &Uri) -> Result<(), AttemptError> {
         let config = &self.shared.config;
         let watchdog = Watchdog::beside_control(config, &self.peer);
-        let channel =
-            self.shared.dialer(PATIENCE_MAX).keep(self.peer.id, address, watchdog).await?;
+        let channel = self
+            .shared
+            .dialer(PATIENCE_MAX)
+            .keep(Expected::Node(self.peer.id), address, watchdog)
+            .await?;
         let mut client = client(config, channel);
         let (parts, outgoing) = mpsc::channel(1);
         let mut request = Request::new(ReceiverStream::new(outgoing));

@@ -6,7 +6,8 @@ const SHIPPED: &str = "src/proto/generated.rs";
 
 #[test]
 fn the_generated_code_matches_the_proto_files() {
-    let files = ["proto/raft.proto", "proto/questions.proto", "proto/operator.proto"];
+    let files =
+        ["proto/raft.proto", "proto/questions.proto", "proto/operator.proto", "proto/lines.proto"];
     let dir = tempfile::tempdir().expect("a directory");
     tonic_prost_build::configure()
         .bytes(".")

@@ -36,6 +36,8 @@ pub(super) enum CertCommand {
     Node(NodeArgs),
     /// Make the certificates of clients
     Client(ClientArgs),
+    /// Make certificates that allow only the commands and queries of an embedded service
+    Caller(ClientArgs),
     /// Revoke certificates; nodes with --peer-crl-file or --client-crl-file notice it within a second
     Revoke(RevokeArgs),
 }
@@ -123,6 +125,7 @@ pub(super) fn run(command: CertCommand) -> Result<ExitCode, Failure> {
         CertCommand::Ca(args) => make_authority(args)?,
         CertCommand::Node(args) => make_members(args)?,
         CertCommand::Client(args) => make_clients(args)?,
+        CertCommand::Caller(args) => make_callers(args)?,
         CertCommand::Revoke(args) => revoke(args)?,
     };
     show(output.as_bytes())
@@ -261,6 +264,16 @@ fn make_clients(args: ClientArgs) -> Result<String, Failure> {
     ))
 }
 
+fn make_callers(args: ClientArgs) -> Result<String, Failure> {
+    let output = Output::new(&args.directory.dir, args.users.iter(), &args.issue)?;
+    let mut lines = String::new();
+    for name in &args.users {
+        let issued = output.authority.issue_for_caller(name, output.days).map_err(failed)?;
+        lines += &output.save(name, issued, &format!("caller {name}"))?;
+    }
+    Ok(format!("{lines}\nuse it with Caller::builder(…).tls(PeerTls::files(…))\n"))
+}
+
 fn revoke(args: RevokeArgs) -> Result<String, Failure> {
     let dir = &args.directory.dir;
     let authority = load_authority(dir)?;
@@ -309,8 +322,16 @@ impl<'a> Output<'a> {
 
     /// Writes the certificate and the key of `holder`. Returns a line that describes them.
     fn issue(&self, name: &str, holder: Holder, description: &str) -> Result<String, Failure> {
-        let CertificateAndKey { certificate, key, valid_until } =
-            self.authority.issue(holder, self.days).map_err(failed)?;
+        self.save(name, self.authority.issue(holder, self.days).map_err(failed)?, description)
+    }
+
+    fn save(
+        &self,
+        name: &str,
+        issued: CertificateAndKey,
+        description: &str,
+    ) -> Result<String, Failure> {
+        let CertificateAndKey { certificate, key, valid_until } = issued;
         // A node that reads the files between the two writes keeps its previous certificate.
         write(self.dir, name, "key", &key)?;
         write(self.dir, name, "crt", &certificate)?;

@@ -5,8 +5,8 @@
 
 use kontiki::kontiki_core::ChangeSet;
 use kontiki::kontiki_grpc::operator::{
-    BackupPart, BackupRequest, InspectRequest, NodeState, OperatorClient, ReplaceRequest,
-    TransferRequest, change_request,
+    BackupPart, BackupRequest, InspectRequest, NodeState, OperatorClient, PlaceAction,
+    PlaceRequest, PlacementState, ReplaceRequest, TransferRequest, change_request,
 };
 use kontiki_client::{Client, ClientError, Retry};
 use tonic::{Code, Streaming};
@@ -56,6 +56,23 @@ impl Group {
         };
         let answer = self.0.call(Retry::Never, TransferRequest { to }, call).await;
         Ok(answer.map_err(failure)?.leader)
+    }
+
+    /// Directs placement, which can be repeated, and returns its state afterwards.
+    pub(super) async fn place(
+        &self,
+        action: Option<PlaceAction>,
+    ) -> Result<PlacementState, Failure> {
+        let call =
+            |channel, request| async move { OperatorClient::new(channel).place(request).await };
+        self.0.call(Retry::Safe, PlaceRequest { action }, call).await.map_err(failure)
+    }
+
+    pub(super) async fn backup_all_groups(&self) -> Result<Streaming<BackupPart>, Failure> {
+        let call = |channel, request| async move {
+            OperatorClient::new(channel).backup_all_groups(request).await
+        };
+        self.0.call(Retry::Safe, BackupRequest {}, call).await.map_err(failure)
     }
 
     /// Requests a backup from the first node that has all acknowledged commands.

@@ -27,14 +27,30 @@ pub(super) enum SnapshotCommand {
     Save(SaveArgs),
     /// Verify a backup file and print a summary
     Status(StatusArgs),
-    /// Create the data directory of one member of a new cluster from a backup file
+    /// Create the data directory of one member of a new cluster from a backup file; for a backup of all
+    /// groups of embedded hosts, pass only --data-dir
     Restore(RestoreArgs),
+    /// Copy one group from a backup of all groups into a file of its own, for Host::restore
+    Extract(ExtractArgs),
+}
+
+#[derive(Args)]
+pub(super) struct ExtractArgs {
+    /// Backup of all groups
+    file: PathBuf,
+    /// Id of the group, in decimal
+    group: u64,
+    /// File to write; it must not exist
+    output: PathBuf,
 }
 
 #[derive(Args)]
 pub(super) struct SaveArgs {
     /// Backup file to write; an existing file is replaced
     file: PathBuf,
+    /// For embedded hosts: save all groups at one point in time, instead of only the root
+    #[arg(long)]
+    all_groups: bool,
     #[command(flatten)]
     connect: Connect,
 }
@@ -83,6 +99,7 @@ pub(super) fn run(command: SnapshotCommand) -> Result<ExitCode, Failure> {
         SnapshotCommand::Save(args) => {
             block_on(save(&SaveArgs { file: follow_link(args.file), ..args }))?
         }
+        SnapshotCommand::Extract(args) => embedded::extract(&args),
         SnapshotCommand::Status(args) => status(&args),
         SnapshotCommand::Restore(args) => restore(args),
     }
@@ -91,6 +108,10 @@ pub(super) fn run(command: SnapshotCommand) -> Result<ExitCode, Failure> {
 async fn save(args: &SaveArgs) -> Result<ExitCode, Failure> {
     let client = args.connect.client()?;
     let mut part = begin_backup(&args.file)?;
+    if args.all_groups {
+        drop(part);
+        return embedded::save_all_groups(&args.connect.group()?, &args.file).await;
+    }
     let Some(chunks) = of_store(client.snapshot().await)? else {
         drop(part);
         return embedded::save(&args.connect.group()?, &args.file).await;
@@ -206,9 +227,10 @@ async fn receive(
 
 fn status(args: &StatusArgs) -> Result<ExitCode, Failure> {
     if let Some(backup) = embedded::verify(&args.file)? {
+        let groups = embedded::archive(&args.file)?.map(|it| it.groups());
         return match args.json {
-            true => show(format!("{:#}\n", embedded::status_json(&backup)).as_bytes()),
-            false => show(embedded::status_table(&backup).boxed().as_bytes()),
+            true => show(format!("{:#}\n", embedded::status_json(&backup, groups)).as_bytes()),
+            false => show(embedded::status_table(&backup, groups).boxed().as_bytes()),
         };
     }
     let backup = Backup::open(&args.file).map_err(Failure::new)?;
@@ -245,10 +267,14 @@ fn status(args: &StatusArgs) -> Result<ExitCode, Failure> {
 }
 
 fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
+    if let Some(archive) = embedded::archive(&args.file)? {
+        return embedded::stage(&args, &archive);
+    }
     if embedded::verify(&args.file)?.is_some() {
         return Err(Failure::usage(format!(
             "{} is a backup of an embedded group, not of the store; start each founder of the new \
-             group with Builder::restore and this file",
+             group with Builder::restore and this file. Hosts get their other groups only from a file \
+             of snapshot save --all-groups",
             args.file.display()
         )));
     }

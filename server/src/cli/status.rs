@@ -4,6 +4,7 @@
 mod corruption;
 mod embedded;
 mod groups;
+mod placement;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -66,13 +67,16 @@ pub(super) fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
         }
     })?;
     problems.extend(problems_of(&answers));
+    problems.extend(placement::problems(&answers));
     problems.extend(corruption::problems(&answers, &args.connect));
     if args.json {
         let statuses: Vec<_> = answers.iter().map(answer_json).collect();
         show(format!("{:#}\n", json!(statuses)).as_bytes())?;
     } else if !answers.is_empty() {
         let list = args.groups.then(|| groups::list(&answers).boxed());
-        show((tables(&answers) + &list.unwrap_or_default()).as_bytes())?;
+        show(
+            (tables(&answers) + &placement::text(&answers) + &list.unwrap_or_default()).as_bytes(),
+        )?;
     }
     for problem in &problems {
         print_error(problem);

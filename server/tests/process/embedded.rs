@@ -4,6 +4,7 @@ mod access;
 mod backups;
 mod group;
 mod members;
+mod placement;
 
 use kontiki::membership::Change;
 use kontiki::{GroupId, StartError, StopReason};

@@ -55,7 +55,7 @@ pub(crate) struct Facilities {
     /// The places for sending snapshots. The root needs none.
     pub(super) places: Option<Places>,
     pub(super) room: Arc<Semaphore>,
-    budget: Arc<Semaphore>,
+    pub(crate) budget: Arc<Semaphore>,
     fetching: Arc<Semaphore>,
     checks: Pacer,
 }
@@ -145,6 +145,15 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             ReportReceiver::new(move |report| _ = queue.send(Completion::Question(report)));
         let leader = LeadershipWatch(leadership_seen.clone());
         let commits = CommitTimer::new(raft.last().index);
+        let (_alive, jobs_ended) = oneshot::channel();
+        let worker = Arc::new(Worker {
+            applier: Applier::new(machine, reader.clone(), Arc::clone(&snapshots)),
+            completions,
+            has_failed: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            _alive,
+        });
+        let weak = Arc::downgrade(&worker);
         let link = Link::new(Shared {
             requests: Arc::clone(&requests),
             room: Arc::clone(&facilities.room),
@@ -169,19 +178,12 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 reports,
             ),
             snapshots: Arc::clone(&snapshots),
+            capture: Box::new(move || weak.upgrade().ok_or("it has stopped")?.capture()),
             metrics: Sources::new(&commits),
             platform: Platform::current(),
             host: Default::default(),
             save: Default::default(),
             down: Mutex::default(),
-        });
-        let (_alive, jobs_ended) = oneshot::channel();
-        let worker = Arc::new(Worker {
-            applier: Applier::new(machine, reader.clone(), Arc::clone(&snapshots)),
-            completions,
-            has_failed: AtomicBool::new(false),
-            is_stopping: AtomicBool::new(false),
-            _alive,
         });
         let replica = Self {
             driver,

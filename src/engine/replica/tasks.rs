@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kontiki_core::{Instant, LogReader};
-use kontiki_driver::{Applier, StateMachine, Task};
+use kontiki_driver::{Applier, Captured, StateMachine, Task, TaskError, TaskOutput};
 use tokio::sync::oneshot;
 
 use super::{AnswerOf, CallerOf, Replica};
@@ -27,6 +27,14 @@ pub(super) struct Worker<S: StateMachine, L> {
 impl<S: StateMachine, L: LogReader> Worker<S, L> {
     pub(super) fn is_given_up(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn capture(&self) -> Result<Captured, String> {
+        match self.applier.perform(Task::<()>::Capture) {
+            Ok(TaskOutput::Captured(captured)) => captured,
+            Ok(_) => unreachable!("a capture returns the state"),
+            Err(TaskError::Storage(reason) | TaskError::Machine(reason)) => Err(reason),
+        }
     }
 
     fn perform(&self, task: Task<CallerOf<S>>) {

@@ -1,20 +1,24 @@
 //! Describes the groups of a host for the command line.
 
 use kontiki_core::GroupId;
-use kontiki_grpc::operator::{GroupState, HostState};
+use kontiki_grpc::operator::{GroupState, HostState, PlacementState};
 
 use crate::host::{Counts, GroupStatus};
 
 /// The maximum number of groups that are listed one by one.
-const LISTED_MAX: usize = 1000;
+pub(super) const LISTED_MAX: usize = 1000;
 
-pub(super) fn describe(replicas: Vec<GroupStatus>, lost: Vec<(GroupId, String)>) -> HostState {
+pub(super) fn describe(
+    replicas: Vec<GroupStatus>,
+    lost: Vec<(GroupId, String)>,
+    placement: Option<PlacementState>,
+) -> HostState {
     let Counts { groups, leading, asleep, leaderless, incomplete, failed } = Counts::of(&replicas);
     let mut listed: Vec<_> =
         lost.into_iter().map(lost_state).chain(replicas.into_iter().map(state)).collect();
     listed.sort_by_key(|it| (it.failure.is_none(), it.leader != 0, it.missing_hosts.is_empty()));
     listed.truncate(LISTED_MAX);
-    HostState { groups, leading, asleep, leaderless, incomplete, failed, listed }
+    HostState { groups, leading, asleep, leaderless, incomplete, failed, listed, placement }
 }
 
 fn lost_state((id, kind): (GroupId, String)) -> GroupState {

@@ -14,12 +14,14 @@
 //! | The episodes that move much data, and their time limits | `engine/traffic.rs` |
 //! | The invariants of Raft in every group | `engine/traces.rs` |
 //! | The episodes of real networks | `engine/networks.rs` |
+//! | Hosts that place their groups, and a caller outside | `engine/placed.rs` |
 //! | The repairs after an episode, and the checks | `engine/runbook.rs` |
 
 mod callers;
 mod episodes;
 mod networks;
 mod operator;
+mod placed;
 mod runbook;
 mod service;
 mod site;
@@ -48,6 +50,9 @@ pub(crate) struct Arguments {
     /// First seed.
     #[arg(long, default_value_t = 0)]
     first: u64,
+    /// Run hosts that place their groups by themselves, with a caller outside, and backups of all groups.
+    #[arg(long)]
+    placement: bool,
     /// Run each seed twice, and fail if the runs differ.
     #[arg(long)]
     twice: bool,
@@ -60,6 +65,8 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
+    let run_seed = if arguments.placement { placed::run_seed } else { run_seed };
+    let flag = if arguments.placement { " --placement" } else { "" };
     let mut calls = 0;
     let mut failures = 0;
     let mut elapsed = Duration::ZERO;
@@ -75,7 +82,7 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
             Err(failure) => {
                 return Err(format!(
                     "{failure}\nreplay it with: cargo run --release -p kontiki-testkit -- engine \
-                     --first {seed} --seeds 1"
+                     --first {seed} --seeds 1{flag}"
                 ));
             }
         };

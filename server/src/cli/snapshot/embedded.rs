@@ -5,11 +5,17 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use kontiki::kontiki_storage::{Backup, BackupError, BackupWriter};
+use kontiki::GroupId;
+use kontiki::kontiki_grpc::operator::BackupPart;
+use kontiki::kontiki_storage::{
+    Archive, Backup, BackupError, BackupWriter, Disk, RealDisk, SnapshotFile, list_or_empty,
+};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use tonic::Streaming;
 
+use super::{ExtractArgs, RestoreArgs};
 use crate::cli::embedded::Group;
 use crate::cli::status::size;
 use crate::cli::{Align, Failure, Table, show};
@@ -25,8 +31,86 @@ pub(super) fn verify(path: &Path) -> Result<Option<Backup>, Failure> {
     }
 }
 
+/// Verifies a backup of all groups. Returns `None` for any other file.
+pub(super) fn archive(path: &Path) -> Result<Option<Archive>, Failure> {
+    let archive = Archive::is_at(&RealDisk, path).then(|| Archive::open(&RealDisk, path));
+    archive.transpose().map_err(Failure::new)
+}
+
+pub(super) fn extract(
+    ExtractArgs { file, group, output }: &ExtractArgs,
+) -> Result<ExitCode, Failure> {
+    let name = file.display();
+    let Some(archive) = archive(file)? else {
+        Backup::verify(file).map_err(Failure::new)?;
+        return Err(Failure::usage(format!("{name} has a single group; restore it as it is")));
+    };
+    let unknown = || Failure::new(format!("{name} has no group {group}; correct the id"));
+    let state = archive.state_of(GroupId(*group)).ok_or_else(unknown)?;
+    if output.symlink_metadata().is_ok() {
+        return Err(Failure::new(format!("{} exists; choose another name", output.display())));
+    }
+    let size = state_size(&Backup::save(state, output).map_err(Failure::new)?);
+    show(format!("Group {group} saved at {}: {size}\n", output.display()).as_bytes())
+}
+
+/// Puts a backup of all groups into a directory, from which the next start restores it.
+pub(super) fn stage(args: &RestoreArgs, archive: &Archive) -> Result<ExitCode, Failure> {
+    let RestoreArgs {
+        file,
+        data_dir: Some(dir),
+        name: None,
+        initial_cluster: None,
+        initial_cluster_token: None,
+        initial_advertise_peer_urls: None,
+        bump_revision: None,
+        keep_history: false,
+    } = args
+    else {
+        return Err(Failure::usage("for a backup of hosts, pass --data-dir and no other flag"));
+    };
+    let name = dir.display();
+    let failed = |error| Failure::new(format!("cannot use {name}: {error}"));
+    let is_interrupted = |it: &str| it.starts_with(Archive::STAGED) && it != Archive::STAGED;
+    let is_other = |it: &String| it != "lost+found" && !is_interrupted(it);
+    if list_or_empty(&RealDisk, dir).map_err(failed)?.iter().any(is_other) {
+        return Err(Failure::new(format!("{name} is not empty; move it away, or choose another")));
+    }
+    RealDisk.create_dir(dir).map_err(failed)?;
+    let source = SnapshotFile::open_on(&RealDisk, file).map_err(Failure::new)?;
+    Backup::save(&source, &dir.join(Archive::STAGED)).map_err(Failure::new)?;
+    let text = format!(
+        "{name} is ready to restore the root and {} groups, with the hash {:08x}. Give all other \
+         founders the same file, then start them as usual.\n",
+        archive.groups(),
+        archive.check()
+    );
+    show(text.as_bytes())
+}
+
 pub(super) async fn save(group: &Group, path: &Path) -> Result<ExitCode, Failure> {
-    let mut parts = group.backup().await?;
+    let backup = receive(group, group.backup().await?, path).await?;
+    if group.inspect().await.is_ok_and(|it| it.host.is_some()) {
+        eprintln!("note: the file has only the root of the hosts; --all-groups saves all groups");
+    }
+    show_saved(path, &format!("index {}", backup.snapshot.last.index), &backup)
+}
+
+pub(super) async fn save_all_groups(group: &Group, path: &Path) -> Result<ExitCode, Failure> {
+    let backup = receive(group, group.backup_all_groups().await?, path).await?;
+    show_saved(path, &format!("all groups, hash {:08x}", backup.check), &backup)
+}
+
+fn show_saved(path: &Path, contents: &str, backup: &Backup) -> Result<ExitCode, Failure> {
+    let size = state_size(backup);
+    show(format!("Snapshot saved at {}: {contents}, {size}\n", path.display()).as_bytes())
+}
+
+async fn receive(
+    group: &Group,
+    mut parts: Streaming<BackupPart>,
+    path: &Path,
+) -> Result<Backup, Failure> {
     // No timeout: the node first writes a snapshot, and pings detect a node that has died.
     let first = parts.message().await.map_err(|status| Failure::new(status.message()))?;
     let offer = first.unwrap_or_default().description().map_err(incomplete)?;
@@ -39,9 +123,7 @@ pub(super) async fn save(group: &Group, path: &Path) -> Result<ExitCode, Failure
             None => break,
         }
     }
-    let backup = writer.finish_checked(offer.len_bytes, offer.check).map_err(Failure::new)?;
-    let (index, size) = (backup.snapshot.last.index, state_size(&backup));
-    show(format!("Snapshot saved at {}: index {index}, {size}\n", path.display()).as_bytes())
+    writer.finish_checked(offer.len_bytes, offer.check).map_err(Failure::new)
 }
 
 /// Writes on another thread, because the node closes a connection that does not answer its pings.
@@ -54,23 +136,28 @@ fn incomplete(reason: impl Display) -> Failure {
     Failure::new(format!("the snapshot is incomplete: {reason}; try again"))
 }
 
-pub(super) fn status_json(backup: &Backup) -> serde_json::Value {
-    json!({
+pub(super) fn status_json(backup: &Backup, groups: Option<usize>) -> serde_json::Value {
+    let mut status = json!({
         "hash": format!("{:08x}", backup.check),
         "index": backup.snapshot.last.index.0,
         "term": backup.snapshot.last.term.0,
         "members": members(backup),
         "state_size": backup.len_bytes,
-    })
+    });
+    if let Some(groups) = groups {
+        status["groups"] = groups.into();
+    }
+    status
 }
 
-pub(super) fn status_table(backup: &Backup) -> Table {
+pub(super) fn status_table(backup: &Backup, groups: Option<usize>) -> Table {
     let mut table = Table::new([
         ("HASH", Align::Left),
         ("INDEX", Align::Right),
         ("TERM", Align::Right),
         ("MEMBERS", Align::Left),
         ("STATE SIZE", Align::Right),
+        ("GROUPS", Align::Right),
     ]);
     table.row([
         format!("{:08x}", backup.check),
@@ -78,8 +165,9 @@ pub(super) fn status_table(backup: &Backup) -> Table {
         backup.snapshot.last.term.to_string(),
         members(backup).join(","),
         state_size(backup),
+        groups.map(|it| it.to_string()).unwrap_or_default(),
     ]);
-    table
+    table.without_empty_columns()
 }
 
 fn members(backup: &Backup) -> Vec<String> {

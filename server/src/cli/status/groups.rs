@@ -100,6 +100,7 @@ pub(super) fn host_json(host: &HostState) -> serde_json::Value {
         "leaderless": host.leaderless,
         "incomplete": host.incomplete,
         "failed": host.failed,
+        "placement": host.placement.as_ref().map(super::placement::json),
         "listed": host.listed.iter().map(group).collect::<Vec<_>>(),
     })
 }

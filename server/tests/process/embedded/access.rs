@@ -1,6 +1,9 @@
 //! The callers that the admin service of a peer port accepts.
 
-use kontiki::{Builder, Node, PeerTls};
+use std::time::Duration;
+
+use kontiki::kontiki_grpc::{Config, discover};
+use kontiki::{Builder, Caller, CallerLimits, Node, PeerTls};
 use kontiki_harness::free_address;
 
 use super::group::{Group, Sum, kontiki};
@@ -18,12 +21,14 @@ async fn assert_refused(endpoint: &str, flags: &[String], message: &str) {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("backup").display().to_string();
     // One command for each call of the service.
-    let commands: [&[&str]; 5] = [
+    let commands: [&[&str]; 7] = [
         &["status"],
         &["member", "set-priority", "1", "9"],
         &["member", "replace", "1"],
         &["member", "move-leader"],
         &["snapshot", "save", &file],
+        &["snapshot", "save", "--all-groups", &file],
+        &["placement", "pause"],
     ];
     for command in commands {
         kontiki(&[command, &["--endpoints", endpoint], &flags].concat()).await.failed(1, message);
@@ -114,4 +119,46 @@ async fn the_peer_port_of_the_store_has_no_admin_service() {
         .await
         .failed(2, "NAME --peer-urls");
     store.kill().await.expect("killed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_certificate_of_a_caller_allows_calls_and_nothing_else() {
+    let group = Group::planned(1);
+    let address = &group.addresses[0];
+    let plain = format!("http://{}", free_address());
+    let dir = group.dir.path();
+    let node = format!("node=https://{address}");
+    for args in
+        [&["ca"][..], &["node", "--id=1", &node], &["caller", "app"], &["client", "operator"]]
+    {
+        kontiki(&[&["cert"], args, &["--dir", &dir.to_string_lossy()]].concat()).await.succeeded();
+    }
+    let tls = |name| {
+        PeerTls::files(
+            dir.join("ca.crt"),
+            dir.join(format!("{name}.crt")),
+            dir.join(format!("{name}.key")),
+        )
+    };
+    let builder = group.builder(1).members([(1, address)]).listen(address).listen(&plain);
+    let _node = start(builder.tls(tls("node")).serve_callers(CallerLimits::default())).await;
+
+    let patience = Duration::from_secs(10);
+    let connect = |address, name| {
+        Caller::builder([address]).tls(tls(name)).election_timeout(patience).connect()
+    };
+    assert_eq!(
+        connect(address, "app").await.expect("connects").root::<Sum>().execute(5).await,
+        Ok(5)
+    );
+    for refused in [connect(address, "operator").await, connect(&plain, "app").await] {
+        let error = refused.expect_err("refused");
+        assert!(error.to_string().contains("kontiki cert caller"), "{error}");
+    }
+
+    let only = "allows only commands and queries";
+    assert_refused(address, &flags(&group, "app"), only).await;
+    let config = Config { tls: Some(tls("app")), ..Config::for_timing(patience / 10, patience) };
+    let error = discover(address, &config).await.expect_err("it cannot join");
+    assert!(error.to_string().contains(only), "{error}");
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki::host::HostError;
-use kontiki::{App, Context, GroupId, Host, Node, Table, Tables, Timers};
+use kontiki::{App, Context, GroupId, Host, Node, Queries, Query, Table, Tables, Timers};
 use kontiki_testkit::world::Machine;
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +63,7 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
     const VERSION: u32 = RELEASE;
     const IS_QUICK: bool = RELEASE == 2;
 
+    const QUERIES: Queries<Self> = &[&Self::LIST, &Self::LONGER];
     type Command = Command;
     type Response = Vec<u64>;
 
@@ -116,6 +117,11 @@ impl<const RELEASE: u32> Default for Lists<RELEASE> {
 }
 
 impl<const RELEASE: u32> Lists<RELEASE> {
+    pub(super) const LIST: Query<Self, u8, Vec<u64>> = Query::new("list", Self::list);
+    /// Waits until a list exceeds a length.
+    pub(super) const LONGER: Query<Self, (u8, usize), Vec<u64>> =
+        Query::waiting("longer", |it, (key, len)| Some(it.list(key)).filter(|it| it.len() > len));
+
     pub(super) fn list(&self, key: u8) -> Vec<u64> {
         match &self.tables {
             Some(tables) => {

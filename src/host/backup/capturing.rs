@@ -1,0 +1,236 @@
+//! The part of every host in a backup: it captures the groups that it leads, and holds commands back.
+//!
+//! The captured states and the hold each last as long as a call is open. So they end with the
+//! connection if the host that takes the backup fails.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::io::Read;
+use std::sync::{Arc, Mutex, Weak};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use kontiki_core::{GroupId, Index, LogPosition, Term};
+use kontiki_driver::ReadKind;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+use crate::host::question::Reply;
+use crate::host::shared::Shared;
+use crate::status::Status;
+use crate::sync::lock;
+
+/// The most backups in which a host takes part at a time.
+const BACKUPS_MAX: usize = 4;
+
+/// The most groups that are captured or confirmed at a time.
+const GROUPS_MAX: usize = 128;
+
+const PIECE_BYTES: usize = 1 << 20;
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(in crate::host) enum BackupStep {
+    /// Keeps the captured states until the call is cancelled.
+    Attend,
+    /// Holds commands back until the call is cancelled, or for half the call timeout.
+    Hold,
+    /// Captures the states that have changed, and returns the marks of all replicas.
+    Capture,
+    /// Returns the marks of the captured groups that this host still leads in the same term.
+    Confirm,
+    /// Returns the next piece of a state.
+    Read { group: GroupId, last: LogPosition, offset: u64 },
+}
+
+/// The state of a replica, from the least useful.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(in crate::host) enum Mark {
+    Leaderless,
+    Failed(String),
+    /// The replica leads, but has not applied its whole log.
+    Busy,
+    Captured {
+        term: Term,
+        index: Index,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::host) struct Piece {
+    pub(super) bytes: Bytes,
+    /// The encoded founding and members of the group, in the last piece.
+    pub(super) end: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+/// The backups in which a host takes part.
+#[derive(Default)]
+pub(in crate::host) struct Backups {
+    attended: Mutex<BTreeMap<u64, Weak<Captures>>>,
+    /// Each hold has a clone.
+    holds: Arc<()>,
+}
+
+type Captures = Mutex<BTreeMap<GroupId, Capture>>;
+
+struct Capture {
+    mark: Mark,
+    founding: Vec<u8>,
+    members: Vec<u8>,
+    state: Box<dyn Read + Send>,
+    offset: u64,
+}
+
+impl Mark {
+    pub(super) fn position(&self) -> Option<LogPosition> {
+        if let Self::Captured { term, index } = *self {
+            Some(LogPosition { term, index })
+        } else {
+            None
+        }
+    }
+}
+
+impl Backups {
+    pub(in crate::host) fn is_running(&self) -> bool {
+        lock(&self.attended).values().any(|it| it.strong_count() > 0)
+    }
+
+    pub(in crate::host) fn is_holding(&self) -> bool {
+        Arc::strong_count(&self.holds) > 1
+    }
+
+    fn attend(&self, id: u64) -> Option<Arc<Captures>> {
+        let mut attended = lock(&self.attended);
+        attended.retain(|other, it| *other != id && it.strong_count() > 0);
+        let captures = (attended.len() < BACKUPS_MAX).then(Arc::default)?;
+        attended.insert(id, Arc::downgrade(&captures));
+        Some(captures)
+    }
+}
+
+pub(in crate::host) async fn answer(
+    shared: &Shared,
+    id: u64,
+    step: BackupStep,
+) -> Result<Reply, String> {
+    let captures = lock(&shared.backups.attended).get(&id).and_then(Weak::upgrade);
+    let mut marks = Vec::new();
+    match (step, captures) {
+        (BackupStep::Attend, _) => {
+            if let Some(_captures) = shared.backups.attend(id) {
+                pending::<()>().await;
+            }
+        }
+        (BackupStep::Hold, _) => hold(shared).await,
+        (BackupStep::Read { group, last, offset }, Some(captures)) => {
+            let reading =
+                shared.root().link().blocking.run(move || read(&captures, group, last, offset));
+            return reading.await.map_err(|error| error.to_string())?.map(Reply::Piece);
+        }
+        (_, None) => {
+            let reason = format!("{BACKUPS_MAX} other backups are running; retry later");
+            marks.extend(
+                groups(shared).await?.into_iter().map(|it| (it, Mark::Failed(reason.clone()))),
+            );
+        }
+        (BackupStep::Capture | BackupStep::Confirm, Some(captures)) => {
+            let captures = &captures;
+            let mark = |group| async move {
+                let mark = match step {
+                    BackupStep::Capture => capture(shared, captures, group).await,
+                    _ => confirm(shared, captures, group).await,
+                };
+                (group, mark.unwrap_or(Mark::Leaderless))
+            };
+            for some in groups(shared).await?.chunks(GROUPS_MAX) {
+                marks.extend(join_all(some.iter().copied().map(mark)).await);
+            }
+        }
+    }
+    Ok(Reply::Marks(marks))
+}
+
+pub(super) fn end_of_hold(shared: &Shared) -> Instant {
+    let now = Instant::now();
+    now + (shared.root().link().deadline() - now) / 2
+}
+
+async fn groups(shared: &Shared) -> Result<Vec<GroupId>, String> {
+    let groups = shared
+        .call(|it| it.host.replicas().map(|(id, _)| id.group).chain([GroupId::ROOT]).collect());
+    groups.await.map_err(|error| error.to_string())
+}
+
+/// Waits for more bytes than the budgets of pending commands have. Later commands queue behind that.
+async fn hold(shared: &Shared) {
+    let _hold = Arc::clone(&shared.backups.holds);
+    let Ok(of_groups) = shared.call(|it| Arc::clone(&it.facilities.budget)).await else { return };
+    let all = u32::try_from(Semaphore::MAX_PERMITS).unwrap_or(u32::MAX);
+    let waits = [&of_groups, &shared.root().link().budget].map(|it| it.acquire_many(all));
+    drop(timeout_at(end_of_hold(shared), join_all(waits)).await);
+}
+
+/// Returns `None` unless this host leads the group.
+async fn capture(shared: &Shared, captures: &Captures, group: GroupId) -> Option<Mark> {
+    let link = shared.link_of(group).filter(|it| it.down().is_none())?;
+    let Status { leadership, last, applied, .. } = *lock(&link.status);
+    if !leadership.is_leader() {
+        return None;
+    }
+    let mark = Mark::Captured { term: leadership.term, index: last };
+    if lock(captures).get(&group).is_some_and(|it| it.mark == mark) {
+        return Some(mark);
+    }
+    if applied < last {
+        return Some(Mark::Busy);
+    }
+    let founding = match group {
+        GroupId::ROOT => Vec::new(),
+        _ => shared.replica(group)?.ok()?.founding.encode(),
+    };
+    let members = link.members.borrow().membership.encode();
+    Some(match link.blocking.clone().run(move || (link.capture)()).await.ok()? {
+        Ok(it) if it.index == last => {
+            let capture =
+                Capture { mark: mark.clone(), founding, members, state: it.state, offset: 0 };
+            lock(captures).insert(group, capture);
+            mark
+        }
+        Ok(_) => Mark::Busy,
+        Err(reason) => Mark::Failed(reason),
+    })
+}
+
+async fn confirm(shared: &Shared, captures: &Captures, group: GroupId) -> Option<Mark> {
+    let mark = lock(captures).get(&group)?.mark.clone();
+    let term = mark.position()?.term;
+    let link = shared.link_of(group)?;
+    let mut leadership = link.leadership();
+    tokio::select! {
+        biased;
+        _ = leadership.wait_for(|now| !now.is_leader() || now.term != term) => return None,
+        confirmed = link.read_until(ReadKind::Confirmed, link.deadline()) => confirmed.ok()?,
+    };
+    (leadership.current().term == term).then_some(mark)
+}
+
+fn read(
+    captures: &Captures,
+    group: GroupId,
+    last: LogPosition,
+    offset: u64,
+) -> Result<Piece, String> {
+    let capture = lock(captures).remove(&group);
+    let capture = capture.filter(|it| it.mark.position() == Some(last) && it.offset == offset);
+    let mut capture = capture.ok_or("its captured state is gone")?;
+    let mut bytes = Vec::new();
+    let mut piece = capture.state.by_ref().take(PIECE_BYTES as u64);
+    piece.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    if bytes.len() < PIECE_BYTES {
+        return Ok(Piece { bytes: bytes.into(), end: Some((capture.founding, capture.members)) });
+    }
+    capture.offset += bytes.len() as u64;
+    lock(captures).insert(group, capture);
+    Ok(Piece { bytes: bytes.into(), end: None })
+}

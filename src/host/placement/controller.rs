@@ -1,0 +1,279 @@
+//! Runs placement on the leader of the root, in rounds:
+//!
+//! 1. All reachable hosts answer a survey.
+//! 2. A linearizable read shows that this host has led throughout, and yields the directives.
+//! 3. The planner returns the steps, and the leader of each group takes its own.
+//!
+//! A step names the configuration that the planner has seen, so a late one changes nothing. Each group
+//! finishes its move by itself, and the next leader of the root finds it in the next survey.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kontiki_core::{ChangeSet, GroupId, NodeId};
+use kontiki_driver::host::planner::{GroupView, HostState, Observer, Step, Survey, View, plan};
+use kontiki_driver::protocol::{Directive, Registered, Registry, encode_value};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Placement, record};
+use crate::handle::leading::while_leader;
+use crate::host::question::{Question, Reply};
+use crate::host::shared::Shared;
+use crate::host::{PlacementStatus, search};
+use crate::status::Members;
+use crate::sync::lock;
+
+/// Rounds are an election timeout apart, and one more for this many groups, so that their share of the
+/// CPU time does not grow. After a step, they are this many times as frequent.
+const GROUPS_PER_TIMEOUT: usize = 3000;
+const BUSY_FACTOR: u32 = 16;
+
+/// The most missing groups that are searched in a round, and the pause before one is searched again,
+/// in election timeouts.
+const SEARCHES_MAX: usize = 16;
+const SEARCH_TIMEOUTS: u32 = 3;
+
+/// The round whose status a caller wants.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Freshness {
+    Last,
+    Next,
+}
+
+pub(in crate::host) struct Controller {
+    pub(super) settings: Placement,
+    pub(super) started_at: Instant,
+    /// The status of the last round, while this host leads.
+    status: Mutex<Option<Arc<PlacementStatus>>>,
+    /// The callers that wait for the next round.
+    waiters: Mutex<Vec<oneshot::Sender<Arc<PlacementStatus>>>>,
+    is_wanted: Notify,
+}
+
+impl Controller {
+    /// Registers the zone of this host, and runs the rounds whenever it leads the root.
+    pub(in crate::host) fn start(shared: Arc<Shared>, settings: Placement) {
+        let zone = Directive::Zone { host: shared.id.get(), zone: settings.zone.clone() };
+        shared.controller.get_or_init(|| Self {
+            settings,
+            started_at: Instant::now(),
+            status: Mutex::default(),
+            waiters: Mutex::default(),
+            is_wanted: Notify::new(),
+        });
+        let root = shared.root().link().clone();
+        root.platform.clone().spawn(async move {
+            let registering = async {
+                while record(&shared, zone.clone()).await.is_err() {
+                    sleep(10 * shared.election_timeout).await;
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                _ = while_leader(root, |_| Rounds::new(&shared).run()) => {}
+                () = registering => {}
+            }
+        });
+    }
+
+    pub(in crate::host) fn last_status(&self) -> Option<Arc<PlacementStatus>> {
+        lock(&self.status).clone()
+    }
+
+    async fn next_status(&self) -> Option<Arc<PlacementStatus>> {
+        let (waiter, status) = oneshot::channel();
+        lock(&self.waiters).push(waiter);
+        self.is_wanted.notify_one();
+        status.await.ok()
+    }
+}
+
+pub(in crate::host) async fn answer(shared: &Shared, freshness: Freshness) -> Reply {
+    let Some(controller) = shared.controller.get() else { return Reply::Placement(None) };
+    let mut leadership = shared.root().link().leadership();
+    let status = match freshness {
+        Freshness::Last => controller.last_status(),
+        Freshness::Next => tokio::select! {
+            biased;
+            _ = leadership.wait_for(|now| !now.is_leader()) => None,
+            status = controller.next_status() => status,
+        },
+    };
+    let encode = |it: Arc<PlacementStatus>| encode_value(&*it).expect("a status is plain data");
+    status.map(encode).map_or(Reply::Busy, |it| Reply::Placement(Some(it.into())))
+}
+
+/// The rounds of one leadership.
+struct Rounds<'a> {
+    shared: &'a Arc<Shared>,
+    controller: &'a Controller,
+    observer: Arc<Mutex<Observer>>,
+    /// The longest pause between two rounds.
+    period: Duration,
+    /// The groups that no host has reported, with the time of their next search. `None` if they are lost.
+    missing: BTreeMap<GroupId, Option<Instant>>,
+}
+
+impl<'a> Rounds<'a> {
+    fn new(shared: &'a Arc<Shared>) -> Self {
+        let controller = shared.controller.get().expect("it was set at the start");
+        let observer = Observer::new(controller.settings.gone_after, shared.election_timeout);
+        Self {
+            shared,
+            controller,
+            observer: Arc::new(Mutex::new(observer)),
+            period: shared.election_timeout,
+            missing: BTreeMap::new(),
+        }
+    }
+
+    async fn run(mut self) {
+        let mut pause = Duration::ZERO;
+        loop {
+            let has_stepped = self.round().await.unwrap_or(false);
+            let least = self.period / BUSY_FACTOR;
+            pause = if has_stepped { least } else { (pause * 3 / 2).clamp(least, self.period) };
+            sleep(least).await;
+            // Either outcome ends the pause.
+            let _ = timeout(pause - least, self.controller.is_wanted.notified()).await;
+        }
+    }
+
+    /// Returns whether a group has taken a step.
+    async fn round(&mut self) -> Option<bool> {
+        let waiters = mem::take(&mut *lock(&self.controller.waiters));
+        let (view, steps, mut status) = self.decide(self.survey_hosts().await).await?;
+        self.period =
+            self.shared.election_timeout * (1 + view.groups.len() / GROUPS_PER_TIMEOUT) as u32;
+        view.add_lost(&mut status, self.find_lost(&view).await);
+
+        let status = Arc::new(status);
+        let earlier = lock(&self.controller.status).replace(Arc::clone(&status));
+        log_gone_hosts(earlier.as_deref(), &status);
+        waiters.into_iter().for_each(|waiter| drop(waiter.send(Arc::clone(&status))));
+        if status.is_paused || !view.has_majority {
+            return None;
+        }
+        Some(join_all(steps.into_iter().map(|step| self.take(&view, step))).await.contains(&true))
+    }
+
+    async fn survey_hosts(&self) -> BTreeMap<NodeId, Survey> {
+        let ask = |host| async move {
+            match timeout(2 * self.period, self.shared.ask(host, Question::Survey)).await {
+                Ok(Ok(Reply::Survey(survey))) => Some((host, survey)),
+                _ => None,
+            }
+        };
+        join_all(self.shared.reachable_hosts().into_iter().map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    async fn decide(
+        &self,
+        surveys: BTreeMap<NodeId, Survey>,
+    ) -> Option<(View, Vec<Step>, PlacementStatus)> {
+        let shared = self.shared;
+        let link = shared.root().link();
+        let now = link.clock.now();
+        let Members { index, membership } = link.newest_members().await.ok()?;
+        let root = GroupView {
+            id: GroupId::ROOT,
+            is_movable: false,
+            leader: Some(shared.id),
+            index,
+            membership,
+            failing: Vec::new(),
+            stuck: None,
+        };
+        let read = |it: &Registry| {
+            let registered: Vec<_> = it.created_after(shared.cluster, 0).map(GroupId).collect();
+            (it.directives(shared.cluster).cloned().unwrap_or_default(), registered)
+        };
+        let (directives, registered) = shared.registry().look(read).await;
+        let observer = Arc::clone(&self.observer);
+        let rules = self.controller.settings.rules;
+        let planning = link.blocking.run(move || {
+            let view = lock(&observer).view(now, surveys, root, &directives, &registered);
+            let steps = plan(&view, rules);
+            let status = view.status(&steps, directives.is_paused);
+            (view, steps, status)
+        });
+        planning.await.ok()
+    }
+
+    /// Returns whether the step was taken in time. The next round plans a failed one again.
+    async fn take(&self, view: &View, step: Step) -> bool {
+        let begun = view.move_in(&step);
+        let Step { group, changes } = step;
+        let Some(leader) = group.leader else { return false };
+        let set = ChangeSet { changes, expected: Some(group.index), force: false };
+        let reply =
+            timeout(2 * self.period, self.shared.ask(leader, Question::Step(group.id, set))).await;
+        let Ok(Ok(Reply::Done)) = reply else {
+            tracing::debug!(group = %group.id, ?reply, "a step of placement failed");
+            return false;
+        };
+        if let Some(new) = group.stuck {
+            tracing::warn!(group = %group.id, to = new.host().get(), "cancelled a stuck move");
+        } else if let Some(it) = begun {
+            tracing::info!(group = %it.group, from = it.from, to = it.to, reason = %it.reason,
+                "moving a replica");
+        }
+        true
+    }
+
+    /// A missing group may also be new, be on a silent host, or have only replicas that cannot start.
+    async fn find_lost(&mut self, view: &View) -> Vec<GroupId> {
+        let now = Instant::now();
+        let later = Some(now + self.shared.election_timeout * SEARCH_TIMEOUTS);
+        let known = |group: &GroupId| (*group, self.missing.get(group).copied().unwrap_or(later));
+        self.missing = view.missing.iter().map(known).collect();
+        if view.hosts.iter().all(|it| it.state != HostState::Silent) {
+            let shared = self.shared;
+            let mut due: Vec<_> =
+                self.missing.iter_mut().filter(|it| it.1.is_some_and(|at| at <= now)).collect();
+            due.sort_by_key(|it| *it.1);
+            due.truncate(SEARCHES_MAX);
+            let mut searches = Vec::new();
+            for (group, next) in due {
+                searches.push(async move {
+                    *next = if is_lost(shared, *group).await { None } else { later }
+                });
+            }
+            join_all(searches).await;
+        }
+        self.missing.iter().filter(|(_, next)| next.is_none()).map(|(group, _)| *group).collect()
+    }
+}
+
+impl Drop for Rounds<'_> {
+    fn drop(&mut self) {
+        *lock(&self.controller.status) = None;
+    }
+}
+
+/// Hosts that do not answer are gone, so they leave nothing undecided.
+async fn is_lost(shared: &Arc<Shared>, group: GroupId) -> bool {
+    match shared.registry().look(|it| it.get(shared.cluster, group.0)).await {
+        Some(Registered::Created(it)) => search::is_lost(shared, group, &it).await != Some(false),
+        _ => false,
+    }
+}
+
+fn log_gone_hosts(earlier: Option<&PlacementStatus>, now: &PlacementStatus) {
+    for host in now.hosts.iter().filter(|it| it.state == HostState::Gone) {
+        let mut before = earlier.iter().flat_map(|it| &it.hosts);
+        if !before.any(|it| it.id == host.id && it.state == host.state) {
+            tracing::warn!(host = host.id, replicas = host.replicas, "a host is gone");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The part of every host in placement: it reports its replicas, and takes steps in those that lead.
+
+use kontiki_core::{ChangeSet, GroupId};
+use kontiki_driver::host::planner::{ReplicaReport, Survey};
+
+use crate::host::question::Reply;
+use crate::host::shared::Shared;
+use crate::host::{GroupStatus, HostError, groups};
+
+/// Wakes no group.
+pub(in crate::host) async fn survey(shared: &Shared) -> Result<Survey, HostError> {
+    let groups = groups(shared).await?;
+    let has_room = shared.call(|it| it.is_open && !it.host.is_full() && !it.host.lacks_groups());
+    let is_starting = |it: &&GroupStatus| it.status.is_none() && it.failure.is_none();
+    Ok(Survey {
+        has_room: has_room.await?,
+        live: shared.call(|it| it.host.live_hosts().collect()).await?,
+        is_backing_up: shared.backups.is_running(),
+        stored: groups.len(),
+        starting: groups.iter().filter(is_starting).map(|it| it.id).collect(),
+        replicas: groups.into_iter().filter_map(report).collect(),
+    })
+}
+
+fn report(
+    GroupStatus { id, status, failure, missing_hosts, .. }: GroupStatus,
+) -> Option<ReplicaReport> {
+    let status = status?;
+    let membership = &status.members.membership;
+    Some(ReplicaReport {
+        group: id,
+        member: status.id,
+        is_sound: failure.is_none() && !status.is_in_doubt(),
+        is_leader: failure.is_none() && status.leadership.is_leader(),
+        term: status.leadership.term,
+        index: status.members.index,
+        membership: (!membership.members().is_empty()).then(|| membership.encode().into()),
+        missing_hosts,
+    })
+}
+
+pub(in crate::host) async fn take_step(
+    shared: &Shared,
+    group: GroupId,
+    set: ChangeSet,
+) -> Result<Reply, String> {
+    if shared.backups.is_holding() {
+        return Ok(Reply::Busy);
+    }
+    let link = shared.link_of(group).ok_or("the replica does not run")?;
+    link.change_membership(set).await.map(|_| Reply::Done).map_err(|error| error.to_string())
+}

@@ -1,0 +1,142 @@
+//! The process in which a [`Remote`](super::Remote) lives, and its way to the replicas.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki_core::{GroupId, Membership, NodeId};
+use kontiki_driver::codec::decode;
+use kontiki_driver::protocol::Format;
+use kontiki_grpc::line::{CallerTransport, LineError};
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::serving::{self, Absence, Request};
+use crate::clock::Clock;
+use crate::engine::link::deadline;
+use crate::host::call_places::Place;
+use crate::host::question::{Question, Reply};
+use crate::host::shared::Shared;
+
+pub(in crate::host) enum Origin {
+    Host(Arc<Shared>),
+    Outside(Arc<Outside>),
+}
+
+/// The connections and settings of a process that is no member.
+pub(in crate::host) struct Outside {
+    pub(super) transport: CallerTransport,
+    pub(super) clock: Clock,
+    pub(super) call_timeout: Duration,
+    pub(super) election_timeout: Duration,
+}
+
+impl Origin {
+    pub(super) fn host(&self) -> Option<&Shared> {
+        if let Self::Host(host) = self { Some(host) } else { None }
+    }
+
+    pub(super) fn now(&self) -> kontiki_core::Instant {
+        match self {
+            Self::Host(host) => host.root().link().clock.now(),
+            Self::Outside(outside) => outside.clock.now(),
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        match self {
+            Self::Host(host) => host.root().link().deadline(),
+            Self::Outside(outside) => deadline(outside.call_timeout),
+        }
+    }
+
+    pub(super) fn election_timeout(&self) -> Duration {
+        match self {
+            Self::Host(host) => host.election_timeout,
+            Self::Outside(outside) => outside.election_timeout,
+        }
+    }
+
+    pub(super) async fn pause(&self) {
+        sleep(self.election_timeout() / 50).await;
+    }
+
+    pub(super) fn format(&self) -> Format {
+        self.host().map_or(Format::NEWEST, |host| host.registry().format())
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        self.host().is_some_and(Shared::has_stopped)
+    }
+
+    /// Returns the reason why the nodes refuse this process, if they do.
+    pub(super) fn refusal(&self) -> Option<String> {
+        if let Self::Outside(outside) = self { outside.transport.refusal() } else { None }
+    }
+
+    pub(super) fn members(&self) -> Arc<Membership> {
+        match self {
+            Self::Host(host) => host.hosts(),
+            Self::Outside(outside) => outside.transport.members(),
+        }
+    }
+
+    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
+        match self {
+            Self::Host(host) => host.is_reachable(node),
+            Self::Outside(outside) => outside.transport.is_reachable(node),
+        }
+    }
+
+    /// Waits for the right to send a command. A line needs none.
+    pub(super) async fn take_place(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        deadline: Instant,
+    ) -> Result<Option<Place>, Elapsed> {
+        let Self::Host(host) = self else { return Ok(None) };
+        timeout_at(deadline, host.calling.take(node, group)).await.map(Some)
+    }
+
+    /// Sends a request, without a timeout. After an error, it may have been delivered.
+    pub(super) async fn ask(&self, node: NodeId, request: Request) -> Result<Reply, String> {
+        match (self, request) {
+            // Hosts of earlier releases know only this form.
+            (Self::Host(host), Request::Propose { group, app, entry }) => {
+                host.ask(node, Question::Propose { group, app, entry }).await
+            }
+            (Self::Host(host), request) => host.ask(node, Question::Remote(request)).await,
+            (Self::Outside(outside), request) => outside.ask(node, &request).await,
+        }
+    }
+
+    /// Returns the reason why no host has a replica, if waiting does not help.
+    pub(super) async fn absence(&self, group: GroupId, deadline: Instant) -> Option<Absence> {
+        if let Self::Host(host) = self {
+            return timeout_at(deadline, serving::absence(host, group)).await.ok()?;
+        }
+        // A node that is cut off from the root cannot tell, so each attempt asks any one, briefly.
+        let members = self.members();
+        let nodes = members.members().iter().map(|it| it.id).filter(|id| self.is_reachable(*id));
+        let node = nodes.min_by_key(|_| kontiki_platform::random())?;
+        let deadline = deadline.min(Instant::now() + self.election_timeout());
+        match timeout_at(deadline, self.ask(node, Request::Absence(group))).await {
+            Ok(Ok(Reply::Absence(absence))) => absence,
+            _ => None,
+        }
+    }
+}
+
+impl Outside {
+    async fn ask(&self, node: NodeId, request: &Request) -> Result<Reply, String> {
+        match self.transport.call(node, request.encode()).await {
+            Ok(reply) => decode(&reply).map_err(|error| error.to_string()),
+            Err(LineError::Busy) => Ok(Reply::Busy),
+            Err(error @ LineError::NotSent) => Ok(Reply::Refused(error.to_string())),
+            Err(error @ LineError::TooLarge(_)) => Ok(Reply::Invalid(format!(
+                "{error}; make it smaller, or raise CallerLimits::call_bytes"
+            ))),
+            Err(error @ LineError::Lost) => Err(error.to_string()),
+        }
+    }
+}

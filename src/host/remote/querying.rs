@@ -1,0 +1,188 @@
+//! Takes a query from one replica to the next, until one answers it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::{GroupId, NodeId};
+use kontiki_driver::codec::CodecError;
+use kontiki_driver::protocol::{AnyQuery, decode_value, encode_value};
+use kontiki_driver::{App, Query};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Absence, PATIENCE_TIMEOUTS, Remote, RemoteCaller, Request};
+use crate::app::querying::{Queried, QueryCall, WAIT_MAX};
+use crate::engine::reads::Consistency;
+use crate::error::{error_from, lost, no_group};
+use crate::host::question::Reply;
+
+/// The reason why a query has no answer. Queries change nothing, so a retry does no harm.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum QueryError {
+    /// No replica has answered within the call timeout. The text has the last failure.
+    #[error("the query has timed out ({0}); check that a majority of the group runs, and retry")]
+    Unavailable(String),
+    /// The replicas do not know the query or its argument, it has panicked, or it exceeds a limit.
+    #[error("the query {name:?} was refused: {reason}")]
+    Refused {
+        /// The name of the query.
+        name: String,
+        /// The cause.
+        reason: String,
+    },
+    /// The argument cannot be encoded, or the answer cannot be decoded.
+    #[error("the types of the query do not fit: {0}")]
+    Codec(CodecError),
+    /// The group was never created, or was removed.
+    #[error("{}", no_group(*.0))]
+    NoGroup(GroupId),
+    /// No host has a replica of the group any more.
+    #[error("{}", lost(*.0))]
+    Lost(GroupId),
+    /// The group runs another `App`.
+    #[error("group {group} runs {app}; call it with that type")]
+    OtherApp {
+        /// The group.
+        group: GroupId,
+        /// The name of its `App`.
+        app: String,
+    },
+    /// The host of the caller has stopped.
+    #[error("this host has stopped; use another one")]
+    Stopped,
+}
+
+error_from!(QueryError);
+
+impl<A: App> Remote<A> {
+    /// Asks a query, which sees every command that was executed anywhere before this call.
+    ///
+    /// A [waiting](Query::waiting) query has no timeout while its group is available, and follows
+    /// failovers and moves. Drop the future to cancel it.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn query<Q, R>(&self, query: Query<A, Q, R>, argument: Q) -> Result<R, QueryError>
+    where
+        Q: Serialize + DeserializeOwned,
+        R: Serialize + DeserializeOwned,
+    {
+        self.query_with(Consistency::Linearizable, query, argument).await
+    }
+
+    /// Asks a query under another [`Consistency`]. A stale one needs only one replica, which must reach
+    /// its index within the call timeout.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn query_with<Q, R>(
+        &self,
+        consistency: Consistency,
+        query: Query<A, Q, R>,
+        argument: Q,
+    ) -> Result<R, QueryError>
+    where
+        Q: Serialize + DeserializeOwned,
+        R: Serialize + DeserializeOwned,
+    {
+        let call = QueryCall {
+            name: query.name().to_owned(),
+            argument: encode_value(&argument).map_err(QueryError::Codec)?.into(),
+            consistency,
+            patience: self.caller.origin.election_timeout() * PATIENCE_TIMEOUTS,
+        };
+        let wait = if query.may_wait() { WAIT_MAX } else { Duration::ZERO };
+        loop {
+            if let Some(answer) = self.caller.query(call.clone(), wait).await? {
+                return decode_value(&answer).map_err(QueryError::Codec);
+            }
+        }
+    }
+}
+
+impl RemoteCaller {
+    /// Returns `None` if a replica has waited in vain.
+    async fn query(
+        &self,
+        mut call: QueryCall,
+        wait: Duration,
+    ) -> Result<Option<Bytes>, QueryError> {
+        let Self { origin, group, .. } = self;
+        let deadline = origin.deadline();
+        let mut failure = None;
+        while Instant::now() < deadline && !origin.has_stopped() {
+            let mut has_replica = false;
+            let mut refusal = None;
+            for host in self.candidates().filter(|it| origin.is_reachable(*it)) {
+                let began = Instant::now();
+                if began >= deadline {
+                    break;
+                }
+                call.patience = call.patience.min(deadline - began);
+                match self.query_at(host, &call, deadline, wait).await {
+                    None => continue,
+                    Some(Queried::Answered(answer)) => return Ok(Some(answer)),
+                    Some(Queried::Waiting) => return Ok(None),
+                    Some(Queried::OtherApp(app)) => {
+                        return Err(QueryError::OtherApp { group: *group, app });
+                    }
+                    // During an upgrade, another replica may know the query.
+                    Some(Queried::Refused(reason)) => refusal = Some(reason),
+                    Some(Queried::Failed(reason)) => {
+                        failure = Some(format!("on node {host}, {reason}"))
+                    }
+                }
+                has_replica = true;
+                self.try_last(host);
+            }
+            if let Some(reason) = refusal {
+                return Err(QueryError::Refused { name: call.name, reason });
+            }
+            if !has_replica && let Some(absence) = Box::pin(origin.absence(*group, deadline)).await
+            {
+                return Err(match absence {
+                    Absence::NoGroup => QueryError::NoGroup(*group),
+                    Absence::Lost => QueryError::Lost(*group),
+                });
+            }
+            call.patience = call.patience.saturating_mul(2);
+            origin.pause().await;
+        }
+        Err(match origin.refusal() {
+            Some(reason) => QueryError::Refused { name: call.name, reason },
+            None if origin.has_stopped() => QueryError::Stopped,
+            None => QueryError::Unavailable(failure.unwrap_or_else(|| "no replica answers".into())),
+        })
+    }
+
+    /// Returns `None` if the host has no replica.
+    async fn query_at(
+        &self,
+        host: NodeId,
+        call: &QueryCall,
+        deadline: Instant,
+        wait: Duration,
+    ) -> Option<Queried> {
+        let request = Request::Query { group: self.group, app: self.app, call: call.clone() };
+        let began = Instant::now();
+        Some(match timeout_at(deadline + wait, self.origin.ask(host, request)).await {
+            Ok(Ok(Reply::Queried(queried, Some(leader)))) => {
+                self.try_first(self.process_of(leader));
+                queried
+            }
+            Ok(Ok(Reply::Queried(queried, None))) => {
+                self.try_last(host);
+                queried
+            }
+            Ok(Ok(Reply::Invalid(reason))) => Queried::Refused(reason),
+            Ok(Ok(Reply::Busy)) => Queried::Failed("the caller exceeds its limits".to_owned()),
+            Ok(Ok(_)) => return None,
+            // The read has succeeded within its patience, and the connection broke during the wait.
+            Ok(Err(_)) if !wait.is_zero() && began.elapsed() > call.patience => Queried::Waiting,
+            Ok(Err(reason)) => Queried::Failed(reason),
+            Err(_) => Queried::Failed("there is no answer".to_owned()),
+        })
+    }
+}

@@ -1,0 +1,116 @@
+//! The rules that a host adds to the membership changes of its replicas.
+
+use std::sync::{Arc, Weak};
+
+use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, NodeId};
+use kontiki_platform::Boxed;
+use tokio::time::timeout_at;
+
+use super::departure;
+use super::shared::Shared;
+use crate::engine::link::{HostRules, Link};
+use crate::error::ChangeMembershipError;
+use crate::handle::sessions::{Answer, Session};
+use crate::status::Members;
+
+/// The rules for the root of a host.
+pub(super) struct RootRules(pub(super) Weak<Shared>);
+
+/// The rules for any other group.
+pub(super) struct GroupRules {
+    shared: Weak<Shared>,
+    root: Session,
+    group: GroupId,
+    pub(super) names_group: bool,
+}
+
+impl HostRules for RootRules {
+    fn clock_ms(&self) -> Option<u64> {
+        None
+    }
+
+    fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
+        Box::pin(async move {
+            let shared = self.0.upgrade().ok_or(ChangeMembershipError::Stopped)?;
+            let checks = async {
+                for change in &set.changes {
+                    if let Change::Remove(host) = change {
+                        departure::check(&shared, *host, &set).await?;
+                    }
+                }
+                Ok(())
+            };
+            let checked = timeout_at(shared.root().link().deadline(), checks).await;
+            checked.unwrap_or(Err(ChangeMembershipError::Busy)).map(|()| set)
+        })
+    }
+}
+
+impl GroupRules {
+    pub(super) fn new(shared: &Arc<Shared>, group: GroupId) -> Self {
+        Self {
+            shared: Arc::downgrade(shared),
+            root: shared.root().clone(),
+            group,
+            names_group: false,
+        }
+    }
+}
+
+impl HostRules for GroupRules {
+    fn clock_ms(&self) -> Option<u64> {
+        Some(self.root.clock_ms())
+    }
+
+    fn process_of(&self, member: NodeId) -> NodeId {
+        member.host()
+    }
+
+    fn named_group(&self) -> Option<GroupId> {
+        self.names_group.then_some(self.group)
+    }
+
+    fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
+        Box::pin(async move {
+            match self.shared.upgrade().and_then(|it| it.replica(self.group)?.ok()) {
+                Some(replica) => check_placement(&self.root, &replica.link, set).await,
+                None => Ok(set), // The replica has stopped, and refuses the request itself.
+            }
+        })
+    }
+}
+
+/// Refuses to add a member on an unknown host, or a second one on any host. The result is refused in
+/// turn if the members change before it is executed.
+async fn check_placement(
+    root: &Session,
+    link: &Link<Answer>,
+    mut set: ChangeSet,
+) -> Result<ChangeSet, ChangeMembershipError> {
+    let added = set.changes.iter().filter_map(|change| match change {
+        Change::AddVoter(member) | Change::AddLearner(member) => Some(member.id),
+        _ => None,
+    });
+    let added: Vec<NodeId> = added.collect();
+    if added.is_empty() {
+        return Ok(set);
+    }
+    let is_host = |hosts: &Members, id: NodeId| hosts.membership.member(id.host()).is_some();
+    let mut hosts = root.link().members.borrow().clone();
+    if !added.iter().all(|id| is_host(&hosts, *id)) {
+        hosts = root.link().newest_members().await?;
+    }
+    let group = link.newest_members().await?;
+    let mut members: Vec<NodeId> = group.membership.members().iter().map(|it| it.id).collect();
+    for id in added {
+        if !is_host(&hosts, id) {
+            return Err(ChangeMembershipError::Refused(ChangeError::UnknownMember(id.host())));
+        }
+        if let Some(other) = members.iter().find(|it| **it != id && it.host() == id.host()) {
+            return Err(ChangeMembershipError::Refused(ChangeError::DuplicateMember(*other)));
+        }
+        members.push(id);
+    }
+    set.expected.get_or_insert(group.index);
+    Ok(set)
+}

@@ -1,0 +1,69 @@
+//! Directs and describes placement for the command line.
+
+use std::time::Duration;
+
+use kontiki_core::GroupId;
+use kontiki_driver::protocol::Directive;
+use kontiki_grpc::operator::{GroupIds, PlaceAction, PlacedHost, PlacementState, ReplicaMove};
+use tokio::time::timeout;
+
+use super::groups::LISTED_MAX;
+use crate::host::{Freshness, HostError, HostPlacement, Move, PlacementStatus, Shared};
+
+/// The time for which the status of a host waits for the leader of the root.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+pub(super) async fn inspect(host: &Shared) -> Option<PlacementState> {
+    timeout(PATIENCE, host.placement(Freshness::Last)).await.ok()?.ok().map(describe)
+}
+
+pub(super) async fn place(
+    shared: &Shared,
+    action: Option<PlaceAction>,
+) -> Result<PlacementState, HostError> {
+    let host = match action {
+        Some(PlaceAction::Drain(id) | PlaceAction::Undrain(id)) => shared.present_id(id),
+        _ => 0,
+    };
+    if let Some(action) = action {
+        let directive = match action {
+            PlaceAction::Drain(_) => Directive::Drain(host),
+            PlaceAction::Undrain(_) => Directive::Undrain(host),
+            PlaceAction::Pin(group) => Directive::Pin(group),
+            PlaceAction::Unpin(group) => Directive::Unpin(group),
+            PlaceAction::IsPaused(true) => Directive::Pause,
+            PlaceAction::IsPaused(false) => Directive::Resume,
+        };
+        shared.direct(directive).await?;
+    }
+    Ok(PlacementState { host, ..describe(shared.placement(Freshness::Next).await?) })
+}
+
+fn describe(status: PlacementStatus) -> PlacementState {
+    let ids = |groups: Vec<GroupId>| GroupIds {
+        count: groups.len() as u64,
+        first: groups.iter().take(LISTED_MAX).map(|it| it.0).collect(),
+    };
+    PlacementState {
+        is_paused: status.is_paused,
+        is_at_rest: status.is_at_rest,
+        obstacle: status.obstacle,
+        hosts: status.hosts.into_iter().map(describe_host).collect(),
+        moves: status.moves.into_iter().take(LISTED_MAX).map(describe_move).collect(),
+        at_risk: Some(ids(status.at_risk)),
+        unavailable: Some(ids(status.unavailable)),
+        lost: Some(ids(status.lost)),
+        pinned: Some(ids(status.pinned)),
+        host: 0,
+    }
+}
+
+fn describe_host(host: HostPlacement) -> PlacedHost {
+    let state = host.state.to_string();
+    let HostPlacement { id, zone, is_draining, is_drained, replicas, leaders, obstacle, .. } = host;
+    PlacedHost { id, zone, state, is_draining, is_drained, replicas, leaders, obstacle }
+}
+
+fn describe_move(Move { group, from, to, reason, .. }: Move) -> ReplicaMove {
+    ReplicaMove { group: group.0, from, to, reason: reason.to_string() }
+}

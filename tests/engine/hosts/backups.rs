@@ -1,0 +1,143 @@
+//! One backup of all groups.
+
+use std::path::Path;
+use std::time::Duration;
+
+use kontiki::host::HostError;
+use kontiki::{Builder, CallerLimits, ExecuteError, GroupId, Host, NotExecuted};
+use kontiki_testkit::world::World;
+use tokio::time::sleep;
+
+use super::callers::connect;
+use super::{ALL, Root, Texts, on_hosts, start, start_group};
+
+const FILE: &str = "/backup";
+
+/// The groups 1 to 3 with one replica each, on the host of the same number, and the text of that number.
+const FORMAT_1: &[u8] = include_bytes!("../../formats/all-groups-1.backup");
+
+fn saved(world: &World) -> Vec<u8> {
+    let mut files = world.machine(1).disk().files().into_iter();
+    files.find(|(path, _)| path == Path::new(FILE)).expect("written").1
+}
+
+/// Replaces all hosts by those of a new cluster, and returns the first.
+async fn restore(world: &World, file: &[u8], count: u64) -> Host<Root> {
+    world.machines().iter().for_each(|it| it.uninstall());
+    for machine in (1..=count).map(|id| world.machine(id)) {
+        machine.lose_disk();
+        machine.disk().put_file(Path::new(FILE), file);
+    }
+    let program = |it: Builder| {
+        it.restore(FILE).serve_callers(CallerLimits::default()).start_host(Root, start_group)
+    };
+    world.start(count, program).await.get(1).await
+}
+
+async fn all(host: &Host<Root>, group: u64) -> Vec<String> {
+    host.remote(GroupId(group), []).query(ALL, ()).await.expect("answered")
+}
+
+#[test]
+fn a_command_never_appears_without_those_that_had_returned_before_it() {
+    on_hosts(3, async |world, hosts| {
+        let one = hosts.get(1).await;
+        for group in 1..=2 {
+            one.create(GroupId(group), [group + 1], "texts").await.expect("created");
+        }
+        // Host 3 hears of the backup much later than host 2, and writes to both groups in turn.
+        let three = hosts.get(3).await;
+        let writer = world.spawn(async move {
+            for remote in [1, 2].map(|it| three.remote::<Texts>(GroupId(it), [])).iter().cycle() {
+                remote.execute("a".into()).await.expect("no call fails");
+            }
+        });
+        world.network().delay(1, 3, Duration::from_millis(100));
+        sleep(Duration::from_millis(500)).await;
+        let before = all(&one, 2).await.len();
+        one.backup(FILE).await.expect("saved");
+        writer.abort();
+
+        let one = restore(&world, &saved(&world), 3).await;
+        let [first, second] = [all(&one, 1).await.len(), all(&one, 2).await.len()];
+        assert!(0 < before && before <= second, "{before} {second}");
+        assert!(first == second || first == second + 1, "{first} {second}");
+    });
+}
+
+#[test]
+fn format_1_is_restored_on_other_hosts_whose_start_up_code_is_unchanged() {
+    World::run(0, async |world| {
+        let one = restore(&world, FORMAT_1, 2).await;
+        for group in 1..=3 {
+            one.create(GroupId(group), [group], "texts").await.expect("it exists");
+            assert_eq!(all(&one, group).await, [group.to_string()]);
+        }
+        assert!(matches!(
+            one.create(GroupId(1), [1], "watch").await,
+            Err(HostError::Conflict { .. })
+        ));
+        one.move_replica(GroupId(1), 1, 2).await.expect("moved");
+        one.remove(GroupId(3)).await.expect("removed");
+
+        // A state of several pieces survives a second generation, which refuses the callers of the first.
+        let old = connect(&world).await.expect("connects").remote::<Texts>(GroupId(1));
+        for _ in 0..2 {
+            old.execute("x".repeat(600_000)).await.expect("executed");
+        }
+        one.backup(FILE).await.expect("saved");
+        let one = restore(&world, &saved(&world), 1).await;
+        assert_eq!(all(&one, 1).await.concat().len(), 1_200_001);
+        assert!(matches!(
+            one.create(GroupId(3), [1], "texts").await,
+            Err(HostError::Removed { .. })
+        ));
+        let refused = old.execute("late".into()).await;
+        assert!(
+            matches!(refused, Err(ExecuteError::NotExecuted(NotExecuted::Refused(_)))),
+            "{refused:?}"
+        );
+    });
+}
+
+#[test]
+fn a_group_without_a_leader_fails_the_backup_and_leaves_the_earlier_file() {
+    on_hosts(3, async |world, hosts| {
+        let one = hosts.get(1).await;
+        for group in 1..=3 {
+            one.create(GroupId(group), [group], "texts").await.expect("created");
+            one.remote::<Texts>(GroupId(group), [])
+                .execute(group.to_string())
+                .await
+                .expect("executed");
+        }
+        one.backup(FILE).await.expect("saved");
+        let earlier = saved(&world);
+        world.machine(3).kill();
+        let error = one.backup(FILE).await.expect_err("incomplete");
+        assert!(error.to_string().contains("group 3 has no leader"), "{error}");
+        assert_eq!(saved(&world), earlier);
+
+        let error = one.restore(GroupId(9), [1], "texts", FILE).await.expect_err("refused");
+        assert!(error.to_string().contains("is a backup of all groups"), "{error}");
+    });
+}
+
+#[test]
+fn a_restore_that_loses_its_power_at_any_write_is_finished_by_the_next_start() {
+    World::run(0, async |world| {
+        let machine = world.machine(1);
+        for operations in 0.. {
+            machine.lose_disk();
+            machine.disk().put_file(Path::new(FILE), FORMAT_1);
+            machine.disk().cut_after(operations);
+            if machine.builder(1).restore(FILE).start_host(Root, start_group).await.is_ok() {
+                return assert!(operations > 30);
+            }
+            machine.cut_power();
+            let host = start(machine.builder(1).restore(FILE)).await;
+            host.create(GroupId(3), [3], "texts").await.expect("it exists");
+            assert_eq!(all(&host, 3).await, ["3"], "after {operations} operations");
+        }
+    });
+}
