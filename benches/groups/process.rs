@@ -1,4 +1,4 @@
-//! The host processes of the benchmarks `groups` and `tables`.
+//! The host processes of the benchmarks `groups`, `placement` and `tables`.
 
 #![allow(dead_code)] // Each benchmark uses a part.
 
@@ -82,11 +82,16 @@ impl Drop for Process {
     }
 }
 
-/// Returns the settings of one of three hosts, on an address that only this benchmark uses.
-pub fn builder(id: u64, parent: u32, dir: &Path) -> Builder {
+/// Returns an address that only the benchmark in the process `parent` uses.
+pub fn address(id: u64, parent: u32) -> String {
     let [.., high, low] = parent.to_be_bytes();
+    format!("127.80.{high}.{low}:700{id}")
+}
+
+/// Returns the settings of one of three hosts.
+pub fn builder(id: u64, parent: u32, dir: &Path) -> Builder {
     Node::builder(id)
-        .members([1, 2, 3].map(|id| (id, format!("127.80.{high}.{low}:700{id}"))))
+        .members([1, 2, 3].map(|id| (id, address(id, parent))))
         .data_dir(dir.join(id.to_string()))
         .call_timeout(Duration::from_secs(60))
 }

@@ -1,0 +1,224 @@
+//! cargo run --example object_cluster
+//!
+//! The object store of `objects.rs` on five processes, with a client that is no member. While the client
+//! writes, one host is killed for good and another is drained. Then everything is restored from a backup.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use kontiki::{
+    App, Caller, CallerLimits, Context, GroupId, Host, Node, Placement, Queries, Query, Table,
+    Tables,
+};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, Command};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+const SHARDS: u64 = 10;
+
+/// The number of changes that a shard remembers.
+const FEED_MAX: u64 = 100_000;
+
+/// The objects by bucket and name, and their changes by number.
+const OBJECTS: Table<(String, String), Object> = Table::new("objects");
+const FEED: Table<u64, Change> = Table::new("feed");
+
+#[derive(Default, Serialize, Deserialize)]
+struct Shard {
+    tables: Tables,
+    last_change: u64,
+}
+
+const LIST: Query<Shard, (String, String), Vec<String>> =
+    Query::new("list", |shard, (bucket, prefix)| shard.list(&bucket, &prefix));
+
+/// Waits for the changes after a number.
+const CHANGES: Query<Shard, u64, Vec<(u64, Change)>> = Query::waiting("changes", |shard, seen| {
+    (shard.last_change > seen).then(|| shard.tables.range(FEED, seen + 1..).take(1000).collect())
+});
+
+impl App for Shard {
+    const QUERIES: Queries<Self> = &[&LIST, &CHANGES];
+    type Command = Change;
+    type Response = Option<Object>;
+
+    fn apply(&mut self, _: &Context, change: Change) -> Option<Object> {
+        self.last_change += 1;
+        self.tables.insert(FEED, self.last_change, &change);
+        self.tables.remove(FEED, self.last_change.saturating_sub(FEED_MAX));
+        let key = (&change.bucket, &change.name);
+        match &change.object {
+            Some(object) => self.tables.insert(OBJECTS, key, object),
+            None => self.tables.remove(OBJECTS, key),
+        }
+    }
+
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
+        Some(&mut self.tables)
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Object {
+    size: u64,
+}
+
+/// Puts an object, or deletes it.
+#[derive(Serialize, Deserialize)]
+struct Change {
+    bucket: String,
+    name: String,
+    object: Option<Object>,
+}
+
+impl Shard {
+    /// Returns the first names in a bucket that begin with `prefix`.
+    fn list(&self, bucket: &str, prefix: &str) -> Vec<String> {
+        let keys = self.tables.range(OBJECTS, (bucket, prefix)..).map(|(key, _)| key);
+        let found = keys.take_while(|key| key.0 == bucket && key.1.starts_with(prefix));
+        found.map(|(_, name)| name).take(1000).collect()
+    }
+}
+
+/// The root group, which has nothing to remember: a hash gives each bucket its shard.
+#[derive(Serialize, Deserialize)]
+struct Root;
+
+impl App for Root {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (): ()) {}
+}
+
+fn shard_of(bucket: &str) -> GroupId {
+    GroupId(1 + bucket.bytes().map(u64::from).sum::<u64>() % SHARDS)
+}
+
+fn address(id: u64) -> String {
+    format!("127.0.0.1:761{id}")
+}
+
+async fn start(id: u64, data: &Path, backup: &Path) -> Result<Host<Root>> {
+    let zone = ["east", "west", "north"][id as usize % 3];
+    let mut builder = Node::builder(id)
+        .members((1..=5).map(|id| (id, address(id))))
+        .data_dir(data.join(id.to_string()))
+        .placement(Placement::new(3).zone(zone).gone_after(Duration::from_secs(3)))
+        .serve_callers(CallerLimits::default());
+    if backup.exists() {
+        builder = builder.restore(backup);
+    }
+    let host = builder.start_host(Root, |group| group.start(Shard::default())).await?;
+    for shard in 1..=SHARDS {
+        // One shard in trouble must not stop the host.
+        if let Err(error) = host.create(GroupId(shard), [], "shard").await {
+            eprintln!("{error}");
+        }
+    }
+    Ok(host)
+}
+
+/// Runs a host until its input ends. The lines of the input stand in for an operator.
+async fn serve(id: u64, data: &Path, backup: &Path) -> Result<()> {
+    let host = start(id, data, backup).await?;
+    let mut orders = BufReader::new(tokio::io::stdin()).lines();
+    while let Some(order) = orders.next_line().await? {
+        match order.split_once(' ') {
+            Some(("drain", id)) => host.drain(id.parse()?).await?,
+            Some(("back", "up")) => drop(host.backup(backup).await?),
+            _ => while !host.placement().await?.is_at_rest {},
+        }
+        println!();
+    }
+    Ok(())
+}
+
+async fn spawn_hosts(data: &Path, backup: &Path) -> Result<Vec<Child>> {
+    let mut hosts = Vec::new();
+    for id in 1..=5 {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg(id.to_string()).args([data, backup]).kill_on_drop(true);
+        hosts.push(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
+    }
+    for host in &mut hosts {
+        order(host, "rest").await?;
+    }
+    Ok(hosts)
+}
+
+async fn order(host: &mut Child, line: &str) -> Result<()> {
+    host.stdin.as_mut().ok_or("no pipe")?.write_all(format!("{line}\n").as_bytes()).await?;
+    host.stdout.as_mut().ok_or("no pipe")?.read_u8().await?;
+    Ok(())
+}
+
+/// Returns a bucket in each shard.
+fn buckets() -> impl Iterator<Item = String> {
+    (0..SHARDS).map(|digit| format!("photos{digit}"))
+}
+
+/// Puts objects into all buckets until `is_done`. Returns their names.
+async fn write(caller: &Caller, is_done: impl Fn() -> bool) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    while !is_done() {
+        let name = format!("{:04}.jpg", names.len());
+        for bucket in buckets() {
+            let shard = caller.remote::<Shard>(shard_of(&bucket));
+            let object = Some(Object { size: 4000 });
+            shard.execute(Change { bucket, name: name.clone(), object }).await?;
+        }
+        names.push(name);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(names)
+}
+
+async fn verify(names: &[String]) -> Result<()> {
+    let caller = Caller::connect([address(1), address(2)]).await?;
+    for bucket in buckets() {
+        let shard = caller.remote::<Shard>(shard_of(&bucket));
+        assert_eq!(shard.query(LIST, (bucket, String::new())).await?, names);
+        assert_eq!(shard.query(CHANGES, 0).await?.len(), names.len());
+    }
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    if let [_, id, data, backup] = &std::env::args().collect::<Vec<_>>()[..] {
+        return serve(id.parse()?, data.as_ref(), backup.as_ref()).await;
+    }
+    let dir = tempfile::tempdir()?;
+    let backup = dir.path().join("backup");
+    let mut hosts = spawn_hosts(&dir.path().join("old"), &backup).await?;
+    println!("{SHARDS} shards run on five hosts");
+
+    let caller = Caller::connect([address(4), address(5)]).await?;
+    let is_done = std::cell::Cell::new(false);
+    let operations = async {
+        hosts[4].kill().await?;
+        order(&mut hosts[0], "rest").await?;
+        println!("host 5 is dead, and its replicas are rebuilt");
+        order(&mut hosts[0], "drain 4").await?;
+        println!("host 4 is drained");
+        is_done.set(true);
+        Ok(())
+    };
+    let (names, ()) = tokio::try_join!(write(&caller, || is_done.get()), operations)?;
+
+    order(&mut hosts[0], "back up").await?;
+    for host in &mut hosts[..4] {
+        host.kill().await?;
+    }
+    let hosts = spawn_hosts(&dir.path().join("new"), &backup).await?;
+    verify(&names).await?;
+    println!("five new hosts have restored the backup, with every write exactly once");
+    for mut host in hosts {
+        host.kill().await?;
+    }
+    Ok(())
+}
