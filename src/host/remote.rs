@@ -297,6 +297,10 @@ impl RemoteRoute<'_> {
                     caller.is_unavailable.store(false, Relaxed);
                     return Ok(answer);
                 }
+                Some(Attempt::Failed(NoAnswer::Overloaded)) if caller.origin.host().is_none() => {
+                    *lock(&self.refusal) = Some(NotExecuted::Overloaded);
+                    return Err(NoAnswer::Overloaded);
+                }
                 Some(Attempt::Failed(failure)) => return Err(failure),
                 Some(Attempt::Inactive { needed, active }) => {
                     NotExecuted::Inactive { needed, active }

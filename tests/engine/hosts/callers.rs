@@ -159,7 +159,7 @@ fn a_single_node_limits_connections_sizes_and_calls_in_flight() {
         tokio::select! {
             biased;
             answer = texts.query(AWAITED, 0) => panic!("{answer:?}"),
-            end = texts.execute("a".into()) => assert!(matches!(end, Err(ExecuteError::NotExecuted(_)))),
+            end = texts.execute("a".into()) => assert_eq!(end, Err(NotExecuted::Overloaded.into())),
         }
         let freed = timeout(Duration::from_millis(200), texts.execute("a".into()));
         assert_eq!(freed.await, Ok(Ok(1)), "a cancelled query frees its place");
