@@ -20,7 +20,7 @@ pub(super) use new_groups::create;
 pub use settings::Placement;
 pub(super) use survey::{survey, take_step};
 
-/// [Placement](Placement). Any host takes these calls. They need a majority of the root, which
+/// [`Placement`]. Any host takes these calls. They need a majority of the root, which
 /// remembers their effects, and they fail with [`HostError::NoPlacement`] without the setting.
 impl<R: App> Host<R> {
     /// Returns the hosts, the moves in flight, and the groups in danger, from a survey of all hosts
