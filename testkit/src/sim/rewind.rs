@@ -1,6 +1,6 @@
 //! Disks that go back in time: a node is restored from an old copy of its disks.
 
-use kontiki_core::{LogPosition, NodeId};
+use kontiki_core::{Change, LogPosition, NodeId};
 use kontiki_driver::StateMachine;
 
 use super::state_disk::State;
@@ -26,6 +26,10 @@ pub(super) fn add_restores(plan: &mut Plan) {
     while at < plan.settings.fault_phase_ms && !nodes.is_empty() {
         let id = dice.pick(&nodes);
         let mut stale: Vec<NodeId> = (1..=plan.nodes).map(node).filter(|it| *it != id).collect();
+        // The only voter is no minority: a copy of its disk names no one who could correct it.
+        if stale.iter().all(|other| may_have_lost_vote(plan, *other, at)) {
+            break;
+        }
         stale.rotate_left(dice.below(plan.nodes - 1) as usize);
         let informed = stale.split_off(plan.nodes as usize / 2);
         let with_restored = |others: &[NodeId]| [others, &[id]].concat();
@@ -44,6 +48,12 @@ pub(super) fn add_restores(plan: &mut Plan) {
         at = healed_at + dice.below(3000);
     }
     plan.actions.sort_by_key(|(at, _)| *at);
+}
+
+fn may_have_lost_vote(plan: &Plan, id: NodeId, until_ms: u64) -> bool {
+    let takes_vote = |change: &Change| [Change::Remove(id), Change::Demote(id)].contains(change);
+    let mut earlier = plan.actions.iter().filter(|(at, _)| *at <= until_ms);
+    earlier.any(|(_, action)| matches!(action, Action::Change(it) if it.iter().any(takes_vote)))
 }
 
 impl<S: StateMachine> Cluster<S> {

@@ -167,3 +167,10 @@ fn the_only_voter_shows_that_it_has_lost_entries_of_a_learner() {
     let report = sim::run(&plan).unwrap_or_else(|violation| panic!("{violation}\n{plan}"));
     assert!(report.has_lost_quorum);
 }
+
+/// This seed removes N2 and demotes N1, and then chooses N3 for a restore.
+#[test]
+fn a_generated_plan_does_not_restore_the_only_voter() {
+    let plan = sim::plan(3_230_802_404, &Faults::all(), Some(3));
+    sim::run(&plan).unwrap_or_else(|violation| panic!("{violation}\n{plan}"));
+}
