@@ -36,7 +36,7 @@ const OVERHEAD_BYTES: usize = 32;
 /// The reason why a call has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LineError {
-    /// There is no connection. The call had no effect.
+    /// The line is closed. The call had no effect.
     #[error("there is no connection")]
     NotSent,
     /// The call exceeds this size. It had no effect.

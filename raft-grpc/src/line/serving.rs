@@ -1,7 +1,7 @@
 //! Admits lines, and answers their calls within limits.
 //!
 //! One task polls all calls of a line, so that those which arrive together reach the engine together.
-//! It never waits for the connection, because a call may hold what others need.
+//! The task never waits for the connection, because a call may hold a lock that other lines need.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
