@@ -100,8 +100,13 @@ async fn only_a_node_that_has_moved_asks_for_an_update() {
     assert_eq!(nodes[1].stop(), Some(0));
     assert!(!nodes.iter().any(|node| node.log().contains(MOVED)), "{}", nodes[1].log());
     nodes[1].serve.peer_port = ports(1)[0];
-    nodes[1].start();
     let url = nodes[1].serve.peer_url();
+    // If the old URL no longer led to the node, the node would correct it by itself.
+    nodes[1].serve.extra_args = vec![
+        format!("--listen-peer-urls={url},http://127.0.0.1:{old}"),
+        format!("--initial-advertise-peer-urls={url}"),
+    ];
+    nodes[1].start();
     nodes[1].wait_for_log(&format!("{MOVED} http://localhost:{old}, but")).await;
     nodes[1].wait_for_log(&format!("kontiki member update {id:x} --peer-urls={url}")).await;
 }
