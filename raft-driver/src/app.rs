@@ -60,7 +60,7 @@ pub mod protocol {
     pub use super::format::Format;
     pub use super::group::{Founding, Phase};
     pub use super::image::Image;
-    pub use super::outside::{rewrite_entry, rewrite_frame};
+    pub use super::outside::{Stamp, rewrite_entry, rewrite_frame, without_panic};
     pub use super::query::{AnyQuery, decode_value, encode_value};
     pub use super::registry::{Directive, Directives, Registered, Registration, Registry};
     pub use super::replica::{Overview, Replica};

@@ -15,6 +15,7 @@
 pub mod client;
 mod frame;
 mod responses;
+mod secret;
 mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 pub use frame::{Frame, Request};
 use responses::Responses;
+pub(crate) use secret::{SecretOpening, is_secret};
 
 /// The most responses that a session keeps. A caller must not have more commands in flight.
 pub const RESPONSES_MAX: u64 = 1024;
@@ -214,13 +216,14 @@ impl Sessions {
         execute: impl FnOnce(&Context, &Bytes) -> Result<Bytes, E>,
     ) -> Result<Option<Answer>, E> {
         let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
-        match Frame::decode(bytes) {
-            Some(frame) => self.apply_frame(entry, frame, execute).map(Some),
-            None => {
-                let outcome = self.activate(bytes).unwrap_or(Outcome::Foreign);
-                Ok(Some(self.answer(outcome)))
-            }
+        if let Some(frame) = Frame::decode(bytes) {
+            return self.apply_frame(entry, frame, execute).map(Some);
         }
+        let outcome = match SecretOpening::decode(bytes) {
+            Some(opening) => self.open_secret(entry.index, opening),
+            None => self.activate(bytes).unwrap_or(Outcome::Foreign),
+        };
+        Ok(Some(self.answer(outcome)))
     }
 
     /// Applies the frame that `entry` contains.
@@ -278,7 +281,7 @@ impl Sessions {
         }
     }
 
-    /// Opens a session whose number is the index of its entry, which no other session ever has.
+    /// Opens a session with an id that no other session ever has.
     fn open(&mut self, id: u64, lifetime_ms: u64) {
         if self.sessions.len() >= SESSIONS_MAX {
             let oldest = self.sessions.iter().min_by_key(|(id, it)| (it.used_at_ms, **id));

@@ -8,7 +8,7 @@ use kontiki_core::NodeId;
 use kontiki_driver::App;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{
-    Control, Format, Prepared, Response, command_of, is_active, rewrite_entry,
+    Control, Format, Prepared, Response, Stamp, command_of, is_active, rewrite_entry,
 };
 use kontiki_driver::sessions::client::NoAnswer;
 use kontiki_driver::sessions::{Answer, Outcome};
@@ -85,6 +85,10 @@ pub(crate) trait AnyNode: Any + Send + Sync {
 pub(crate) trait Relay: Send + Sync {
     fn session(&self) -> &Session;
 
+    fn stamp(&self) -> Stamp {
+        Stamp { clock_ms: self.session().clock_ms(), random: kontiki_platform::random }
+    }
+
     /// Checks the command in an entry like one of its own, and proposes the entry once.
     fn propose(&self, sender: Sender, app: AppId, entry: Bytes) -> Boxed<'_, Attempt>;
 
@@ -148,13 +152,14 @@ impl<A: App> Service<A> {
                 let command = prepare::<A>(&entry, group.format);
                 (entry, command.map_err(|error| self.home.unreadable(self.id, error))?)
             }
-            Sender::Outside => rewrite_entry::<A>(&entry, group.format, self.session.clock_ms()).map_err(|error| {
-                NotExecuted::Refused(format!(
-                    "version {} of the App cannot read it ({error}); give the caller and the nodes \
-                     the same commands",
-                    A::VERSION
-                ))
-            })?,
+            Sender::Outside if group.format < Format::Three => {
+                let reason =
+                    "a member may run an earlier release of Kontiki; upgrade it, and retry";
+                return Err(NotExecuted::Refused(reason.to_owned()));
+            }
+            Sender::Outside => {
+                rewrite_entry::<A>(&entry, group.format, self.stamp()).map_err(unreadable::<A>)?
+            }
         };
         let Some((needed, prepared)) = command else { return Ok(entry) };
         if !is_active(needed, group.active_version) {
@@ -174,6 +179,14 @@ impl<A: App> Service<A> {
             Err(_) => Attempt::Failed(NoAnswer::Unknown),
         }
     }
+}
+
+fn unreadable<A: App>(error: CodecError) -> NotExecuted {
+    NotExecuted::Refused(format!(
+        "version {} of the App cannot read it ({error}); give the caller and the nodes the same \
+         commands",
+        A::VERSION
+    ))
 }
 
 /// Returns the version that the command in an entry needs, and the command as this release encodes it.

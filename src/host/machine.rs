@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use futures_util::future::join_all;
 use kontiki_core::NodeId;
 use kontiki_driver::StateMachine;
-use kontiki_driver::protocol::{Activation, rewrite_frame};
+use kontiki_driver::protocol::{Activation, rewrite_frame, without_panic};
 use kontiki_driver::sessions::client::Call;
 use kontiki_driver::sessions::{Answer, Frame, Outcome, Request, Sessions};
 use kontiki_platform::Boxed;
@@ -45,7 +45,8 @@ pub trait HostedMachine: StateMachine<Response = Answer> {
     fn reader(&self) -> Self::Reader;
 
     /// Returns the first version that knows this command, which may come from a later release. The
-    /// command is not proposed until the group has activated that version. Returns 1 by default.
+    /// command is not proposed until the group has activated that version. Returns 1 by default. A panic
+    /// refuses the command.
     fn version_of(command: &[u8]) -> u32 {
         let _ = command;
         1
@@ -136,7 +137,8 @@ impl<M: HostedMachine> MachineNode<M> {
     }
 
     async fn admit(&self, command: &[u8], deadline: Instant) -> Result<(), NotExecuted> {
-        let needed = M::version_of(command);
+        let needed = without_panic(|| Ok(M::version_of(command)))
+            .map_err(|error| NotExecuted::Refused(format!("version_of cannot read it: {error}")))?;
         if needed <= self.0.active.load(Relaxed) {
             return Ok(());
         }
@@ -170,8 +172,8 @@ impl<M: HostedMachine> Relay for MachineNode<M> {
                 return Attempt::OtherApp(type_name::<M>().to_owned());
             }
             if sender == Sender::Outside {
-                match rewrite_frame(&entry, self.0.session.clock_ms()) {
-                    Ok(frame) => entry = frame.encode(),
+                match rewrite_frame(&entry, self.stamp()) {
+                    Ok(rewritten) => entry = rewritten,
                     Err(error) => return Attempt::Refused(error.to_string()),
                 }
             }

@@ -191,7 +191,9 @@ pub fn command_of<A: App>(entry: &Bytes) -> Result<Option<A::Command>, CodecErro
             let label = label.ok_or_else(|| CodecError::decoding("its format is unknown"))?;
             decode_labelled::<A>(label, &command).map(Some)
         }
-        Contents::Request(..) | Contents::Control(_) | Contents::Foreign => Ok(None),
+        Contents::Request(..) | Contents::Control(_) | Contents::Opening(_) | Contents::Foreign => {
+            Ok(None)
+        }
     }
 }
 

@@ -3,11 +3,12 @@
 //! ```text
 //!   f5 4b │ 1 │ encoding u8 │ version u32 │ shape u32 │ a frame of the sessions     a command
 //!   f5 4b │ 2 │ a `Control` in bincode
+//!   f5 4b │ the rest of a `SecretOpening`, from format 3 on
 //!   Numbers are little-endian.
 //! ```
 //! In format 1 an entry is a bare frame of the sessions, with a command in bincode. Releases that
 //! know only format 1 ignore the entries above, so those have no effect on the state until the
-//! group is [converted](Control::Convert). Releases that know format 2 stop at a later `Control`.
+//! group is [converted](Control::Convert). Releases that know format 2 stop at a later entry.
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Entry, Index, Membership, Payload};
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::digest::Digest;
 use super::registry::Registration;
 use crate::codec::{CodecError, Encoding, decode, encode};
-use crate::sessions::Frame;
+use crate::sessions::{Frame, SecretOpening};
 
 const MAGIC: [u8; 2] = [0xf5, b'K'];
 const COMMAND: u8 = 1;
@@ -27,6 +28,7 @@ pub(super) enum Contents {
     /// A request of a session. It has no label in format 1.
     Request(Option<Label>, Frame),
     Control(Control),
+    Opening(SecretOpening),
     /// Bytes that the application has proposed by itself. They have no effect.
     Foreign,
 }
@@ -167,7 +169,9 @@ impl Contents {
             let label = Label::decode(bytes)?;
             Some(Self::Request(Some(label), Frame::decode_after(bytes, Label::BYTES)?))
         };
-        command().or_else(|| Self::control(bytes).map(Self::Control)).ok_or_else(|| {
+        let control = || Self::control(bytes).map(Self::Control);
+        let opening = || SecretOpening::decode(bytes).map(Self::Opening);
+        command().or_else(control).or_else(opening).ok_or_else(|| {
             CodecError(format!(
                 "entry {index} has a format that this release of Kontiki does not know; upgrade it"
             ))

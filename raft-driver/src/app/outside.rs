@@ -3,6 +3,7 @@
 //! Such an entry is never proposed as it came. The replica takes the numbers of the session and the
 //! decoded command from it, and encodes them with its own label and clock. So a caller can neither
 //! move the clock, nor propose a control entry, nor stop replicas with bytes that they cannot read.
+//! Its sessions are [secret](SecretOpening), so it cannot use those of others either.
 
 use std::panic::{self, AssertUnwindSafe};
 
@@ -15,37 +16,61 @@ use super::entry::Label;
 use super::format::Format;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding};
-use crate::sessions::client::Client;
-use crate::sessions::{Frame, Request};
+use crate::sessions::{Frame, Request, SecretOpening, is_secret};
 
-/// Returns the entry to propose. If it has a command, also returns that, and the version that it needs.
+/// The parts of an entry that come from the replica.
+#[derive(Clone, Copy, Debug)]
+pub struct Stamp {
+    /// The estimate of the replicated clock.
+    pub clock_ms: u64,
+    /// Returns a number that no caller can predict.
+    pub random: fn() -> u64,
+}
+
+/// Returns the entry to propose to an `App`, whose group must have format 3. If it has a command, also
+/// returns that, and the version that it needs.
 pub fn rewrite_entry<A: App>(
     entry: &Bytes,
     format: Format,
-    clock_ms: u64,
+    stamp: Stamp,
 ) -> Result<(Bytes, Option<(u32, Prepared)>), CodecError> {
-    if format == Format::One {
-        return Err(CodecError("a member still runs an earlier release of Kontiki".into()));
-    }
-    let label = Label::decode(entry);
-    let mut frame = rewrite_frame(&entry.slice(label.map_or(0, |_| Label::BYTES)..), clock_ms)?;
-    let Request::Execute { command, .. } = &mut frame.request else {
-        return Ok((frame.encode(), None));
+    let Some(label) = Label::decode(entry) else {
+        return Ok((stamp.opening(entry).ok_or_else(unknown_format)?, None));
     };
-    let label = label.ok_or_else(unknown_format)?;
+    let mut frame = stamp.command(&entry.slice(Label::BYTES..))?;
+    let Request::Execute { command, .. } = &mut frame.request else { return Err(unknown_format()) };
     let (needed, prepared) = without_panic(|| prepare::<A>(label, command, format))?;
     *command = prepared.command.clone();
     Ok((frame.encode_after(prepared.label()), Some((needed, prepared))))
 }
 
-/// Returns the frame to propose, which opens a session or has a command.
-pub fn rewrite_frame(frame: &Bytes, clock_ms: u64) -> Result<Frame, CodecError> {
-    let request = match Frame::decode(frame).ok_or_else(unknown_format)?.request {
-        Request::Open { .. } => Request::Open { lifetime_ms: Client::LIFETIME.as_millis() as u64 },
-        Request::Tick => return Err(unknown_format()),
-        execute @ Request::Execute { .. } => execute,
-    };
-    Ok(Frame { clock_ms, request })
+/// Returns the entry to propose to a state machine with sessions.
+pub fn rewrite_frame(frame: &Bytes, stamp: Stamp) -> Result<Bytes, CodecError> {
+    match stamp.opening(frame) {
+        Some(opening) => Ok(opening),
+        None => Ok(stamp.command(frame)?.encode()),
+    }
+}
+
+impl Stamp {
+    /// Returns the entry to propose if the frame opens a session.
+    fn opening(self, frame: &Bytes) -> Option<Bytes> {
+        let Request::Open { .. } = Frame::decode(frame)?.request else { return None };
+        Some(SecretOpening { clock_ms: self.clock_ms, secret: (self.random)() }.encode())
+    }
+
+    /// Fails unless the frame has a command in a secret session.
+    fn command(self, frame: &Bytes) -> Result<Frame, CodecError> {
+        match Frame::decode(frame).map(|it| it.request) {
+            Some(request @ Request::Execute { session, .. }) if is_secret(session) => {
+                Ok(Frame { clock_ms: self.clock_ms, request })
+            }
+            Some(Request::Execute { .. }) => {
+                Err(CodecError("it names the session of a member".into()))
+            }
+            _ => Err(unknown_format()),
+        }
+    }
 }
 
 /// Fails unless this release reads the command as the caller has meant it.
@@ -70,9 +95,7 @@ fn prepare<A: App>(
 }
 
 /// Calls code of the application with the input of a caller.
-pub(super) fn without_panic<T>(
-    call: impl FnOnce() -> Result<T, CodecError>,
-) -> Result<T, CodecError> {
+pub fn without_panic<T>(call: impl FnOnce() -> Result<T, CodecError>) -> Result<T, CodecError> {
     panic::catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|it| Err(CodecError(describe(&*it))))
 }
 

@@ -374,6 +374,10 @@ impl<A: App> Replica<A> {
                 let outcome = self.control(entry, control)?;
                 Ok(self.sessions.answer(outcome))
             }
+            Contents::Opening(opening) => {
+                let outcome = self.sessions.open_secret(entry.index, opening);
+                Ok(self.sessions.answer(outcome))
+            }
             Contents::Foreign => Ok(self.sessions.answer(Outcome::Foreign)),
         }
     }

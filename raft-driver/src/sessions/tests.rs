@@ -166,3 +166,19 @@ fn damaged_records_are_refused() {
         }
     }
 }
+
+#[test]
+fn a_recorded_opening_gives_a_secret_session_that_its_copy_does_not_reset() {
+    let recorded = Bytes::from_static(b"\xf5Kopen\x07\0\0\0\0\0\0\0\x10\x32\x54\x76\0\0\0\0");
+    let session = 0x8000_0000_7654_3211;
+    let mut machine = Machine::new();
+    assert_eq!(machine.apply_bytes(recorded.clone()), Outcome::Opened(session));
+    assert_eq!(machine.add([session, 1, 1], 5), executed(5));
+    assert_eq!(machine.apply_bytes(recorded), Outcome::Opened(0x8000_0000_7654_3213));
+    for (mut copy, (clock_ms, outcome)) in
+        machine.copies().into_iter().zip([(3_600_007, executed(5)), (3_600_008, Outcome::Expired)])
+    {
+        copy.ask(clock_ms, Request::Tick);
+        assert_eq!(copy.add([session, 1, 1], 5), outcome);
+    }
+}

@@ -38,8 +38,13 @@ enum Other {
     Touch { key: u8 },
 }
 
+const STAMP: Stamp = Stamp { clock_ms: 77, random: || 9 };
+
 fn frame(command: Bytes, clock_ms: u64) -> Frame {
-    Frame { clock_ms, request: Request::Execute { session: 5, number: 6, answered: 4, command } }
+    Frame {
+        clock_ms,
+        request: Request::Execute { session: u64::MAX, number: 6, answered: 4, command },
+    }
 }
 
 fn entry<A: App>(command: A::Command, clock_ms: u64) -> Bytes {
@@ -48,17 +53,44 @@ fn entry<A: App>(command: A::Command, clock_ms: u64) -> Bytes {
 }
 
 fn rewrite<A: App>(entry: Bytes) -> Result<Bytes, String> {
-    rewrite_entry::<A>(&entry, Format::NEWEST, 77).map(|it| it.0).map_err(|it| it.0)
+    rewrite_entry::<A>(&entry, Format::NEWEST, STAMP).map(|it| it.0).map_err(|it| it.0)
 }
 
 #[test]
-fn an_entry_gets_the_label_the_clock_and_the_lifetime_of_the_replica() {
+fn an_entry_gets_the_label_the_clock_and_the_secret_of_the_replica() {
     type Own = Release<Plain, 1>;
     let sent = entry::<Release<_, 9>>(Guarded::Delete { key: 1, if_version: None }, u64::MAX);
     assert_eq!(rewrite::<Own>(sent), Ok(entry::<Own>(Plain::Delete { key: 1 }, 77)));
-    let open =
-        |clock_ms, lifetime_ms| Frame { clock_ms, request: Request::Open { lifetime_ms } }.encode();
-    assert_eq!(rewrite::<Own>(open(u64::MAX, u64::MAX)), Ok(open(77, 3_600_000)));
+    let open = Frame { clock_ms: u64::MAX, request: Request::Open { lifetime_ms: u64::MAX } };
+    let opening = SecretOpening { clock_ms: 77, secret: 9 }.encode();
+    assert_eq!(rewrite::<Own>(open.encode()), Ok(opening.clone()));
+    assert_eq!(rewrite_frame(&open.encode(), STAMP).ok(), Some(opening));
+}
+
+#[test]
+fn a_caller_can_neither_name_the_session_of_a_member_nor_choose_a_secret() {
+    type Own = Release<Plain, 1>;
+    let prepared = Prepared::new::<Own>(&Plain::Delete { key: 1 }, Format::NEWEST);
+    let prepared = prepared.flatten().expect("encoded");
+    let command = prepared.command.clone();
+    let request = Request::Execute { session: 5, number: 6, answered: u64::MAX, command };
+    let forged = Frame { clock_ms: 0, request };
+    let refusal = Err("it names the session of a member".into());
+    assert_eq!(rewrite::<Own>(forged.encode_after(prepared.label())), refusal);
+    assert_eq!(rewrite_frame(&forged.encode(), STAMP).map_err(|it| it.0), refusal);
+
+    let chosen = SecretOpening { clock_ms: 0, secret: 1 }.encode();
+    assert!(rewrite_frame(&chosen, STAMP).is_err());
+    assert!(rewrite::<Own>(chosen).is_err());
+}
+
+#[test]
+fn an_answer_above_16_mib_is_refused() {
+    let query = Query::new("", |(), len: usize| "x".repeat(len));
+    let answer = |len: usize| query.answer(&(), &encode_value(&len).expect("encoded"));
+    // A long text has a header of five bytes.
+    assert_eq!(answer((16 << 20) - 5).expect("answered").map(|it| it.len()), Some(16 << 20));
+    assert!(answer((16 << 20) - 4).is_err_and(|it| it.0.ends_with("ask for it in parts")));
 }
 
 #[test]
