@@ -93,11 +93,15 @@ impl Mark {
 
 impl Backups {
     pub(in crate::host) fn is_running(&self) -> bool {
-        lock(&self.attended).values().any(|it| it.strong_count() > 0)
+        self.count() > 0
     }
 
     pub(in crate::host) fn is_holding(&self) -> bool {
         Arc::strong_count(&self.holds) > 1
+    }
+
+    fn count(&self) -> usize {
+        lock(&self.attended).values().filter(|it| it.strong_count() > 0).count()
     }
 
     fn attend(&self, id: u64) -> Option<Arc<Captures>> {
@@ -129,7 +133,13 @@ pub(in crate::host) async fn answer(
             return reading.await.map_err(|error| error.to_string())?.map(Reply::Piece);
         }
         (_, None) => {
-            let reason = format!("{BACKUPS_MAX} other backups are running; retry later");
+            let host = shared.id.get();
+            let reason = match shared.backups.count() {
+                BACKUPS_MAX => {
+                    format!("host {host} is in {BACKUPS_MAX} other backups; retry later")
+                }
+                _ => format!("host {host} has not joined this backup; retry"),
+            };
             marks.extend(
                 groups(shared).await?.into_iter().map(|it| (it, Mark::Failed(reason.clone()))),
             );
