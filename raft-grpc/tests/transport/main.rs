@@ -9,6 +9,7 @@ mod generated;
 mod handshake;
 mod hosts;
 mod impersonation;
+mod lines;
 mod members;
 mod mounted;
 mod operators;

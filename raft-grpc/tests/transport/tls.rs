@@ -11,7 +11,9 @@ use crate::common::store::{Source, Store, snapshot};
 use crate::common::{Node, TIMEOUT, heartbeat, host, id, identity, listen, listen_on, receive};
 use kontiki_core::{Index, Membership, Term};
 use kontiki_grpc::kontiki_tls::{Authority, ClientTls, Connector, Pem};
-use kontiki_grpc::{AllowedNames, Config, DiscoverError, Identity, PeerStats, PeerTls, discover};
+use kontiki_grpc::{
+    AllowedNames, CALLER_URI, Config, DiscoverError, Identity, PeerStats, PeerTls, discover,
+};
 use kontiki_harness::certificates::rcgen::{SanType, date_time_ymd};
 use kontiki_harness::certificates::{Issuer, set_names};
 use kontiki_harness::proxy::Proxy;
@@ -122,6 +124,15 @@ async fn each_invalid_certificate_gets_its_answer() {
     ] {
         assert_refused([config, called.clone()], identity(caller), called_as, answer).await;
     }
+}
+
+#[tokio::test]
+async fn the_certificate_of_a_caller_opens_no_stream_even_if_it_names_a_node() {
+    let issuer = Issuer::new("ours");
+    let of_caller = SanType::URI(CALLER_URI.try_into().expect("ASCII"));
+    let both = issuer.issue(|params| params.subject_alt_names = vec![uri(1), of_caller]);
+    let configs = [issuer.config(both), issuer.config(issuer.node(2))];
+    assert_refused(configs, identity(1), 2, "allows only commands and queries").await;
 }
 
 /// Node 3 says that node 1, which is down, has moved to its own host, where it answers as node 1.

@@ -6,17 +6,17 @@ use std::time::Duration;
 use kontiki::host::HostError;
 use kontiki::{Builder, CallerLimits, ExecuteError, GroupId, Host, NotExecuted};
 use kontiki_testkit::world::World;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::callers::connect;
-use super::{ALL, Root, Texts, on_hosts, start, start_group};
+use super::{ALL, Root, Texts, on_hosts, open, start, start_group};
 
-const FILE: &str = "/backup";
+pub(super) const FILE: &str = "/backup";
 
 /// The groups 1 to 3 with one replica each, on the host of the same number, and the text of that number.
 const FORMAT_1: &[u8] = include_bytes!("../../formats/all-groups-1.backup");
 
-fn saved(world: &World) -> Vec<u8> {
+pub(super) fn saved(world: &World) -> Vec<u8> {
     let mut files = world.machine(1).disk().files().into_iter();
     files.find(|(path, _)| path == Path::new(FILE)).expect("written").1
 }
@@ -139,5 +139,54 @@ fn a_restore_that_loses_its_power_at_any_write_is_finished_by_the_next_start() {
             host.create(GroupId(3), [3], "texts").await.expect("it exists");
             assert_eq!(all(&host, 3).await, ["3"], "after {operations} operations");
         }
+    });
+}
+
+#[test]
+fn a_founder_without_the_file_gets_its_replicas_from_others_and_never_serves_an_empty_group() {
+    on_hosts(3, async |world, hosts| {
+        let one = hosts.get(1).await;
+        for (group, founders) in [(GroupId(1), vec![1, 2, 3]), (GroupId(2), vec![3])] {
+            one.create(group, founders, "texts").await.expect("created");
+            one.remote::<Texts>(group, []).execute("a".into()).await.expect("executed");
+        }
+        one.backup(FILE).await.expect("saved");
+        let file = saved(&world);
+        for machine in world.machines() {
+            machine.uninstall();
+            machine.lose_disk();
+            machine.disk().put_file(Path::new(FILE), &file);
+        }
+        let members = [1, 2, 3].map(|id| (id, world.machine(id).address()));
+        let founder = |id| world.machine(id).builder(id).members(members.clone());
+        let restored =
+            [start(founder(1).restore(FILE)).await, start(founder(2).restore(FILE)).await];
+        restored[0].root().execute(()).await.expect("executed");
+
+        let three = start(founder(3)).await;
+        three.create(GroupId(1), [1, 2, 3], "texts").await.expect("it exists");
+        assert_eq!(open(&three, 1).await.read(|it| it.0.concat()).await, Ok("a".into()));
+        assert_eq!(three.create(GroupId(2), [3], "texts").await, Err(HostError::Lost(GroupId(2))));
+        let refused = three.remote::<Texts>(GroupId(2), []).execute("b".into()).await;
+        assert_eq!(refused, Err(NotExecuted::Lost(GroupId(2)).into()));
+    });
+}
+
+#[test]
+fn a_fifth_backup_waits_for_one_of_the_others() {
+    on_hosts(3, async |world, hosts| {
+        let one = hosts.get(1).await;
+        let backup = |number: u8| one.backup(format!("{FILE}-{number}"));
+        // These four stay open, because nobody polls them again.
+        let mut stalled = Vec::from([1, 2, 3, 4].map(|it| Box::pin(backup(it))));
+        world.network().delay(1, 3, Duration::from_millis(200));
+        world.network().delay(1, 2, Duration::from_millis(200));
+        for backup in &mut stalled {
+            timeout(Duration::from_millis(700), backup).await.expect_err("it takes longer");
+        }
+        let error = backup(5).await.expect_err("refused");
+        assert!(error.to_string().contains("is in 4 other backups"), "{error}");
+        stalled.pop();
+        backup(5).await.expect("saved");
     });
 }

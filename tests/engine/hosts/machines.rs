@@ -8,13 +8,18 @@ use std::time::Duration;
 
 use kontiki::codec::{CodecError, decode, encode};
 use kontiki::host::{HostedMachine, MachineNode};
-use kontiki::kontiki_storage::Disk;
+use kontiki::kontiki_storage::{Archive, Disk};
 use kontiki::machine::{Entry, StateMachine};
 use kontiki::sessions::{Answer, Sessions};
-use kontiki::{ActivateError, Consistency, GroupId, Host, Index, NodeId, NotExecuted};
+use kontiki::{
+    ActivateError, CallerLimits, Consistency, ExecuteError, GroupId, Host, Index, NodeId,
+    NotExecuted,
+};
 use kontiki_testkit::world::{Cluster, Fault, World};
 use tokio::time::sleep;
 
+use super::backups::{FILE, saved};
+use super::callers::connect;
 use crate::kit::journals::Journal;
 
 const GROUP: GroupId = GroupId(7);
@@ -100,6 +105,7 @@ async fn restart_as<const RELEASE: u32>(world: &World, id: u64, files: &Files) {
             .members(members.clone())
             .log_retention(Duration::ZERO)
             .snapshot_entries(3)
+            .serve_callers(CallerLimits::default())
             .on_replica_removed(move |group| match &mut *deleting.lock() {
                 (_, true) => Err(io::Error::other("as requested")),
                 (states, false) => {
@@ -213,5 +219,39 @@ fn a_machine_without_its_state_refuses_and_is_rebuilt_on_request() {
         world.machine(1).disk().put_file(&Path::new(&dir).join("REBUILD"), &[]);
         world.settle().await;
         assert_eq!(count(&hosts, 1).await, 5);
+    });
+}
+
+#[test]
+fn a_caller_reaches_a_machine_before_and_after_a_restore_of_all_groups() {
+    World::run(0, async |world| {
+        let (hosts, _) = start(&world).await;
+        let remote =
+            async || connect(&world).await.expect("connects").remote_machine::<Counter<2>>(GROUP);
+        let counter = remote().await;
+        assert_eq!(counter.execute(vec![1]).await, Ok(vec![6, 1].into()));
+        let inactive = NotExecuted::Inactive { needed: 2, active: 1 };
+        assert_eq!(counter.execute(vec![2]).await, Err(inactive.into()));
+        // The empty command makes `version_of` panic.
+        let junk = counter.execute(vec![]).await;
+        assert!(
+            matches!(junk, Err(ExecuteError::NotExecuted(NotExecuted::Refused(_)))),
+            "{junk:?}"
+        );
+        hosts.get(1).await.backup(FILE).await.expect("saved");
+        assert_eq!(counter.execute(vec![1]).await, Ok(vec![7, 1].into()));
+
+        let file = saved(&world);
+        for machine in (1..=4).map(|id| world.machine(id)) {
+            machine.uninstall();
+            machine.lose_disk();
+            machine.disk().put_file(&Path::new("/raft").join(Archive::STAGED), &file);
+        }
+        let files = Files::default();
+        for id in 1..=4 {
+            restart_as::<2>(&world, id, &files).await;
+        }
+        assert_eq!(remote().await.execute(vec![1]).await, Ok(vec![7, 1].into()));
+        assert_eq!(count(&hosts, 3).await, 7);
     });
 }

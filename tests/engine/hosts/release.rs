@@ -1,4 +1,4 @@
-//! Hosts beside a process of the last release without groups, and that release on their files.
+//! Hosts beside a process of an earlier release, and such a release on their files.
 
 #[path = "../../releases/bank.rs"]
 #[expect(dead_code, reason = "its `main` runs in the old release")]
@@ -11,10 +11,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use kontiki::host::HostError;
-use kontiki::{GroupId, Host};
+use kontiki::{Caller, CallerLimits, GroupId, Host, Placement};
 
-use self::bank::Bank;
+use self::bank::{Bank, Deposits};
 use super::{Texts, start_group};
+use crate::kit::LIMIT;
 use crate::kit::site::Site;
 
 /// A process of the old release.
@@ -56,9 +57,9 @@ impl Drop for Old {
     }
 }
 
-fn build_old_release() -> PathBuf {
+fn build_old_release(commit: &str) -> PathBuf {
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/build");
-    let built = Command::new(build).arg("6570a09").stderr(Stdio::inherit()).output().expect("runs");
+    let built = Command::new(build).arg(commit).stderr(Stdio::inherit()).output().expect("runs");
     assert!(built.status.success(), "the old release cannot be built");
     Path::new(String::from_utf8(built.stdout).expect("a path").trim()).join("examples/bank")
 }
@@ -79,7 +80,7 @@ async fn start(site: &Site, number: u64, call_timeout: Duration) -> Host<Bank> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "builds an earlier release"]
 async fn groups_wait_for_the_last_old_node_whose_release_then_refuses_their_directory() {
-    let (program, site, group) = (build_old_release(), Site::new(3), GroupId(7));
+    let (program, site, group) = (build_old_release("6570a09"), Site::new(3), GroupId(7));
     let [mut first, second, mut third] =
         [1, 2, 3].map(|number| Old::start(&program, &site, number));
     first.ask("deposit Anna 1");
@@ -98,8 +99,7 @@ async fn groups_wait_for_the_last_old_node_whose_release_then_refuses_their_dire
     assert_eq!(second.ask("read"), r#"{"balances": {"Anna": 3}}"#);
     drop((second, third));
 
-    let limit = crate::kit::LIMIT;
-    let (two, three) = (start(&site, 2, limit).await, start(&site, 3, limit).await);
+    let (two, three) = (start(&site, 2, LIMIT).await, start(&site, 3, LIMIT).await);
     two.create(group, [2, 3], "texts").await.expect("created");
     assert_eq!(three.remote::<Texts>(group, []).execute("a".into()).await, Ok(1));
     assert_eq!(three.root().read(|bank| bank.balances["Anna"]).await, Ok(3));
@@ -111,9 +111,49 @@ async fn groups_wait_for_the_last_old_node_whose_release_then_refuses_their_dire
     assert!(!ran.status.success() && error.contains("format 3"), "{error}");
     assert!(files(&site.path(3)) == before, "the old release has changed a file");
 
-    let three = start(&site, 3, limit).await;
+    let three = start(&site, 3, LIMIT).await;
     assert_eq!(three.remote::<Texts>(group, []).execute("b".into()).await, Ok(2));
     for host in [one, two, three] {
+        host.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds an earlier release"]
+async fn placement_backups_and_callers_wait_for_the_last_node_of_the_previous_release() {
+    let program = build_old_release("33db866");
+    let site = Site::new(2);
+    let [first, mut second] = [1, 2].map(|number| Old::start(&program, &site, number));
+    second.ask("deposit Anna 1");
+    drop(first);
+    let upgrade = async |number| {
+        let builder = site.founder(number).call_timeout(Duration::from_secs(30));
+        let builder = builder.placement(Placement::new(2)).serve_callers(CallerLimits::default());
+        builder.start_host(Bank::default(), start_group).await.expect("starts")
+    };
+    let one = upgrade(1).await;
+    second.ask("deposit Anna 2");
+    let caller = Caller::builder(&site.addresses[..1]).call_timeout(LIMIT).connect().await;
+    let bank = caller.expect("connects").root::<Bank>();
+    let deposit = || bank.execute(Deposits::Deposit { name: "Anna".into(), amount: 4 });
+
+    let (paused, saved, called) =
+        tokio::join!(one.pause_placement(), one.backup(site.path("backup")), deposit());
+    assert_eq!(paused, Err(HostError::NotUpgraded));
+    assert_eq!(saved.err(), Some(HostError::NotUpgraded));
+    let error = called.expect_err("refused");
+    assert!(error.to_string().contains("an earlier release of Kontiki"), "{error}");
+    assert_eq!(second.ask("read"), r#"{"balances": {"Anna": 3}}"#);
+
+    drop(second);
+    let two = upgrade(2).await;
+    for host in [&one, &two] {
+        host.resume_placement().await.expect("all are upgraded");
+    }
+    one.backup(site.path("backup")).await.expect("saved");
+    deposit().await.expect("executed");
+    assert_eq!(two.root().read(|bank| bank.balances["Anna"]).await, Ok(7));
+    for host in [one, two] {
         host.shutdown().await;
     }
 }
