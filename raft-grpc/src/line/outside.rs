@@ -1,7 +1,7 @@
 //! The transport of a caller, which keeps a line to every member.
 //!
-//! The first greeting decides the cluster. Nodes of any other are refused, even of one that was
-//! restored from it: there, the numbers of this caller's sessions may belong to others.
+//! The first greeting of a founded cluster decides. Nodes of any other are refused, even of one that was
+//! restored from it: there, commands that this caller has seen acknowledged may be missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -198,6 +198,11 @@ impl Shared {
         let found = found.map_err(|failure| Obstacle::Refused(failure.message))?;
         let node = found.group.node;
         let State { cluster, members, .. } = &mut *lock(&self.state);
+        // A founder whose group has recorded no disk may be alone with its settings.
+        if cluster.is_none() && found.group.joined.is_empty() {
+            let reason = "the node's cluster has never had a leader; start the other founders";
+            return Err(Obstacle::Unreachable(reason.to_owned()));
+        }
         if cluster.as_ref().is_some_and(|known| !known.may_be_kin(&found)) {
             let reason = "the node belongs to another cluster than the one that this caller has \
                           connected to; after a restore, connect again";

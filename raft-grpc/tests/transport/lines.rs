@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::select_all;
-use kontiki_core::{Index, Membership};
+use kontiki_core::{Change, Index, Membership};
 use kontiki_grpc::line::{CallerTransport, LineError};
 use kontiki_grpc::{CallerLimits, Config};
 use tokio::sync::Barrier;
@@ -20,6 +20,8 @@ async fn start(together: usize, answer: Bytes) -> (Node, [CallerTransport; 2]) {
     let address = address.to_string();
     let node = Node::start(identity(1), config(), &[]);
     let members = Membership::founded([(id(1), address.as_str())]).expect("a voter");
+    let disk = Change::SetIncarnation(id(1), identity(1).incarnation);
+    let members = members.changed(&[disk], |_| true).expect("recorded");
     node.transport.publish_membership(Index(1), Arc::new(members));
     let barrier = Arc::new(Barrier::new(together));
     node.transport.serve_callers(

@@ -198,3 +198,29 @@ fn junk_is_answered_and_changes_nothing() {
         assert_eq!(node.execute("a".into()).await, Ok(1));
     });
 }
+
+#[test]
+fn a_caller_ignores_a_founder_that_is_alone_in_its_cluster() {
+    World::run(0, async |world| {
+        let members = [1, 2, 3].map(|id| (id, world.machine(id).address()));
+        let start = async |id, cluster| {
+            let builder =
+                world.machine(id).builder(id).members(members.clone()).cluster_id(cluster);
+            builder
+                .serve_callers(CallerLimits::default())
+                .start(Texts::default())
+                .await
+                .expect("starts")
+        };
+        let _alone = start(1, 5).await;
+        let error = connect(&world).await.expect_err("unfounded");
+        assert!(error.to_string().contains("has never had a leader"), "{error}");
+
+        let connecting =
+            world.machine(OUTSIDE).spawn(Caller::connect(members.clone().map(|it| it.1)));
+        sleep(Duration::from_millis(500)).await;
+        let _others = [start(2, 6).await, start(3, 6).await];
+        let caller = connecting.await.expect("runs").expect("connects");
+        assert_eq!(caller.root::<Texts>().execute("a".into()).await, Ok(1));
+    });
+}
