@@ -24,7 +24,7 @@ use super::{Placement, record};
 use crate::handle::leading::while_leader;
 use crate::host::question::{Question, Reply};
 use crate::host::shared::Shared;
-use crate::host::{PlacementStatus, search};
+use crate::host::{HostError, PlacementStatus, search};
 use crate::status::Members;
 use crate::sync::lock;
 
@@ -58,7 +58,7 @@ pub(in crate::host) struct Controller {
 impl Controller {
     /// Registers the zone of this host, and runs the rounds whenever it leads the root.
     pub(in crate::host) fn start(shared: Arc<Shared>, settings: Placement) {
-        let zone = Directive::Zone { host: shared.id.get(), zone: settings.zone.clone() };
+        let zone = settings.zone.clone();
         shared.controller.get_or_init(|| Self {
             settings,
             started_at: Instant::now(),
@@ -69,7 +69,7 @@ impl Controller {
         let root = shared.root().link().clone();
         root.platform.clone().spawn(async move {
             let registering = async {
-                while record(&shared, zone.clone()).await.is_err() {
+                while register(&shared, &zone).await.is_err() {
                     sleep(10 * shared.election_timeout).await;
                 }
                 std::future::pending().await
@@ -92,6 +92,23 @@ impl Controller {
         self.is_wanted.notify_one();
         status.await.ok()
     }
+}
+
+/// A host that has lost its disk first takes over the drain of its former id. No replica moves to it
+/// before it has a zone.
+async fn register(shared: &Shared, zone: &str) -> Result<(), HostError> {
+    shared.wait_for_upgrade().await?;
+    let host = shared.id.get();
+    let inherits_drain = |registry: &Registry| {
+        registry.directives(shared.cluster).is_some_and(|it| {
+            let last_id = it.zones.keys().rfind(|id| shared.present_id(**id) == host);
+            last_id.is_some_and(|id| *id != host && it.draining.contains(id))
+        })
+    };
+    if shared.registry().look(inherits_drain).await {
+        record(shared, Directive::Drain(host)).await?;
+    }
+    record(shared, Directive::Zone { host, zone: zone.to_owned() }).await
 }
 
 pub(in crate::host) async fn answer(shared: &Shared, freshness: Freshness) -> Reply {

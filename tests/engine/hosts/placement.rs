@@ -80,6 +80,7 @@ fn a_new_host_gets_its_share_and_takes_over_from_one_that_is_gone() {
         let began = Instant::now();
         let status = status_when(&one, |it| it.hosts[2].state == HostState::Silent).await;
         assert_eq!(status.at_risk.len(), 1 + 6, "{status:?}");
+        assert!(status.obstacle.expect("it says why").starts_with("host 3 is silent; balancing"));
         let status = status_when(&one, |it| !it.moves.is_empty()).await;
         assert!(began.elapsed() >= GONE_AFTER);
         assert!(
@@ -106,6 +107,24 @@ fn a_host_that_returns_with_an_empty_disk_gets_its_replicas_back() {
         assert!(error.to_string().contains("group 1 finds no other host"), "{error}");
         one.create(GroupId(4), [], "texts").await.expect("created");
         assert_eq!(replicas(&rest(&one).await), [4; 3]);
+    });
+}
+
+#[test]
+fn a_drain_outlasts_the_disk_of_its_host_until_it_is_cancelled() {
+    World::run(0, async |world| {
+        let one = found(&world, 4, 4).await;
+        let after_new_disk = async || {
+            world.machine(4).lose_disk();
+            world.settle().await;
+            sleep(GONE_AFTER).await;
+            replicas(&rest(&one).await)
+        };
+        one.drain(4).await.expect("drained");
+        assert_eq!(after_new_disk().await, [4, 4, 4, 0]);
+        one.undrain(4).await.expect("undrained");
+        rest(&one).await;
+        assert_eq!(after_new_disk().await, [3; 4]);
     });
 }
 
@@ -212,6 +231,9 @@ fn a_dead_host_with_the_only_replica_of_a_group_is_not_drained() {
         let one = found(&world, 3, 0).await;
         one.create(GroupId(9), [3], "texts").await.expect("created");
         world.machine(3).kill();
+        let status = status_when(&one, |it| it.hosts[2].state == HostState::Silent).await;
+        let warning = "host 3 is silent, and may have the only replica of group 9; start it";
+        assert_eq!(status.obstacle.as_deref(), Some(warning));
         let error = one.drain(3).await.expect_err("it is not empty");
         assert!(error.to_string().contains("may have the only replica of group 9"), "{error}");
     });

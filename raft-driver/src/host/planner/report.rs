@@ -48,7 +48,8 @@ pub struct HostPlacement {
     pub is_draining: bool,
     /// True if the host is to be empty, and is.
     pub is_drained: bool,
-    /// The number of groups with a member on this host, without the root.
+    /// The number of groups with a member on this host, without the root. A group of which no replica
+    /// answers counts for no host.
     pub replicas: u64,
     /// The number of them that it leads.
     pub leaders: u64,
@@ -108,7 +109,7 @@ impl View {
                 && self.is_calm
                 && self.avoided.is_empty()
                 && groups().all(|it| self.is_settled(it)),
-            obstacle: self.obstacle().map(str::to_owned),
+            obstacle: self.obstacle(),
             hosts: self.describe_hosts(is_paused, is_root_due),
             moves,
             at_risk: groups().filter(is_at_risk).map(|it| it.id).collect(),
@@ -161,16 +162,29 @@ impl View {
         is_steady && failing.all(|at| self.hosts[at].state == HostState::Gone)
     }
 
-    fn obstacle(&self) -> Option<&'static str> {
+    fn obstacle(&self) -> Option<String> {
         if !self.has_majority {
             return Some(
                 "nothing moves, because the leader of the root reaches at most half of the hosts; \
-                 check the network, and remove the hosts that are gone for good",
+                 check the network, and remove the hosts that are gone for good"
+                    .to_owned(),
             );
         }
-        (!self.is_calm).then_some(
-            "balancing waits while a host is silent, misses another one, starts, or takes a backup",
-        )
+        let silent = self.hosts.iter().filter(|it| it.state == HostState::Silent);
+        let silent = silent.min_by_key(|it| !it.is_draining).map(|it| it.id.get());
+        match (silent, self.missing.first()) {
+            (Some(host), Some(group)) => Some(format!(
+                "host {host} is silent, and may have the only replica of group {group}; start it"
+            )),
+            (Some(host), None) => Some(format!(
+                "host {host} is silent; balancing, and the end of a drain of that host, wait until \
+                 it answers or gone_after has passed"
+            )),
+            (None, _) => (!self.is_calm).then(|| {
+                "balancing waits while a host misses another one, starts, or takes a backup"
+                    .to_owned()
+            }),
+        }
     }
 
     fn describe_hosts(&self, is_paused: bool, is_root_due: bool) -> Vec<HostPlacement> {
