@@ -206,7 +206,9 @@ pub(crate) fn lost(group: GroupId) -> String {
 pub(crate) fn no_group(group: GroupId) -> String {
     match group {
         GroupId::ROOT => "group 0 is the root; call it through Host::root".to_owned(),
-        _ => format!("group {group} was never created, or was removed; correct the id"),
+        _ => {
+            format!("group {group} was never created, or was removed; correct the id, or create it")
+        }
     }
 }
 

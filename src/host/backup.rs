@@ -238,7 +238,8 @@ fn first_unsteady<'a>(marks: &'a Marks, others: &Marks) -> Option<(GroupId, &'a 
 fn obstacle(group: GroupId, mark: &Mark) -> String {
     match mark {
         Mark::Leaderless => format!(
-            "group {group} has no leader; start its hosts, or finish its creation or removal"
+            "group {group} has no leader; start its hosts, finish its creation, or remove it if \
+             it is lost"
         ),
         Mark::Failed(reason) => format!("group {group} cannot be captured: {reason}"),
         Mark::Busy | Mark::Captured { .. } => format!(

@@ -23,7 +23,9 @@ pub enum HostError {
     )]
     InvalidGroup(GroupId),
     /// The call names a host that is not a member of the root.
-    #[error("there is no host {0}; correct the id, or add it to the members of the root first")]
+    #[error(
+        "there is no host {0}; correct the decimal id, or add it to the members of the root first"
+    )]
     UnknownHost(u64),
 
     /// The group exists, and was created with other arguments.
