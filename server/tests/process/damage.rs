@@ -1,7 +1,11 @@
 //! Damage to the files of stopped nodes. The other members repair it, or the cluster stops if
 //! acknowledged writes may be lost.
 
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
+
+use kontiki::kontiki_storage::{Options, StateKept, Wal};
 
 use crate::files::{change, segment};
 use crate::kit::{Cluster, ELECTION_MS, Load, Node, until};
@@ -9,9 +13,20 @@ use crate::kit::{Cluster, ELECTION_MS, Load, Node, until};
 const WRITERS: usize = 3;
 const SECTOR: usize = 512;
 
+/// A node that was killed during a compaction leaves segments that its next start removes unread.
+fn first_live_segment(raft: &Path) -> PathBuf {
+    let dir = tempfile::tempdir().expect("a directory");
+    let copy = dir.path().join("raft");
+    assert!(Command::new("cp").arg("-R").args([raft, &copy]).status().expect("runs").success());
+    let options = Options { state_kept: StateKept::Elsewhere, ..Options::default() };
+    let identity = Wal::identity_in(&copy, &options).expect("readable").expect("a log");
+    drop(Wal::open(&copy, identity.owner(), &options).expect("opens"));
+    raft.join(segment(&copy).file_name().expect("a name"))
+}
+
 /// Flips a bit in the middle of the log.
 pub(crate) fn damage_log(node: &Node) {
-    change(&segment(&node.serve.data_dir.join("raft")), |bytes| {
+    change(&first_live_segment(&node.serve.data_dir.join("raft")), |bytes| {
         let end = bytes.iter().rposition(|byte| *byte != 0).expect("the log is not empty");
         // Spare the first sectors, which identify the file.
         let middle = (end / 2).max(2 * SECTOR) / SECTOR * SECTOR;
