@@ -33,6 +33,8 @@ pub(super) struct State {
     /// For each machine, whether it has power.
     has_power: BTreeMap<u64, bool>,
     isolated: BTreeSet<u64>,
+    /// The callers whose connections are refused, each with the machine that it calls.
+    refused: BTreeSet<(u64, u64)>,
     links: BTreeMap<(u64, u64), Link>,
     ports: BTreeMap<(u64, u16), UnboundedSender<Stream>>,
     /// The open ends of connections. The numbers of the two ends differ in the lowest bit.
@@ -80,6 +82,14 @@ impl Network {
         state.forget(|it| it.joins(one, other) || it.joins(other, one));
     }
 
+    /// Breaks the connections between two machines, and refuses new ones in one direction until the
+    /// network is healed. A firewall or a restarting proxy does that while the program runs.
+    pub fn refuse(&self, from: u64, to: u64) {
+        self.timeline.note(format_args!("refuse the connections from {from} to {to}"));
+        self.state_of([from, to]).refused.insert((from, to));
+        self.reset(from, to);
+    }
+
     /// Breaks the connections between two machines so that only one notices. The other one keeps
     /// writing to them, and never gets an answer.
     pub fn leave_half_open(&self, aware: u64, unaware: u64) {
@@ -110,6 +120,7 @@ impl Network {
         }
         state.names.delay = Duration::ZERO;
         state.isolated.clear();
+        state.refused.clear();
         state.endpoints.values_mut().for_each(Endpoint::wake);
     }
 
@@ -174,7 +185,8 @@ impl Network {
             sleep(CONNECT_PAUSE).await;
         }
         let mut state = self.state();
-        let backlog = state.open_port(to, port).ok_or(ErrorKind::ConnectionRefused)?.clone();
+        let backlog = state.open_port(to, port).filter(|_| !state.refused.contains(&(from, to)));
+        let backlog = backlog.ok_or(ErrorKind::ConnectionRefused)?.clone();
         state.connections += 1;
         let number = 2 * state.connections;
         state.endpoints.insert(number, Endpoint::new(from, to));
