@@ -7,9 +7,11 @@ use std::{io, thread};
 
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
+use crate::task::simulate_job;
 use crate::{Platform, Simulated, Work, is_time_paused};
 
-type Job = Box<dyn FnOnce() + Send>;
+type Job = Box<dyn FnOnce() -> Report + Send>;
+type Report = Box<dyn FnOnce() + Send>;
 
 /// The queue of some threads. Jobs begin in the order in which they were added.
 #[derive(Debug)]
@@ -45,11 +47,24 @@ impl Pool {
 
     /// Adds a job. A job that panics ends its thread.
     pub fn run(&self, job: impl FnOnce() + Send + 'static) {
+        self.run_and_report(|| {
+            job();
+            || ()
+        });
+    }
+
+    /// Adds a job that returns the function which reports its result. A simulation calls that function
+    /// after the time that the job has taken.
+    pub fn run_and_report<R: FnOnce() + Send + 'static>(
+        &self,
+        job: impl FnOnce() -> R + Send + 'static,
+    ) {
+        let job: Job = Box::new(|| Box::new(job()));
         // Ignore the errors: the threads end before the pool only with a panic or their process.
         match &self.0 {
-            Queue::Threads(queue) => drop(queue.send(Box::new(job))),
-            Queue::PausedThreads(queue) => drop(queue.send(holding_time(Box::new(job)))),
-            Queue::Tasks(queue) => drop(queue.send(Box::new(job))),
+            Queue::Threads(queue) => drop(queue.send(job)),
+            Queue::PausedThreads(queue) => drop(queue.send(holding_time(job))),
+            Queue::Tasks(queue) => drop(queue.send(job)),
         }
     }
 
@@ -62,7 +77,7 @@ impl Pool {
             let next = move || jobs.lock().unwrap_or_else(PoisonError::into_inner).recv();
             thread::Builder::new().name(name.clone()).spawn(move || {
                 while let Ok(job) = next() {
-                    job();
+                    job()();
                 }
             })
         };
@@ -80,8 +95,8 @@ impl Pool {
             crate::spawn(async move {
                 loop {
                     let Some(job) = jobs.lock().await.recv().await else { return };
-                    process.work(kind).await;
-                    job();
+                    let report = simulate_job(&*process, kind, job).await;
+                    report();
                 }
             })
         };
@@ -110,7 +125,7 @@ fn holding_time(job: Job) -> Job {
     // Tokio does not advance the time while a blocking task runs.
     runtime.spawn_blocking(move || released.recv());
     Box::new(move || {
-        job();
-        drop(release);
+        job()();
+        Box::new(move || drop(release))
     })
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 /// A boxed future.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -46,6 +47,11 @@ pub trait Simulated: Debug + Send + Sync {
     /// Waits for the time that a job would take on its thread.
     fn work(&self, _kind: Work) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
+    }
+
+    /// Returns the time until which the code that has just run keeps its thread busy, and forgets it.
+    fn take_busy_until(&self) -> Option<Instant> {
+        None
     }
 
     /// Returns the host that a name stands for now.

@@ -3,9 +3,11 @@
 use std::future::poll_fn;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+use std::task::Poll;
 use std::{io, thread};
 
 use tokio::task::JoinHandle;
+use tokio::time::sleep_until;
 
 use crate::{Boxed, Platform, Simulated, Work};
 
@@ -39,10 +41,7 @@ impl Platform {
     /// Takes the job in a box, so that tokio's code is compiled once for each type of result.
     fn spawn_job<T: Send + 'static>(&self, job: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
         let Some(process) = self.0.clone() else { return tokio::task::spawn_blocking(job) };
-        self.spawn(async move {
-            process.work(Work::Background).await;
-            job()
-        })
+        self.spawn(async move { simulate_job(&*process, Work::Background, job).await })
     }
 }
 
@@ -125,17 +124,45 @@ impl<T> DerefMut for JoinSet<T> {
     }
 }
 
+/// Runs a job as if on a thread of a simulated process, and waits for the time that it takes.
+pub(crate) async fn simulate_job<T>(
+    process: &dyn Simulated,
+    kind: Work,
+    job: impl FnOnce() -> T,
+) -> T {
+    process.work(kind).await;
+    let output = job();
+    if let Some(end) = process.take_busy_until() {
+        sleep_until(end).await;
+    }
+    output
+}
+
 /// Runs a future as a task of a simulated process.
-fn run_in<T: 'static>(
+fn run_in<T: Send + 'static>(
     process: Arc<dyn Simulated>,
     mut future: Boxed<'static, T>,
 ) -> Boxed<'static, T> {
     let platform = Platform::of(Arc::clone(&process));
-    Box::pin(poll_fn(move |context| {
+    Box::pin(async move {
         let mut output = None;
-        let polled = process.poll_task(context, &mut |context| {
-            platform.enter(|| future.as_mut().poll(context)).map(|it| output = Some(it))
-        });
-        polled.map(|()| output.expect("the future has completed"))
-    }))
+        loop {
+            let running = poll_fn(|context| {
+                let polled = process.poll_task(context, &mut |context| {
+                    let polled = platform.enter(|| future.as_mut().poll(context));
+                    polled.map(|result| output = Some(result))
+                });
+                match process.take_busy_until() {
+                    None => polled.map(|()| None),
+                    busy_until => Poll::Ready(busy_until),
+                }
+            });
+            if let Some(end) = running.await {
+                sleep_until(end).await;
+            }
+            if let Some(output) = output {
+                return output;
+            }
+        }
+    })
 }

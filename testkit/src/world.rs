@@ -30,6 +30,7 @@
 //! [`World::dice`]. Make each `select!` `biased`. Use no threads and no real sockets, do not depend
 //! on the order of a `HashMap`, and do not let several tasks wait on one `watch` channel, which wakes
 //! them in a random order. A state machine runs on the world's thread, so it must not wait for a task.
+//! Your code takes no virtual time, unless it calls [`compute`].
 
 mod faults;
 mod link;
@@ -40,6 +41,7 @@ mod process;
 mod run;
 mod service;
 mod socket;
+mod threads;
 mod timeline;
 
 use std::any::type_name;
@@ -62,6 +64,7 @@ pub use network::Network;
 use process::{Process, Shared};
 pub use run::{Failure, Run};
 pub use service::Service;
+pub use threads::{block_until, compute};
 
 /// The time within which healed machines must settle, and the pause between two checks.
 const SETTLING_MAX: Duration = Duration::from_secs(90);

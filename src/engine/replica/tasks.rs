@@ -37,11 +37,17 @@ impl<S: StateMachine, L: LogReader> Worker<S, L> {
         }
     }
 
-    fn perform(&self, task: Task<CallerOf<S>>) {
+    /// Performs a task. Returns the function that reports its result.
+    fn perform(self: Arc<Self>, task: Task<CallerOf<S>>) -> impl FnOnce() + Send {
+        let mut done = None;
         if !self.has_failed.load(Ordering::Relaxed) && !self.is_given_up() {
-            let done = self.applier.perform(task);
-            self.has_failed.store(done.is_err(), Ordering::Relaxed);
-            self.completions.send(Completion::Task(done));
+            let result = done.insert(self.applier.perform(task));
+            self.has_failed.store(result.is_err(), Ordering::Relaxed);
+        }
+        move || {
+            if let Some(done) = done {
+                self.completions.send(Completion::Task(done));
+            }
         }
     }
 }
@@ -79,9 +85,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let is_long = matches!(task, Task::Install(_)) && self.facilities.queued_max == 1;
         let worker = Arc::clone(&self.worker);
         if is_long {
-            return self.facilities.blocking.spawn(move || worker.perform(task));
+            return self.facilities.blocking.spawn(move || worker.perform(task)());
         }
         let span = tracing::Span::current(); // Names the group.
-        self.facilities.pool.run(move || span.in_scope(|| worker.perform(task)));
+        self.facilities.pool.run_and_report(move || span.in_scope(|| worker.perform(task)));
     }
 }

@@ -172,6 +172,13 @@ impl Machine {
         self.state().disk = disk;
     }
 
+    /// Cuts the power, and lets the old connections stay silent even after the next start, as a
+    /// firewall does that drops their packets. Their other ends never get a reset.
+    pub fn vanish(&self) {
+        self.world.network.state().silence_connections_to(self.id);
+        self.cut_power();
+    }
+
     /// Suspends the process until the machine is healed. Its connections stay open.
     pub fn freeze(&self) {
         self.note("freezes");
@@ -184,19 +191,33 @@ impl Machine {
         self.process().delay_disk(delay);
     }
 
+    /// Multiplies the time of each [computation](super::compute), until the machine is healed or its
+    /// process ends.
+    pub fn slow_down(&self, factor: u32) {
+        self.note(format_args!("computes {factor} times as long"));
+        self.process().workers.set_slowdown(factor);
+    }
+
+    /// Sets the number of threads that run the tasks of the process, until it ends. While all of them
+    /// [compute](super::compute), the process stands still. 2 by default, and at least 1.
+    pub fn set_worker_threads(&self, count: usize) {
+        self.process().workers.set_count(count.max(1));
+    }
+
     /// Lets the clock of the next process gain this many parts per million, or lose them.
     pub fn set_clock_error(&self, ppm: i16) {
         self.note(format_args!("gets a clock error of {ppm} ppm"));
         self.state().clock_rate = 1.0 + f64::from(ppm) / 1e6;
     }
 
-    /// Ends a freeze, and the delays and the injected faults of the disk.
+    /// Ends a freeze, a slowdown, and the delays and the injected faults of the disk.
     pub fn heal(&self) {
         let State { disk, process, .. } = &*self.state();
         disk.forget_faults();
         disk.limit_growth(None);
         if let Some(process) = process {
             process.thaw();
+            process.workers.set_slowdown(1);
             process.delay_disk(Duration::ZERO);
         }
     }

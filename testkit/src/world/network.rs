@@ -40,6 +40,8 @@ pub(super) struct State {
     /// The open ends of connections. The numbers of the two ends differ in the lowest bit.
     pub(super) endpoints: BTreeMap<u64, Endpoint>,
     connections: u64,
+    /// The size of the buffer of each connection, if the test has set it.
+    pub(super) buffer_bytes: Option<usize>,
     pub(super) names: Names,
 }
 

@@ -9,9 +9,10 @@ use kontiki_platform::{Boxed, Listener, Simulated, Socket, Work};
 use kontiki_storage::Options;
 use tokio::sync::{Notify, SetOnce};
 use tokio::task::AbortHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::network::Network;
+use super::threads::{self, Workers};
 use super::timeline::Timeline;
 use crate::disk::SimDisk;
 use crate::panics;
@@ -38,6 +39,7 @@ pub(super) struct Process {
     clock_rate: f64,
     state: Mutex<State>,
     delay_changed: Notify,
+    pub(super) workers: Workers,
 }
 
 #[derive(Default)]
@@ -112,6 +114,7 @@ impl Process {
             clock_rate,
             state: Mutex::default(),
             delay_changed: Notify::new(),
+            workers: Workers::new(),
         })
     }
 
@@ -185,7 +188,7 @@ impl Simulated for Process {
             return Poll::Pending;
         }
         self.world.timeline.set_machine(self.machine);
-        let polled = self.world.supervise(|| poll(context));
+        let polled = self.workers.poll(context, |context| self.world.supervise(|| poll(context)));
         self.world.timeline.set_machine(0);
         polled
     }
@@ -204,6 +207,10 @@ impl Simulated for Process {
                 ms => sleep(Duration::from_millis(ms)).await,
             }
         })
+    }
+
+    fn take_busy_until(&self) -> Option<Instant> {
+        threads::take_busy_until()
     }
 
     fn resolve<'a>(&'a self, name: &'a str) -> Boxed<'a, io::Result<String>> {

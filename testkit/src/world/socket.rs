@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::network::{Network, State};
 
-/// The most bytes of one direction that are written but not read. A writer waits for room.
+/// The size of a socket's buffer, unless the test sets another.
 const BUFFER_BYTES: usize = 4 << 20;
 /// The most bytes that arrive together.
 const PACKET_BYTES: usize = 4 << 10;
@@ -80,6 +80,15 @@ impl Endpoint {
 }
 
 impl Network {
+    /// Sets the most bytes that each direction of a connection holds until they are read. A writer then
+    /// waits for room. 4 MiB by default, and at least 1.
+    pub fn set_buffer_bytes(&self, bytes: usize) {
+        self.timeline.note(format_args!("let each connection hold {bytes} bytes"));
+        let mut state = self.state();
+        state.buffer_bytes = Some(bytes.max(1));
+        state.endpoints.values_mut().for_each(Endpoint::wake);
+    }
+
     pub(super) fn close(&self, state: &mut State, number: u64) {
         self.transmit(state, number, Packet::Close);
         if let Some(mut endpoint) = state.endpoints.remove(&number) {
@@ -98,6 +107,13 @@ impl State {
         } else if self.answers(machine, peer) && !is_half_open {
             let at = Instant::now() + self.round_trip(machine, peer);
             self.endpoints.entry(number).and_modify(|own| own.receive(at, Packet::Reset));
+        }
+    }
+
+    /// Lets no reset reach the other ends of a machine's connections.
+    pub(super) fn silence_connections_to(&mut self, machine: u64) {
+        for endpoint in self.endpoints.values_mut().filter(|endpoint| endpoint.peer == machine) {
+            endpoint.is_half_open = true;
         }
     }
 
@@ -161,12 +177,13 @@ impl AsyncWrite for Stream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let mut state = self.network.state();
+        let buffer_bytes = state.buffer_bytes.unwrap_or(BUFFER_BYTES);
         let own = state.endpoint(self.number)?;
-        if own.unread == BUFFER_BYTES {
+        if own.unread >= buffer_bytes {
             own.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
-        let count = bytes.len().min(BUFFER_BYTES - own.unread);
+        let count = bytes.len().min(buffer_bytes - own.unread);
         own.unread += count;
         for part in bytes[..count].chunks(PACKET_BYTES) {
             self.network.transmit(
