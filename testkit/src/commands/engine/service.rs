@@ -1,11 +1,13 @@
 //! The service that all groups of the search run: lists of numbers, in the releases 1 and 2.
 
+mod rows;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki::host::HostError;
-use kontiki::{App, Context, GroupId, Host, Node, Queries, Query, Table, Tables, Timers};
+use kontiki::{App, Context, GroupId, Host, Node, Queries, Query, Tables, Timers};
 use kontiki_testkit::world::Machine;
 use serde::{Deserialize, Serialize};
 
@@ -17,9 +19,6 @@ thread_local! {
     /// Lets new states keep their lists in tables.
     pub(super) static HAS_TABLES: Cell<bool> = const { Cell::new(false) };
 }
-
-/// The numbers by list and position.
-const NUMBERS: Table<(u8, u64), u64> = Table::new("numbers");
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Lists<const RELEASE: u32> {
@@ -124,9 +123,7 @@ impl<const RELEASE: u32> Lists<RELEASE> {
 
     pub(super) fn list(&self, key: u8) -> Vec<u64> {
         match &self.tables {
-            Some(tables) => {
-                tables.range(NUMBERS, (key, 0)..(key + 1, 0)).map(|(_, it)| it).collect()
-            }
+            Some(tables) => rows::list(tables, key),
             None => self.contents.lists.get(&key).cloned().unwrap_or_default(),
         }
     }
@@ -137,12 +134,12 @@ impl<const RELEASE: u32> Lists<RELEASE> {
 
     /// Returns the new length of the list.
     fn append(&mut self, key: u8, number: u64) -> u64 {
-        let position = self.list(key).len() as u64;
-        match &mut self.tables {
-            Some(tables) => _ = tables.insert(NUMBERS, (key, position), &number),
-            None => self.contents.lists.entry(key).or_default().push(number),
+        if let Some(tables) = &mut self.tables {
+            return rows::append(tables, key, number);
         }
-        position + 1
+        let list = self.contents.lists.entry(key).or_default();
+        list.push(number);
+        list.len() as u64
     }
 }
 
