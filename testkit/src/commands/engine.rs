@@ -15,8 +15,10 @@
 //! | The invariants of Raft in every group | `engine/traces.rs` |
 //! | The episodes of real networks | `engine/networks.rs` |
 //! | Hosts that place their groups, and a caller outside | `engine/placed.rs` |
+//! | Restores and other beginnings, with stale settings and empty disks | `engine/beginnings.rs` |
 //! | The repairs after an episode, and the checks | `engine/runbook.rs` |
 
+pub(super) mod beginnings;
 mod callers;
 mod episodes;
 mod networks;
@@ -53,6 +55,9 @@ pub(crate) struct Arguments {
     /// Run hosts that place their groups by themselves, with a caller outside, and backups of all groups.
     #[arg(long)]
     placement: bool,
+    /// Run clusters that were founded, restored, imported or recovered, and whose machines lose their disks.
+    #[arg(long, conflicts_with = "placement")]
+    beginnings: bool,
     /// Run each seed twice, and fail if the runs differ.
     #[arg(long)]
     twice: bool,
@@ -65,8 +70,11 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
-    let run_seed = if arguments.placement { placed::run_seed } else { run_seed };
-    let flag = if arguments.placement { " --placement" } else { "" };
+    let (run_seed, flag): (fn(u64) -> _, _) = match arguments {
+        Arguments { placement: true, .. } => (placed::run_seed, " --placement"),
+        Arguments { beginnings: true, .. } => (beginnings::run_seed, " --beginnings"),
+        _ => (run_seed, ""),
+    };
     let mut calls = 0;
     let mut failures = 0;
     let mut elapsed = Duration::ZERO;
