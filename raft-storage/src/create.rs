@@ -3,6 +3,8 @@
 //! A log is created in this order, each step durable before the next: the directory, the first
 //! segment, the copies of the meta file. The log exists once one valid copy does. After an earlier
 //! crash the log can be created again in the same directory.
+//!
+//! A log is deleted in one step, by a marker file. The next creation removes its files, and the marker last.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,10 +21,13 @@ use crate::sector::{SECTOR_BYTES, is_zero};
 use crate::segment::{Header, NEXT_NAME, header_bytes, publish};
 use crate::shared::{holds_catalog, remove_leftovers};
 use crate::single::SingleLog;
+use crate::snapshots::format::Name;
 use crate::state::State;
 use crate::wal::{Format, Wal};
 
 const FIRST_SEGMENT: u64 = 1;
+/// The marker of a deleted log.
+const DELETED_NAME: &str = "kontiki-deleted";
 
 impl Wal {
     /// Returns whether the directory contains a log or the remains of one. If so,
@@ -35,6 +40,11 @@ impl Wal {
     pub fn exists(dir: &Path, options: &Options) -> Result<bool, DiskError> {
         let disk = &*options.disk;
         let copies = Copies::read(disk, dir)?;
+        let names =
+            list_or_empty(disk, dir).map_err(|error| DiskError::new("list", dir, 0, error))?;
+        if is_deleted(&names) {
+            return Ok(false);
+        }
         if copies.newest().is_some() || copies.newer(dir).is_some() {
             return Ok(true);
         }
@@ -81,16 +91,20 @@ impl Wal {
     /// # Errors
     /// Returns an error if the disk fails.
     pub fn discard(self) -> Result<(), DiskError> {
-        if !self.is_unused() {
-            return Ok(());
-        }
-        for name in NAMES {
-            remove(&*self.store.disk, self.store.dir.join(name))?;
-        }
-        self.store
-            .disk
-            .sync_dir(&self.store.dir)
-            .map_err(|error| DiskError::new("sync", &self.store.dir, 0, error))
+        if self.is_unused() { self.delete() } else { Ok(()) }
+    }
+
+    /// Deletes the log, with all of its groups and snapshots, so that another one can be created in
+    /// its directory. That creation frees the space. **The votes and entries of the log are lost.**
+    ///
+    /// # Errors
+    /// Returns an error if the disk fails. The log is then either complete or deleted.
+    pub fn delete(self) -> Result<(), DiskError> {
+        let disk = &*self.store.disk;
+        let marker = self.store.dir.join(DELETED_NAME);
+        let created = disk.create(&marker).and_then(|file| file.sync_data());
+        created.map_err(|error| DiskError::new("create", &marker, 0, error))?;
+        sync(disk, &self.store.dir)
     }
 }
 
@@ -192,14 +206,31 @@ pub(crate) fn holds_batches(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskErr
     Ok(false)
 }
 
-/// Removes the remains of an interrupted `create`.
+/// Removes the remains of an interrupted `create`, or of a deleted log.
 fn remove_remains(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     let names = disk.list(dir).map_err(|error| DiskError::new("list", dir, 0, error))?;
+    let is_deleted = is_deleted(&names);
+    if is_deleted {
+        sync(disk, dir)?; // The process that wrote the marker may have died before its sync.
+    }
     remove_leftovers(disk, dir, &names)?;
     for name in names {
-        if name.ends_with(".wal") || name == NEXT_NAME || NAMES.contains(&&*name) {
+        let is_of_log = name.ends_with(".wal") || name == NEXT_NAME || NAMES.contains(&&*name);
+        if is_of_log || is_deleted && Name::parse(&name).is_some() {
             remove(disk, dir.join(name))?;
         }
     }
+    if is_deleted {
+        sync(disk, dir)?;
+        remove(disk, dir.join(DELETED_NAME))?;
+    }
+    sync(disk, dir)
+}
+
+fn is_deleted(names: &[String]) -> bool {
+    names.iter().any(|name| name == DELETED_NAME)
+}
+
+fn sync(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))
 }

@@ -88,6 +88,29 @@ fn other_files_are_refused_before_anything_changes() {
 }
 
 #[test]
+fn a_power_cut_leaves_a_deleted_log_whole_or_gone_with_its_snapshot() {
+    let disk = disk_with(&backup_bytes());
+    let (wal, restored) = restore(&disk).expect("restored");
+    disk.keep_history();
+    wal.delete().expect("deleted");
+    let create = |disk: &SimDisk| Wal::create(dir(), identity(), &voters(), &options(disk));
+    let (_, created) = create(&disk).expect("created");
+    for (boundary, image) in disk.history().iter().enumerate() {
+        for outcome in 0..5 {
+            let disk = SimDisk::from_image(image.after_power_cut(outcome));
+            let (wal, found) = match Wal::identity_in(dir(), &options(&disk)).expect("readable") {
+                Some(found) => Wal::open(dir(), found.owner(), &options(&disk)).expect("opens"),
+                None => create(&disk).expect("created"),
+            };
+            let found = Recovered { repairs: vec![], ..found };
+            let has_snapshot = wal.snapshots().at(at(9, 4)).is_ok();
+            let expected = if has_snapshot { &restored } else { &created };
+            assert_eq!(&found, expected, "{boundary}, {outcome}");
+        }
+    }
+}
+
+#[test]
 fn a_power_cut_leaves_no_log_or_the_restored_one() {
     let disk = disk_with(&backup_bytes());
     disk.keep_history();
