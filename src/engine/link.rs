@@ -175,18 +175,24 @@ impl<R: Send + 'static> Link<R> {
             None => set,
         };
         let deadline = self.deadline();
+        let result = match self.request_change(&set, deadline).await {
+            Err(ChangeMembershipError::Unknown) => removal::conclude(self, &set, deadline).await,
+            result => result,
+        };
+        result.map_err(|error| self.explain(error))
+    }
+
+    pub(super) async fn request_change(
+        &self,
+        set: &ChangeSet,
+        deadline: Instant,
+    ) -> Result<Index, ChangeMembershipError> {
         let answer = self.ask(|answer| Request::Change(set.clone(), answer), deadline).await;
-        let result = answer.unwrap_or_else(|reason| match reason {
+        answer.unwrap_or_else(|reason| match reason {
             NoAnswer::NotSent => Err(ChangeMembershipError::Busy),
             NoAnswer::Stopped => Err(ChangeMembershipError::Stopped),
             NoAnswer::Dropped | NoAnswer::TimedOut => Err(ChangeMembershipError::Unknown),
-        });
-        if result == Err(ChangeMembershipError::Unknown)
-            && let Some(index) = removal::confirm(self, &set, deadline).await
-        {
-            return Ok(index);
-        }
-        result.map_err(|error| self.explain(error))
+        })
     }
 
     pub(crate) async fn transfer_leadership(

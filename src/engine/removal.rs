@@ -2,29 +2,40 @@
 //!
 //! The other members close their connections to a node as soon as its removal is committed, so the
 //! leader's answer may never arrive. The node learns of its removal nevertheless, from its log or
-//! from a refused connection, and that is the answer.
+//! from a refused connection, and that is the answer. A request that was lost with its leader causes
+//! no such news, so the node repeats it. That is safe, because a member is removed only once.
 
-use kontiki_core::{Change, ChangeSet, Index, MemberState, Membership, NodeId};
-use tokio::time::{Instant, timeout_at};
+use kontiki_core::{Change, ChangeError, ChangeSet, Index, MemberState, Membership, NodeId};
+use tokio::time::Instant;
 
 use crate::engine::link::Link;
+use crate::error::ChangeMembershipError::{self, Refused, Unknown};
 use crate::sync::lock;
 
-/// Waits for evidence that `set` was made, after the engine has reported an unknown outcome. Returns
-/// the index of the newest configuration that this node has.
-pub(crate) async fn confirm<R>(
+/// Finds the outcome of `set` after the engine has reported it as unknown. A node that has missed the new
+/// configuration returns the index of the newest one that it has.
+pub(crate) async fn conclude<R: Send + 'static>(
     link: &Link<R>,
     set: &ChangeSet,
     deadline: Instant,
-) -> Option<Index> {
+) -> Result<Index, ChangeMembershipError> {
     let own = lock(&link.status).id;
     if !set.changes.contains(&Change::Remove(own)) {
-        return None;
+        return Err(Unknown);
     }
-    let mut is_removed = link.is_removed.clone();
-    timeout_at(deadline, is_removed.wait_for(|is_removed| *is_removed)).await.ok()?.ok()?;
+    let mut result = Err(Unknown);
+    while result == Err(Unknown) && Instant::now() < deadline {
+        result = link.request_change(set, deadline).await;
+    }
     let members = link.members.borrow();
-    is_made(set, own, &members.membership).then_some(members.index)
+    match result {
+        _ if *link.is_removed.borrow() && is_made(set, own, &members.membership) => {
+            Ok(members.index)
+        }
+        // No earlier request can have removed the last voter either.
+        Ok(_) | Err(Refused(ChangeError::NoVoterLeft)) => result,
+        Err(_) => Err(Unknown),
+    }
 }
 
 /// Returns true if all changes are known to be made, given that `own` was removed. Another request

@@ -6,7 +6,8 @@ use kontiki::membership::{
 use kontiki::{Index, NodeId, StopReason};
 use tokio::time::timeout;
 
-use crate::kit::{ELECTION, Group, LIMIT, command, eventually, id, propose_many};
+use crate::kit::site::Site;
+use crate::kit::{ELECTION, Group, LIMIT, command, eventually, id, propose_many, simulate};
 
 fn new_member(id: NodeId) -> NewMember {
     NewMember { id, address: String::new() }
@@ -112,4 +113,21 @@ async fn a_removed_member_stops_and_the_others_continue() {
     let next = group.successor(own).await;
     next.propose(command("c")).await.expect("committed by the remaining two");
     assert_eq!(next.status().members.membership.voters().len(), 2);
+}
+
+#[test]
+fn nodes_that_remove_themselves_at_once_get_their_answers_before_the_timeout() {
+    for founders in [3, 4, 5] {
+        simulate(async {
+            let nodes = Site::new(founders).establish("a", |builder| builder).await;
+            let remove = |number: u64| {
+                nodes[number as usize - 1].node.change_membership(Change::Remove(id(number)).into())
+            };
+            let calls = async { tokio::join!(remove(1), remove(2), remove(3)) };
+            let results = <[_; 3]>::from(timeout(10 * ELECTION, calls).await.expect("in time"));
+            let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+            let last_voter = ChangeMembershipError::Refused(ChangeError::NoVoterLeft);
+            assert_eq!(errors, Vec::from_iter((founders == 3).then_some(last_voter)));
+        });
+    }
 }
