@@ -83,6 +83,11 @@ impl GrpcTransport {
         Ok(transport)
     }
 
+    /// Returns the cluster, the id and the disk of this node.
+    pub fn identity(&self) -> Identity {
+        self.shared.identity
+    }
+
     /// Adds a peer, or changes its address.
     ///
     /// An address is `host:port`, optionally with the scheme `http://` or `https://`. Several

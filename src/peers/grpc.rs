@@ -4,25 +4,29 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{Index, Membership, NodeId};
-use kontiki_grpc::QuestionError;
+use kontiki_grpc::{Identity, QuestionError};
 
 use super::{Answerer, AskError, Asking, OutgoingSnapshot, Peers};
 
 impl Peers for kontiki_grpc::GrpcTransport {
     fn on_membership_changed(&self, membership: &Membership) {
+        let is_history = predates(membership, self.identity());
         for member in membership.members() {
             if !member.address.is_empty()
                 && let Err(error) = self.set_peer(member.id, &member.address)
             {
                 tracing::warn!(%error, "a member has an invalid address; correct it");
             }
-            if let Some(incarnation) = member.incarnation {
+            if let Some(incarnation) = member.incarnation.filter(|_| !is_history) {
                 self.expect_incarnation(member.id, incarnation);
             }
         }
     }
 
     fn on_membership_committed(&self, index: Index, membership: &Arc<Membership>) {
+        if predates(membership, self.identity()) {
+            return self.on_membership_changed(membership);
+        }
         self.follow(membership);
         self.publish_membership(index, Arc::clone(membership));
     }
@@ -67,6 +71,15 @@ impl super::HostPeers for kontiki_grpc::GrpcTransport {
 
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>) {
         Self::send_to_hosts(self, messages);
+    }
+}
+
+/// Returns whether a membership is from the time before this node. A new member passes such ones while
+/// it catches up. It must not refuse a peer on their word, because a recovery frees ids for other disks.
+fn predates(membership: &Membership, own: Identity) -> bool {
+    match membership.member(own.node) {
+        Some(member) => member.incarnation.is_some_and(|disk| disk != own.incarnation),
+        None => !membership.was_removed(own.node),
     }
 }
 
