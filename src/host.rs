@@ -36,6 +36,7 @@ mod lost;
 mod machine;
 mod metrics;
 mod moving;
+mod opening;
 mod peers;
 mod placement;
 mod question;
@@ -76,6 +77,7 @@ pub use kontiki_driver::host::planner::{
 };
 pub(crate) use lost::lost_groups;
 pub use machine::{HostedMachine, MachineNode};
+pub(crate) use opening::{has_own_entry, was_admitted};
 use placement::Controller;
 pub(crate) use placement::Freshness;
 pub use placement::Placement;

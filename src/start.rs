@@ -15,6 +15,7 @@ mod lost_state;
 mod network;
 mod open;
 mod opened;
+mod provisional;
 mod rejoin;
 mod scrub;
 mod servers;
@@ -22,7 +23,7 @@ mod servers;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use kontiki_core::Lease;
+use kontiki_core::{Index, Lease};
 use kontiki_driver::trace::Sink;
 use kontiki_driver::{App, StateMachine};
 use kontiki_grpc::{CallerLimits, PeerPort, PeerTls};
@@ -70,6 +71,7 @@ pub struct Builder {
     rejoins: bool,
     data_dir: PathBuf,
     is_restored: bool,
+    applied: Index,
     backup: Option<PathBuf>,
     recovery: Option<disaster::Recovery>,
     address: Option<String>,
@@ -127,6 +129,7 @@ impl Builder {
             rejoins: false,
             data_dir: PathBuf::from("raft"),
             is_restored: false,
+            applied: Index::ZERO,
             backup: None,
             recovery: None,
             address: None,
@@ -212,6 +215,16 @@ impl Builder {
     #[must_use]
     pub fn restored(mut self) -> Self {
         self.is_restored = true;
+        self
+    }
+
+    /// Tells [`open`](Self::open) the [applied](StateMachine::applied) index in the state machine's own
+    /// files. A node whose log is missing then fails before it joins its group, and so
+    /// [`rejoin`](Self::rejoin) replaces no member that could not start.
+    /// [`start_machine`](Self::start_machine) does this by itself.
+    #[must_use]
+    pub fn applied(mut self, index: Index) -> Self {
+        self.applied = index;
         self
     }
 }
@@ -375,12 +388,12 @@ impl Builder {
         self,
         machine: S,
     ) -> Result<Handle<S::Response>, StartError> {
-        self.open().await?.start(machine)
+        self.applied(machine.applied()).open().await?.start(machine)
     }
 
     /// Binds the node's address and opens or creates its log, but does not join the group yet. Use
     /// this for a state machine with files of its own: open them afterwards, when no other process
-    /// can run this node.
+    /// can run this node. With [`rejoin`](Self::rejoin), name their [`applied`](Self::applied) index.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.

@@ -82,6 +82,12 @@ impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Config(error) => error.fmt(f),
+            Self::LogTooShort { last: Index::ZERO, needed } => write!(
+                f,
+                "the log is empty, but index {needed} was committed or applied: the log is lost, or \
+                 the state machine belongs to another node; put the log back, or delete the files \
+                 of the state machine, so that this node can receive the state as a new member"
+            ),
             Self::LogTooShort { last, needed } => write!(
                 f,
                 "the log ends at index {last}, but index {needed} was committed or applied: the \

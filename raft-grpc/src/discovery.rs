@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Uri;
-use kontiki_core::{Index, Membership, MembershipDecodeError, NodeId};
+use kontiki_core::{Incarnation, Index, Membership, MembershipDecodeError, NodeId};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -87,9 +87,14 @@ pub async fn discover(addresses: &str, config: &Config) -> Result<Discovered, Di
     Err(DiscoverError::Unreachable { tried: tried.join("; ") })
 }
 
-/// Does the same as [`discover`], but asks all addresses at once. Returns the newest description of
-/// each group that answers, because a member may lag behind, and a stranger may have its address.
+/// Does the same as [`find_groups`], and returns only the descriptions.
 pub async fn survey(addresses: &str, config: &Config) -> Result<Vec<Discovered>, DiscoverError> {
+    Ok(find_groups(addresses, config).await?.into_iter().map(|found| found.group).collect())
+}
+
+/// Does the same as [`discover`], but asks all addresses at once. Returns the newest answer of each
+/// group, because a member may lag behind, and a stranger may have its address.
+pub async fn find_groups(addresses: &str, config: &Config) -> Result<Vec<Found>, DiscoverError> {
     let (tls, addresses) = prepare(addresses, config)?;
     let mut asking = JoinSet::new();
     for address in addresses {
@@ -107,17 +112,24 @@ pub async fn survey(addresses: &str, config: &Config) -> Result<Vec<Discovered>,
         return Err(DiscoverError::Unreachable { tried: tried.join("; ") });
     }
     let newest = answers.iter().filter(|it| !answers.iter().any(|other| other.outdates(it)));
-    Ok(newest.map(|it| it.group.clone()).collect())
+    Ok(newest.cloned().collect())
 }
 
 /// The answer of one member.
-pub(crate) struct Found {
-    pub(crate) group: Discovered,
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// The member's description of its group.
+    pub group: Discovered,
     /// The [marks](mark) of the members' disks. Empty in a new group, and in earlier releases.
     pub(crate) marks: BTreeSet<(NodeId, u32)>,
 }
 
 impl Found {
+    /// Returns whether the group knows a member with another disk than this one.
+    pub fn knows_other_disk(&self, member: NodeId, disk: Incarnation) -> bool {
+        self.marks.iter().any(|(id, known)| *id == member && *known != mark(disk))
+    }
+
     pub(crate) fn may_be_kin(&self, other: &Self) -> bool {
         let is_undecided = self.marks.is_empty() || other.marks.is_empty();
         self.group.cluster == other.group.cluster

@@ -154,4 +154,8 @@ pub use tls::PeerTls;
 pub use tls::{AllowedNames, CALLER_URI, node_uri};
 pub use transport::GrpcTransport;
 #[doc(hidden)]
-pub use {address::is_address, discovery::survey, kinship::Standing};
+pub use {
+    address::is_address,
+    discovery::{Found, find_groups, survey},
+    kinship::Standing,
+};

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::factory::{Factory, Hosted, Launch, Launched, span};
 use super::shared::{CALLS_MAX, Call, Shared};
-use super::{departure, doubt};
+use super::{departure, doubt, opening};
 use crate::engine::completion::Completion;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::persist::{Job, Writes};
@@ -51,7 +51,7 @@ pub(crate) struct HostGroups {
     pub(super) facilities: Arc<Facilities>,
     threads: Threads,
     /// False until the root has committed the identity of this disk. Until then, the host knows no
-    /// other hosts, and creates no group.
+    /// other hosts, and neither starts nor creates a replica; see [`opening`].
     pub(super) is_open: bool,
     hosts: Arc<Membership>,
     /// The end of a promise to take no replica; see [`departure`].
@@ -65,6 +65,8 @@ pub(crate) struct HostGroups {
     running: BTreeMap<GroupId, Running>,
     /// The groups whose replica is starting or stopping on other threads.
     changing: BTreeMap<GroupId, Changing>,
+    /// The callers that wait for a replica of a host that is not open yet.
+    awaiting_admission: Vec<oneshot::Sender<Infallible>>,
     stopping: JoinSet<()>,
     /// The last durable batch, and the callers that wait for later ones.
     persisted: u64,
@@ -104,7 +106,7 @@ impl HostGroups {
             tracing::warn!(groups = ?saved.damaged, "the log was damaged; these groups are repaired \
                 from their other members");
         }
-        let is_open = !saved.replicas.is_empty();
+        let is_open = opening::was_admitted(&saved.replicas);
         let host = Host::new(
             root.config.raft.clone(),
             limits,
@@ -128,6 +130,7 @@ impl HostGroups {
             events: Mailbox::new(&root.bell, None),
             running: BTreeMap::new(),
             changing: BTreeMap::new(),
+            awaiting_admission: Vec::new(),
             stopping: JoinSet::new(),
             persisted: 0,
             waiting: VecDeque::new(),
@@ -149,7 +152,12 @@ impl HostGroups {
         self.host.replica(group)?;
         self.start_and_stop();
         let (sender, receiver) = oneshot::channel();
-        if let Some(Changing { callers, .. }) = self.changing.get_mut(&group) {
+        let callers = if self.is_open {
+            self.changing.get_mut(&group).map(|changing| &mut changing.callers)
+        } else {
+            Some(&mut self.awaiting_admission)
+        };
+        if let Some(callers) = callers {
             callers.retain(|caller| !caller.is_closed());
             callers.push(sender);
         }
@@ -172,10 +180,9 @@ impl HostGroups {
 
     /// Follows the root's members, which are the hosts.
     fn follow(&mut self, now: Instant, root: &Raft) {
-        if !self.is_open {
-            let own = root.committed_membership().and_then(|hosts| hosts.member(root.id()));
-            let disk = self.facilities.config.raft.incarnation;
-            self.is_open = own.is_some_and(|own| own.incarnation == disk);
+        if !self.is_open && opening::is_admitted(root, self.facilities.config.raft.incarnation) {
+            self.is_open = true;
+            self.awaiting_admission.clear();
         }
         if self.is_open && !Arc::ptr_eq(&self.hosts, root.membership()) {
             self.hosts = Arc::clone(root.membership());
@@ -199,7 +206,7 @@ impl HostGroups {
     }
 
     fn start_and_stop(&mut self) {
-        if !self.shared.has_root() {
+        if !self.shared.has_root() || !self.is_open {
             return;
         }
         for change in self.host.take_changes() {

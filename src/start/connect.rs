@@ -49,7 +49,7 @@ impl Network {
         let commit = recovered.hard_state.commit.max(recovered.snapshot.index);
         let mut known = recovered.memberships.iter().filter(|(_, it)| !it.members().is_empty());
         if let Some((index, committed)) = known.clone().rfind(|(index, _)| *index <= commit) {
-            transport.publish_membership(*index, committed.clone());
+            transport.on_membership_committed(*index, committed);
         }
         for (id, address) in &self.others {
             transport.set_peer(*id, address).map_err(transport_error)?;
@@ -61,14 +61,26 @@ impl Network {
     }
 }
 
-/// Forwards the events that concern the node, and logs the others.
-pub(super) async fn pass_on(mut events: mpsc::Receiver<PeerEvent>, notices: mpsc::Sender<Notice>) {
+/// Forwards the events that concern the node, and logs the others. A removal is not final if the node
+/// `may_be_replaced`.
+pub(super) async fn pass_on(
+    mut events: mpsc::Receiver<PeerEvent>,
+    notices: &mpsc::Sender<Notice>,
+    may_be_replaced: impl Fn() -> bool,
+) {
     while let Some(event) = events.recv().await {
         let notice = match event {
             PeerEvent::Identified { peer, incarnation } => Notice::Identified { peer, incarnation },
             PeerEvent::Gone { peer } => Notice::PeerGone(peer),
             PeerEvent::SnapshotReceived { from, term, snapshot } => {
                 Notice::SnapshotReceived { from, term, snapshot }
+            }
+            PeerEvent::RefusedUs { reason: Refused::Removed, peer, .. } if may_be_replaced() => {
+                Notice::WrongDisk(format!(
+                    "this node has begun a group with an empty directory, but the group has removed \
+                     or replaced it, says node {peer}; start this node again, so that it looks for \
+                     its place in the group"
+                ))
             }
             PeerEvent::RefusedUs { reason: Refused::Removed, .. } => Notice::Removed,
             PeerEvent::RefusedUs {

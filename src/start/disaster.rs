@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use kontiki_core::{Membership, NodeId};
 use kontiki_platform::{Platform, spawn_blocking};
-use kontiki_storage::{Identity, Options, Owner, Recovered, Restore, Wal, recover_once};
+use kontiki_storage::{
+    Identity, OpenError, Options, Owner, RecoverError, Recovered, Restore, Wal, is_successor,
+    recover_once,
+};
 use tokio::time::sleep;
 
 use super::Builder;
 use super::causes::{recover_error, restore_error, storage_error};
-use crate::error::{StartError, StartErrorKind as Kind, advice};
+use crate::error::StartError;
 
 /// The pause before the clock is read for the first term. The term grows by one in 100 ms, so it
 /// then passes the first terms of a group that was restored or recovered a moment ago.
@@ -27,7 +30,8 @@ pub(super) struct Recovery {
 impl Builder {
     /// Founds the group from a [backup](crate::machine::Handle::backup) instead of an empty state.
     /// Give all founders the same file and the same [`members`](Self::members). The setting is
-    /// ignored if the directory contains a log, or if the node [joins](Self::join).
+    /// ignored if the directory contains a log, or if the node [joins](Self::join). It may stay: a node
+    /// that loses its disk later is [replaced](Self::rejoin) like any other.
     ///
     /// The new group gets a cluster id of its own, which depends on the backup, the ids of the
     /// founders and the [given id](Self::cluster_id). It refuses the nodes of the old group, and
@@ -50,7 +54,8 @@ impl Builder {
     /// The lost group's id is 0 unless you have [set one](Self::cluster_id), or the group was
     /// restored or recovered before; every node logs it at its start. The new group has another id,
     /// so the recovery happens once, even if the setting stays. Other nodes with this setting
-    /// refuse to start with a directory of the lost group, and never found a group.
+    /// refuse to start with a directory of the lost group. With an empty directory, any node only
+    /// joins the new group.
     #[must_use]
     pub fn recover(mut self, survivor: u64, lost_cluster_id: u64) -> Self {
         self.recovery = Some(Recovery { survivor, lost_cluster_id });
@@ -76,39 +81,45 @@ impl Builder {
         Ok((log, recovered))
     }
 
+    pub(super) fn is_survivor(&self) -> bool {
+        self.recovery.is_some_and(|recovery| recovery.survivor == self.id)
+    }
+
+    pub(super) fn is_lost_cluster(&self, cluster_id: u64) -> bool {
+        self.recovery.is_some_and(|recovery| recovery.lost_cluster_id == cluster_id)
+    }
+
     /// Performs the recovery that the settings ask for, unless it is done. `found` is the identity
     /// of the log in the directory.
     pub(super) async fn recover_log(
         &self,
-        found: Option<Identity>,
+        found: Identity,
         id: NodeId,
         options: &Options,
     ) -> Result<(), StartError> {
         let Some(Recovery { survivor, lost_cluster_id }) = self.recovery else { return Ok(()) };
-        let dir = self.data_dir.display();
-        match (survivor == self.id, found) {
-            (true, Some(_)) => {}
-            (true, None) => {
-                return Err(Kind::NoLog.error(format!(
-                    "this node is to recover its group, but {dir} contains no log; {}",
-                    advice::NO_LOG
-                )));
+        if !self.is_survivor() {
+            if found.cluster_id != lost_cluster_id {
+                return Ok(());
             }
-            (false, Some(found)) if found.cluster_id == lost_cluster_id => {
-                return Err(StartError::Settings(format!(
-                    "{dir} belongs to the lost group, which node {survivor} recovers; add this \
-                     node to the new group with an empty directory"
-                )));
-            }
-            (false, _) => return Ok(()),
+            return Err(StartError::Settings(format!(
+                "{} belongs to the lost group, which node {survivor} recovers; add this node to \
+                 the new group with an empty directory",
+                self.data_dir.display()
+            )));
         }
         let lost = Owner { cluster_id: lost_cluster_id, node_id: id };
-        let forced = recover_once(&self.data_dir, lost, time_for_term().await, options);
-        match forced.map_err(recover_error)? {
+        // The replacement of a survivor has a log that began in the new group.
+        let has_rejoined = id.get() != self.id && is_successor(found.cluster_id, lost_cluster_id);
+        let forced = match recover_once(&self.data_dir, lost, time_for_term().await, options) {
+            Err(RecoverError::Open(OpenError::WrongOwner { .. })) if has_rejoined => None,
+            forced => forced.map_err(recover_error)?,
+        };
+        match forced {
             Some(forced) => tracing::warn!(identity = %forced.identity, last = ?forced.last,
                 dropped = ?forced.dropped, "recovered as the only member of a new group"),
             None => tracing::warn!(
-                cluster_id = found.map(|found| found.cluster_id),
+                cluster_id = found.cluster_id,
                 lost_cluster_id,
                 "ignored recover: the log no longer belongs to the lost group"
             ),

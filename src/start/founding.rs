@@ -1,13 +1,13 @@
-//! Decides whether a node without a used log founds a group.
+//! Decides whether a node with an empty directory founds a group.
 //!
 //! The node asks the members in its settings first. If none answers, it founds the group, because one
-//! node has to be the first. Its handshakes then say so, and a member that turns out to have a group
-//! stops it.
+//! node has to be the first. Its handshakes then say so, and its log is only
+//! [provisional](super::provisional).
 
 use std::collections::BTreeMap;
 
 use kontiki_core::{Change, Membership, NodeId};
-use kontiki_grpc::{Discovered, Standing};
+use kontiki_grpc::{Discovered, Found, Standing};
 use kontiki_storage::is_successor;
 
 use super::Builder;
@@ -22,6 +22,15 @@ pub(super) enum Beginning {
 impl Builder {
     /// Decides how a node with an empty directory begins.
     pub(super) async fn beginning(&self, id: NodeId) -> Result<Beginning, StartError> {
+        // The survivor of a recovery may have lost its disk since, and then joins like the others.
+        if self.is_survivor() && self.existing_groups(id).await?.is_empty() {
+            return Err(Kind::NoLog.error(format!(
+                "this node is to recover its group, but {} contains no log, and no recovered group \
+                 answers; {}",
+                self.data_dir.display(),
+                advice::NO_LOG
+            )));
+        }
         // The other nodes of a recovery would otherwise found the lost group again.
         if !self.join.is_empty() || !self.may_found || self.recovery.is_some() {
             if self.seeds().is_empty() {
@@ -32,48 +41,36 @@ impl Builder {
             return Ok(Beginning::Join);
         }
         let groups = self.existing_groups(id).await?;
+        let expects_founder = |Found { group, .. }: &Found| {
+            self.is_founder_of(group, id) && !group.joined.contains(&id)
+        };
         Ok(if groups.is_empty() {
             Beginning::Found(Standing::Founding)
-        } else if groups.iter().any(|it| self.is_founder_of(it, id) && !it.joined.contains(&id)) {
+        } else if groups.iter().any(expects_founder) {
             Beginning::Found(Standing::Expected)
         } else {
             Beginning::Join
         })
     }
 
-    /// Returns whether an unused log must make way for a new one: its member was replaced, or it founds
-    /// a group although another one exists that cannot know its disk.
-    pub(super) async fn is_log_in_vain(
-        &self,
-        id: NodeId,
-        is_founding: bool,
-    ) -> Result<bool, StartError> {
-        let is_in_vain = |it: &Discovered| {
-            let is_other = !self.founders.is_empty() && !self.is_founder_of(it, id);
-            self.id_in(&it.membership, id) != id
-                || is_founding && is_other && !it.joined.contains(&id)
-        };
-        let groups = self.existing_groups(id).await?;
-        Ok(!groups.is_empty() && groups.iter().all(is_in_vain))
-    }
-
     /// Returns the groups that exist at the addresses in the settings. Their ids need not be those in
     /// the settings, because the store derives its ids from addresses, which change.
-    async fn existing_groups(&self, id: NodeId) -> Result<Vec<Discovered>, StartError> {
+    pub(super) async fn existing_groups(&self, id: NodeId) -> Result<Vec<Found>, StartError> {
         let mut groups = self.survey(id).await?.unwrap_or_default();
-        groups.retain(|Discovered { membership, joined, cluster, .. }| {
+        groups.retain(|found| {
+            let Discovered { membership, joined, cluster, .. } = &found.group;
             let is_known = membership.member(id).is_some() || membership.was_removed(id);
             // Another cluster id or a backup says that a new group succeeds one with the same members.
             let is_succeeded = !self.accepts_cluster(cluster.0)
                 || self.backup.is_some() && !self.would_found(cluster.0);
-            let is_predecessor = is_known && is_succeeded;
+            let is_predecessor = is_known && is_succeeded || self.is_lost_cluster(cluster.0);
             !joined.is_empty() && !is_predecessor
         });
         Ok(groups)
     }
 
     /// Returns whether `group` has the voters and the cluster id with which this node would found it.
-    fn is_founder_of(&self, group: &Discovered, id: NodeId) -> bool {
+    pub(super) fn is_founder_of(&self, group: &Discovered, id: NodeId) -> bool {
         let members = &group.membership;
         let is_voter = |id: u64| NodeId::new(id).is_some_and(|id| members.is_voter(id));
         self.would_found(group.cluster.0)

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kontiki_core::{Membership, NodeId};
-use kontiki_grpc::{ClusterId, DiscoverError, Discovered, survey};
+use kontiki_core::{Index, Membership, NodeId, RestoreError};
+use kontiki_grpc::{ClusterId, DiscoverError, Discovered, Found, find_groups};
 use tokio::time::{Instant, sleep};
 
 use super::Builder;
@@ -42,7 +42,8 @@ impl Builder {
     /// another disk, the leader [replaces](crate::machine::Handle::replace_member) it, and the node
     /// joins under the new id, which [`status`](crate::machine::Handle::status) shows. That needs a
     /// majority of the other voters. If no member answers, the node founds the group as usual,
-    /// unless it must [never found](Self::never_found) one.
+    /// unless it must [never found](Self::never_found) one. When the others return, it stops with
+    /// [`WrongDisk`](crate::StopReason::WrongDisk), and its next start joins them.
     ///
     /// With [TLS](Self::tls), the certificate must name the node by its host, not by its id.
     #[must_use]
@@ -77,6 +78,12 @@ impl Builder {
         id: NodeId,
         disk: Disk,
     ) -> Result<(Discovered, NodeId), StartError> {
+        // The group must not replace a member for a node that cannot start.
+        if disk == Disk::Empty && self.applied > Index::ZERO {
+            return Err(
+                RestoreError::LogTooShort { last: Index::ZERO, needed: self.applied }.into()
+            );
+        }
         let deadline = Instant::now() + self.config.start_patience();
         let mut knocking = None;
         let outcome = loop {
@@ -114,7 +121,8 @@ impl Builder {
             }
         };
         // A stranger may answer too, so take the most hopeful answer.
-        let places = groups.into_iter().map(|group| (self.place_in(&group, id, disk), group));
+        let places =
+            groups.into_iter().map(|Found { group, .. }| (self.place_in(&group, id, disk), group));
         let rank =
             |place: &Result<NodeId, StartError>| match place.as_ref().map_err(StartError::kind) {
                 Ok(_) => 0,
@@ -158,9 +166,9 @@ impl Builder {
             )));
         }
         let ClusterId(theirs) = *cluster;
-        if !self.accepts_cluster(theirs) {
+        if !self.accepts_cluster(theirs) || self.is_lost_cluster(theirs) {
             return Err(Kind::WrongCluster.error(format!(
-                "the group at {} has cluster id {theirs:x}, not the given one; {}",
+                "the group at {} has cluster id {theirs:x}, which the settings rule out; {}",
                 self.seeds(),
                 advice::WRONG_CLUSTER
             )));
@@ -180,8 +188,8 @@ impl Builder {
     pub(super) async fn survey(
         &self,
         id: NodeId,
-    ) -> Result<Result<Vec<Discovered>, DiscoverError>, StartError> {
+    ) -> Result<Result<Vec<Found>, DiscoverError>, StartError> {
         let settings = self.transport(id)?;
-        Ok(survey(&settings.seeds, &settings).await)
+        Ok(find_groups(&settings.seeds, &settings).await)
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kontiki_core::{Incarnation, Index, LogStore, Membership, NodeId};
+use kontiki_core::{Incarnation, LogStore, Membership, NodeId};
 use kontiki_grpc::{CallerLimits, Standing};
 use kontiki_storage::{
     Archive, Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
@@ -15,6 +15,7 @@ use super::connect::Network;
 use super::founding::Beginning;
 use super::join::Disk;
 use super::listen::address_in;
+use super::provisional::{Founder, Provisional};
 use super::servers::PeerListener;
 use super::{Builder, Opened};
 use crate::error::{StartError, StartErrorKind as Kind, advice};
@@ -28,6 +29,15 @@ struct Begun {
     standing: Standing,
     /// The addresses of the members, if the log does not contain them yet.
     others: BTreeMap<NodeId, String>,
+}
+
+/// The log that a joining node has already.
+enum Present {
+    NoLog,
+    /// The log is deleted once the node has a place in the group.
+    InVain(Wal),
+    /// The node has joined with this log, but has not received the members.
+    Joined(Wal, Recovered),
 }
 
 /// The kind of start.
@@ -52,6 +62,7 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
     // `Opened` checks later whether the state machine needs the snapshot.
     options.state_kept = StateKept::Elsewhere;
 
+    let settings = builder.clone();
     builder.find_staged_backup(&options);
     let found = Wal::identity_in(&builder.data_dir, &options).map_err(open_error)?;
     if builder.is_restored && found.is_none() {
@@ -84,6 +95,10 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
     let incarnation = incarnation.ok_or_else(|| {
         storage_error("the identity file has incarnation 0, which is invalid; restore the file")
     })?;
+    let is_founder = !recovered.founders.members().is_empty() && !settings.seeds().is_empty();
+    let founder = Provisional::of(&log, &recovered)
+        .filter(|_| is_founder)
+        .map(|log| Founder { settings, log });
     let stored = stored_address(&recovered);
     let network = Network {
         settings: builder.transport(config.raft.id)?,
@@ -100,6 +115,7 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
         network,
         has_open_admin: builder.has_open_admin,
         rejoins: builder.rejoins,
+        founder,
         callers: builder.caller_limits.map(CallerService::new),
         dir: builder.data_dir,
         report: builder.report,
@@ -122,15 +138,16 @@ impl Builder {
     ) -> Result<Begun, StartError> {
         let id = if self.accepts_node(found.node_id) { found.node_id } else { id };
         let mut listeners = self.bind_given().await?;
-        self.recover_log(Some(found), id, options).await?;
+        self.recover_log(found, id, options).await?;
         let (log, recovered) = self.open_log(id, options)?;
-        // A restored log is unused too, but has a state that must stay.
-        let is_blank = log.is_unused() && recovered.snapshot.index == Index::ZERO;
-        let is_founding = is_blank && !recovered.founders.members().is_empty();
-        if is_blank && self.is_log_in_vain(id, is_founding).await? {
+        let provisional = Provisional::of(&log, &recovered);
+        if let Some(provisional) = provisional {
+            // Founders that restart together must not wait for each other's answers.
             drop(listeners);
-            log.discard().map_err(storage_error)?;
-            return self.enter(id, None, options).await;
+            if self.witness_against(provisional).await?.is_some() {
+                return self.enter(id, Present::InVain(log), options).await;
+            }
+            listeners = self.bind_given().await?;
         }
         let known = || recovered.memberships.iter().map(|(_, it)| it);
         let knows_members = known().any(|it| !it.members().is_empty());
@@ -139,7 +156,7 @@ impl Builder {
             && !known().any(|it| it.member(id).is_some() || it.was_removed(id));
         if (!knows_members || lacks_address) && !self.seeds().is_empty() {
             drop(listeners);
-            return self.enter(id, Some((log, recovered)), options).await;
+            return self.enter(id, Present::Joined(log, recovered), options).await;
         }
         if lacks_address {
             return Err(StartError::Settings(format!(
@@ -153,6 +170,7 @@ impl Builder {
                 .bind_newer(address_in(&recovered.founders, id), stored_address(&recovered))
                 .await?;
         }
+        let is_founding = provisional.is_some_and(|log| log.is_unused_founding);
         let standing = if is_founding { Standing::Founding } else { Standing::Expected };
         Ok(Begun { log, recovered, listeners, standing, others: BTreeMap::new() })
     }
@@ -167,9 +185,8 @@ impl Builder {
     ) -> Result<Begun, StartError> {
         let alone = || Membership::founded([(id, self.given_address().unwrap_or_default())]);
         let founders = self.founders(id)?.or_else(alone).ok_or_else(zero_members)?;
-        self.recover_log(None, id, options).await?;
         let Beginning::Found(standing) = self.beginning(id).await? else {
-            return self.enter(id, None, options).await;
+            return self.enter(id, Present::NoLog, options).await;
         };
         let listeners = self.bind_as(id, &founders).await?;
         let identity = new_identity(id, self.cluster_id.unwrap_or_default());
@@ -183,22 +200,27 @@ impl Builder {
         Ok(Begun { log, recovered, listeners, standing, others: BTreeMap::new() })
     }
 
-    /// Joins as a new member, or as one that has `begun` but not received the members.
+    /// Joins as a new member, or as one that has not received the members.
     async fn enter(
         &self,
         id: NodeId,
-        begun: Option<(Wal, Recovered)>,
+        present: Present,
         options: &Options,
     ) -> Result<Begun, StartError> {
-        let disk = if begun.is_some() { Disk::Joined } else { Disk::Empty };
+        let disk = if matches!(present, Present::Joined(..)) { Disk::Joined } else { Disk::Empty };
         let (found, id) = self.find_place(id, disk).await?;
         self.transport(id)?;
         let listeners = self.bind_as(id, &found.membership).await?;
-        let (log, recovered) = match begun {
-            Some(begun) => begun,
-            None => {
-                self.create_log(new_identity(id, found.cluster.0), &Membership::unknown(), options)?
+        let create =
+            || self.create_log(new_identity(id, found.cluster.0), &Membership::unknown(), options);
+        let (log, recovered) = match present {
+            Present::NoLog => create()?,
+            Present::InVain(log) => {
+                tracing::warn!(identity = %log.identity(), "deleting a log that was begun in vain");
+                log.delete().map_err(storage_error)?;
+                create()?
             }
+            Present::Joined(log, recovered) => (log, recovered),
         };
         let others = addresses(&found.membership);
         Ok(Begun { log, recovered, listeners, standing: Standing::Expected, others })

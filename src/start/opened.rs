@@ -15,6 +15,7 @@ use super::addresses::Addresses;
 use super::causes::{Report, storage_error};
 use super::connect::{Network, pass_on};
 use super::lost_state::usable_groups;
+use super::provisional::Founder;
 use super::servers::Servers;
 use crate::database::OpenDatabase;
 use crate::engine::Groups;
@@ -27,7 +28,7 @@ use crate::handle::launch::{self, Parts};
 use crate::host::{
     CallerService, Factory, HostGroups, HostLimits, OnRemoved, Setup, Shared, StateFiles,
 };
-use crate::peers::Inbox;
+use crate::peers::{Inbox, Notice};
 use crate::start::admin::Admin;
 use crate::start::scrub;
 
@@ -59,6 +60,8 @@ pub struct Opened {
     pub(super) network: Network,
     pub(super) has_open_admin: bool,
     pub(super) rejoins: bool,
+    /// Set if the log is provisional.
+    pub(super) founder: Option<Founder>,
     pub(super) callers: Option<Arc<CallerService>>,
     pub(super) report: Report,
     pub(super) dir: PathBuf,
@@ -278,8 +281,18 @@ impl Opened {
             has_tls: network.settings.tls.is_some(),
             pause,
         };
-        let duties =
-            async { tokio::join!(pass_on(happened, notices), scrubbing, saving, addresses.run()) };
+        let link = node.link();
+        let founder = opened.founder;
+        let duties = async move {
+            let may_be_replaced =
+                || founder.as_ref().is_some_and(|founder| founder.may_be_replaced(&link));
+            let passing = pass_on(happened, &notices, may_be_replaced);
+            let founding = async {
+                let reason = founder.as_ref()?.watch(&link, pause).await?;
+                notices.send(Notice::WrongDisk(reason)).await.ok()
+            };
+            tokio::join!(passing, founding, scrubbing, saving, addresses.run())
+        };
         let stopped = node.stopped();
         kontiki_platform::spawn(async move {
             tokio::select! {

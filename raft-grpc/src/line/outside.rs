@@ -1,7 +1,8 @@
 //! The transport of a caller, which keeps a line to every member.
 //!
-//! The first greeting of a founded cluster decides. Nodes of any other are refused, even of one that was
-//! restored from it: there, commands that this caller has seen acknowledged may be missing.
+//! A cluster is known by the disks of its members, and the first greeting that names any decides. Nodes
+//! of another cluster are refused, even of one that was restored from this one, or from the same backup:
+//! there, commands that this caller has seen acknowledged may be missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -198,8 +199,9 @@ impl Shared {
         let found = found.map_err(|failure| Obstacle::Refused(failure.message))?;
         let node = found.group.node;
         let State { cluster, members, .. } = &mut *lock(&self.state);
-        // A founder whose group has recorded no disk may be alone with its settings.
-        if cluster.is_none() && found.group.joined.is_empty() {
+        // A founder whose group has recorded no disk may be alone with its settings. It is evidence
+        // neither of the known cluster nor of another one.
+        if found.group.joined.is_empty() {
             let reason = "the node's cluster has never had a leader; start the other founders";
             return Err(Obstacle::Unreachable(reason.to_owned()));
         }

@@ -173,6 +173,38 @@ fn a_founder_without_the_file_gets_its_replicas_from_others_and_never_serves_an_
 }
 
 #[test]
+fn a_host_that_restores_a_second_time_serves_nothing_and_rejoins() {
+    World::run(0, async |world| {
+        let with_backup = |id| world.machine(id).disk().put_file(Path::new(FILE), FORMAT_1);
+        (1..=3).for_each(with_backup);
+        let hosts = world.start(3, |builder: Builder| {
+            let builder = builder.restore(FILE).rejoin().serve_callers(CallerLimits::default());
+            builder.start_host(Root, start_group)
+        });
+        let hosts = hosts.await;
+        let outside = connect(&world).await.expect("connects").remote::<Texts>(GroupId(1));
+        assert_eq!(outside.execute("a".into()).await, Ok(2));
+        hosts.get(2).await.move_replica(GroupId(1), 1, 2).await.expect("moved");
+        world.settle().await;
+
+        world.machines().iter().for_each(|machine| machine.kill());
+        world.machine(1).lose_disk();
+        with_backup(1);
+        world.machine(1).start().await.expect("no other host answers");
+        let inside = hosts.get(1).await.remote::<Texts>(GroupId(1), []);
+        for remote in [&outside, &inside] {
+            assert_eq!(remote.execute("b".into()).await, Err(NotExecuted::Unavailable.into()));
+        }
+
+        world.settle().await;
+        let one = hosts.get(1).await;
+        assert_eq!(one.id().get(), 1 + (1 << 32));
+        assert_eq!(all(&one, 1).await, ["1", "a"]);
+        assert_eq!(outside.execute("c".into()).await, Ok(3));
+    });
+}
+
+#[test]
 fn a_fifth_backup_waits_for_one_of_the_others() {
     on_hosts(3, async |world, hosts| {
         let one = hosts.get(1).await;

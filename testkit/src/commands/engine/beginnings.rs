@@ -57,17 +57,22 @@ async fn lose_minority(cluster: &Arc<Cluster>, victims: &[Machine], dice: &mut D
     cluster.world.note(format_args!("{victims:?} will return first, with empty disks"));
     let load = load::start(cluster, load::Refusals::Forbidden);
     cluster.drain(victims).await;
-    cluster.world.machines().iter().for_each(Machine::cut_power);
+    sleep(SECOND).await;
+    let answers = cut_all_power(cluster).await;
     for victim in victims {
         cluster.facts().has_backup_setting = dice.chance(700);
         cluster.lose_disk(victim);
         drop(victim.start().await);
     }
+    let inside = load::start_inside(cluster, victims);
     sleep(dice.pick(&[1, 4, 10]) * SECOND).await;
+    drop(inside);
     if dice.chance(300) {
         victims[0].kill();
         drop(victims[0].start().await);
+        sleep(3 * SECOND).await;
     }
+    assert_eq!(cluster.facts().answers, answers, "a minority with empty disks answers the caller");
     for machine in cluster.world.machines() {
         pause(dice, 700).await;
         drop(machine.start());
@@ -82,6 +87,13 @@ async fn lose_minority(cluster: &Arc<Cluster>, victims: &[Machine], dice: &mut D
     history::check(&cluster.facts().history).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// Returns the number of answers that the caller has got, with those that were in flight.
+async fn cut_all_power(cluster: &Cluster) -> u64 {
+    cluster.world.machines().iter().for_each(Machine::cut_power);
+    sleep(SECOND / 10).await;
+    cluster.facts().answers
+}
+
 /// Restarts a machine, and cuts its power within one of its first writes.
 async fn interrupt_start(machine: &Machine, dice: &mut Dice) {
     machine.kill();
@@ -94,10 +106,9 @@ async fn interrupt_start(machine: &Machine, dice: &mut Dice) {
 /// not take for the first.
 async fn lose_majority(cluster: &Arc<Cluster>, victims: &[Machine]) {
     cluster.world.note(format_args!("{victims:?} will return alone, with empty disks"));
-    cluster.world.machines().iter().for_each(Machine::cut_power);
+    let answers = cut_all_power(cluster).await;
     cluster.facts().has_backup_setting = true;
     let _load = load::start(cluster, load::Refusals::Allowed);
-    let answers = cluster.facts().answers;
     for victim in victims {
         cluster.lose_disk(victim);
         drop(victim.start());

@@ -1,13 +1,14 @@
-//! The commands and queries of a caller that has connected once, after the beginning.
+//! The commands and queries of a caller that has connected once, after the beginning, and those of hosts.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use kontiki::host::QueryError;
-use kontiki::{ExecuteError, GroupId, NotExecuted};
+use kontiki::{ExecuteError, GroupId, Host, NotExecuted};
 use kontiki_platform::JoinSet;
 use kontiki_testkit::history::CallId;
 use kontiki_testkit::history::list::{Input, Output};
+use kontiki_testkit::world::Machine;
 
 use super::cluster::{Cluster, OUTSIDE, Service};
 use crate::commands::engine::service::Command;
@@ -23,6 +24,21 @@ pub(super) enum Refusals {
 /// Calls each group, until the result is dropped.
 pub(super) fn start(cluster: &Arc<Cluster>, refusals: Refusals) -> JoinSet<Infallible> {
     cluster.groups().map(|group| call(Arc::clone(cluster), group, refusals)).collect()
+}
+
+/// Calls each group from hosts that have returned alone, with empty disks. No call may succeed.
+pub(super) fn start_inside(cluster: &Cluster, machines: &[Machine]) -> JoinSet<()> {
+    let mut calls = JoinSet::new();
+    for host in machines.iter().filter_map(Machine::service::<Host<Service>>) {
+        for group in cluster.groups() {
+            let remote = host.remote::<Service>(group, []);
+            calls.spawn(async move {
+                let result = remote.execute(Command::Append(0, 0)).await;
+                assert!(result.is_err(), "group {group} has begun a second time");
+            });
+        }
+    }
+    calls
 }
 
 pub(super) async fn read_all(cluster: &Cluster) {

@@ -1,0 +1,123 @@
+//! Gives up a log that was begun in vain.
+//!
+//! A node with an empty directory founds or restores a group if no member answers, because one node has
+//! to be the first. So its log is *provisional* until a leader writes to it. Such a log has acknowledged
+//! nothing, and makes way if the group turns out to exist without it: a start then joins the group as
+//! with an empty directory, and a running founder stops for that start.
+
+use std::time::Duration;
+
+use kontiki_core::{Incarnation, Index, LogStore, NodeId};
+use kontiki_grpc::Found;
+use kontiki_storage::{Identity, Recovered, Wal, is_successor};
+use tokio::time::sleep;
+
+use super::Builder;
+use crate::engine::link::Link;
+use crate::error::StartError;
+use crate::host::{has_own_entry, was_admitted};
+use crate::sync::lock;
+
+/// A log to which no leader has written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Provisional {
+    identity: Identity,
+    /// Zero, unless the log begins with a backup.
+    last: Index,
+    /// True for the log of a founder that has not even voted.
+    pub(super) is_unused_founding: bool,
+}
+
+/// A running node whose log was provisional at its start.
+#[derive(Debug)]
+pub(super) struct Founder {
+    pub(super) settings: Builder,
+    pub(super) log: Provisional,
+}
+
+impl Provisional {
+    /// Returns `None` if the log may have acknowledged an entry.
+    pub(super) fn of(log: &Wal, recovered: &Recovered) -> Option<Self> {
+        let last = recovered.log.last();
+        let is_empty = last.index == Index::ZERO;
+        let is_founder = !recovered.founders.members().is_empty();
+        let has_lost_entries = recovered.repair_target.is_some() || log.knowledge().is_restored;
+        let is_provisional = (is_empty || is_founder)
+            && !has_lost_entries
+            && !has_own_entry(last, recovered.hard_state.term)
+            && !was_admitted(&log.saved_groups().replicas);
+        is_provisional.then_some(Self {
+            identity: recovered.identity,
+            last: last.index,
+            is_unused_founding: is_founder && is_empty && log.is_unused(),
+        })
+    }
+}
+
+impl Builder {
+    /// Returns a member of the group for which this log must make way, if all answers agree on that.
+    pub(super) async fn witness_against(
+        &self,
+        log: Provisional,
+    ) -> Result<Option<NodeId>, StartError> {
+        let groups = self.existing_groups(log.identity.node_id).await?;
+        let is_in_vain = groups.iter().all(|found| self.supersedes(found, log));
+        Ok(groups.first().filter(|_| is_in_vain).map(|found| found.group.node))
+    }
+
+    /// Returns whether a group exists that will never count this log.
+    fn supersedes(&self, found: &Found, log: Provisional) -> bool {
+        let Identity { cluster_id, node_id: id, incarnation } = log.identity;
+        let group = &found.group;
+        let is_same_cluster = group.cluster.0 == cluster_id;
+        // An operator has put this backup into the directory, to succeed the group that answers.
+        if !is_same_cluster && log.last > Index::ZERO && self.backup.is_none() {
+            return false;
+        }
+        let has_missed_restore =
+            !is_same_cluster && is_successor(group.cluster.0, self.cluster_id.unwrap_or_default());
+        let is_replaced = self.id_in(&group.membership, id) != id;
+        let has_lost_disk = is_same_cluster
+            && Incarnation::new(incarnation).is_some_and(|own| found.knows_other_disk(id, own));
+        let has_other_founders = log.is_unused_founding
+            && !self.founders.is_empty()
+            && !self.is_founder_of(group, id)
+            && !group.joined.contains(&id);
+        has_missed_restore
+            || is_replaced
+            || has_lost_disk
+            || has_other_founders
+            || is_same_cluster && group.membership.was_removed(id)
+    }
+}
+
+impl Founder {
+    /// Asks the other members after each pause, while the log is provisional. Returns the reason to
+    /// stop, if the log turns out to be in vain.
+    pub(super) async fn watch<R>(&self, link: &Link<R>, pause: Duration) -> Option<String> {
+        // A running founder takes part in a group whose members have changed since.
+        let log = Provisional { is_unused_founding: false, ..self.log };
+        loop {
+            sleep(pause).await;
+            if !self.is_provisional(link) {
+                return None;
+            }
+            if let Ok(Some(witness)) = self.settings.witness_against(log).await {
+                return Some(format!(
+                    "this node has begun a group with an empty directory, but the group exists \
+                     already, says node {witness}; start this node again, so that it joins the group"
+                ));
+            }
+        }
+    }
+
+    /// Returns whether a refusal of this node's id may concern an earlier disk, whose member was
+    /// replaced. The next start finds out.
+    pub(super) fn may_be_replaced<R>(&self, link: &Link<R>) -> bool {
+        self.settings.rejoins && self.is_provisional(link)
+    }
+
+    fn is_provisional<R>(&self, link: &Link<R>) -> bool {
+        lock(&link.status).last == self.log.last
+    }
+}
