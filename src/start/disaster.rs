@@ -34,8 +34,9 @@ impl Builder {
     /// that loses its disk later is [replaced](Self::rejoin) like any other.
     ///
     /// The new group gets a cluster id of its own, which depends on the backup, the ids of the
-    /// founders and the [given id](Self::cluster_id). It refuses the nodes of the old group, and
-    /// founders with another backup or none. Its fencing tokens are above those of the old group.
+    /// founders and the [given id](Self::cluster_id). It refuses the nodes of the old group. A
+    /// founder with another backup or none stops once the group has a leader, and its next start joins
+    /// the group. The fencing tokens are above those of the old group.
     ///
     /// Hosts also take a [backup of all groups](crate::Host::backup). Each voter of a group returns to its
     /// host if that is a founder, and otherwise goes to the founder with the fewest replicas.
