@@ -2,6 +2,7 @@
 //!
 //! A run has several *episodes*. In each, callers and operators work at random while faults occur.
 //! Then the world heals, an operator follows the runbook, and everything must serve and sleep again.
+//! One episode is followed by a *busy calm*, in which pending work must end under load.
 //! With an odd seed, the service keeps its data in tables.
 //!
 //! | Part | File |
@@ -12,6 +13,7 @@
 //! | The operations on nodes and groups | `engine/operator.rs` |
 //! | The kinds of episodes | `engine/episodes.rs` |
 //! | The episodes that move much data, and their time limits | `engine/traffic.rs` |
+//! | The busy calm, and its bounds | `engine/calm.rs` |
 //! | The invariants of Raft in every group | `engine/traces.rs` |
 //! | The episodes of real networks | `engine/networks.rs` |
 //! | Hosts that place their groups, and a caller outside | `engine/placed.rs` |
@@ -20,6 +22,7 @@
 
 pub(super) mod beginnings;
 mod callers;
+mod calm;
 mod episodes;
 mod networks;
 mod operator;
@@ -117,9 +120,14 @@ pub(super) fn run_seed(seed: u64) -> Result<Run<History<ListAppend>>, Failure> {
         let site = Site::found(world).await;
         // The kinds of episodes follow from the seed alone, so a change of the engine keeps them.
         let mut kinds = Dice::new(seed);
-        for _ in 0..EPISODES {
+        let mut calms = Dice::new(!seed);
+        let calm_after = calms.below(EPISODES as u64) as usize;
+        for episode in 0..EPISODES {
             episodes::play(&site, kinds.below(episodes::KINDS)).await;
             runbook::recover(&site).await;
+            if episode == calm_after {
+                calm::play(&site, &mut calms).await;
+            }
             history::check(&site.facts().history).unwrap_or_else(|failure| panic!("{failure}"));
         }
         std::mem::take(&mut site.facts().history)

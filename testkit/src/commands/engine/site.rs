@@ -7,11 +7,12 @@ use std::time::Duration;
 use kontiki::host::{GroupStatus, HostLimits};
 use kontiki::machine::Handle;
 use kontiki::sessions::Answer;
-use kontiki::{Builder, GroupId};
+use kontiki::{Builder, CallerLimits, GroupId};
 use kontiki_testkit::Dice;
 use kontiki_testkit::history::{History, ListAppend};
 use kontiki_testkit::world::{Machine, World};
 
+use super::calm::{WORKER_KIND, Worker};
 use super::service::{GLITCH, Lists, Server, on};
 use super::traces::Traces;
 use super::{operator, runbook};
@@ -66,6 +67,7 @@ impl Site {
         let mut dice = world.dice();
         let mut limits = HostLimits::default();
         limits.log_bytes = dice.pick(&[16 << 10, limits.log_bytes]);
+        world.network().set_buffer_bytes(dice.pick(&[64 << 10, 64 << 10, 256 << 10, 4 << 20]));
         let site = Arc::new(Self {
             world,
             has_hosts: dice.chance(750),
@@ -108,7 +110,11 @@ impl Site {
                 let traces = site.traces.clone();
                 site.configure(id, it).host_limits(site.limits).start_host(app(), move |group| {
                     let sink = traces.sink(group.id());
-                    group.trace(sink).named_errors().start(app())
+                    let group = group.trace(sink).named_errors();
+                    match group.kind() {
+                        WORKER_KIND => group.start(Worker::default()),
+                        _ => group.start(app()),
+                    }
                 })
             });
         } else {
@@ -133,6 +139,7 @@ impl Site {
         }
         builder
             .rejoin()
+            .serve_callers(CallerLimits::default())
             .typed_errors()
             .call_timeout(self.call_timeout)
             .snapshot_entries(self.snapshot_entries)
