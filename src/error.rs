@@ -397,7 +397,8 @@ pub enum TransferLeadershipError {
     /// The member does not vote, so it cannot lead. Promote it first.
     #[error("member {0} does not vote, so it cannot lead; promote it first")]
     NotVoter(NodeId),
-    /// The member does not answer, or its log is not up to date. Retry when it has caught up.
+    /// The member does not answer, its log is not up to date, or its state machine is behind those of
+    /// the others. Retry when it has caught up.
     #[error("member {0} does not answer, or has not caught up; try again when it has")]
     Lags(NodeId),
     /// Another transfer is in progress. Retry when it has ended.

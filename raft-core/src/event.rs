@@ -251,7 +251,8 @@ pub enum TransferError {
     UnknownMember(NodeId),
     /// The member does not vote, so it cannot lead.
     NotVoter(NodeId),
-    /// The member does not answer, or its log is not up to date.
+    /// The member does not answer, its log is not up to date, or its state machine is behind those of
+    /// the others.
     Lags(NodeId),
     /// Another transfer is in progress.
     InProgress,

@@ -1,5 +1,6 @@
 //! The follower: accepts the leader's entries and heartbeats, and forwards requests to it.
 
+use crate::backlog;
 use crate::node::{Node, Promise};
 use crate::reads::FollowerReads;
 use crate::untracked::Untracked;
@@ -16,6 +17,8 @@ pub(crate) struct Follower {
     pub(crate) election_at: Untracked<Instant>,
     /// The time of the last message from the leader.
     pub(crate) heard_at: Untracked<Instant>,
+    /// The earliest time at which this node declines the leadership again.
+    decline_after: Untracked<Instant>,
     reads: FollowerReads,
 }
 
@@ -25,6 +28,7 @@ impl Follower {
             leader,
             election_at: Untracked(node.next_election()),
             heard_at: node.now,
+            decline_after: node.now,
             reads: FollowerReads::default(),
         }
     }
@@ -131,13 +135,27 @@ impl Follower {
         self.reads.expires_at().is_some()
     }
 
-    pub(crate) fn deadline(&self) -> Instant {
-        let (election, reads) = (self.election_at.0, self.reads.expires_at());
-        reads.map_or(election, |at| election.min(at))
+    pub(crate) fn deadline(&self, node: &Node) -> Instant {
+        let times = [self.reads.expires_at(), self.decline_at(node)];
+        times.into_iter().flatten().fold(self.election_at.0, Instant::min)
     }
 
-    /// Refuses reads to which the leader has not replied in time.
+    /// Returns when to tell the leader that this node is behind. That has a timer of its own, because
+    /// a leader that sleeps sends no heartbeats.
+    fn decline_at(&self, node: &Node) -> Option<Instant> {
+        let behind_from = node.backlog.behind_from(&node.config)?;
+        self.leader.map(|_| behind_from.max(self.decline_after.0))
+    }
+
+    /// Declines the leadership while this node is behind, and refuses reads to which the leader has
+    /// not replied in time.
     pub(crate) fn on_timer(&mut self, node: &mut Node) {
+        if let Some(leader) = self.leader
+            && self.decline_at(node).is_some_and(|at| at <= node.now.0)
+        {
+            self.decline_after.0 = node.now.0 + backlog::patience(&node.config);
+            node.send(leader, Message::TimeoutNow);
+        }
         if self.reads.expires_at().is_some_and(|at| at <= node.now.0) {
             let reason = Refusal::NotLeader { leader: self.leader };
             self.reads.expire(reason, &mut node.effects);

@@ -32,6 +32,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leader {
     pub(crate) peers: Peers,
+    /// The time of the next periodic heartbeats and duties. Rounds of reads do not postpone it.
     pub(crate) heartbeat_at: Untracked<Instant>,
     /// When to send a new commit index to followers that have not received it with an append.
     commit_notice_at: Option<Untracked<Instant>>,
@@ -57,6 +58,8 @@ pub(crate) struct Leader {
     is_lease_revoked: bool,
     /// The earliest time of the next transfer to a member with a higher priority.
     preferred_transfer_at: Untracked<Instant>,
+    /// A commit index that the member with a higher priority has not reached yet, and its time.
+    preferred_target: Untracked<Option<(Index, Instant)>>,
     indexes: Untracked<Vec<Index>>,
     times: Untracked<Vec<Instant>>,
 }
@@ -104,6 +107,7 @@ impl Leader {
             transfer: None,
             is_lease_revoked: false,
             preferred_transfer_at: Untracked(now + node.config.election_timeout * 2),
+            preferred_target: Untracked(None),
             indexes: Untracked::default(),
             times: Untracked::default(),
         };
@@ -137,6 +141,7 @@ impl Leader {
             return false;
         }
         if now >= self.heartbeat_at.0 {
+            self.heartbeat_at = Untracked(now + node.config.heartbeat_interval);
             self.lag_threshold.advance(node.log.last_index(), now, node.config.election_timeout);
             self.expire_pending_joint(node);
             self.continue_change(node);
@@ -161,8 +166,7 @@ impl Leader {
         times.into_iter().flatten().fold(self.heartbeat_at.0, Instant::min)
     }
 
-    fn heartbeat(&mut self, node: &mut Node) {
-        self.heartbeat_at = Untracked(node.now.0 + node.config.heartbeat_interval);
+    fn heartbeat(&self, node: &mut Node) {
         for (peer, progress) in self.peers.iter() {
             let commit = node.commit.min(progress.matched);
             node.send(

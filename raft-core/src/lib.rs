@@ -23,6 +23,7 @@
 //! | A disk that went back in time | `raft/reports.rs` |
 //! | Sleep of idle groups | `raft/sleep.rs`, `leader/quiet.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
+//! | A state machine that is behind its log | `backlog.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
 // changes to them with `benches/pump.rs`.
@@ -31,6 +32,7 @@
 extern crate alloc;
 
 mod admin;
+mod backlog;
 mod candidate;
 mod config;
 mod configurations;

@@ -72,6 +72,9 @@ pub enum Message {
         sent_at: Instant,
     },
     /// Tells the receiver to start an election at once, to transfer leadership (thesis §3.10).
+    ///
+    /// From a follower to its leader, it declines such a transfer for an election timeout, because the
+    /// follower's state machine is behind. Leaders of earlier releases ignore that.
     TimeoutNow,
     /// Announces a commit index that no append carries. There is no reply: if the message is lost,
     /// the next append or heartbeat makes up for it.

@@ -19,6 +19,7 @@ use rand_pcg::Pcg32;
 use self::outbox::Deferred;
 pub(crate) use self::outbox::Promise;
 use crate::admin::{AdminOutcome, Caller};
+use crate::backlog::{self, Backlog};
 use crate::configurations::Configurations;
 use crate::event::emit;
 use crate::forwarded::Forwarded;
@@ -63,6 +64,7 @@ pub(crate) struct Node {
     pub(crate) applying: Index,
     /// The last index that the state machine has applied.
     pub(crate) applied: Index,
+    pub(crate) backlog: Untracked<Backlog>,
     /// The last entry of the newest durable snapshot.
     pub(crate) snapshot: LogPosition,
     /// Set if the log is damaged, until it is repaired; see [`RepairTarget`].
@@ -154,6 +156,7 @@ impl Node {
             restored: saved.applied,
             applying: saved.applied,
             applied: saved.applied,
+            backlog: Untracked::default(),
             log,
             retention: Untracked(retention),
             released: Untracked(Index::ZERO),
@@ -217,6 +220,11 @@ impl Node {
         since.is_some_and(|since| self.now.since(since) >= self.config.disk_stall_timeout)
     }
 
+    /// Returns whether committed entries wait long for the state machine.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.backlog.behind_from(&self.config).is_some_and(|at| at <= self.now.0)
+    }
+
     /// Handles a message from the leader of the current term.
     pub(crate) fn on_leader_heard(&mut self) {
         // A majority has voted in this term, so this node may send messages of it.
@@ -262,11 +270,13 @@ impl Node {
     /// leader's lease, because other voters may still rely on it.
     ///
     /// The other nodes notice the loss at nearly the same time, so one of them should win before the
-    /// next one starts: elections take much less than a heartbeat interval.
+    /// next one starts: elections take much less than a heartbeat interval. A node whose state machine
+    /// is behind lets the others try first.
     pub(crate) fn early_election(&mut self) -> Option<Instant> {
         self.early_elections.0 = self.early_elections.0.checked_sub(1)?;
         let shortest = self.config.heartbeat_interval / 10;
-        let start = self.lease_granted_until().max(self.now.0);
+        let delay = if self.is_behind() { backlog::patience(&self.config) } else { Duration::ZERO };
+        let start = self.lease_granted_until().max(self.now.0) + delay;
         Some(start + shortest + self.random_up_to(shortest * 2))
     }
 
@@ -427,6 +437,7 @@ impl Node {
             }
             self.effects.push(Effect::Install { last: self.snapshot });
             self.applying = self.snapshot.index;
+            self.backlog.on_requested(self.applying, self.now.0);
         }
         let target = self.log.durable().min(self.commit);
         if target > self.applying {
@@ -438,6 +449,7 @@ impl Node {
         self.proposals.on_commit(last, &self.log, &mut self.effects);
         emit(&mut self.effects, Effect::Apply { first: self.applying.next(), last });
         self.applying = last;
+        self.backlog.on_requested(last, self.now.0);
     }
 
     fn hard_state(&self) -> HardState {
@@ -483,9 +495,10 @@ impl Node {
         !self.failed && !waits && self.commit.min(self.log.durable()) > self.applying
     }
 
-    pub(crate) fn on_applied(&mut self, index: Index) {
+    pub(crate) fn on_applied(&mut self, index: Index, now: Instant) {
         assert!(index <= self.applying, "only requested entries can be applied");
         self.applied = self.applied.max(index);
+        self.backlog.on_applied(self.applied, self.applying, now.max(self.now.0), &self.config);
     }
 
     /// Checks the invariants.

@@ -40,6 +40,8 @@ pub(crate) struct Progress {
     /// The send time of the newest heartbeat that the peer has answered. The leader's lease counts
     /// from it (thesis §6.4.1).
     pub(crate) lease_start: Untracked<Instant>,
+    /// The time until which the peer declines the leadership, because its state machine is behind.
+    pub(crate) declines_until: Untracked<Instant>,
     /// The catch-up rounds of a learner; `None` for a voter.
     pub(crate) catch_up: Option<CatchUp>,
     /// The catch-up rounds after a snapshot was sent.
@@ -172,6 +174,7 @@ impl Progress {
             has_advanced: false,
             heard_at: Untracked(now),
             lease_start: Untracked(Instant(0)),
+            declines_until: Untracked(Instant(0)),
             catch_up: None,
             rejoin: None,
             untrack_at: None,

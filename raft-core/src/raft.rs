@@ -148,7 +148,7 @@ impl Raft {
     #[inline(always)] // Leaves one branch if the caller knows the kind of the event.
     pub fn handle(&mut self, now: Instant, event: Event, effects: &mut Vec<Effect>) {
         if let Event::Applied(index) = event {
-            return self.node.on_applied(index); // No effect follows from it.
+            return self.node.on_applied(index, now); // No effect follows from it.
         }
         self.step(
             now,
@@ -190,7 +190,7 @@ impl Raft {
             return None;
         }
         let role = match &self.role {
-            Role::Follower(follower) => follower.deadline(),
+            Role::Follower(follower) => follower.deadline(&self.node),
             Role::PreCandidate(candidate) => candidate.retry_at.0,
             Role::Candidate(candidate) => candidate.retry_at.0,
             Role::Leader(leader) => leader.deadline(&self.node),

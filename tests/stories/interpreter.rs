@@ -25,6 +25,7 @@
 //! clock N1 -500ppm                   sets the drift of a node's clock
 //! load-latency 500ms [late]          sets the time to load entries from disk; `late` reads the log
 //!                                    at the end of that time instead of its beginning
+//! apply-latency N1 5s                sets the time that a node takes to apply entries
 //! snapshot-latency 500ms             sets the time to take a snapshot
 //! transfer-latency 500ms             sets the time to send a snapshot
 //! ```
@@ -150,6 +151,7 @@ impl Interpreter {
             "load-latency" | "snapshot-latency" | "transfer-latency" => {
                 self.set_latency(verb, words)
             }
+            "apply-latency" => self.cluster().delay_applying(id(words[0]), duration(words[1])),
             "start" => self.start_nodes(words),
             "change"
             | "transfer-leadership"

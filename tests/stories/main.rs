@@ -15,6 +15,7 @@ mod forwarded;
 mod joint;
 mod learners;
 mod lease;
+mod load;
 mod logs;
 mod membership;
 mod minorities;

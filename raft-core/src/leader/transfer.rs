@@ -1,12 +1,15 @@
 //! Leadership transfer (thesis §3.10): the leader stops accepting proposals, brings the target's
 //! log up to date, and sends it TimeoutNow, so that it campaigns at once. If this takes longer than
 //! an election timeout, the leader resumes its work.
+//!
+//! A follower whose state machine is [behind](crate::backlog) declines in advance, by sending
+//! TimeoutNow to its leader. It then gets the leadership only if there is no better voter.
 
 use super::Leader;
 use crate::admin::{AdminOutcome, Caller};
 use crate::node::{Node, OpenTransfer};
 use crate::untracked::Untracked;
-use crate::{ChangeError, Instant, Message, NodeId, Refusal, TransferError};
+use crate::{ChangeError, Index, Instant, Message, NodeId, Refusal, TransferError};
 
 /// The pause between two transfers to a member with a higher priority, in election timeouts.
 const PREFERRED_TRANSFER_PAUSE: u32 = 10;
@@ -57,6 +60,9 @@ impl Leader {
             Some(to) if to != node.id() && !self.could_lead(node, to) => {
                 Err(TransferError::Lags(to))
             }
+            Some(to) if to != node.id() && self.is_slower_than_others(node, to) => {
+                Err(TransferError::Lags(to))
+            }
             Some(to) => Ok(to),
             None => self.best_successor(node).ok_or(TransferError::NoSuitableVoter),
         };
@@ -66,6 +72,13 @@ impl Leader {
             }
             Ok(to) => self.start_transfer(node, to, Some(caller)),
             Err(reason) => node.refuse_admin(caller, Refusal::Transfer(reason)),
+        }
+    }
+
+    /// Handles a follower that declines the leadership. It repeats that for as long as it is behind.
+    pub(crate) fn on_declined(&mut self, node: &Node, peer: NodeId) {
+        if let Some(progress) = self.peers.get_mut(peer) {
+            progress.declines_until.0 = node.now.0 + node.config.election_timeout;
         }
     }
 
@@ -123,11 +136,11 @@ impl Leader {
     }
 
     /// Returns the most suitable next leader among the other voters that are live and up to date:
-    /// the one with the highest priority, then the one with the longest log.
+    /// one that does not decline, then the one with the highest priority, then with the longest log.
     pub(super) fn best_successor(&self, node: &Node) -> Option<NodeId> {
         let rank = |id: &NodeId| {
             let priority = node.membership.member(*id).map(|member| member.priority);
-            (priority, self.peers[*id].matched)
+            (!self.declines(node, *id), priority, self.peers[*id].matched)
         };
         let is_able = |id: &NodeId| {
             // Exclude voters that leave with the joint phase.
@@ -138,6 +151,17 @@ impl Leader {
 
     fn could_lead(&self, node: &Node, peer: NodeId) -> bool {
         self.keeps_up(node, &self.peers[peer])
+    }
+
+    fn declines(&self, node: &Node, peer: NodeId) -> bool {
+        node.now.0 < self.peers[peer].declines_until.0
+    }
+
+    /// Returns whether the peer is behind, while this leader or another able voter is not. A load
+    /// that is too much for all members therefore prevents no transfer.
+    fn is_slower_than_others(&self, node: &Node, peer: NodeId) -> bool {
+        let has_better = || self.best_successor(node).is_some_and(|id| !self.declines(node, id));
+        self.declines(node, peer) && (!node.is_behind() || has_better())
     }
 
     /// Transfers leadership to an up-to-date member with a higher priority. A pause after each
@@ -153,10 +177,21 @@ impl Leader {
         else {
             return;
         };
-        if self.peers[best].matched >= node.commit {
+        if !self.is_slower_than_others(node, best) && self.is_close(node, self.peers[best].matched)
+        {
             self.preferred_transfer_at.0 =
                 node.now.0 + node.config.election_timeout * PREFERRED_TRANSFER_PAUSE;
             self.start_transfer(node, best, None);
         }
+    }
+
+    /// Returns whether the preferred member, whose log ends at `matched`, gets committed entries within
+    /// half an election timeout. Under steady writes, a distant member never has the newest one.
+    fn is_close(&mut self, node: &Node, matched: Index) -> bool {
+        let now = node.now.0;
+        self.preferred_target.get_or_insert((node.commit, now));
+        let reached = self.preferred_target.take_if(|(target, _)| *target <= matched);
+        let is_recent = |(_, since)| now.since(since) <= node.config.election_timeout / 2;
+        matched >= node.commit || reached.is_some_and(is_recent)
     }
 }

@@ -213,7 +213,10 @@ impl Raft {
                 }
             }
             Message::AdminReply { request, outcome } => self.node.on_admin_reply(request, outcome),
-            Message::TimeoutNow => self.on_timeout_now(from),
+            Message::TimeoutNow => match self.as_leader() {
+                Some((role, node)) => role.on_declined(node, from),
+                None => self.on_timeout_now(from),
+            },
             Message::AppendReply(reply) => {
                 if let Some((role, node)) = self.as_leader() {
                     role.on_append_reply(node, from, reply);

@@ -436,6 +436,11 @@ impl CoreCluster {
         self.member_mut(id).clock.rate_ppm = ppm;
     }
 
+    /// Lets a node take this much longer to apply each batch of entries.
+    pub fn delay_applying(&mut self, id: NodeId, delay: Duration) {
+        self.member_mut(id).apply_delay = delay;
+    }
+
     /// Moves a node's clock ahead until it starts an election.
     pub fn campaign(&mut self, id: NodeId) {
         let state = |cluster: &Self| cluster.members[&id].raft().map(|it| (it.role(), it.term()));

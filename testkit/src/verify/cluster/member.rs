@@ -1,6 +1,7 @@
 //! A simulated node: its core while it runs, its disk, its clock and its state machine.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use kontiki_core::{Config, Entry, Event, Index, Instant, Knowledge, Raft, RequestId, Ticket};
 
@@ -35,6 +36,8 @@ pub struct Member {
     /// The events that arrived while the node was paused.
     pub(super) backlog: VecDeque<Event>,
     pub(super) machine: Vec<Entry>,
+    /// The time that this node needs for applying entries, besides that of all nodes.
+    pub(super) apply_delay: Duration,
     /// The node is building a snapshot.
     pub(super) is_building: bool,
     pub(super) next_request: u64,
@@ -56,6 +59,7 @@ impl Member {
             paused: false,
             backlog: VecDeque::new(),
             machine: Vec::new(),
+            apply_delay: Duration::ZERO,
             is_building: false,
             next_request: 1,
             synced_at: Instant(0),

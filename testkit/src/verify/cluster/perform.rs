@@ -85,7 +85,7 @@ impl CoreCluster {
                     "applied entries are in the log"
                 );
                 member.machine.extend_from_slice(entries);
-                let after = self.dice.within(self.conditions.apply);
+                let after = member.apply_delay + self.dice.within(self.conditions.apply);
                 self.schedule(id, after, Task::Event(Event::Applied(last)));
             }
             Effect::Load { peer, first, last, bytes_max } => {

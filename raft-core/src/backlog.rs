@@ -1,0 +1,82 @@
+//! Notices that the state machine is *behind*: committed entries wait long until they are applied.
+//!
+//! Such a node has the whole log, but would answer late as a leader. So it declines the leadership,
+//! and lets other voters campaign first.
+//!
+//! The time is measured in rounds, like that of a learner. A round ends when the entries are applied
+//! that were waiting at its start. A node is behind during a long round, and during the next one.
+
+use core::time::Duration;
+
+use crate::{Config, Index, Instant};
+
+/// Returns the time after which a round is long. It is also the pause between two refusals of the
+/// leadership, and the delay of an early election.
+pub(crate) fn patience(config: &Config) -> Duration {
+    config.election_timeout / 4
+}
+
+/// The present round. There is none while all entries are applied.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Backlog(Option<Round>);
+
+#[derive(Clone, Copy, Debug)]
+struct Round {
+    target: Index,
+    began: Instant,
+    follows_long_one: bool,
+}
+
+impl Backlog {
+    /// Notes that the state machine was given the entries up to `last`.
+    pub(crate) fn on_requested(&mut self, last: Index, now: Instant) {
+        self.0.get_or_insert(Round { target: last, began: now, follows_long_one: false });
+    }
+
+    /// Notes that the state machine has reached `applied`, of the entries up to `requested`.
+    pub(crate) fn on_applied(
+        &mut self,
+        applied: Index,
+        requested: Index,
+        now: Instant,
+        config: &Config,
+    ) {
+        let Some(ended) = self.0.take_if(|round| round.target <= applied) else { return };
+        if applied < requested {
+            let follows_long_one = now.since(ended.began) >= patience(config);
+            self.0 = Some(Round { target: requested, began: now, follows_long_one });
+        }
+    }
+
+    /// Returns the time from which the node is behind, unless it applies further entries.
+    pub(crate) fn behind_from(&self, config: &Config) -> Option<Instant> {
+        let Round { began, follows_long_one, .. } = self.0?;
+        Some(if follows_long_one { began } else { began + patience(config) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NodeId;
+
+    fn at(ms: u64) -> Instant {
+        Instant(0) + Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn a_node_is_behind_until_a_round_is_short_or_all_is_applied() {
+        let config = &Config::new(NodeId::new(1).expect("not zero"));
+        let mut backlog = Backlog::default();
+        backlog.on_requested(Index(10), at(0));
+        backlog.on_requested(Index(20), at(100));
+        backlog.on_applied(Index(9), Index(20), at(200), config);
+        assert_eq!(backlog.behind_from(config), Some(at(250)));
+        backlog.on_applied(Index(10), Index(20), at(300), config);
+        assert_eq!(backlog.behind_from(config), Some(at(300)), "after a long round");
+        backlog.on_applied(Index(20), Index(30), at(400), config);
+        assert_eq!(backlog.behind_from(config), Some(at(650)), "after a short round");
+        backlog.on_applied(Index(30), Index(30), at(900), config);
+        assert_eq!(backlog.behind_from(config), None);
+    }
+}
