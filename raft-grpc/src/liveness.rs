@@ -7,7 +7,10 @@
 //!
 //! The control lane decides whether a peer lives. While it stays open, the other connections to the
 //! peer may be silent for longer: lost packets stall them, and closing one loses its data in flight.
+//!
+//! HTTP/2 stops reading while it cannot write. So a write that waits reads ahead, and runs the watchdog.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -40,6 +43,9 @@ const CHECKS_MAX: u32 = 4 * CHECKS;
 const CHECKS_MIN: u32 = 3 * CHECKS;
 /// The size limit of a tick.
 const TICK_BYTES_MAX: usize = 64;
+/// The most bytes that are read ahead while a write waits, and the size of each read.
+const AHEAD_BYTES_MAX: usize = 64 << 10;
+const AHEAD_STEP_BYTES: usize = 1 << 10;
 
 /// Returns the silence after which a ping is sent. It does not occur while ticks arrive.
 pub(crate) fn ping_interval(config: &Config) -> Duration {
@@ -85,10 +91,10 @@ impl Watchdog {
 
     pub(crate) fn watch(mut self, socket: Box<dyn Socket>) -> Box<dyn Socket> {
         self.checks.reset();
-        Box::new(Watched { socket, watchdog: self })
+        Box::new(Watched { socket, watchdog: self, ahead: VecDeque::new(), is_blocked: false })
     }
 
-    fn poll_dead(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_dead(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         loop {
             ready!(self.checks.poll_tick(context));
             let control = self.peer.upgrade().and_then(|peer| Some(peer.control_stream().ok()?.0));
@@ -101,7 +107,8 @@ impl Watchdog {
             let is_excused = control.is_some() && control == self.control;
             let silent_max = if is_excused { CHECKS_MAX } else { self.silent_max };
             if self.silent >= silent_max && self.age >= CHECKS_MIN {
-                return Poll::Ready(());
+                let reason = "the connection has fallen silent";
+                return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, reason));
             }
         }
     }
@@ -112,6 +119,43 @@ impl Watchdog {
 struct Watched {
     socket: Box<dyn Socket>,
     watchdog: Watchdog,
+    /// The bytes that have arrived while a write was waiting.
+    ahead: VecDeque<u8>,
+    /// True if the last write had to wait.
+    is_blocked: bool,
+}
+
+impl Watched {
+    /// Passes the result of a write on, unless it waits for a connection that is dead.
+    fn watch_write(
+        &mut self,
+        context: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let was_blocked = mem::replace(&mut self.is_blocked, written.is_pending());
+        if written.is_ready() {
+            // Only an acknowledgement from the other end makes room in a full buffer.
+            self.watchdog.has_received |= was_blocked;
+            return written;
+        }
+        self.read_ahead(context)?;
+        self.watchdog.poll_dead(context).map(Err)
+    }
+
+    fn read_ahead(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let mut bytes = [0; AHEAD_STEP_BYTES];
+        while self.ahead.len() < AHEAD_BYTES_MAX {
+            let mut buffer = ReadBuf::new(&mut bytes);
+            let read = Pin::new(&mut self.socket).poll_read(context, &mut buffer)?;
+            if read.is_pending() || buffer.filled().is_empty() {
+                break;
+            }
+            self.ahead.extend(buffer.filled());
+            self.watchdog.has_received = true;
+            context.waker().wake_by_ref(); // This task may be waiting for these bytes too.
+        }
+        Ok(())
+    }
 }
 
 impl AsyncRead for Watched {
@@ -120,16 +164,19 @@ impl AsyncRead for Watched {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.ahead.is_empty() {
+            let (bytes, _) = self.ahead.as_slices();
+            let count = bytes.len().min(buffer.remaining());
+            buffer.put_slice(&bytes[..count]);
+            self.ahead.drain(..count);
+            return Poll::Ready(Ok(()));
+        }
         let read = Pin::new(&mut self.socket).poll_read(context, buffer);
         if read.is_ready() {
             self.watchdog.has_received = true;
             return read;
         }
-        ready!(self.watchdog.poll_dead(context));
-        Poll::Ready(Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            "the connection has fallen silent",
-        )))
+        self.watchdog.poll_dead(context).map(Err)
     }
 }
 
@@ -139,7 +186,8 @@ impl AsyncWrite for Watched {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(context, bytes)
+        let written = Pin::new(&mut self.socket).poll_write(context, bytes);
+        self.watch_write(context, written)
     }
 
     fn poll_write_vectored(
@@ -147,7 +195,8 @@ impl AsyncWrite for Watched {
         context: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(context, bytes)
+        let written = Pin::new(&mut self.socket).poll_write_vectored(context, bytes);
+        self.watch_write(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -212,4 +261,31 @@ pub(crate) fn every(period: Duration) -> Interval {
     let mut times = interval_at(Instant::now() + period, period.max(Duration::from_millis(1)));
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     times
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_waits_while_bytes_arrive_and_fails_after_a_silence() {
+        let (near, mut far) = duplex(64);
+        let mut socket = Watchdog::strict(&Config::default()).watch(Box::new(near));
+        let began = Instant::now();
+        let ticking = async {
+            for tick in 0..20 {
+                sleep(Duration::from_millis(500)).await;
+                far.write_all(&[tick]).await.expect("there is room");
+            }
+        };
+        let (written, ()) = tokio::join!(socket.write_all(&[0; 100]), ticking);
+        assert_eq!(written.map_err(|error| error.kind()), Err(io::ErrorKind::TimedOut));
+        assert_eq!(began.elapsed().as_secs(), 11);
+        let mut ticks = [0; 20];
+        socket.read_exact(&mut ticks).await.expect("they were kept");
+        assert!(ticks.into_iter().eq(0..20));
+    }
 }
