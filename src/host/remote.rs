@@ -4,6 +4,7 @@
 //! another replica is recognised like any other.
 
 mod caller;
+mod order;
 mod origin;
 mod querying;
 mod serving;
@@ -33,14 +34,11 @@ use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
 use crate::handle::sessions::{Calls, Route};
 use crate::sync::lock;
 pub use caller::{Caller, CallerBuilder, ConnectError};
+use order::HostOrder;
 pub(super) use origin::Origin;
 pub use querying::QueryError;
 pub(crate) use serving::CallerService;
 pub(super) use serving::{Absence, Request, answer_on_host};
-
-/// The time after which a call also tries other hosts, in election timeouts. The time that its entry may
-/// need on the wire is added, because a second copy would slow the first one down.
-const PATIENCE_TIMEOUTS: u32 = 2;
 
 /// Executes commands and queries in a group, through any node that has a replica of it; see
 /// [`Host::remote`](super::Host::remote) and [`Caller::remote`]. Clones are cheap, and share one session.
@@ -58,8 +56,7 @@ struct RemoteCaller {
     group: GroupId,
     app: AppId,
     calls: Calls,
-    /// The hosts to try first, the most promising one at the front.
-    hosts: Mutex<Vec<NodeId>>,
+    order: Mutex<HostOrder>,
     /// True if no host could take the last entry. Calls then retry one at a time.
     is_unavailable: AtomicBool,
     retrying: tokio::sync::Mutex<()>,
@@ -81,13 +78,14 @@ impl<A> Remote<A> {
         app: AppId,
         hosts: impl IntoIterator<Item = u64>,
     ) -> Self {
-        let hosts = Mutex::new(hosts.into_iter().filter_map(NodeId::new).collect());
+        let hosts = hosts.into_iter().filter_map(NodeId::new).collect();
+        let order = Mutex::new(HostOrder::new(hosts, origin.election_timeout()));
         let caller = RemoteCaller {
             origin,
             group,
             app,
             calls: Calls::new(),
-            hosts,
+            order,
             is_unavailable: AtomicBool::new(false),
             retrying: Default::default(),
         };
@@ -151,7 +149,7 @@ impl RemoteCaller {
 
     /// Returns all hosts in the order in which they are tried.
     fn candidates(&self) -> impl Iterator<Item = NodeId> + use<> {
-        let first = lock(&self.hosts).clone();
+        let first = lock(&self.order).first();
         let all = self.origin.members();
         let rest = (0..all.members().len()).map(move |at| all.members()[at].id);
         first.clone().into_iter().chain(rest.filter(move |host| !first.contains(host)))
@@ -161,17 +159,19 @@ impl RemoteCaller {
         if self.group == GroupId::ROOT { member } else { member.host() }
     }
 
-    fn try_first(&self, host: NodeId) {
-        let mut hosts = lock(&self.hosts);
-        hosts.retain(|other| *other != host);
-        hosts.insert(0, host);
+    fn on_answered(&self, host: NodeId, leader: Option<NodeId>) {
+        lock(&self.order).on_answered(host, leader.map(|member| self.process_of(member)));
+    }
+
+    fn on_late(&self, host: NodeId) {
+        let all = self.candidates().collect();
+        lock(&self.order).on_late(host, all);
     }
 
     /// Lets all other hosts come before this one.
     fn try_last(&self, host: NodeId) {
-        let others = self.candidates().filter(|other| *other != host);
-        let hosts = others.chain([host]).collect();
-        *lock(&self.hosts) = hosts;
+        let all = self.candidates().collect();
+        lock(&self.order).on_failed(host, all);
     }
 
     /// Spaces the retries of all calls, until one of them succeeds.
@@ -201,7 +201,7 @@ impl RemoteCaller {
                     Attempt::Failed(_) | Attempt::Diverged(_) | Attempt::Down(_) => {
                         self.try_last(host)
                     }
-                    _ => self.try_first(leader.map_or(host, |it| self.process_of(it))),
+                    _ => self.on_answered(host, leader),
                 }
                 Some(attempt)
             }
@@ -232,20 +232,24 @@ impl Route for RemoteRoute<'_> {
     /// A host that is late may hang, or its group may just be slow. So the call keeps waiting for it,
     /// and tries the other hosts meanwhile. The first answer counts.
     async fn propose(&self, entry: Bytes, deadline: time::Instant) -> Result<Answer, NoAnswer> {
-        let patience = self.caller.origin.election_timeout() * PATIENCE_TIMEOUTS
-            + time_on_slow_link(entry.len());
+        let mut patience = lock(&self.caller.order).first_patience();
         let mut rounds = Vec::new();
         let mut is_unknown = false;
         lock(&self.asked).clear();
         loop {
             rounds.push(Box::pin(self.try_hosts(&entry, deadline)));
-            let next_at = time::Instant::now() + patience;
+            // A second copy on the wire would slow the first one down.
+            let next_at = time::Instant::now() + patience + time_on_slow_link(entry.len());
             while let Ok(result) = timeout_at(next_at, first_of(&mut rounds)).await {
                 is_unknown |= matches!(result, Err(NoAnswer::Unknown));
                 if result.is_ok() || rounds.is_empty() {
                     return result.map_err(|it| if is_unknown { NoAnswer::Unknown } else { it });
                 }
             }
+            if let Some(&host) = lock(&self.asked).last() {
+                self.caller.on_late(host);
+            }
+            patience = lock(&self.caller.order).patience();
         }
     }
 }

@@ -11,11 +11,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Absence, PATIENCE_TIMEOUTS, Remote, RemoteCaller, Request};
+use super::{Absence, Remote, RemoteCaller, Request};
 use crate::app::querying::{Queried, QueryCall, WAIT_MAX};
 use crate::engine::reads::Consistency;
 use crate::error::{error_from, lost, no_group};
 use crate::host::question::Reply;
+use crate::sync::lock;
 
 /// The reason why a query has no answer. Queries change nothing, so a retry does no harm.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -91,7 +92,7 @@ impl<A: App> Remote<A> {
             name: query.name().to_owned(),
             argument: encode_value(&argument).map_err(QueryError::Codec)?.into(),
             consistency,
-            patience: self.caller.origin.election_timeout() * PATIENCE_TIMEOUTS,
+            patience: lock(&self.caller.order).patience(),
         };
         let wait = if query.may_wait() { WAIT_MAX } else { Duration::ZERO };
         loop {
@@ -112,6 +113,8 @@ impl RemoteCaller {
         let Self { origin, group, .. } = self;
         let deadline = origin.deadline();
         let mut failure = None;
+        let mut patience = call.patience;
+        let mut first_patience = Some(lock(&self.order).first_patience());
         while Instant::now() < deadline && !origin.has_stopped() {
             let mut has_replica = false;
             let mut refusal = None;
@@ -120,7 +123,7 @@ impl RemoteCaller {
                 if began >= deadline {
                     break;
                 }
-                call.patience = call.patience.min(deadline - began);
+                call.patience = first_patience.take().unwrap_or(patience).min(deadline - began);
                 match self.query_at(host, &call, deadline, wait).await {
                     None => continue,
                     Some(Queried::Answered(answer)) => return Ok(Some(answer)),
@@ -131,7 +134,10 @@ impl RemoteCaller {
                     // During an upgrade, another replica may know the query.
                     Some(Queried::Refused(reason)) => refusal = Some(reason),
                     Some(Queried::Failed(reason)) => {
-                        failure = Some(format!("on node {host}, {reason}"))
+                        failure = Some(format!("on node {host}, {reason}"));
+                        if began.elapsed() >= call.patience {
+                            self.on_late(host);
+                        }
                     }
                 }
                 has_replica = true;
@@ -147,7 +153,7 @@ impl RemoteCaller {
                     Absence::Lost => QueryError::Lost(*group),
                 });
             }
-            call.patience = call.patience.saturating_mul(2);
+            patience = patience.saturating_mul(2);
             origin.pause().await;
         }
         Err(match origin.refusal() {
@@ -169,7 +175,7 @@ impl RemoteCaller {
         let began = Instant::now();
         Some(match timeout_at(deadline + wait, self.origin.ask(host, request)).await {
             Ok(Ok(Reply::Queried(queried, Some(leader)))) => {
-                self.try_first(self.process_of(leader));
+                self.on_answered(host, Some(leader));
                 queried
             }
             Ok(Ok(Reply::Queried(queried, None))) => {
