@@ -1,21 +1,37 @@
-//! A fixed number of threads for jobs that would delay the engine. In a simulation, each thread is a
-//! task, and each job takes simulated time.
+//! Threads for jobs that would delay the engine. In a simulation, each thread is a task, and each job
+//! takes simulated time.
+//!
+//! A job may take long, or wait for a lock. If such jobs occupy all threads, a pool can start a *spare*
+//! one, so that its queue keeps moving. A surplus thread ends when it finds another one idle.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
+use std::time::Duration;
 use std::{io, thread};
 
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{self as tasks, UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::task::simulate_job;
 use crate::{Platform, Simulated, Work, is_time_paused};
+
+/// The time for which a queue stands still before a spare thread starts.
+const STANDSTILL: Duration = Duration::from_millis(20);
 
 type Job = Box<dyn FnOnce() -> Report + Send>;
 type Report = Box<dyn FnOnce() + Send>;
 
 /// The queue of some threads. Jobs begin in the order in which they were added.
 #[derive(Debug)]
-pub struct Pool(Queue);
+pub struct Pool {
+    queue: Queue,
+    /// The number of jobs that were added. It may wrap around.
+    added: Arc<AtomicUsize>,
+    /// Ends with the last thread, so that the jobs are dropped which no thread will run.
+    crew: Weak<Crew>,
+    /// Wakes the task that starts spare threads.
+    bell: Option<tasks::Sender<()>>,
+}
 
 #[derive(Debug)]
 enum Queue {
@@ -27,9 +43,32 @@ enum Queue {
 
 /// The threads of a pool.
 #[derive(Debug, Default)]
-pub struct Threads {
-    real: Vec<thread::JoinHandle<()>>,
-    simulated: Vec<tokio::task::JoinHandle<()>>,
+pub struct Threads(Arc<Mutex<Vec<Thread>>>);
+
+#[derive(Debug)]
+enum Thread {
+    Real(thread::JoinHandle<()>),
+    Simulated(tokio::task::JoinHandle<()>),
+}
+
+/// The state that the threads of a pool share.
+#[derive(Debug)]
+struct Crew {
+    kind: Work,
+    jobs: Jobs,
+    threads: Arc<Mutex<Vec<Thread>>>,
+    /// The numbers of spare threads, and of all threads that wait for a job.
+    spare: AtomicUsize,
+    idle: AtomicUsize,
+    /// The number of jobs that have begun. It may wrap around.
+    begun: AtomicUsize,
+}
+
+/// The other end of a [`Queue`].
+#[derive(Clone, Debug)]
+enum Jobs {
+    Real(Arc<Mutex<mpsc::Receiver<Job>>>),
+    Simulated(Arc<dyn Simulated>, Arc<tokio::sync::Mutex<UnboundedReceiver<Job>>>),
 }
 
 impl Pool {
@@ -39,10 +78,41 @@ impl Pool {
     /// # Errors
     /// The operating system cannot create a thread.
     pub fn start(kind: Work, count: usize) -> io::Result<(Self, Threads)> {
-        match Platform::current().0 {
-            Some(process) => Ok(Self::start_tasks(&process, kind, count)),
-            None => Self::start_threads(kind, count),
-        }
+        let (queue, jobs) = match Platform::current().0 {
+            Some(process) => {
+                let (sender, jobs) = unbounded_channel();
+                (Queue::Tasks(sender), Jobs::Simulated(process, Arc::new(jobs.into())))
+            }
+            None => {
+                let (sender, jobs) = mpsc::channel();
+                let queue = if is_time_paused() { Queue::PausedThreads } else { Queue::Threads };
+                (queue(sender), Jobs::Real(Arc::new(jobs.into())))
+            }
+        };
+        let threads = Threads::default();
+        let crew = Arc::new(Crew {
+            kind,
+            jobs,
+            threads: Arc::clone(&threads.0),
+            spare: 0.into(),
+            idle: 0.into(),
+            begun: 0.into(),
+        });
+        (0..count).try_for_each(|_| crew.start_thread())?;
+        Ok((
+            Self { queue, added: Arc::default(), crew: Arc::downgrade(&crew), bell: None },
+            threads,
+        ))
+    }
+
+    /// Lets the pool start up to this many further threads while long jobs hold its queue up.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn allow_spares(&mut self, spares_max: usize) {
+        let (bell, rung) = tasks::channel(1);
+        self.bell = Some(bell);
+        crate::spawn(start_spares(self.crew.clone(), Arc::clone(&self.added), spares_max, rung));
     }
 
     /// Adds a job. A job that panics ends its thread.
@@ -60,59 +130,119 @@ impl Pool {
         job: impl FnOnce() -> R + Send + 'static,
     ) {
         let job: Job = Box::new(|| Box::new(job()));
+        self.added.fetch_add(1, Relaxed);
         // Ignore the errors: the threads end before the pool only with a panic or their process.
-        match &self.0 {
+        match &self.queue {
             Queue::Threads(queue) => drop(queue.send(job)),
             Queue::PausedThreads(queue) => drop(queue.send(holding_time(job))),
             Queue::Tasks(queue) => drop(queue.send(job)),
         }
-    }
-
-    fn start_threads(kind: Work, count: usize) -> io::Result<(Self, Threads)> {
-        let name = format!("kontiki-{kind:?}").to_lowercase();
-        let (sender, jobs) = mpsc::channel::<Job>();
-        let jobs = Arc::new(Mutex::new(jobs));
-        let start = |_| {
-            let jobs = Arc::clone(&jobs);
-            let next = move || jobs.lock().unwrap_or_else(PoisonError::into_inner).recv();
-            thread::Builder::new().name(name.clone()).spawn(move || {
-                while let Ok(job) = next() {
-                    job()();
-                }
-            })
-        };
-        let real = (0..count).map(start).collect::<io::Result<_>>()?;
-        let queue = if is_time_paused() { Queue::PausedThreads } else { Queue::Threads };
-        Ok((Self(queue(sender)), Threads { real, simulated: Vec::new() }))
-    }
-
-    fn start_tasks(process: &Arc<dyn Simulated>, kind: Work, count: usize) -> (Self, Threads) {
-        let (sender, jobs) = unbounded_channel::<Job>();
-        let jobs = Arc::new(tokio::sync::Mutex::new(jobs));
-        let start = |_| {
-            let jobs = Arc::clone(&jobs);
-            let process = Arc::clone(process);
-            crate::spawn(async move {
-                loop {
-                    let Some(job) = jobs.lock().await.recv().await else { return };
-                    let report = simulate_job(&*process, kind, job).await;
-                    report();
-                }
-            })
-        };
-        let simulated = (0..count).map(start).collect();
-        (Self(Queue::Tasks(sender)), Threads { real: Vec::new(), simulated })
+        if let Some(bell) = &self.bell {
+            let _ = bell.try_send(()); // Ignore the error: it has been rung already.
+        }
     }
 }
 
 impl Threads {
     /// Waits until the threads have ended. Their panics are ignored.
     pub async fn join(self) {
-        for thread in self.real {
-            drop(tokio::task::spawn_blocking(|| thread.join()).await);
+        loop {
+            let Some(thread) = lock(&self.0).pop() else { return };
+            match thread {
+                Thread::Real(thread) => drop(tokio::task::spawn_blocking(|| thread.join()).await),
+                Thread::Simulated(task) => drop(task.await),
+            }
         }
-        for task in self.simulated {
-            drop(task.await);
+    }
+}
+
+impl Crew {
+    fn start_thread(self: &Arc<Self>) -> io::Result<()> {
+        let crew = Arc::clone(self);
+        let thread = match self.jobs.clone() {
+            Jobs::Real(jobs) => {
+                let name = format!("kontiki-{:?}", self.kind).to_lowercase();
+                Thread::Real(thread::Builder::new().name(name).spawn(move || crew.work(&jobs))?)
+            }
+            Jobs::Simulated(process, jobs) => Thread::Simulated(crate::spawn(async move {
+                crew.simulate_work(&*process, &jobs).await;
+            })),
+        };
+        let mut threads = lock(&self.threads);
+        threads.retain(|thread| match thread {
+            Thread::Real(thread) => !thread.is_finished(),
+            Thread::Simulated(task) => !task.is_finished(),
+        });
+        threads.push(thread);
+        Ok(())
+    }
+
+    fn work(&self, jobs: &Mutex<mpsc::Receiver<Job>>) {
+        loop {
+            self.idle.fetch_add(1, Relaxed);
+            let Ok(job) = lock(jobs).recv() else { return };
+            self.on_begun();
+            let report = job();
+            report();
+            if self.retires() {
+                return;
+            }
+        }
+    }
+
+    async fn simulate_work(
+        &self,
+        process: &dyn Simulated,
+        jobs: &tokio::sync::Mutex<UnboundedReceiver<Job>>,
+    ) {
+        loop {
+            self.idle.fetch_add(1, Relaxed);
+            let Some(job) = jobs.lock().await.recv().await else { return };
+            self.on_begun();
+            let report = simulate_job(process, self.kind, job).await;
+            report();
+            if self.retires() {
+                return;
+            }
+        }
+    }
+
+    fn on_begun(&self) {
+        self.idle.fetch_sub(1, Relaxed);
+        self.begun.fetch_add(1, Relaxed);
+    }
+
+    /// Returns whether the calling thread ends, because the pool has one too many.
+    fn retires(&self) -> bool {
+        self.idle.load(Relaxed) > 0
+            && self.spare.fetch_update(Relaxed, Relaxed, |spare| spare.checked_sub(1)).is_ok()
+    }
+
+    fn start_spare(self: &Arc<Self>, spares_max: usize) {
+        let is_needed = self.idle.load(Relaxed) == 0 && self.spare.load(Relaxed) < spares_max;
+        // If no thread can be created, the next standstill tries again.
+        if is_needed && self.start_thread().is_ok() {
+            self.spare.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+/// Starts a thread whenever the queue stands still, until the pool is dropped.
+async fn start_spares(
+    crew: Weak<Crew>,
+    added: Arc<AtomicUsize>,
+    spares_max: usize,
+    mut rung: tasks::Receiver<()>,
+) -> Option<()> {
+    loop {
+        let begun = crew.upgrade()?.begun.load(Relaxed);
+        let has_queue = added.load(Relaxed) != begun;
+        // The pause also limits how often a busy pool wakes this task.
+        tokio::time::sleep(STANDSTILL).await;
+        if !has_queue {
+            rung.recv().await?;
+        } else if let Some(crew) = crew.upgrade().filter(|crew| crew.begun.load(Relaxed) == begun) {
+            crew.start_spare(spares_max);
         }
     }
 }
@@ -128,4 +258,8 @@ fn holding_time(job: Job) -> Job {
         job()();
         Box::new(move || drop(release))
     })
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

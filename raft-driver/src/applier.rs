@@ -94,8 +94,14 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
     /// [quick](StateMachine::is_quick). This saves the switch to the apply thread and back. Returns
     /// the task otherwise. Call this only while the apply thread has no tasks.
     pub fn try_perform_inline<W>(&self, task: Task<W>) -> Result<TaskResult<W, S>, Task<W>> {
-        let Task::Apply(Batch { entries: Some(entries), .. }) = &task else { return Err(task) };
-        if self.replica.try_lock().is_ok_and(|replica| replica.machine.is_quick(entries)) {
+        let Task::Apply(Batch { first, entries: Some(entries), .. }) = &task else {
+            return Err(task);
+        };
+        // A machine that calls its entries quick relies on getting them next.
+        let is_quick = |replica: &Replica<S>| {
+            *first == replica.index.next() && replica.machine.is_quick(entries)
+        };
+        if self.replica.try_lock().is_ok_and(|replica| is_quick(&replica)) {
             Ok(self.perform(task))
         } else {
             Err(task)

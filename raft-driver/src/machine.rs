@@ -35,7 +35,7 @@ pub trait StateMachine: Send + 'static {
     }
 
     /// Returns whether the next entries can be applied within microseconds, without waiting for a
-    /// disk or for readers. The engine may then apply them on its own thread, which saves two
+    /// disk or for readers. The engine then applies them at once on its own thread, which saves two
     /// thread switches. If this is wrong, heartbeats are late. Always `false` by default.
     fn is_quick(&self, entries: &[Entry]) -> bool {
         let _ = entries;

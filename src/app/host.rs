@@ -37,7 +37,7 @@ struct Readers {
 }
 
 /// The registration of a reader for the turn after this one.
-struct Ticket<'a>(&'a TokioHost, u64);
+pub(super) struct Ticket<'a>(&'a TokioHost, u64);
 
 impl TokioHost {
     pub(super) fn new() -> Self {
@@ -74,7 +74,8 @@ impl TokioHost {
         }
     }
 
-    fn register(&self) -> Ticket<'_> {
+    /// Makes the next change wait a moment after its end, until the result is dropped.
+    pub(super) fn register(&self) -> Ticket<'_> {
         let mut readers = self.readers();
         readers.waiting += 1;
         Ticket(self, readers.turn)

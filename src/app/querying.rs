@@ -2,25 +2,31 @@
 //!
 //! A replica does not hold a query for long, because it may have been cut off. A query that still waits
 //! goes back to its caller, whose next attempt is a new read.
+//!
+//! The function of a query may compute for long, so it runs on a blocking thread, and not in a task.
 
 use std::any::type_name;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::Index;
-use kontiki_driver::App;
 use kontiki_driver::protocol::{AnyQuery, Replica};
+use kontiki_driver::{App, View};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::identity::AppId;
+use super::reading::{Admission, is_sound};
 use super::relay::Sender;
 use super::service::Service;
-use crate::engine::reads::Consistency;
+use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::ReadError;
 
 /// The longest time for which one attempt waits for a change.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The most queries that run on one replica at once, so that other groups find threads too.
+pub(super) const QUERIES_MAX: usize = 8;
 
 /// One attempt at a query.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -55,6 +61,23 @@ pub(crate) enum Queried {
     OtherApp(String),
 }
 
+/// A query on this replica.
+struct Run<A: 'static> {
+    query: &'static dyn AnyQuery<A>,
+    argument: Bytes,
+    /// The last change of the state that had no answer.
+    seen: Option<Index>,
+}
+
+/// The result of a query's job.
+enum Trial {
+    Ended(Queried),
+    NoAnswerAt(Index),
+    /// The state is being changed, or is in doubt.
+    Unready,
+    LeaseExpired,
+}
+
 impl<A: App> Service<A> {
     pub(super) async fn answer_query(
         &self,
@@ -78,44 +101,101 @@ impl<A: App> Service<A> {
 
     async fn run_query(
         &self,
-        query: &dyn AnyQuery<A>,
+        query: &'static dyn AnyQuery<A>,
         call: &QueryCall,
     ) -> Result<Queried, ReadError> {
-        let mut seen = None;
-        let mut ask = |replica: &Replica<A>| {
-            if seen == Some(replica.changed_at()) {
-                return None;
-            }
-            let answer = query.answer(replica.state(), &call.argument).transpose();
-            seen = answer.is_none().then(|| replica.changed_at());
-            Some(answer?.map_or_else(
-                |it| Queried::Refused(it.to_string()),
-                |it| Queried::Answered(it.into()),
-            ))
-        };
         let mut applied = *self.link.applied.borrow();
         let mut leadership = self.link.leadership();
         let before = leadership.current();
+        let mut run = Run { query, argument: call.argument.clone(), seen: None };
         let patience = call.patience.min(self.link.call_timeout);
-        let first = timeout(patience, self.read_with(call.consistency, &mut ask)).await;
-        if let Some(end) = first.map_err(|_| ReadError::TimedOut)?? {
+        if let Some(end) = self.ask(&mut run, call.consistency, Instant::now() + patience).await? {
             return Ok(end);
         }
-        let following = async {
-            loop {
-                applied =
-                    self.link.read(Consistency::Stale { at_least: applied.next() }).await?.index;
-                if let Some(end) =
-                    self.read_with(Consistency::Stale { at_least: applied }, &mut ask).await?
-                {
-                    return Ok(end);
-                }
+        let until = Instant::now() + WAIT_MAX;
+        loop {
+            let changed = tokio::select! {
+                biased;
+                _ = timeout_at(until, leadership.wait_for(|now| now != before)) => None,
+                read = self.link.read(Consistency::Stale { at_least: applied.next() }) => read.ok(),
+            };
+            let Some(permit) = changed else { return Ok(Queried::Waiting) };
+            applied = permit.index;
+            match self.ask(&mut run, Consistency::Stale { at_least: applied }, until).await {
+                Ok(Some(end)) => return Ok(end),
+                Ok(None) => {}
+                Err(_) => return Ok(Queried::Waiting),
             }
-        };
-        tokio::select! {
-            biased;
-            end = following => Ok(end.unwrap_or_else(|_: ReadError| Queried::Waiting)),
-            _ = timeout(WAIT_MAX, leadership.wait_for(|now| now != before)) => Ok(Queried::Waiting),
         }
     }
+
+    /// Runs the function of a query, if it can begin by the deadline. Once it runs, it may take any time,
+    /// because another replica would only repeat the work. `None` if the state has no answer yet.
+    async fn ask(
+        &self,
+        run: &mut Run<A>,
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<Option<Queried>, ReadError> {
+        let late = |_| ReadError::TimedOut;
+        let mut admission =
+            timeout_at(deadline, self.admit_read(consistency)).await.map_err(late)??;
+        loop {
+            let Admission { permit, decided, .. } = admission;
+            let preparing = async {
+                let slot = Arc::clone(&self.queries).acquire_owned().await;
+                let thread = self.link.locking.reserve().await;
+                // Keeps a busy state machine from locking the state again before the thread does.
+                let ticket = self.host.register();
+                let changed_at = self.look_at_sound(decided, deadline, Replica::changed_at).await?;
+                Ok::<_, ReadError>((slot, thread, ticket, changed_at))
+            };
+            let (slot, thread, _ticket, changed_at) =
+                timeout_at(deadline, preparing).await.map_err(late)??;
+            if run.seen == Some(changed_at) {
+                return Ok(None);
+            }
+            let (view, query, argument) = (self.view.clone(), run.query, run.argument.clone());
+            let job = move || (try_query(&view, query, &argument, permit, decided), slot);
+            match thread.run(job).await.map_err(|_| ReadError::Stopped)?.0 {
+                Trial::Ended(end) => return Ok(Some(end)),
+                Trial::NoAnswerAt(changed_at) => {
+                    run.seen = Some(changed_at);
+                    return Ok(None);
+                }
+                Trial::Unready if Instant::now() >= deadline => return Err(ReadError::TimedOut),
+                Trial::Unready => {}
+                Trial::LeaseExpired => {
+                    let confirming = self.admit_read(Consistency::Linearizable);
+                    admission = timeout_at(deadline, confirming).await.map_err(late)??;
+                }
+            }
+        }
+    }
+}
+
+/// Runs the function of a query on the calling thread, unless the state has just become unfit.
+fn try_query<A: App>(
+    view: &View<A>,
+    query: &dyn AnyQuery<A>,
+    argument: &[u8],
+    permit: ReadPermit,
+    decided: Index,
+) -> Trial {
+    let run = |replica: &Replica<A>| {
+        // The state cannot change while it is locked, so a lease need not outlast the query.
+        if !permit.still_valid() {
+            return Trial::LeaseExpired;
+        }
+        if !is_sound(replica, decided) {
+            return Trial::Unready;
+        }
+        match replica.guarded(|replica| query.answer(replica.state(), argument)) {
+            Ok(Ok(Some(answer))) => Trial::Ended(Queried::Answered(answer.into())),
+            Ok(Ok(None)) => Trial::NoAnswerAt(replica.changed_at()),
+            Ok(Err(reason)) => Trial::Ended(Queried::Refused(reason.to_string())),
+            Err(_) => Trial::Unready, // The tables have failed, which the next look reports.
+        }
+    };
+    view.try_look(run).unwrap_or(Trial::Unready)
 }

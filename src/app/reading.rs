@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
 use super::service::Service;
-use crate::engine::reads::Consistency;
+use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::{NotExecuted, ReadError};
 
 /// The pause before a read of [`Changes`] is retried.
@@ -122,6 +122,21 @@ impl<A> fmt::Debug for Changes<A> {
     }
 }
 
+/// A read whose index is applied.
+pub(super) struct Admission {
+    pub(super) permit: ReadPermit,
+    /// The index up to which no panic may be undecided.
+    pub(super) decided: Index,
+    deadline: Instant,
+}
+
+/// Returns whether the replica agrees with its group, and has no undecided panic up to `decided`:
+/// another node may have executed that command.
+pub(super) fn is_sound<A>(replica: &Replica<A>, decided: Index) -> bool {
+    *replica.standing() == Standing::Sound
+        && replica.first_undecided().is_none_or(|index| index > decided)
+}
+
 impl<A: App> Service<A> {
     /// Performs a linearizable read.
     async fn read<T>(&self, read: impl FnOnce(&Replica<A>) -> T) -> Result<T, ReadError> {
@@ -131,11 +146,24 @@ impl<A: App> Service<A> {
         self.look_at_sound(permit.index, deadline, read).await
     }
 
-    pub(super) async fn read_with<T>(
+    async fn read_with<T>(
         &self,
         consistency: Consistency,
         mut read: impl FnMut(&Replica<A>) -> T,
     ) -> Result<T, ReadError> {
+        let Admission { permit, decided, deadline } = self.admit_read(consistency).await?;
+        let seen = self.look_at_sound(decided, deadline, &mut read).await?;
+        if permit.still_valid() {
+            return Ok(seen);
+        }
+        self.read(read).await
+    }
+
+    /// Waits until the state has this consistency.
+    pub(super) async fn admit_read(
+        &self,
+        consistency: Consistency,
+    ) -> Result<Admission, ReadError> {
         let mut deadline = self.link.deadline();
         let permit = self.link.read(consistency).await?;
         let decided = if let Consistency::Stale { .. } = consistency {
@@ -145,11 +173,7 @@ impl<A: App> Service<A> {
             self.readable(deadline).await?;
             permit.index
         };
-        let seen = self.look_at_sound(decided, deadline, &mut read).await?;
-        if permit.still_valid() {
-            return Ok(seen);
-        }
-        self.read(read).await
+        Ok(Admission { permit, decided, deadline })
     }
 
     async fn readable(&self, deadline: Instant) -> Result<(), ReadError> {
@@ -162,9 +186,8 @@ impl<A: App> Service<A> {
         }
     }
 
-    /// Calls `read` once the replica is sound, and has no undecided panic up to `decided`: another
-    /// node may have executed that command.
-    async fn look_at_sound<T>(
+    /// Calls `read` once the replica [is sound](is_sound).
+    pub(super) async fn look_at_sound<T>(
         &self,
         decided: Index,
         deadline: Instant,
@@ -186,10 +209,7 @@ impl<A: App> Service<A> {
         read: impl FnOnce(&Replica<A>) -> T,
     ) -> Result<T, ReadError> {
         let mut read = Some(read);
-        let is_sound = |replica: &Replica<A>| {
-            *replica.standing() == Standing::Sound
-                && replica.first_undecided().is_none_or(|it| it > decided)
-        };
+        let is_sound = |replica: &Replica<A>| is_sound(replica, decided);
         let at_once =
             |replica: &Replica<A>| read.take_if(|_| is_sound(replica)).map(|it| it(replica));
         if let Ok(Some(seen)) = self.view.try_look(at_once) {

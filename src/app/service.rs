@@ -7,11 +7,13 @@ use kontiki_core::NodeId;
 use kontiki_driver::protocol::{Control, Format, Overview, Replica, Roster, Standing};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Runner, View};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::decode_test::DecodeTests;
 use super::home::Home;
 use super::host::TokioHost;
+use super::querying::QUERIES_MAX;
 use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Session;
@@ -27,6 +29,8 @@ pub(super) struct Service<A> {
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
     pub(super) decode_tests: DecodeTests,
+    /// A permit for each query that may still run.
+    pub(super) queries: Arc<Semaphore>,
     pub(super) home: Home,
 }
 
@@ -97,6 +101,7 @@ impl<A: App> Service<A> {
                 host,
                 facts,
                 decode_tests: DecodeTests::default(),
+                queries: Arc::new(Semaphore::new(QUERIES_MAX)),
                 home,
             }
         }
@@ -112,7 +117,7 @@ impl<A: App> Service<A> {
         job: impl FnOnce(&View<A>) -> T + Send + 'static,
     ) -> Result<T, String> {
         let view = self.view.clone();
-        self.link.blocking.run(move || job(&view)).await.map_err(|error| error.to_string())
+        self.link.locking.run(move || job(&view)).await.map_err(|error| error.to_string())
     }
 
     /// Brings the facts and the status up to date.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kontiki_platform::Platform;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinError;
 
 /// Runs at most a fixed number of jobs at once on tokio's blocking threads. Tokio alone would start
@@ -14,22 +14,28 @@ pub(crate) struct Blocking {
     places: Arc<Semaphore>,
 }
 
+/// The right to run one job.
+pub(crate) struct Reservation {
+    platform: Platform,
+    permit: OwnedSemaphorePermit,
+}
+
 impl Blocking {
     pub(crate) fn new(jobs_max: usize) -> Self {
         Self { platform: Platform::current(), places: Arc::new(Semaphore::new(jobs_max)) }
+    }
+
+    /// Waits until a further job may run.
+    pub(crate) async fn reserve(&self) -> Reservation {
+        let permit = Arc::clone(&self.places).acquire_owned().await.expect("it is never closed");
+        Reservation { platform: self.platform.clone(), permit }
     }
 
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        let permit = Arc::clone(&self.places).acquire_owned().await;
-        self.platform
-            .spawn_blocking(move || {
-                let _permit = permit;
-                job()
-            })
-            .await
+        self.reserve().await.run(job).await
     }
 
     /// Runs a job that reports its own result.
@@ -37,5 +43,21 @@ impl Blocking {
         let this = self.clone();
         let span = tracing::Span::current(); // Names the group.
         self.platform.spawn(async move { this.run(move || span.in_scope(job)).await });
+    }
+}
+
+impl Reservation {
+    /// Runs the job. It keeps its place until its end, even if the future is dropped.
+    pub(crate) async fn run<T: Send + 'static>(
+        self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let Self { platform, permit } = self;
+        platform
+            .spawn_blocking(move || {
+                let _permit = permit;
+                job()
+            })
+            .await
     }
 }

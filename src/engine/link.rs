@@ -37,6 +37,8 @@ pub(crate) struct Shared<R> {
     /// A permit for each request that may still wait for the engine, which returns it.
     pub(crate) room: Arc<Semaphore>,
     pub(crate) blocking: Blocking,
+    /// Runs queries, and other jobs that lock a state and may therefore wait for a query.
+    pub(crate) locking: Blocking,
     /// The times at which the replica may call for a check.
     pub(crate) checks: Pacer,
     /// A permit for each byte of commands that may still become pending.

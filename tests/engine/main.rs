@@ -20,6 +20,7 @@ mod members;
 mod metrics;
 mod mounted;
 mod node;
+mod progress;
 mod reacting;
 mod rejoin;
 mod replay;

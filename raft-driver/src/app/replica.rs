@@ -76,6 +76,8 @@ pub struct Replica<A> {
     starts: u64,
     repairs: u64,
     is_news: bool,
+    /// True while the engine's own thread is about to apply entries, and must not wait for a reader.
+    pub(super) is_reserved: bool,
 }
 
 /// The facts from which the engine decides what to propose, and whether to serve.
@@ -226,6 +228,7 @@ impl<A: App> Replica<A> {
             starts: 0,
             repairs: 0,
             is_news: true,
+            is_reserved: false,
         })
     }
 

@@ -17,7 +17,10 @@ use crate::tables::database::URGENT_WEIGHT;
 
 /// A [`StateMachine`] that executes the commands of an [`App`], each once. The response to a frame
 /// of the [sessions](crate::sessions) is a `Result<A::Response, Rejected>` in bincode.
-pub struct Runner<A>(View<A>);
+pub struct Runner<A> {
+    view: View<A>,
+    has_tables: bool,
+}
 
 /// Gives readers access to the state. Clones share it.
 pub struct View<A>(Arc<RwLock<Replica<A>>>);
@@ -52,11 +55,12 @@ impl<A> View<A> {
     /// Calls `look` with the replica, or returns it if the replica is being changed.
     #[doc(hidden)]
     pub fn try_look<T, F: FnOnce(&Replica<A>) -> T>(&self, look: F) -> Result<T, F> {
-        match self.0.try_read() {
-            Ok(replica) => Ok(look(&replica)),
-            Err(TryLockError::Poisoned(replica)) => Ok(look(&replica.into_inner())),
-            Err(TryLockError::WouldBlock) => Err(look),
-        }
+        let replica = match self.0.try_read() {
+            Ok(replica) => replica,
+            Err(TryLockError::Poisoned(replica)) => replica.into_inner(),
+            Err(TryLockError::WouldBlock) => return Err(look),
+        };
+        if replica.is_reserved { Err(look) } else { Ok(look(&replica)) }
     }
 
     /// Changes the replica. Blocks while it is being read or changed.
@@ -95,7 +99,7 @@ impl<A> fmt::Debug for View<A> {
 
 impl<A> fmt::Debug for Runner<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Runner(applied {})", self.0.look(Replica::applied))
+        write!(f, "Runner(applied {})", self.view.look(Replica::applied))
     }
 }
 
@@ -105,12 +109,13 @@ impl<A: App> Runner<A> {
     /// # Errors
     /// The state cannot be encoded, or not be decoded again.
     pub fn new(state: A) -> Result<Self, CodecError> {
-        Ok(Self(View(Arc::new(RwLock::new(Replica::new(state)?)))))
+        let replica = Replica::new(state)?;
+        Ok(Self { has_tables: replica.has_tables(), view: View(Arc::new(RwLock::new(replica))) })
     }
 
     /// Returns a view of the state for readers.
     pub fn view(&self) -> View<A> {
-        self.0.clone()
+        self.view.clone()
     }
 }
 
@@ -119,21 +124,25 @@ impl<A: App> StateMachine for Runner<A> {
     type Error = CodecError;
 
     fn applied(&self) -> Index {
-        self.0.look(Replica::applied)
+        self.view.look(Replica::applied)
     }
 
     fn durable(&self) -> Option<Index> {
-        self.0.look(Replica::durable)
+        // The engine's own thread asks this after quick entries, and must not wait for the lock.
+        if self.has_tables { self.view.look(Replica::durable) } else { None }
     }
 
     fn is_quick(&self, entries: &[Entry]) -> bool {
-        // The lock for writing shows that no reader is there.
-        let is_quick = |replica| with_lock(replica, |it| it.is_quick(entries));
-        A::IS_QUICK && self.0.0.try_write().is_ok_and(is_quick)
+        // The lock for writing shows that no reader is there, and the reservation keeps it so.
+        let reserve = |replica: &mut Replica<A>| {
+            replica.is_reserved = replica.is_quick(entries);
+            replica.is_reserved
+        };
+        A::IS_QUICK && self.view.0.try_write().is_ok_and(|replica| with_lock(replica, reserve))
     }
 
     fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
-        self.0.change(|replica| replica.preview(entries));
+        self.view.change(|replica| replica.preview(entries));
     }
 
     fn apply(
@@ -142,19 +151,21 @@ impl<A: App> StateMachine for Runner<A> {
         answers: &mut Vec<Answer>,
     ) -> Result<(), CodecError> {
         while !entries.is_empty() {
-            let applied =
-                self.0.advance(|replica| replica.apply(entries, answers, URGENT_WEIGHT))?;
+            let applied = self.view.advance(|replica| {
+                replica.is_reserved = false;
+                replica.apply(entries, answers, URGENT_WEIGHT)
+            })?;
             entries = &entries[applied..];
         }
         Ok(())
     }
 
     fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
-        self.0.look(Replica::snapshot)
+        self.view.look(Replica::snapshot)
     }
 
     fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), CodecError> {
-        let image = Image::read_with_rows(state, self.0.look(Replica::incoming))?;
-        self.0.advance(|replica| replica.restore(applied, image))
+        let image = Image::read_with_rows(state, self.view.look(Replica::incoming))?;
+        self.view.advance(|replica| replica.restore(applied, image))
     }
 }

@@ -32,6 +32,10 @@ use crate::sync::watch;
 const REQUESTS_MAX: usize = 4096;
 /// The maximum number of reads of files and of other blocking jobs at once.
 const BLOCKING_MAX: usize = 8;
+/// The maximum number of queries, and of other jobs that lock a state, at once.
+const LOCKING_MAX: usize = 64;
+/// The maximum number of threads that stand in for those which slow groups occupy.
+const SPARE_THREADS_MAX: usize = 32;
 /// The maximum number of snapshots that are written at once.
 const BUILDING_MAX: usize = 2;
 /// The maximum number of diverged or lost states that are replaced at once. Each takes a thread.
@@ -51,6 +55,7 @@ pub(crate) struct Facilities {
     /// order.
     pub(super) queued_max: usize,
     pub(crate) blocking: Blocking,
+    locking: Blocking,
     pub(super) building: Blocking,
     /// The places for sending snapshots. The root needs none.
     pub(super) places: Option<Places>,
@@ -86,7 +91,10 @@ impl Facilities {
         threads: usize,
         places: Option<Places>,
     ) -> Result<(Arc<Self>, Threads), StartError> {
-        let (pool, handles) = Pool::start(Work::Apply, threads).map_err(StartError::Thread)?;
+        let (mut pool, handles) = Pool::start(Work::Apply, threads).map_err(StartError::Thread)?;
+        if threads > 1 {
+            pool.allow_spares(SPARE_THREADS_MAX);
+        }
         let permits = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
         let facilities = Self {
             clock,
@@ -94,6 +102,7 @@ impl Facilities {
             pool,
             queued_max: if threads == 1 { usize::MAX } else { 1 },
             blocking: Blocking::new(BLOCKING_MAX),
+            locking: Blocking::new(LOCKING_MAX),
             building: Blocking::new(BUILDING_MAX),
             places,
             room: permits(REQUESTS_MAX),
@@ -160,6 +169,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             budget: Arc::clone(&facilities.budget),
             fetching: Arc::clone(&facilities.fetching),
             blocking: facilities.blocking.clone(),
+            locking: facilities.locking.clone(),
             checks: facilities.checks.clone(),
             entry_bytes_max: config.raft.entry_bytes_max,
             call_timeout: config.call_timeout,

@@ -9,7 +9,7 @@ use kontiki_driver::codec::{decode, encode};
 use kontiki_driver::protocol::Registered;
 use kontiki_driver::sessions::client::NoAnswer;
 use kontiki_grpc::{CallerLimits, GrpcTransport};
-use kontiki_platform::{Boxed, in_task};
+use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
@@ -89,14 +89,11 @@ impl CallerService {
             let reason = "the node does not know this request; upgrade its release of Kontiki";
             return Box::pin(ready(Reply::Invalid(reason.to_owned()).encode()));
         };
-        let is_query = matches!(request, Request::Query { .. });
         let this = Arc::clone(self);
-        let answering = Box::pin(async move {
+        Box::pin(async move {
             let absent = || Reply::Refused("the node is starting or stopping".to_owned());
             this.answer(request).await.unwrap_or_else(absent).encode()
-        });
-        // A query may compute for long, which must not delay the other calls of its line.
-        if is_query { Box::pin(in_task(answering)) } else { answering }
+        })
     }
 
     async fn answer(&self, request: Request) -> Option<Reply> {
