@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two looks at a condition.
 const POLL: Duration = Duration::from_millis(20);
 /// The number of things that are pending in one calm, one after the other.
-const PENDING: usize = 3;
+const PENDING: usize = 2;
 
 /// A group with at least three voters, as it is at one moment.
 struct Subject {
@@ -78,7 +78,7 @@ pub(super) async fn play(site: &Arc<Site>, kinds: &mut Dice) {
             _ => slowness::slow_neighbours(site, dice).await,
         }
         drop(running);
-        site.world.heal().await;
+        site.world.settle().await;
     }
     runbook::recover(site).await;
 }

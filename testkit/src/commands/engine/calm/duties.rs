@@ -48,9 +48,13 @@ pub(super) async fn refuse_change(subject @ Subject { leader, followers, .. }: &
     let changes = followers[1..].iter().map(|member| Change::Demote(member.id)).collect();
     let changing = leader.node.change_membership(ChangeSet { changes, ..ChangeSet::default() });
     let result = within(2, "the refusal of an impossible change", changing).await;
+    let error = match result.expect_err("the change is impossible") {
+        ChangeMembershipError::InGroup { error, .. } => *error,
+        error => error,
+    };
     assert!(
-        matches!(result, Err(ChangeMembershipError::Refused(_))),
-        "an impossible change ends with {result:?}"
+        matches!(error, ChangeMembershipError::Refused(_)),
+        "an impossible change gets {error:?}"
     );
     followers[0].machine.heal();
     change_voters(subject).await;
@@ -78,7 +82,8 @@ pub(super) async fn transfer(site: &Site, subject: &Subject, dice: &mut Dice) {
     within(2, "a transfer of leadership", transferring).await;
 }
 
-/// Lets a follower vanish while large commands fill the buffers of its connections.
+/// Lets a follower vanish while large commands fill the buffers of its connections. After its return,
+/// the group must survive the failure of others.
 pub(super) async fn return_member(site: &Site, subject: &Subject, dice: &mut Dice) {
     let Subject { group, leader, followers } = subject;
     let absent = &followers[0].machine;
@@ -99,6 +104,10 @@ pub(super) async fn return_member(site: &Site, subject: &Subject, dice: &mut Dic
         }
     };
     within(4, "the log's way to a member that has returned", catching_up).await;
+    let dispensable = followers.len() / 2;
+    followers[1..=dispensable].iter().for_each(|member| member.machine.kill());
+    let call = callers::execute(site, &leader.machine, *group, Command::ballast(0));
+    within(3, "a call that needs a member that has returned", call).await.expect("a majority runs");
 }
 
 pub(super) async fn snapshot(site: &Site, subject: &Subject, dice: &mut Dice) {

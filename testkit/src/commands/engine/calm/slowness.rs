@@ -140,6 +140,9 @@ impl Team {
         for node in &nodes {
             node.execute(Duration::ZERO).await.expect("there is no fault");
         }
+        let host = host_of(&machines[0]);
+        let preferred = on!(machines[0], |server| server.host().prefer_leader(group, host).await);
+        preferred.expect("it runs").expect("there is no fault");
         let first = &nodes[0];
         while first.transfer_leadership(Some(first.status().id)).await.is_err() {
             sleep(super::POLL).await;
