@@ -68,8 +68,8 @@ pub trait Peers: Transport {
 /// A transport that also carries the messages of the other groups of a host.
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) trait HostPeers: Peers {
-    /// Returns whether a host's machine answers, but without a node or with another disk.
-    fn is_absent(&self, host: NodeId) -> bool;
+    /// Returns whether a host's machine answers with another disk.
+    fn has_other_disk(&self, host: NodeId) -> bool;
 
     /// Works like [`ask`](Peers::ask), but the question may wait without delaying others.
     fn ask_on_line(&self, host: NodeId, question: Bytes) -> Asking;

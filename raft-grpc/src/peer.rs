@@ -90,8 +90,6 @@ struct State {
     reached_at: Option<Uri>,
     /// Whether the end of the peer's process was reported to the engine.
     is_gone: bool,
-    /// True if the last attempt at `reached_at` has found no node there.
-    is_vacant: bool,
     /// The session of the last handshake that the peer confirmed.
     confirmed: Option<u64>,
     /// The peer's incarnation. Another one is rejected.
@@ -127,7 +125,6 @@ impl Peer {
             addresses: Vec::new(),
             reached_at: None,
             is_gone: false,
-            is_vacant: false,
             confirmed: None,
             incarnation: None,
             refused_incarnation: None,
@@ -269,9 +266,9 @@ impl Peer {
         Ok(())
     }
 
-    pub(crate) fn is_absent(&self) -> bool {
+    pub(crate) fn has_other_disk(&self) -> bool {
         let state = self.lock();
-        !state.is_connected() && (state.is_vacant || state.refused_incarnation.is_some())
+        !state.is_connected() && state.refused_incarnation.is_some()
     }
 
     pub(crate) fn set_revision(&self, revision: u32) {
@@ -310,7 +307,6 @@ impl Peer {
         it.connects += 1;
         state.reached_at = Some(address.clone());
         state.is_gone = false;
-        state.is_vacant = false;
         tracing::debug!(peer = %self.id, ?lane, "stream open");
         if state.is_connected() {
             state.log_limiter.clear();
@@ -333,7 +329,6 @@ impl Peer {
         let refused = failure.refused();
         let Failure { message: error, is_unused, .. } = failure;
         if state.reached_at.as_ref() == Some(address) {
-            state.is_vacant = is_unused;
             if is_unused && !state.is_gone {
                 state.is_gone = report(events, PeerEvent::Gone { peer: self.id });
             }

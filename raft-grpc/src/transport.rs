@@ -251,11 +251,11 @@ impl GrpcTransport {
         peers.into_iter().map(|(id, peer)| (id, peer.stats())).collect()
     }
 
-    /// Returns whether the peer's machine answers, but without a node or with another disk. This is
-    /// false for a peer that is only silent.
+    /// Returns whether the peer's machine answers with another disk. This is false for a peer that
+    /// is silent, or whose connections are refused: a firewall or a proxy refuses them too.
     #[doc(hidden)]
     pub fn is_absent(&self, peer: NodeId) -> bool {
-        self.shared.peer(peer).is_some_and(|peer| peer.is_absent())
+        self.shared.peer(peer).is_some_and(|peer| peer.has_other_disk())
     }
 
     /// Returns the validity of the certificates and revocation lists that are in use.

@@ -5,8 +5,9 @@
 //! 2. From the request on, the root's members show the host as leaving, and it takes no replica.
 //! 3. A host that does not answer may be alive. It leaves only if a majority of the root's voters has
 //!    no answer either, and other hosts show a replica of every group.
-//! 4. Otherwise a group may be [lost](super::HostError::Lost) with it. That takes more than silence:
-//!    the change is forced, or the host's machine answers, but without a node or with another disk.
+//! 4. Otherwise a group may be [lost](super::HostError::Lost) with it. That takes a forced change, or
+//!    the host's own answer with another disk. A refused connection proves no more than silence,
+//!    because a firewall or a proxy may refuse it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -84,7 +85,7 @@ pub(super) async fn check(
 
 /// Returns whether a host that does not answer may take groups with it.
 fn is_given_up(shared: &Shared, host: NodeId, set: &ChangeSet) -> bool {
-    set.force || shared.transport().upgrade().is_some_and(|it| it.is_absent(host))
+    set.force || shared.transport().upgrade().is_some_and(|peers| peers.has_other_disk(host))
 }
 
 /// Answers with the replicas that `host` keeps. Refuses if it does not answer.

@@ -61,7 +61,7 @@ impl Peers for kontiki_grpc::GrpcTransport {
 
 #[cfg(feature = "wal")]
 impl super::HostPeers for kontiki_grpc::GrpcTransport {
-    fn is_absent(&self, host: NodeId) -> bool {
+    fn has_other_disk(&self, host: NodeId) -> bool {
         Self::is_absent(self, host)
     }
 

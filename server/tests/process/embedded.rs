@@ -6,7 +6,7 @@ mod group;
 mod members;
 mod placement;
 
-use kontiki::membership::Change;
+use kontiki::membership::{Change, ChangeSet};
 use kontiki::{GroupId, StartError, StopReason};
 
 use self::group::{Group, Sum, kontiki};
@@ -114,7 +114,7 @@ async fn status_reports_a_group_without_any_replica_until_it_is_removed() {
     }
     until("moved", async || three.move_replica(GroupId(9), 3, 2).await.ok()).await;
     three.shutdown().await;
-    let removal = || Change::Remove(three.id()).into();
+    let removal = || ChangeSet { force: true, ..Change::Remove(three.id()).into() };
     let is_gone = || one.root().status().members.membership.was_removed(three.id());
     until("host 3 has left", async || {
         drop(one.root().change_membership(removal()).await);

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use kontiki::host::HostError;
-use kontiki::membership::{Change, ChangeMembershipError};
+use kontiki::membership::{Change, ChangeMembershipError, ChangeSet, NewMember};
 use kontiki::{GroupId, NotExecuted, StopReason};
 use tokio::time::timeout;
 
@@ -47,7 +47,16 @@ fn the_groups_that_were_only_on_a_replaced_host_are_reported_as_lost() {
         let removal = timeout(Duration::from_millis(500), two.remove(GroupId(7))).await;
         assert!(removal.is_err(), "the silent host may have the group: {removal:?}");
         site.lose_disk(3);
-        let new = one.root().replace_member(id(3)).await.expect("replaced");
+        let silent = ChangeMembershipError::HostSilent { host: 3, group: GroupId(7) };
+        assert_eq!(one.root().replace_member(id(3)).await, Err(silent));
+        let new = id(3 + (1 << 32));
+        let changes = vec![
+            Change::SetAddress(id(3), String::new()),
+            Change::Remove(id(3)),
+            Change::AddVoter(NewMember { id: new, address: site.addresses[2].clone() }),
+        ];
+        let forced = ChangeSet { changes, expected: None, force: true };
+        one.root().change_membership(forced).await.expect("replaced");
         let three =
             start(site.node(new.get()).listen(&site.addresses[2]).join([&site.addresses[0]])).await;
         let has_left = || one.root().status().members.membership.member(id(3)).is_none();
@@ -100,7 +109,8 @@ fn a_removed_host_that_reaches_no_other_can_be_salvaged() {
         stop([three]).await;
         let has_left = || one.root().status().members.membership.was_removed(id(3));
         one.root().read(|_| ()).await.expect("the root has a leader");
-        one.root().change_membership(Change::Remove(id(3)).into()).await.expect("removed");
+        let forced = ChangeSet { force: true, ..Change::Remove(id(3)).into() };
+        one.root().change_membership(forced).await.expect("removed");
         eventually("the host has left", has_left).await;
         assert_eq!(start(site.founder(3)).await.root().stopped().await, StopReason::Removed);
         stop([one, two]).await;

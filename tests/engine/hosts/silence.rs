@@ -29,8 +29,10 @@ async fn assert_lost(host: &Host<Root>) {
 }
 
 #[test]
-fn a_slow_or_silent_host_is_not_removed_with_an_only_replica() {
-    let faults: [fn(&World); 3] = [
+fn a_slow_silent_or_refusing_host_is_not_removed_with_an_only_replica() {
+    let faults: [fn(&World); 5] = [
+        |world| [1, 2].into_iter().for_each(|from| world.network().refuse(from, 3)),
+        |world| world.machine(3).kill(),
         |world| world.network().isolate(3),
         |world| world.machine(3).freeze(),
         |world| {
