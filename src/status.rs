@@ -148,6 +148,7 @@ pub struct Status {
     /// The last index of the newest snapshot.
     pub snapshot: Index,
     /// The reason why the last attempt at a snapshot has failed. The log grows until one succeeds.
+    /// The reason is also cleared once neither the log nor a peer needs a snapshot.
     pub snapshot_failure: Option<String>,
     /// The end that the log had before it was damaged, or restored from an old copy. Set until the
     /// log reaches it again; meanwhile the node does not campaign.

@@ -334,6 +334,20 @@ impl<W> Driver<W> {
         snapshot
     }
 
+    /// Returns the last entry of the snapshot file that peers get, if there is one.
+    #[doc(hidden)]
+    pub fn snapshot_file(&self) -> Option<LogPosition> {
+        self.snapshots.file()
+    }
+
+    /// Returns whether the log or a peer waits for a snapshot, or an attempt at one has just failed.
+    #[doc(hidden)]
+    pub fn needs_snapshot(&self, now: Instant) -> bool {
+        let base = self.raft.base().index;
+        let peer_waits = self.raft.peers().any(|peer| peer.is_live && peer.matched < base);
+        peer_waits || self.snapshots.is_file_needed(now)
+    }
+
     /// Returns the next entry for the state machine if the log no longer has it, and no snapshot is
     /// about to be installed. The node cannot continue then.
     pub fn missing_entry(&self, progress: Progress) -> Option<Index> {

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use kontiki_core::{NodeId, Snapshot, SnapshotSource};
+use kontiki_core::{LogPosition, NodeId, Snapshot, SnapshotSource};
 
 /// The id of a snapshot transfer of this node.
 pub(crate) type TransferId = u64;
@@ -27,15 +27,17 @@ pub(crate) struct Transfers {
 
 struct Transfer {
     id: TransferId,
+    /// The last entry of the newest file when the transfer began.
+    file: Option<LogPosition>,
     /// Set once the file is open.
     source: Option<Arc<Watched>>,
 }
 
 impl Transfers {
     /// Starts a transfer to `peer`, which replaces any earlier one.
-    pub(crate) fn begin(&mut self, peer: NodeId) -> TransferId {
+    pub(crate) fn begin(&mut self, peer: NodeId, file: Option<LogPosition>) -> TransferId {
         self.newest += 1;
-        self.in_flight.insert(peer, Transfer { id: self.newest, source: None });
+        self.in_flight.insert(peer, Transfer { id: self.newest, file, source: None });
         self.newest
     }
 
@@ -52,6 +54,11 @@ impl Transfers {
             Arc::new(Watched { source, sent_bytes: AtomicU64::new(0), failure: OnceLock::new() });
         transfer.source = Some(Arc::clone(&watched));
         Some(watched)
+    }
+
+    /// Returns the file for which this transfer began, unless it was cancelled or replaced.
+    pub(crate) fn file(&self, peer: NodeId, id: TransferId) -> Option<LogPosition> {
+        self.in_flight.get(&peer).filter(|transfer| transfer.id == id)?.file
     }
 
     /// Returns the reason if this transfer could not read its snapshot.

@@ -142,7 +142,7 @@ impl<W> Driver<W> {
     pub(super) fn snapshot_deadline(&self, now: Instant) -> Option<Instant> {
         let has_unserved = self.snapshot_calls.len() > self.snapshot_calls.unrecorded.len();
         let has_news = self.snapshots.has_failed(now) && has_unserved;
-        if has_news { Some(now) } else { self.snapshots.deadline(now) }
+        if has_news { Some(now) } else { self.snapshots.deadline() }
     }
 }
 

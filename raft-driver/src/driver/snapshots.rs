@@ -115,7 +115,8 @@ pub(crate) struct Snapshots {
     /// True if a caller needs a file of a state that is not captured yet.
     is_file_requested: bool,
     stage: Stage,
-    retry_at: Instant,
+    /// The end of the pause after a failure, until a step has passed it.
+    retry_at: Option<Instant>,
     /// The peers that wait for a file, and the term of their requests.
     wanted: BTreeMap<NodeId, Term>,
     sending: BTreeSet<NodeId>,
@@ -151,7 +152,7 @@ impl Snapshots {
             is_overdue: false,
             is_file_requested: false,
             stage: Stage::Idle,
-            retry_at: Instant(0),
+            retry_at: None,
             wanted: BTreeMap::new(),
             sending: BTreeSet::new(),
             idle_since: Instant(0),
@@ -181,24 +182,37 @@ impl Snapshots {
         {
             return Err(self.taken);
         }
-        (self.is_overdue, self.retry_at) = (true, Instant(0));
+        self.is_overdue = true;
+        self.retry_at = None;
         Ok(())
     }
 
     /// Makes a file due, after the one in progress.
     pub(crate) fn request_file(&mut self) {
         self.is_file_requested = true;
-        self.retry_at = Instant(0);
+        self.retry_at = None;
     }
 
     /// Returns whether the last snapshot could not be built, and the next attempt is not due.
     pub(crate) fn has_failed(&self, now: Instant) -> bool {
-        self.stage == Stage::Idle && now < self.retry_at
+        self.stage == Stage::Idle && self.retry_at.is_some_and(|at| now < at)
+    }
+
+    /// Returns whether the log or a peer waits for a file, or an attempt at one has just failed.
+    pub(crate) fn is_file_needed(&self, now: Instant) -> bool {
+        let log_waits = self.is_overdue && self.durable_state.durable.is_none();
+        log_waits || self.stage != Stage::Idle || !self.wanted.is_empty() || self.has_failed(now)
+    }
+
+    /// Returns the last entry of the newest file, unless that file is being removed.
+    pub(crate) fn file(&self) -> Option<LogPosition> {
+        self.durable_state.file
     }
 
     /// Returns the work that is due, once. Must be called after every step.
     pub(crate) fn due(&mut self, now: Instant, applied: Index) -> Option<Due> {
-        let may_build = self.stage == Stage::Idle && now >= self.retry_at;
+        self.retry_at.take_if(|at| *at <= now);
+        let may_build = self.stage == Stage::Idle && self.retry_at.is_none();
         let is_needed = self.is_file_requested || !self.wanted.is_empty();
         if may_build && (is_needed || self.is_file_due(applied)) {
             self.is_file_requested = false;
@@ -247,7 +261,7 @@ impl Snapshots {
     /// Handles a file that could not be built. Building is retried later.
     pub(crate) fn on_build_failed(&mut self, now: Instant) {
         self.stage = Stage::Idle;
-        self.retry_at = now + RETRY_AFTER;
+        self.retry_at = Some(now + RETRY_AFTER);
         self.is_overdue = true;
         self.is_file_requested = false; // Its callers are told of the failure.
     }
@@ -356,9 +370,8 @@ impl Snapshots {
     }
 
     /// Returns when the next retry or removal is due.
-    pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
-        let retry = (now < self.retry_at).then_some(self.retry_at);
-        [retry, self.file_goes_at()].into_iter().flatten().min()
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        [self.retry_at, self.file_goes_at()].into_iter().flatten().min()
     }
 }
 

@@ -64,7 +64,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             }
             Completion::SnapshotSent { transfer, peer, last } => {
                 if let Some(reason) = self.transfers.read_failure(peer, transfer) {
-                    self.replace_unreadable_snapshot(now, &reason);
+                    self.on_unreadable(now, (transfer, peer), &reason);
                 }
                 if !self.transfers.end(peer, transfer) {
                     return None; // A newer transfer has replaced it.

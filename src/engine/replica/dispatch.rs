@@ -56,6 +56,10 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let views = &self.views;
         let mut status = lock(&views.status);
         status.refresh(self.driver.raft(), &self.transfers);
+        // No later attempt would clear the failure of a snapshot that nothing needs any more.
+        status
+            .snapshot_failure
+            .take_if(|_| !self.driver.needs_snapshot(self.facilities.clock.now()));
         if *views.leadership.borrow() != status.leadership {
             views.leadership.send_replace(status.leadership);
         }

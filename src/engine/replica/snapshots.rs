@@ -53,7 +53,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     /// Waits for a place among the transfers before it opens the file, so that waiting takes no
     /// descriptor.
     fn open_newest(&mut self, store: Arc<dyn SnapshotStore>, peer: NodeId, term: Term) {
-        let transfer = self.transfers.begin(peer);
+        let transfer = self.transfers.begin(peer, self.driver.snapshot_file());
         let place = self.facilities.places.as_ref().map(|places| places.request(peer.host()));
         let blocking = self.facilities.blocking.clone();
         let completions = Arc::clone(&self.worker.completions);
@@ -70,8 +70,18 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         });
     }
 
-    /// Takes another snapshot, because sending this one would fail again and again.
-    pub(super) fn replace_unreadable_snapshot(&mut self, now: Instant, reason: &str) {
+    /// Takes another snapshot, because sending this one would fail again and again. A file that this
+    /// replica has removed or replaced since the transfer began is not damaged.
+    pub(super) fn on_unreadable(
+        &mut self,
+        now: Instant,
+        (transfer, peer): (TransferId, NodeId),
+        reason: &str,
+    ) {
+        let file = self.transfers.file(peer, transfer);
+        if file.is_none() || file != self.driver.snapshot_file() {
+            return;
+        }
         tracing::error!(reason, "cannot read the snapshot for a peer; taking another one");
         self.status().snapshot_failure = Some(format!("the snapshot cannot be read: {reason}"));
         self.driver.handle(now, Input::SnapshotDamaged, &mut self.work);
@@ -95,8 +105,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 self.transport.send_snapshot(OutgoingSnapshot::new(peer, term, source, ended));
             }
             Err(reason) => {
+                self.on_unreadable(now, (transfer, peer), &reason);
                 if self.transfers.end(peer, transfer) {
-                    self.replace_unreadable_snapshot(now, &reason);
                     let input = Input::SnapshotSent { peer, last: None };
                     self.driver.handle(now, input, &mut self.work);
                 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 use kontiki::host::HostError;
 use kontiki::membership::{Change, ChangeMembershipError, ChangeSet, NewMember};
 use kontiki::{Builder, GroupId};
+use kontiki_testkit::disk::{Fault, Operation};
 use tokio::time::sleep;
 
 use super::faults::damage_snapshot;
-use super::{Texts, found, is_at_rest, open, start, stop, texts, until};
+use super::{Texts, found, is_at_rest, on_hosts, open, start, stop, texts, until};
 use crate::kit::{ELECTION, id, simulate};
 
 const GROUP: GroupId = GroupId(7);
@@ -89,6 +90,22 @@ fn a_leader_replaces_a_snapshot_that_it_cannot_send() {
         damage_snapshot(&site, 1);
         one.move_replica(GROUP, 1, 2).await.expect("moved");
         assert_eq!(texts(&two, 7).await, ["x".repeat(10_000)]);
+    });
+}
+
+#[test]
+fn a_sleeping_replica_retries_a_snapshot_that_has_failed() {
+    on_hosts(1, async |world, hosts| {
+        let one = hosts.get(1).await;
+        one.create(GROUP, [1], "").await.expect("created");
+        let node = open(&one, 7).await;
+        node.execute("a".into()).await.expect("executed");
+        world.settle().await;
+        world.machine(1).disk().inject(Operation::Rename, 1, Fault::Error(Fault::IO));
+        node.snapshot().await.expect_err("the disk fails once");
+        sleep(Duration::from_secs(6)).await;
+        let status = node.status();
+        assert_eq!((status.snapshot_failure, status.snapshot), (None, status.applied));
     });
 }
 

@@ -102,17 +102,17 @@ fn an_unused_file_is_removed() {
     snapshots.on_captured();
     snapshots.on_built(NOW, &snapshot(10), &mut jobs);
     jobs.clear();
-    assert_eq!(snapshots.deadline(NOW), None, "the file is being sent");
+    assert_eq!(snapshots.deadline(), None, "the file is being sent");
     snapshots.on_sent(NOW, id(2));
-    assert_eq!(snapshots.deadline(NOW), None, "the state machine is not durable that far");
+    assert_eq!(snapshots.deadline(), None, "the state machine is not durable that far");
     snapshots.on_applied(applied(11, 0, Some(10)));
     let idle = NOW + FILE_IDLE;
-    assert_eq!(snapshots.deadline(NOW), Some(idle));
+    assert_eq!(snapshots.deadline(), Some(idle));
     snapshots.on_timer(Instant(idle.0 - 1), &mut jobs);
     assert_eq!(jobs, []);
     snapshots.on_timer(idle, &mut jobs);
     assert_eq!(jobs, [SnapshotJob::Retain(at(11))]);
-    assert_eq!(snapshots.deadline(idle), None);
+    assert_eq!(snapshots.deadline(), None);
 }
 
 #[test]
@@ -124,8 +124,9 @@ fn building_is_retried_after_a_pause() {
     snapshots.on_build_failed(NOW);
     let later = NOW + RETRY_AFTER;
     assert_eq!(snapshots.due(Instant(later.0 - 1), Index(2)), None);
-    assert_eq!(snapshots.deadline(NOW), Some(later));
+    assert_eq!(snapshots.deadline(), Some(later));
     assert_eq!(snapshots.due(later, Index(2)), Some(Due::Capture));
+    assert_eq!(snapshots.deadline(), None);
 }
 
 #[test]
