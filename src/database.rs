@@ -27,7 +27,7 @@ use kontiki_storage::Disk;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use crate::error::{StartError, StartErrorKind as Kind};
+use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use file::TableFile;
 pub(crate) use loss::Loss;
 
@@ -36,6 +36,8 @@ pub(crate) const FILE_NAME: &str = "tables.db";
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two deletions of unused rows, in which changes can be saved.
 const COLLECT_PAUSE: Duration = Duration::from_millis(50);
+/// The pause between two checks that the file is still there. Each change checks that too.
+const CHECK_PAUSE: Duration = Duration::from_secs(10);
 /// The size of a step of scrubbing and the pause after it, which limit it to 4 MiB per second.
 const SCRUB_BYTES: usize = 256 << 10;
 const SCRUB_PAUSE: Duration = Duration::from_millis(62);
@@ -102,16 +104,23 @@ impl OpenDatabase {
         &self.0.database
     }
 
-    /// Saves, deletes and scrubs rows. Returns only if the file is damaged, with a description.
-    pub(crate) fn maintain(&self) -> impl Future<Output = String> + Send + use<> {
+    /// Saves, deletes and scrubs rows. Returns when the file has failed, with the reason to stop.
+    pub(crate) fn maintain(&self) -> impl Future<Output = StopReason> + Send + use<> {
         let worker = self.0.clone();
         async move {
+            let work = async {
+                tokio::join!(worker.save(), worker.collect(), worker.scrub(), worker.check())
+            };
             tokio::select! {
                 biased;
-                () = worker.until(|| matches!(worker.file.fault(), Some(Fault::Damaged(_)))) => {}
-                _ = async { tokio::join!(worker.save(), worker.collect(), worker.scrub()) } => {}
+                () = worker.until(|| worker.file.fault().is_some()) => {}
+                _ = work => {}
             }
-            worker.file.view().err().unwrap_or_default()
+            let message = worker.file.view().err().unwrap_or_default();
+            match worker.file.fault() {
+                Some(Fault::Damaged(_)) => StopReason::Damaged(message),
+                _ => StopReason::Storage(message),
+            }
         }
     }
 
@@ -155,6 +164,16 @@ impl Worker {
             let database = Arc::clone(&self.database);
             drop(spawn_blocking(move || database.collect()).await);
             sleep(COLLECT_PAUSE).await;
+        }
+    }
+
+    /// Finds the loss of a file that no replica changes, while other members still have its rows.
+    async fn check(&self) {
+        self.until(|| self.file.exists()).await;
+        loop {
+            sleep(CHECK_PAUSE).await;
+            let file = Arc::clone(&self.file);
+            drop(spawn_blocking(move || file.check()).await); // The file keeps the error.
         }
     }
 

@@ -1,4 +1,5 @@
-//! The life of the file: it is created with the first row, and its first fault is final.
+//! The life of the file: it is created with the first row, and its first fault is final. That
+//! fault stops the node or the host, because all of its replicas share the file.
 //!
 //! A damaged file is renamed at once. To the next start it is then missing, so one mechanism rebuilds
 //! a damaged, a missing and an outdated file.
@@ -21,12 +22,13 @@ pub(super) struct TableFile {
     owner: u64,
     /// Locked during a change. `None` before the file exists, and after it was closed.
     open: Mutex<Option<Open>>,
+    /// The file of `open`, which can be checked during a change.
+    file: Mutex<Option<Arc<dyn DiskFile>>>,
     view: Mutex<Option<Arc<dyn StoreView>>>,
 }
 
 struct Open {
     btree: Btree,
-    file: Arc<dyn DiskFile>,
     _lock: Box<dyn DiskLock>,
 }
 
@@ -44,7 +46,13 @@ impl TableFile {
     pub(super) fn open(disk: Arc<dyn Disk>, path: PathBuf, owner: u64, news: Arc<Notify>) -> Self {
         let found = disk.open(&path, Access::ReadWrite);
         let health = Health::new(disk, path, news);
-        let this = Self { health, owner, open: Mutex::default(), view: Mutex::default() };
+        let this = Self {
+            health,
+            owner,
+            open: Mutex::default(),
+            file: Mutex::default(),
+            view: Mutex::default(),
+        };
         if !found.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
             && let Err(fault) = found.map_err(Fault::from).and_then(|file| this.resume(file))
         {
@@ -67,6 +75,7 @@ impl TableFile {
         let mut open = lock(&self.open);
         self.health.fault.get_or_init(|| Fault::Failed("its node has stopped".into()));
         *lock(&self.view) = None;
+        *lock(&self.file) = None;
         *open = None;
     }
 
@@ -77,7 +86,8 @@ impl TableFile {
         self.health.sync_dir()?;
         let btree = Btree::open(Arc::clone(&file), self.owner, &self.health)?;
         *lock(&self.view) = Some(btree.view()?);
-        *lock(&self.open) = Some(Open { btree, file, _lock });
+        *lock(&self.file) = Some(file);
+        *lock(&self.open) = Some(Open { btree, _lock });
         Ok(())
     }
 
@@ -90,7 +100,19 @@ impl TableFile {
         let btree = Btree::create(Arc::clone(&file), self.owner, &self.health)?;
         disk.rename(&draft, path)?;
         self.health.sync_dir()?;
-        Ok(Open { btree, file, _lock })
+        *lock(&self.file) = Some(file);
+        Ok(Open { btree, _lock })
+    }
+
+    /// Fails if the next start would not find the open file.
+    fn check_name(&self) -> Result<(), Fault> {
+        let file = lock(&self.file).clone();
+        match file {
+            Some(file) if !file.is_at(&self.health.path)? => {
+                Err(Fault::Failed("it was removed or replaced".into()))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// The log has its own lock, but a node that stops releases that before it has saved its tables.
@@ -102,14 +124,12 @@ impl TableFile {
         let mut open = lock(&self.open);
         self.health.check()?;
         let attempt = || {
-            let Open { btree, file, .. } = match &mut *open {
+            let Open { btree, .. } = match &mut *open {
                 Some(open) => open,
                 none => none.insert(self.create()?),
             };
             let result = change(btree)?;
-            if !file.is_at(&self.health.path)? {
-                return Err(Fault::Failed("it was removed or replaced".into()));
-            }
+            self.check_name()?;
             let view = btree.view()?;
             let _earlier = lock(&self.view).replace(view);
             self.health.news.notify_waiters();
@@ -123,6 +143,11 @@ impl Store for TableFile {
     fn view(&self) -> Result<Arc<dyn StoreView>, String> {
         let view = lock(&self.view).clone();
         self.health.check().map(|()| view.unwrap_or_else(|| Arc::new(NoRows)))
+    }
+
+    fn check(&self) -> Result<(), String> {
+        self.health.check()?;
+        self.check_name().map_err(|fault| self.health.fail(fault))
     }
 
     fn write(&self, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), String> {

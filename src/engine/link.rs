@@ -103,7 +103,8 @@ pub(crate) enum Request<R> {
     ReleaseLog(Index),
     /// The state machine has become durable up to this index, or has failed, between two tasks.
     Saved(Result<Index, String>),
-    Shutdown,
+    /// Transfers the leadership, and stops with this reason.
+    Shutdown(Box<StopReason>),
 }
 
 /// The caller of a read.
@@ -242,7 +243,11 @@ impl<R: Send + 'static> Link<R> {
     }
 
     pub(crate) async fn request_shutdown(&self) {
-        self.send(Request::Shutdown).await;
+        self.request_stop(StopReason::Shutdown).await;
+    }
+
+    pub(crate) async fn request_stop(&self, reason: StopReason) {
+        self.send(Request::Shutdown(Box::new(reason))).await;
     }
 
     pub(crate) fn stopped(&self) -> impl Future<Output = StopReason> + Send + use<R> {

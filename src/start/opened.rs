@@ -240,8 +240,7 @@ impl Opened {
         let shared = setup.as_ref().map(|setup| Arc::clone(&setup.shared));
         let weak_host = shared.as_ref().map(Arc::downgrade).unwrap_or_default();
         let scrubbing = scrub::run(log.scrubber(), notices.downgrade(), weak_host.clone());
-        let saving =
-            scrub::report(database.as_ref().map(OpenDatabase::maintain), notices.downgrade());
+        let maintaining = database.as_ref().map(OpenDatabase::maintain);
         let saved = recovered.into_saved(machine.applied());
         let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
         let parts =
@@ -290,6 +289,11 @@ impl Opened {
             let founding = async {
                 let reason = founder.as_ref()?.watch(&link, pause).await?;
                 notices.send(Notice::WrongDisk(reason)).await.ok()
+            };
+            let saving = async {
+                if let Some(maintaining) = maintaining {
+                    link.request_stop(maintaining.await).await;
+                }
             };
             tokio::join!(passing, founding, scrubbing, saving, addresses.run())
         };

@@ -45,16 +45,6 @@ pub(crate) async fn run(mut scrubber: Scrubber, notices: WeakSender<Notice>, hos
     }
 }
 
-/// Runs the work on the tables, and reports the damage with which it ends.
-pub(crate) async fn report(
-    work: Option<impl Future<Output = String>>,
-    notices: WeakSender<Notice>,
-) {
-    if let Some(work) = work {
-        tell(&notices, Notice::Damaged(work.await)).await;
-    }
-}
-
 /// Sends the notice, unless the node has stopped.
 async fn tell(notices: &WeakSender<Notice>, notice: Notice) {
     if let Some(notices) = notices.upgrade() {

@@ -225,6 +225,10 @@ impl Database {
     }
 
     pub(crate) fn load(&self, id: ReplicaId, purpose: Use) -> Result<Option<Loaded>, String> {
+        // A new replica would get its vote before its first saving fails.
+        if purpose == Use::Replica {
+            self.shared.store.check()?;
+        }
         let Some((_, space)) = self.head(id) else { return Ok(None) };
         let view = self.shared.store.view()?;
         let Some(row) = view.get(HEADS, &key_of(id))? else { return Ok(None) };

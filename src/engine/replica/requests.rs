@@ -9,7 +9,6 @@ use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
 use crate::engine::link::Request;
 use crate::engine::proposing::ProposeCaller;
-use crate::error::StopReason;
 use crate::peers::Peers;
 
 /// The maximum size of the commands in one proposal.
@@ -30,7 +29,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         let is_shutting_down = self.shutting_down.is_some();
         for request in requests {
             match request {
-                Request::Shutdown => self.begin_shutdown(now, StopReason::Shutdown),
+                Request::Shutdown(reason) => self.begin_shutdown(now, *reason),
                 Request::Saved(Err(reason)) => {
                     self.completions().send(Completion::Task(Err(TaskError::Machine(reason))));
                 }
@@ -109,7 +108,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             Request::Change(_, it) => Caller::ChangeMembership(it),
             Request::Transfer(_, it) => Caller::TransferLeadership(it),
             Request::Snapshot(it) | Request::SnapshotFile(it) => Caller::Snapshot(it),
-            Request::ReleaseLog(_) | Request::Saved(_) | Request::Shutdown => Caller::Node,
+            Request::ReleaseLog(_) | Request::Saved(_) | Request::Shutdown(_) => Caller::Node,
         };
         caller.end(result, self.facilities.clock);
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use kontiki::host::HostError;
 use kontiki::kontiki_storage::Disk;
 use kontiki::{ReadError, StartErrorKind};
 use kontiki_testkit::world::{End, Machine};
@@ -165,6 +166,45 @@ fn a_full_disk_stops_the_node_and_loses_nothing() {
 
         world.settle().await;
         assert_eq!(nodes.get(1).await.read(|it| it.0.range(TEXTS, ..).count()).await, Ok(9));
+    });
+}
+
+/// Starts hosts whose root has no rows. Host 3 has saved those of a group, and then loses the file.
+async fn delete_file_of_running_host(world: &World) -> Cluster<Host<Sums>> {
+    let hosts = hosts(world, 3).await;
+    hosts.get(1).await.create(SHARD, [1, 2, 3], "").await.expect("created");
+    advance(&world.machine(3), &[open(&hosts, 3, SHARD).await]).await;
+    world.settle().await;
+    sleep(2 * SECOND).await;
+    world.machine(3).disk().remove(Path::new(FILE)).expect("removed");
+    hosts
+}
+
+#[test]
+fn a_host_whose_file_is_deleted_stops_and_rebuilds_it_at_the_next_start() {
+    for is_idle in [false, true] {
+        run(async |world| {
+            let hosts = delete_file_of_running_host(&world).await;
+            if !is_idle {
+                add(&open(&hosts, 1, SHARD).await, 1, 0).await;
+            }
+            sleep(if is_idle { 12 * SECOND } else { 3 * SECOND }).await;
+            let end = world.machine(3).end().expect("it has stopped").to_string();
+            assert!(end.contains("storage failed: /raft/tables.db cannot be used"), "{end}");
+
+            world.settle().await;
+            assert_eq!(sums(&open(&hosts, 3, SHARD).await).await, [(1, 1)]);
+        });
+    }
+}
+
+#[test]
+fn no_vote_moves_to_a_host_whose_file_is_deleted() {
+    run(async |world| {
+        let one = delete_file_of_running_host(&world).await.get(1).await;
+        let group = GroupId(8);
+        one.create(group, [1, 2], "").await.expect("created");
+        assert_eq!(one.move_replica(group, 2, 3).await, Err(HostError::TimedOut(group)));
     });
 }
 

@@ -16,6 +16,11 @@ pub trait Store: Send + Sync {
     /// Returns the rows after the last change. Later changes do not affect the result.
     fn view(&self) -> Result<Arc<dyn StoreView>, String>;
 
+    /// Fails if the store can take no more changes, as far as that is known without one.
+    fn check(&self) -> Result<(), String> {
+        self.view().map(drop)
+    }
+
     fn write(&self, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), String>;
 
     /// Adds rows whose keys ascend, after all rows of their space.
