@@ -99,7 +99,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} groups are one failure from an outage. Run kontiki status."
+          summary: "{{ $value }} groups would stop if one host or one zone failed. Run kontiki status."
 
       - alert: KontikiHostGone
         expr: max without (instance, pod) (kontiki_placement_hosts_gone{job=~".*kontiki.*"}) > 0

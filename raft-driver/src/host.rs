@@ -347,8 +347,14 @@ impl Host {
             self.timers.pop();
             if let Some(slot) = self.slots.get_mut(&group).filter(|slot| slot.timer == Some(at)) {
                 slot.timer = None;
-                let member = slot.member;
-                self.notify(ReplicaId { group, member });
+                let replica = ReplicaId { group, member: slot.member };
+                // A stopped replica has no turns, but its group may replace it.
+                if slot.state == ReplicaState::Stopped
+                    && let Some(due) = self.ask_if_removed(now, replica)
+                {
+                    self.notify_at(replica, due);
+                }
+                self.notify(replica);
             }
         }
     }

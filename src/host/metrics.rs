@@ -59,7 +59,7 @@ fn placement_gauges(status: &PlacementStatus) -> impl Iterator<Item = MetricFami
         ("hosts_gone", "The number of hosts that are gone.", in_state(HostState::Gone)),
         ("hosts_blocked", "The number of hosts whose replicas cannot leave.", blocked),
         ("replicas_draining", "The number of replicas on hosts that are drained.", draining),
-        ("groups_at_risk", "The number of groups that one failure would stop.", at_risk.len()),
+        ("groups_at_risk", "The number of groups that one host or zone can stop.", at_risk.len()),
         ("groups_unavailable", "The number of groups without a majority.", unavailable.len()),
         ("groups_lost", "The number of groups without a replica.", lost.len()),
     ]

@@ -225,6 +225,7 @@ impl Host {
         self.cached_bytes -= mem::take(&mut slot.cached_bytes);
         self.unsynced_bytes -= mail.iter().map(Mail::size_bytes).sum::<usize>();
         self.claims.replace(replica.group, &claim, &Claim::NoLeader);
+        self.notify_at(replica, Instant(0));
     }
 
     /// Answers a message for a replica that this host does not have.
@@ -266,9 +267,9 @@ impl Host {
         }
     }
 
-    /// Lets a replica without a leader ask now and then whether it was removed; a learner would
-    /// never hear of it otherwise. It asks every host, because all members that it knows may have
-    /// left too. Returns the time of the next question.
+    /// Lets a replica without a leader ask now and then whether it was removed; a learner or a
+    /// stopped replica would never hear of it otherwise. It asks every host, because all members that
+    /// it knows may have left too. Returns the time of the next question.
     pub(super) fn ask_if_removed(&mut self, now: Instant, replica: ReplicaId) -> Option<Instant> {
         let pause = self.config.election_timeout * ASK_AFTER;
         let slot = self.slot(replica)?;

@@ -3,14 +3,16 @@
 //! The rules, by precedence:
 //!
 //! 1. A move whose new replica does not work is cancelled.
-//! 2. Replicas leave hosts that are gone, and then hosts that are being drained.
+//! 2. Replicas leave hosts that are gone, or on which they stay down, and then hosts that are being
+//!    drained.
 //! 3. A group with too few voters gets another one.
-//! 4. A replica moves to a zone that has fewer replicas of its group.
+//! 4. A replica, or a vote in the root, moves to a zone that has fewer of its group.
 //! 5. A replica moves to a host with at least two fewer, unless that undoes rule 4.
 //! 6. A group prefers a leader on a host that leads at least two groups fewer.
 //!
 //! **Safety.** A voter leaves only in the change that promotes its successor. Except for repairs, a
-//! replica moves only while all others of its group work. Rules 4 to 6 need a [calm](View::is_calm) view.
+//! replica moves only while all others of its group work, and never to a host on which another replica
+//! is down. Rules 4 to 6 need a [calm](View::is_calm) view.
 //!
 //! **Rest.** Rules 2 to 6 each lower a number that no later rule raises: the misplaced replicas, the
 //! missing voters, the pairs in one zone, and the sums of the squared replicas and leaders of the
@@ -20,11 +22,12 @@ mod balance;
 mod first_hosts;
 mod observer;
 mod report;
+mod root;
 mod view;
 
 use std::collections::BTreeMap;
 
-use kontiki_core::{Change, NewMember};
+use kontiki_core::{Change, NewMember, NodeId};
 
 use super::placement::{member_for, on_host, replacement};
 pub use first_hosts::{Candidate, first_hosts};
@@ -57,7 +60,7 @@ pub struct Step {
 pub fn plan(view: &View, rules: Rules) -> Vec<Step> {
     let mut planner = Planner::new(view, rules.moves_max);
     planner.cancel_stuck_moves();
-    planner.replace_root_voter();
+    planner.move_root_vote();
     planner.repair();
     planner.drain();
     planner.grow(rules.replicas);
@@ -80,6 +83,8 @@ struct Planner<'a> {
     loads: Vec<usize>,
     /// The hosts that take replicas.
     targets: Vec<usize>,
+    /// The hosts that take only repairs, because a replica is down on them.
+    ailing: Vec<usize>,
     /// The hosts of each group's members, without those that are leaving.
     hosts: Vec<Vec<usize>>,
     /// True for each group that may still get a step.
@@ -95,11 +100,15 @@ impl<'a> Planner<'a> {
         hosts.iter().flatten().for_each(|host| loads[*host] += 1);
         let numbers: BTreeMap<_, _> = view.hosts.iter().map(|it| &it.zone).zip(0..).collect();
         let moving = view.groups.iter().filter(|it| it.takes_steps() && it.is_changing()).count();
+        let down = view.hosts_of(|group| &group.down);
+        let open = (0..view.hosts.len()).filter(|at| view.hosts[*at].is_target());
+        let (ailing, targets) = open.partition(|at| down.contains(&view.hosts[*at].id));
         Self {
             view,
             zones: view.hosts.iter().map(|it| numbers[&it.zone]).collect(),
             loads,
-            targets: (0..view.hosts.len()).filter(|at| view.hosts[*at].is_target()).collect(),
+            targets,
+            ailing,
             hosts,
             is_free: view.groups.iter().map(|it| it.takes_steps() && !it.is_changing()).collect(),
             moves_left: moves_max.saturating_sub(moving),
@@ -116,27 +125,14 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Gives the vote of a host that is gone or being drained to a learner of the root.
-    fn replace_root_voter(&mut self) -> Option<()> {
-        let View { hosts, root, .. } = self.view;
-        let is_voter = |at: &usize| root.membership.is_voter(hosts[*at].id);
-        let voters: Vec<_> = (0..hosts.len()).filter(is_voter).collect();
-        let are_up = voters.iter().all(|at| hosts[*at].state == HostState::Up);
-        let must_leave = |it: &HostView| it.state == HostState::Gone || it.is_draining && are_up;
-        let old =
-            voters.iter().copied().find(|at| !root.is_changing() && must_leave(&hosts[*at]))?;
-        let is_fit = |it: &HostView| it.state == HostState::Up && !it.is_draining;
-        let learners = (0..hosts.len()).filter(|at| !is_voter(at) && is_fit(&hosts[*at]));
-        let new = learners.min_by_key(|at| self.in_zone(&voters, Some(old), *at))?;
-        let changes = vec![Change::Promote(hosts[new].id), Change::Demote(hosts[old].id)];
-        self.steps.push(Step { group: root.clone(), changes });
-        Some(())
-    }
-
     fn repair(&mut self) {
         self.move_each(|this, group| {
-            let from = this.host_of(group, |it| it.state == HostState::Gone)?;
-            Some((Some(from), this.best_target(group, Some(from))?))
+            let broken = this.view.groups[group].broken.map(NodeId::host);
+            let is_lost =
+                |host: &HostView| host.state == HostState::Gone || Some(host.id) == broken;
+            let from = Some(this.host_of(group, is_lost)?);
+            let to = this.best_target(group, from);
+            Some((from, to.or_else(|| this.best_of(&this.ailing, group, from))?))
         });
     }
 
@@ -196,8 +192,12 @@ impl<'a> Planner<'a> {
     }
 
     fn best_target(&self, group: usize, from: Option<usize>) -> Option<usize> {
+        self.best_of(&self.targets, group, from)
+    }
+
+    fn best_of(&self, targets: &[usize], group: usize, from: Option<usize>) -> Option<usize> {
         let hosts = &self.hosts[group];
-        let free = self.targets.iter().copied().filter(|to| !hosts.contains(to));
+        let free = targets.iter().copied().filter(|to| !hosts.contains(to));
         free.min_by_key(|&to| {
             (self.is_avoided(group, to), self.in_zone(hosts, from, to), self.loads[to])
         })

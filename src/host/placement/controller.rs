@@ -209,7 +209,9 @@ impl<'a> Rounds<'a> {
             index,
             membership,
             failing: Vec::new(),
+            down: Vec::new(),
             stuck: None,
+            broken: None,
         };
         let read = |it: &Registry| {
             let registered: Vec<_> = it.created_after(shared.cluster, 0).map(GroupId).collect();

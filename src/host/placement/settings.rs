@@ -32,16 +32,17 @@ impl Placement {
         Self { rules, zone: String::new(), gone_after: Duration::from_secs(300) }
     }
 
-    /// Names the hosts that may fail together with this one, such as a rack, in at most 64 bytes. By
-    /// default all hosts are in one zone.
+    /// Names the hosts that may fail together with this one, such as a rack, in at most 64 bytes. The
+    /// replicas of each group and the votes in the root spread over the zones, and a group that one zone
+    /// can stop is [at risk](crate::host::PlacementStatus::at_risk). By default there are no zones.
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = zone.into();
         self
     }
 
-    /// Sets how long a host may be silent before its replicas are rebuilt elsewhere. Make it longer
-    /// than a restart. The time begins again when the root gets another leader. 5 minutes by default,
-    /// and at least an election timeout.
+    /// Sets how long a host may be silent before its replicas are rebuilt elsewhere, and how long a
+    /// replica may be down on a running host. Make it longer than a restart. The time begins again when
+    /// the root gets another leader. 5 minutes by default, and at least an election timeout.
     pub fn gone_after(mut self, silence: Duration) -> Self {
         self.gone_after = silence;
         self

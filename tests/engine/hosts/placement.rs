@@ -201,6 +201,32 @@ fn a_move_to_a_host_that_cannot_start_the_replica_is_cancelled() {
 }
 
 #[test]
+fn a_replica_that_stays_down_is_rebuilt_on_another_host_and_deleted() {
+    World::run(0, async |world| {
+        let one = found(&world, 4, 0).await;
+        let group = GroupId(7);
+        one.create(group, [1, 2, 3], "texts").await.expect("created");
+        one.unpin(group).await.expect("unpinned");
+        world.settle().await;
+        let three = world.machine(3);
+        let seed = world.machine(1).address();
+        three.install(move |builder| {
+            let refuse = |_| Err(StartError::Storage("no".into()));
+            placed(builder, 3).join([&seed]).start_host(Root, refuse)
+        });
+        three.kill();
+        three.start().await.expect("only the replica fails");
+        let began = Instant::now();
+        let status = status_when(&one, |status| !status.moves.is_empty()).await;
+        assert!(began.elapsed() >= GONE_AFTER);
+        assert_eq!((status.moves[0].from, status.moves[0].reason), (Some(3), MoveReason::Repair));
+        assert_eq!(replicas(&rest(&one).await), [1, 1, 0, 1]);
+        let three = three.service().expect("it runs");
+        until(&three, "the replica is deleted", <[_]>::is_empty).await;
+    });
+}
+
+#[test]
 fn the_metrics_count_lost_groups_and_have_all_names_of_the_alerts() {
     World::run(0, async |world| {
         let one = found(&world, 3, 1).await;

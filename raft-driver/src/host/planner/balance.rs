@@ -103,7 +103,7 @@ impl Levelling {
         hosts.sort_by_key(|host| counts[*host]);
         for &from in hosts.iter().rev() {
             let lower = hosts.iter().copied().take_while(|to| counts[*to] + 2 <= counts[from]);
-            for to in lower.filter(|to| planner.view.hosts[*to].is_target()) {
+            for to in lower.filter(|to| planner.targets.binary_search(to).is_ok()) {
                 let tried = self.tried.entry((from, to)).or_default();
                 while let Some(&group) = self.offers[from].get(*tried) {
                     *tried += 1;

@@ -1,4 +1,4 @@
-//! Makes a [`View`] from the surveys of the hosts, and decides when a host is gone.
+//! Makes a [`View`] from the surveys of the hosts, and decides when a host or a replica is given up.
 //!
 //! Silence counts only while no answering host hears the silent one, and more than half of the hosts
 //! are up. The observer remembers only times, so a new one merely waits longer.
@@ -61,6 +61,8 @@ pub struct Observer {
     silent_since: BTreeMap<NodeId, Instant>,
     /// The new members that fail.
     failing_since: BTreeMap<(GroupId, NodeId), Instant>,
+    /// The voters that do not work on hosts that are up.
+    broken_since: BTreeMap<(GroupId, NodeId), Instant>,
     avoided_until: BTreeMap<(GroupId, NodeId), Instant>,
 }
 
@@ -72,6 +74,7 @@ impl Observer {
             election_timeout,
             silent_since: BTreeMap::new(),
             failing_since: BTreeMap::new(),
+            broken_since: BTreeMap::new(),
             avoided_until: BTreeMap::new(),
         }
     }
@@ -98,6 +101,7 @@ impl Observer {
 
         let mut groups = groups_of(&surveys, directives);
         self.find_stuck(now, &mut groups);
+        self.find_broken(now, &surveys, &mut groups);
         let mut ids: BTreeSet<_> = members().collect();
         ids.extend(groups.iter().flat_map(|it| it.membership.members()).map(|it| it.id.host()));
         let host = |id| self.host(now, id, surveys.get(&id), &root.membership, directives);
@@ -162,6 +166,35 @@ impl Observer {
             }
         }
     }
+
+    /// Only the word of a voter's own host counts, because its leader may merely miss it.
+    fn find_broken(
+        &mut self,
+        now: Instant,
+        surveys: &BTreeMap<NodeId, Survey>,
+        groups: &mut [GroupView],
+    ) {
+        let mut suspects = BTreeMap::new();
+        for (at, group) in groups.iter().enumerate() {
+            let voters = group.failing.iter().filter(|id| group.membership.is_voter(**id));
+            let on_answering_hosts = voters.filter(|id| surveys.contains_key(&id.host()));
+            suspects.extend(on_answering_hosts.map(|id| ((group.id, id.host()), (at, *id))));
+        }
+        for (host, survey) in surveys {
+            let sound = survey.replicas.iter().filter(|report| report.is_sound);
+            for group in sound.map(|report| report.group).chain(survey.starting.iter().copied()) {
+                suspects.remove(&(group, *host));
+            }
+        }
+        let earlier = mem::take(&mut self.broken_since);
+        for ((group, _), (at, voter)) in suspects {
+            let since = *earlier.get(&(group, voter)).unwrap_or(&now);
+            self.broken_since.insert((group, voter), since);
+            if now.since(since) >= self.gone_after {
+                groups[at].broken = Some(voter);
+            }
+        }
+    }
 }
 
 fn groups_of(surveys: &BTreeMap<NodeId, Survey>, directives: &Directives) -> Vec<GroupView> {
@@ -179,13 +212,16 @@ fn group_of(reports: &[&ReplicaReport], directives: &Directives) -> Option<Group
         reports.iter().any(|it| it.member == *id && it.is_sound)
             && !best.missing_hosts.contains(&id.host().get())
     };
+    let down = reports.iter().filter(|report| !report.is_sound).map(|report| report.member);
     Some(GroupView {
         id: best.group,
         is_movable: directives.movable.contains(&best.group.0),
         leader: best.is_leader.then(|| best.member.host()),
         index: best.index,
         failing: membership.members().iter().map(|it| it.id).filter(|id| !works(id)).collect(),
+        down: down.filter(|id| membership.is_voter(*id)).collect(),
         membership: Arc::new(membership),
         stuck: None,
+        broken: None,
     })
 }

@@ -1,8 +1,9 @@
 //! Describes a view and its plan for the application and its operators.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
-use kontiki_core::{GroupId, Membership};
+use kontiki_core::{GroupId, MemberState, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Step;
@@ -24,7 +25,8 @@ pub struct PlacementStatus {
     pub hosts: Vec<HostPlacement>,
     /// The moves in flight.
     pub moves: Vec<Move>,
-    /// The groups that the failure of one more voter would stop. The root may be among them.
+    /// The groups that the failure of one more voter, or of one zone, would stop. The root may be
+    /// among them. Zones count once a host names one.
     pub at_risk: Vec<GroupId>,
     /// The groups without a majority of working voters, unless they are lost.
     pub unavailable: Vec<GroupId>,
@@ -75,7 +77,7 @@ pub struct Move {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum MoveReason {
-    /// The old host is gone.
+    /// The old host is gone, or its replica stays down.
     Repair,
     /// The old host is being drained.
     Drain,
@@ -98,10 +100,14 @@ impl View {
         let begun = steps.iter().filter(|_| self.has_majority && !is_paused);
         moves.extend(begun.filter_map(|step| self.move_in(step)));
 
-        let is_at_risk = |it: &&GroupView| {
-            it.survives(None) && it.membership.voters().any(|id| !it.survives(Some(id)))
+        let has_zones = self.hosts.iter().any(|host| !host.zone.is_empty());
+        let zone = |member| self.position(member).map(|at| &self.hosts[at].zone);
+        let fail_together = |one, other| one == other || has_zones && zone(one) == zone(other);
+        let is_at_risk = |group: &&GroupView| {
+            let stops_it = |failed| !group.survives(|voter| fail_together(failed, voter));
+            group.works() && group.membership.members().iter().map(|member| member.id).any(stops_it)
         };
-        let stopped = groups().filter(|it| !it.survives(None)).map(|it| it.id);
+        let stopped = groups().filter(|group| !group.works()).map(|group| group.id);
         let is_root_due = !is_paused && steps.iter().any(|it| it.group.id == GroupId::ROOT);
         PlacementStatus {
             is_paused,
@@ -142,14 +148,18 @@ impl View {
         let host = |id| self.position(id).map(|at| &self.hosts[at]);
         let to = host(members().find(|it| is_coming(it))?.id)?;
         let from = members().find(|it| is_leaving(it)).and_then(|it| host(it.id));
+        // The learners of the root are all other hosts.
         let in_zone = |zone: &str| {
-            members().filter_map(|it| host(it.id)).filter(|it| it.zone == zone).count()
+            let counted = members().filter(|member| member.state != MemberState::LEARNER);
+            counted.filter_map(|member| host(member.id)).filter(|host| host.zone == zone).count()
         };
+        let is_spread = from.is_some_and(|from| in_zone(&to.zone) < in_zone(&from.zone));
         let reason = match from {
             Some(from) if from.state == HostState::Gone => MoveReason::Repair,
+            Some(from) if group.broken.map(NodeId::host) == Some(from.id) => MoveReason::Repair,
             Some(from) if from.is_draining => MoveReason::Drain,
+            _ if is_spread && (group.is_movable || group.id == GroupId::ROOT) => MoveReason::Zones,
             _ if !group.is_movable => MoveReason::Request,
-            Some(from) if in_zone(&to.zone) < in_zone(&from.zone) => MoveReason::Zones,
             Some(_) => MoveReason::Balance,
             None => MoveReason::Growth,
         };
@@ -158,7 +168,7 @@ impl View {
 
     fn is_settled(&self, group: &GroupView) -> bool {
         let mut failing = group.failing.iter().filter_map(|id| self.position(*id));
-        let is_steady = !group.survives(None) || group.leader.is_some() && !group.is_changing();
+        let is_steady = !group.works() || group.leader.is_some() && !group.is_changing();
         is_steady && failing.all(|at| self.hosts[at].state == HostState::Gone)
     }
 
@@ -180,9 +190,16 @@ impl View {
                 "host {host} is silent; balancing, and the end of a drain of that host, wait until \
                  it answers or gone_after has passed"
             )),
-            (None, _) => (!self.is_calm).then(|| {
+            (None, _) if !self.is_calm => Some(
                 "balancing waits while a host misses another one, starts, or takes a backup"
-                    .to_owned()
+                    .to_owned(),
+            ),
+            (None, _) => self.hosts_of(|group| &group.down).first().map(|host| {
+                format!(
+                    "host {} has a replica that is down, and takes only repairs; correct the cause \
+                     that its status names",
+                    host.get()
+                )
             }),
         }
     }
@@ -193,7 +210,10 @@ impl View {
             let hosts = group.membership.members().iter().filter_map(|it| self.position(it.id));
             hosts.for_each(|at| groups[at].push(group));
         }
+        let broken = self.hosts_of(|group| &group.broken);
         let describe = |(host, groups): (&HostView, Vec<&GroupView>)| {
+            let weakened = self.weakened_by_drain(host);
+            let awaited = if groups.is_empty() { &weakened } else { &groups };
             let is_empty = groups.is_empty()
                 && match host.state {
                     HostState::Up => host.stored == 0,
@@ -205,46 +225,75 @@ impl View {
                 zone: host.zone.clone(),
                 state: host.state,
                 is_draining: host.is_draining,
-                is_drained: host.is_draining && is_empty && !is_root_due,
+                is_drained: host.is_draining && is_empty && weakened.is_empty() && !is_root_due,
                 replicas: groups.len() as u64,
                 leaders: groups.iter().filter(|it| it.leader == Some(host.id)).count() as u64,
-                obstacle: self.obstacle_on(host, &groups, is_paused),
+                obstacle: self.obstacle_on(host, awaited, &broken, is_paused),
             }
         };
         self.hosts.iter().zip(groups).map(describe).collect()
+    }
+
+    /// Returns the groups that have left a host which is being drained, and now have a voter that is
+    /// down. The drain ends only when they work again.
+    fn weakened_by_drain(&self, host: &HostView) -> Vec<&GroupView> {
+        if !host.is_draining {
+            return Vec::new();
+        }
+        let has_left =
+            |group: &&GroupView| group.membership.removed().iter().any(|id| id.host() == host.id);
+        let weak = self.groups.iter().filter(|group| group.takes_steps() && !group.down.is_empty());
+        weak.filter(has_left).collect()
     }
 
     fn obstacle_on(
         &self,
         host: &HostView,
         groups: &[&GroupView],
+        broken: &BTreeSet<NodeId>,
         is_paused: bool,
     ) -> Option<String> {
         let first = groups.first().filter(|_| host.is_draining || host.state == HostState::Gone)?;
         if is_paused {
             return Some("placement is paused; resume it".to_owned());
         }
-        let reason = self.reason_to_stay(first)?;
-        let all_stay = groups.iter().all(|it| self.reason_to_stay(it).is_some());
+        let reason_to_stay = |group| self.reason_to_stay(group, host.id, broken);
+        let reason = reason_to_stay(first)?;
+        let all_stay = groups.iter().all(|group| reason_to_stay(group).is_some());
         all_stay.then(|| format!("group {} {reason}", first.id))
     }
 
-    /// Returns the reason why no replica of a group will move until an operator acts.
-    fn reason_to_stay(&self, group: &GroupView) -> Option<&'static str> {
+    /// Returns the reason why a group keeps a host from becoming empty, or its drain from ending, until
+    /// an operator acts. The `broken` hosts have replicas that stay down.
+    fn reason_to_stay(
+        &self,
+        group: &GroupView,
+        host: NodeId,
+        broken: &BTreeSet<NodeId>,
+    ) -> Option<&'static str> {
         let may_return =
             |id| self.position(id).is_some_and(|at| self.hosts[at].state != HostState::Gone);
         let may_take = |it: &HostView| {
             (it.is_target() || it.state == HostState::Silent)
                 && on_host(&group.membership, it.id.get()).is_none()
         };
+        let has_left = on_host(&group.membership, host.get()).is_none();
+        let is_repair = has_left || !may_return(host) || group.broken.is_some();
+        let mut targets = self.hosts.iter().filter(|target| may_take(target)).peekable();
         if !group.membership.has_quorum(may_return) {
             Some("has lost its majority; start its hosts, or salvage it")
-        } else if group.is_changing() {
+        } else if group.is_changing() || has_left && group.broken.is_none() {
             None
         } else if !group.is_movable {
             Some("is pinned; move it yourself, or unpin it")
+        } else if targets.peek().is_none() && has_left {
+            Some("has moved, but a replica is down; correct the cause, or add a host")
+        } else if targets.peek().is_none() {
+            Some("finds no other host; add one")
+        } else if !is_repair && targets.all(|target| broken.contains(&target.id)) {
+            Some("finds only hosts with replicas that are down; correct the cause, or add a host")
         } else {
-            (!self.hosts.iter().any(may_take)).then_some("finds no other host; add one")
+            None
         }
     }
 }

@@ -30,7 +30,9 @@ fn view(zones: &str, groups: u64) -> View {
         index: Index::ZERO,
         membership: Arc::new(founding.membership(GroupId(number))),
         failing: Vec::new(),
+        down: Vec::new(),
         stuck: None,
+        broken: None,
     };
     View {
         hosts: (1..).zip(zones.chars()).map(host).collect(),
@@ -115,6 +117,84 @@ fn balancing_needs_calm_and_leaves_the_choices_of_the_application() {
     settle(&mut view);
     assert_eq!(replicas(&view), [20, 15, 15, 5, 5]);
     assert!(view.groups.iter().all(|it| it.leader == Some(id(1))));
+}
+
+/// Makes all other hosts learners of the root.
+fn add_learners(view: &mut View) {
+    let learners = view.hosts[3..].iter().map(|host| NewMember { id: host.id, address: "".into() });
+    let changes: Vec<_> = learners.map(Change::AddLearner).collect();
+    view.root.membership =
+        Arc::new(view.root.membership.changed(&changes, |_| true).expect("valid"));
+}
+
+fn root_changes(view: &View) -> Vec<Change> {
+    let steps = plan(view, RULES).into_iter().filter(|step| step.group.id == GroupId::ROOT);
+    steps.flat_map(|step| step.changes).collect()
+}
+
+#[test]
+fn the_votes_in_the_root_spread_over_the_zones_and_its_leader_keeps_its_own() {
+    let mut view = view("aabbc", 0);
+    view.root.is_movable = false;
+    add_learners(&mut view);
+    let changes = root_changes(&view);
+    assert_eq!(changes, [Change::Promote(id(5)), Change::Demote(id(2))]);
+    let status = view.status(&plan(&view, RULES), false);
+    assert_eq!(status.at_risk, [GroupId::ROOT]);
+    assert_eq!(status.moves[0].reason, MoveReason::Zones);
+    assert_eq!(root_changes(&View { is_calm: false, ..view.clone() }), []);
+
+    let joint = view.root.membership.changed(&changes, |_| true).expect("valid");
+    view.root.membership = Arc::new(joint.after_joint().expect("the voters change"));
+    assert_eq!(root_changes(&view), []);
+    assert_eq!(view.status(&[], false).at_risk, []);
+}
+
+#[test]
+fn a_group_is_at_risk_if_one_zone_has_its_majority() {
+    let mut view = view("aab", 1);
+    assert_eq!(view.status(&[], false).at_risk, [GroupId::ROOT, GroupId(1)]);
+    view.hosts.iter_mut().for_each(|host| host.zone.clear());
+    assert_eq!(view.status(&[], false).at_risk, [], "no host names a zone");
+}
+
+/// Moves the replica of the first group from host 3 to host 4, where it is then down.
+fn fail_on_host_four(view: &mut View) {
+    let group = &mut view.groups[0];
+    let changes = replacement(on_host(&group.membership, 3).expect("a founder"), id(4));
+    let moving = group.membership.changed(&changes, |_| true).expect("valid");
+    let moved = moving.promoted(|_| true).and_then(|joint| joint.after_joint());
+    group.membership = Arc::new(moved.expect("the learner is ready"));
+    group.failing = vec![id(4)];
+    group.down = vec![id(4)];
+}
+
+#[test]
+fn a_host_on_which_a_replica_is_down_takes_only_repairs() {
+    let mut view = view("aaaa", 4);
+    fail_on_host_four(&mut view);
+    view.hosts[2].is_draining = true;
+    assert_eq!(settle(&mut view), []);
+    assert_eq!(view.status(&[], false).hosts[2].obstacle, None, "the replica may recover");
+    view.groups[0].broken = Some(id(4));
+    let obstacle = view.status(&[], false).hosts[2].obstacle.clone().expect("the drain is blocked");
+    assert!(obstacle.starts_with("group 2 finds only hosts with replicas that are down"));
+    view.hosts[2].state = HostState::Gone;
+    assert_eq!(settle(&mut view), [MoveReason::Repair; 3]);
+}
+
+#[test]
+fn a_drain_does_not_end_while_a_moved_replica_is_down() {
+    let mut view = view("aaaa", 1);
+    fail_on_host_four(&mut view);
+    view.hosts[2].is_draining = true;
+    let drained = |view: &View| view.status(&[], false).hosts.swap_remove(2);
+    assert_eq!((drained(&view).is_drained, drained(&view).obstacle), (false, None));
+    view.groups[0].broken = Some(id(4));
+    let obstacle = drained(&view).obstacle.expect("no host is left for the repair");
+    assert!(obstacle.starts_with("group 1 has moved, but a replica is down"), "{obstacle}");
+    view.groups[0].down.clear();
+    assert!(drained(&view).is_drained);
 }
 
 #[test]

@@ -70,14 +70,28 @@ pub struct GroupView {
     pub membership: Arc<Membership>,
     /// The members that are not known to work.
     pub failing: Vec<NodeId>,
+    /// The voters among them whose hosts report that they cannot serve.
+    pub down: Vec<NodeId>,
     /// A new member that has been failing for too long.
     pub stuck: Option<NodeId>,
+    /// A voter that has not worked for as long as a host may be silent, although its host is up.
+    pub broken: Option<NodeId>,
 }
 
 impl View {
     /// Returns the position of a member's host.
     pub(super) fn position(&self, member: NodeId) -> Option<usize> {
         self.hosts.binary_search_by_key(&member.host(), |it| it.id).ok()
+    }
+
+    /// Returns the hosts of the members that `failed` names in the groups that have a leader. The
+    /// replicas on other hosts work, so the cause is probably the host's.
+    pub(super) fn hosts_of<'a, M: IntoIterator<Item = &'a NodeId>>(
+        &'a self,
+        failed: impl Fn(&'a GroupView) -> M,
+    ) -> BTreeSet<NodeId> {
+        let led = self.groups.iter().filter(|group| group.leader.is_some());
+        led.flat_map(failed).map(|member| member.host()).collect()
     }
 
     pub(super) fn staying_hosts(&self, group: &GroupView) -> Vec<usize> {
@@ -107,9 +121,14 @@ impl GroupView {
         voters.max_by_key(|it| (it.priority, Some(it.id.host()) == self.leader)).map(|it| it.id)
     }
 
-    /// Returns whether a majority works without this member.
-    pub(super) fn survives(&self, lost: Option<NodeId>) -> bool {
-        self.membership.has_quorum(|id| Some(id) != lost && !self.failing.contains(&id))
+    /// Returns whether a majority works.
+    pub(super) fn works(&self) -> bool {
+        self.survives(|_| false)
+    }
+
+    /// Returns whether a majority works without the lost members.
+    pub(super) fn survives(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
+        self.membership.has_quorum(|id| !is_lost(id) && !self.failing.contains(&id))
     }
 }
 
