@@ -26,7 +26,7 @@ mod calm;
 mod episodes;
 mod networks;
 mod operator;
-mod placed;
+pub(super) mod placed;
 mod runbook;
 mod service;
 mod site;

@@ -6,9 +6,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kontiki::host::GroupStatus;
+use kontiki::host::{GroupStatus, HostError, PlacementStatus};
 use kontiki::membership::{Change, Members, NewMember};
-use kontiki::{Builder, Caller, CallerLimits, GroupId, Host, NodeId, Placement};
+use kontiki::status::Status;
+use kontiki::{Builder, Caller, CallerLimits, GroupId, Host, NodeId, Placement, StartError};
 use kontiki_testkit::Dice;
 use kontiki_testkit::history::{History, ListAppend};
 use kontiki_testkit::world::{Machine, World};
@@ -16,14 +17,18 @@ use kontiki_testkit::world::{Machine, World};
 use super::load::Append;
 use crate::commands::engine::operator::KIND;
 use crate::commands::engine::runbook::retry;
-use crate::commands::engine::service::Lists;
+use crate::commands::engine::service::{HAS_TABLES, Lists};
 use crate::commands::engine::site::pick;
 use crate::commands::engine::traces::Traces;
 
 pub(super) const GROUPS: u64 = 6;
 pub(super) const REPLICAS: usize = 3;
+/// The default, which the hosts keep.
+pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const GONE_AFTER: Duration = Duration::from_secs(15);
+pub(super) const SNAPSHOT_BYTES_PER_SECOND: u64 = 20_000;
 pub(super) const BACKUP: &str = "/backup";
+const FEW_ENTRIES: u64 = 10;
 
 /// The machine of the caller, which has no program.
 pub(super) const OUTSIDE: u64 = 100;
@@ -32,9 +37,12 @@ pub(super) type Service = Lists<2>;
 
 pub(super) struct Cluster {
     pub(super) world: World,
+    /// With one, the hosts name no zone.
     zones: u64,
     moves_max: usize,
     snapshot_entries: u64,
+    /// False if the root stays in memory, even though the other groups may have tables.
+    may_root_have_tables: bool,
     facts: Mutex<Facts>,
 }
 
@@ -47,25 +55,27 @@ pub(super) struct Facts {
     pub(super) appends: Vec<Append>,
     /// Set once the cluster is founded.
     pub(super) caller: Option<Caller>,
+    /// A machine, and a group whose replica it fails to start.
+    pub(super) unstartable: Option<(u64, GroupId)>,
     traces: Traces,
     last_machine: u64,
     has_backup: bool,
 }
 
 impl Cluster {
-    pub(super) async fn found(world: World) -> Arc<Self> {
-        let mut dice = world.dice();
+    pub(super) async fn found(world: World, dice: &mut Dice) -> Arc<Self> {
         let cluster = Arc::new(Self {
             world,
-            zones: dice.pick(&[1, 2, 3, 4]),
+            zones: dice.pick(&[1, 2, 3, 3, 4]),
             moves_max: dice.pick(&[1, 32]),
-            snapshot_entries: dice.pick(&[10, 100_000]),
+            snapshot_entries: dice.pick(&[FEW_ENTRIES, FEW_ENTRIES, 100_000]),
+            may_root_have_tables: dice.chance(500),
             facts: Mutex::default(),
         });
         (1..=3).for_each(|id| cluster.install(id));
         cluster.connect().await;
         cluster.create_groups().await;
-        for _ in 0..dice.pick(&[1, 1, 2]) {
+        for _ in 0..dice.pick(&[1, 1, 2, 2]) {
             cluster.add_host().await;
         }
         cluster
@@ -106,11 +116,23 @@ impl Cluster {
         self.world.machine(id).install(move |builder| {
             let traces = this.facts().traces.clone();
             let builder = this.configure(id, builder).trace(traces.sink(GroupId::ROOT));
-            builder.start_host(Service::default(), move |group| {
+            let cluster = Arc::clone(&this);
+            builder.start_host(this.first_state_of_root(), move |group| {
+                if cluster.facts().unstartable == Some((id, group.id())) {
+                    return Err(StartError::Storage("its files are not mounted".into()));
+                }
                 let sink = traces.sink(group.id());
                 group.trace(sink).start(Service::default())
             })
         });
+    }
+
+    fn first_state_of_root(&self) -> Service {
+        let has_tables = HAS_TABLES.get();
+        HAS_TABLES.set(has_tables && self.may_root_have_tables);
+        let state = Service::default();
+        HAS_TABLES.set(has_tables);
+        state
     }
 
     fn configure(&self, id: u64, builder: Builder) -> Builder {
@@ -122,12 +144,37 @@ impl Cluster {
             Facts { has_backup: true, .. } => builder.members(members).restore(BACKUP),
             _ => builder.members(members),
         };
-        let placement = Placement::new(REPLICAS).zone((id % self.zones).to_string());
+        let builder = if self.paces_snapshots() {
+            builder.snapshot_bytes_per_second(SNAPSHOT_BYTES_PER_SECOND)
+        } else {
+            builder
+        };
+        let placement = Placement::new(REPLICAS).zone(self.zone_of(id));
         builder
             .placement(placement.gone_after(GONE_AFTER).moves_max(self.moves_max))
             .serve_callers(CallerLimits::default())
             .snapshot_entries(self.snapshot_entries)
             .log_retention(Duration::ZERO)
+    }
+
+    /// Returns whether replicas with tables soon need snapshots, which are then sent slowly.
+    pub(super) fn paces_snapshots(&self) -> bool {
+        HAS_TABLES.get() && self.snapshot_entries == FEW_ENTRIES
+    }
+
+    pub(super) fn has_zones(&self) -> bool {
+        self.zones > 1
+    }
+
+    fn zone_of(&self, machine: u64) -> String {
+        if self.has_zones() { (machine % self.zones).to_string() } else { String::new() }
+    }
+
+    /// Returns all machines in the zone of this one.
+    pub(super) fn zone_mates(&self, machine: &Machine) -> Vec<Machine> {
+        let mut machines = self.world.machines();
+        machines.retain(|other| self.zone_of(other.id()) == self.zone_of(machine.id()));
+        machines
     }
 
     /// Runs the start-up code of the service, on two hosts at once.
@@ -151,6 +198,26 @@ impl Cluster {
         self.change(Change::Remove(NodeId::new(host).expect("not zero"))).await;
     }
 
+    /// Waits until a host is empty.
+    pub(super) async fn drain(&self, machine: &Machine, host: u64) {
+        let drain = async move |caller: Host<Service>| {
+            let drained = caller.drain(host).await;
+            assert!(!matches!(drained, Err(HostError::CannotDrain { .. })), "{drained:?}");
+            drained
+        };
+        retry(async || self.call(drain).await).await;
+        let left = self.replicas_on(machine).await;
+        assert!(left.is_empty(), "the drained {machine:?} has {left:?}");
+    }
+
+    pub(super) async fn undrain(&self, host: u64) {
+        retry(async || self.call(async move |caller| caller.undrain(host).await).await).await;
+    }
+
+    pub(super) async fn placement(&self) -> PlacementStatus {
+        retry(async || self.call(async |host| host.placement().await).await).await
+    }
+
     async fn change(&self, change: Change) {
         retry(async || {
             let set = change.clone().into();
@@ -159,15 +226,23 @@ impl Cluster {
         .await;
     }
 
-    /// Returns the newest members of each group.
+    /// Returns the newest members of the root and of each other group.
     pub(super) async fn members(&self) -> BTreeMap<GroupId, Members> {
+        let mut all = self.statuses().await;
+        all.sort_by_key(|(_, status)| status.members.index);
+        all.into_iter().map(|(group, status)| (group, status.members)).collect()
+    }
+
+    /// Returns the status of each replica that has started, with its group.
+    pub(super) async fn statuses(&self) -> Vec<(GroupId, Status)> {
         let mut all = Vec::new();
         for machine in self.world.machines() {
+            let host = machine.service::<Host<Service>>();
+            all.extend(host.map(|host| (GroupId::ROOT, host.root().status())));
             let replicas = self.replicas_on(&machine).await.into_iter();
-            all.extend(replicas.filter_map(|it| Some((it.id, it.status?.members))));
+            all.extend(replicas.filter_map(|replica| Some((replica.id, replica.status?))));
         }
-        all.sort_by_key(|(_, members)| members.index);
-        all.into_iter().collect()
+        all
     }
 
     pub(super) async fn replicas_on(&self, machine: &Machine) -> Vec<GroupStatus> {

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki::host::{QueryError, Remote};
-use kontiki::{Consistency, ExecuteError, GroupId, NotExecuted};
+use kontiki::{Consistency, ExecuteError, GroupId, Host, NotExecuted};
 use kontiki_platform::JoinSet;
-use kontiki_testkit::history::CallId;
 use kontiki_testkit::history::list::{Input, Output};
+use kontiki_testkit::history::{self, CallId};
+use kontiki_testkit::world::Machine;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, GROUPS, OUTSIDE, REPLICAS, Service};
@@ -45,7 +46,9 @@ async fn disturb(cluster: Arc<Cluster>) -> Infallible {
             1..4 => network.reset(machine.id(), OUTSIDE),
             _ => {}
         }
-        for status in cluster.replicas_on(&machine).await.into_iter().filter_map(|it| it.status) {
+        let replicas = cluster.replicas_on(&machine).await.into_iter();
+        let placed = replicas.filter(|replica| replica.id.0 <= GROUPS);
+        for status in placed.filter_map(|replica| replica.status) {
             let voters = status.members.membership.voters().len();
             assert!(voters == 0 || voters == REPLICAS, "a group has {:?}", status.members);
         }
@@ -101,10 +104,34 @@ async fn wait_for_more(cluster: &Cluster, group: GroupId) -> Result<(), QueryErr
     Ok(())
 }
 
-pub(super) async fn read_all(cluster: &Cluster) {
+/// Checks that a cluster without faults answers the caller.
+pub(super) async fn check_answers(cluster: &Cluster) {
     for group in (0..=GROUPS).map(GroupId) {
         read(cluster, group).await.expect("there is no fault");
     }
+    let panicked = remote(cluster, GroupId(1)).execute(Command::Panic(0)).await;
+    let is_rejected = matches!(panicked, Err(ExecuteError::NotExecuted(NotExecuted::Rejected(_))));
+    assert!(is_rejected, "without faults, a command that panics gets {panicked:?}");
+}
+
+/// Reads a group through a host, which has no stale connections like the caller outside.
+pub(super) async fn read_on(
+    cluster: &Cluster,
+    machine: &Machine,
+    group: GroupId,
+) -> Result<(), String> {
+    let read = async move |host: Host<Service>| match group {
+        GroupId::ROOT => host.root().read(|_| ()).await.map_err(|error| error.to_string()),
+        _ => {
+            let list = host.remote::<Service>(group, []).query(Service::LIST, 0).await;
+            list.map(drop).map_err(|error| error.to_string())
+        }
+    };
+    cluster.call_on(machine, read).await
+}
+
+pub(super) fn check_history(cluster: &Cluster) {
+    history::check(&cluster.facts().history).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// Checks that the restored groups have every command that had returned before the backup began, or
@@ -128,7 +155,7 @@ pub(super) async fn check_restored(cluster: &Cluster, backup_began: u64) {
     assert!(missing.is_none(), "the backup reaches event {latest}, but lacks {missing:?}");
 }
 
-fn remote(cluster: &Cluster, group: GroupId) -> Remote<Service> {
+pub(super) fn remote(cluster: &Cluster, group: GroupId) -> Remote<Service> {
     cluster.facts().caller.as_ref().expect("the cluster is founded").remote(group)
 }
 

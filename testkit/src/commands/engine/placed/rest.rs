@@ -1,0 +1,107 @@
+//! The checks of a cluster in which placement has nothing left to do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kontiki::host::{HostPlacement, HostState, PlacementStatus};
+use kontiki::membership::Members;
+use kontiki::{GroupId, Index};
+use tokio::time::sleep;
+
+use super::cluster::{Cluster, REPLICAS};
+use crate::commands::engine::runbook::retry;
+
+/// Waits until placement rests, and checks its result. Returns the configuration of each group.
+pub(super) async fn rest(cluster: &Cluster) -> BTreeMap<GroupId, Index> {
+    cluster.world.settle().await;
+    cluster.create_groups().await;
+    let status = retry(async || {
+        let status = cluster.placement().await;
+        if status.is_at_rest { Ok(status) } else { Err(format!("placement works: {status:?}")) }
+    })
+    .await;
+    assert!(status.unavailable.is_empty() && status.lost.is_empty(), "{status:?}");
+    let members = cluster.members().await;
+    check_balance(&status);
+    for (group, members) in &members {
+        match *group {
+            GroupId::ROOT => check_root(&status, members),
+            _ => check_group(&status, *group, members),
+        }
+    }
+    let at_risk = members.iter().filter(|(_, members)| is_at_risk(&status, members));
+    let at_risk: Vec<_> = at_risk.map(|(group, _)| *group).collect();
+    assert_eq!(status.at_risk, at_risk, "the groups at risk are wrong in {status:?}");
+
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(cluster.members().await, members, "placement does not rest");
+    retry(async || check_snapshots(cluster).await).await;
+    members.into_iter().map(|(group, members)| (group, members.index)).collect()
+}
+
+/// Fails if a replica reports that its snapshots fail.
+pub(super) async fn check_snapshots(cluster: &Cluster) -> Result<(), String> {
+    for (group, status) in cluster.statuses().await {
+        if let Some(failure) = status.snapshot_failure {
+            return Err(format!("member {} of group {group} reports: {failure}", status.id));
+        }
+    }
+    Ok(())
+}
+
+fn check_balance(status: &PlacementStatus) {
+    for host in up(status) {
+        let mut peers = up(status).filter(|peer| peer.zone == host.zone);
+        assert!(peers.all(|peer| peer.replicas <= host.replicas + 1), "unbalanced: {status:?}");
+    }
+}
+
+fn check_group(status: &PlacementStatus, group: GroupId, members: &Members) {
+    let zones: BTreeSet<_> = up(status).map(|host| &host.zone).collect();
+    let voters = working_voters(status, members);
+    let used: BTreeSet<_> = voters.iter().map(|host| &host.zone).collect();
+    let found = (members.membership.members().len(), voters.len(), used.len());
+    assert_eq!(
+        found,
+        (REPLICAS, REPLICAS, zones.len().min(REPLICAS)),
+        "group {group}: {members:?}"
+    );
+}
+
+/// Checks that no learner could take a vote from a zone with at least two more.
+fn check_root(status: &PlacementStatus, members: &Members) {
+    let voters = working_voters(status, members);
+    let votes =
+        |host: &HostPlacement| voters.iter().filter(|voter| voter.zone == host.zone).count();
+    let most = voters.iter().map(|voter| votes(voter)).max().unwrap_or(0);
+    for learner in up(status).filter(|host| !voters.contains(host)) {
+        let zones: Vec<_> = voters.iter().map(|voter| &voter.zone).collect();
+        assert!(
+            votes(learner) + 2 > most,
+            "the root votes in the zones {zones:?}, although it has a learner in zone {}",
+            learner.zone
+        );
+    }
+}
+
+/// Returns whether the failure of one host, or of one zone, would stop a group.
+fn is_at_risk(status: &PlacementStatus, members: &Members) -> bool {
+    let voters = working_voters(status, members);
+    voters.iter().any(|failed| {
+        let survives = |voter: &&&HostPlacement| {
+            voter.id != failed.id && (voter.zone.is_empty() || voter.zone != failed.zone)
+        };
+        2 * voters.iter().filter(survives).count() <= members.membership.voters().len()
+    })
+}
+
+fn working_voters<'a>(status: &'a PlacementStatus, members: &Members) -> Vec<&'a HostPlacement> {
+    let votes = |host: &&HostPlacement| {
+        members.membership.voters().any(|voter| voter.host().get() == host.id)
+    };
+    up(status).filter(votes).collect()
+}
+
+fn up(status: &PlacementStatus) -> impl Iterator<Item = &HostPlacement> {
+    status.hosts.iter().filter(|host| host.state == HostState::Up)
+}
