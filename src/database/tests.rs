@@ -298,3 +298,32 @@ fn a_newer_or_locked_file_is_refused_and_that_of_another_log_is_not_used() {
     drop(first);
     assert_eq!(open(&disk, 8).expect("opened").database().replicas_of(id().group), []);
 }
+
+#[test]
+fn a_saving_does_not_wait_for_a_long_read() {
+    let bench = Bench::open(&disk_with(None)).expect("opened");
+    bench.write(&mut Model::new(), &mut Dice::new(0)).expect("written");
+    let view = bench.machine.view();
+    let database = bench.open.database();
+    let (saved, savings) = std::sync::mpsc::channel();
+    std::thread::scope(|threads| {
+        let is_saved = || {
+            let saved = saved.clone();
+            threads.spawn(move || {
+                database.save(Saving::All);
+                saved.send(!database.has_unsaved())
+            });
+            savings.recv_timeout(std::time::Duration::from_secs(60))
+        };
+        assert_eq!(view.try_look(|_| is_saved()).ok(), Some(Ok(true)));
+        view.edit(|_| ()).expect("changed");
+        let behind_change = view.try_look(|_| {
+            threads.spawn(|| view.edit(|_| ()));
+            while view.try_look(|_| ()).is_ok() {
+                std::thread::yield_now(); // The change does not wait for this read yet.
+            }
+            is_saved()
+        });
+        assert_eq!(behind_change.ok(), Some(Ok(false)), "it is left for a later round");
+    });
+}

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::{self, Read};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard, TryLockError};
 use std::time::Duration;
 
@@ -23,11 +24,28 @@ pub struct Runner<A> {
 }
 
 /// Gives readers access to the state. Clones share it.
-pub struct View<A>(Arc<RwLock<Replica<A>>>);
+pub struct View<A>(Arc<Locked<A>>);
+
+struct Locked<A> {
+    replica: RwLock<Replica<A>>,
+    /// The number of calls of [`View::try_look`] that hold the lock. They may take long.
+    reads: AtomicUsize,
+    /// The number of times that [`View::look_unless_held_up`] has given up.
+    skips: AtomicUsize,
+}
+
+/// Counts a read until it is dropped, also in a panic.
+struct Reading<'a>(&'a AtomicUsize);
+
+impl Drop for Reading<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
 
 /// The threads and the clock of an engine.
 pub trait Host: Send + Sync {
-    /// Called after the replica was unlocked. `is_news` is set if its overview may have changed.
+    /// Called after the replica was unlocked or saved. `is_news` is set if its overview may have changed.
     fn on_unlock(&self, is_news: bool);
 
     /// Runs a job on a thread of its own.
@@ -49,24 +67,45 @@ impl<A> View<A> {
     /// Calls `look` with the replica. Blocks while it is being changed.
     #[doc(hidden)]
     pub fn look<T>(&self, look: impl FnOnce(&Replica<A>) -> T) -> T {
-        look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        look(&self.0.replica.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Calls `look` with the replica, or returns it if the replica is being changed.
     #[doc(hidden)]
     pub fn try_look<T, F: FnOnce(&Replica<A>) -> T>(&self, look: F) -> Result<T, F> {
-        let replica = match self.0.try_read() {
+        let replica = match self.0.replica.try_read() {
             Ok(replica) => replica,
             Err(TryLockError::Poisoned(replica)) => replica.into_inner(),
             Err(TryLockError::WouldBlock) => return Err(look),
         };
-        if replica.is_reserved { Err(look) } else { Ok(look(&replica)) }
+        if replica.is_reserved {
+            return Err(look);
+        }
+        self.0.reads.fetch_add(1, Relaxed);
+        let _reading = Reading(&self.0.reads);
+        Ok(look(&replica))
+    }
+
+    /// Works like [`look`](Self::look), but gives up if a change waits for a read.
+    pub(super) fn look_unless_held_up<T>(&self, look: impl FnOnce(&Replica<A>) -> T) -> Option<T> {
+        match self.try_look(look) {
+            Ok(seen) => Some(seen),
+            Err(look) if self.0.reads.load(Relaxed) == 0 => Some(self.look(look)),
+            Err(_) => {
+                self.0.skips.fetch_add(1, Relaxed);
+                None
+            }
+        }
+    }
+
+    pub(super) fn skips(&self) -> usize {
+        self.0.skips.load(Relaxed)
     }
 
     /// Changes the replica. Blocks while it is being read or changed.
     #[doc(hidden)]
     pub fn change<T>(&self, change: impl FnOnce(&mut Replica<A>) -> T) -> T {
-        with_lock(self.0.write().unwrap_or_else(PoisonError::into_inner), change)
+        with_lock(self.0.replica.write().unwrap_or_else(PoisonError::into_inner), change)
     }
 }
 
@@ -110,7 +149,9 @@ impl<A: App> Runner<A> {
     /// The state cannot be encoded, or not be decoded again.
     pub fn new(state: A) -> Result<Self, CodecError> {
         let replica = Replica::new(state)?;
-        Ok(Self { has_tables: replica.has_tables(), view: View(Arc::new(RwLock::new(replica))) })
+        let has_tables = replica.has_tables();
+        let locked = Locked { replica: RwLock::new(replica), reads: 0.into(), skips: 0.into() };
+        Ok(Self { view: View(Arc::new(locked)), has_tables })
     }
 
     /// Returns a view of the state for readers.
@@ -138,7 +179,8 @@ impl<A: App> StateMachine for Runner<A> {
             replica.is_reserved = replica.is_quick(entries);
             replica.is_reserved
         };
-        A::IS_QUICK && self.view.0.try_write().is_ok_and(|replica| with_lock(replica, reserve))
+        A::IS_QUICK
+            && self.view.0.replica.try_write().is_ok_and(|replica| with_lock(replica, reserve))
     }
 
     fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {

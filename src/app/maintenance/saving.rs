@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Replica, Saving};
+use kontiki_driver::protocol::Replica;
 
 use crate::app::service::{Facts, Service};
 use crate::engine::link::Request;
@@ -50,10 +50,7 @@ impl<A: App> Service<A> {
     }
 
     async fn save(&self) {
-        let saved = self.blocking(|view| {
-            view.look(Replica::database)?.save(Saving::All);
-            view.look(Replica::durable)
-        });
+        let saved = self.blocking(|view| view.save());
         if let Ok(Some(index)) = saved.await {
             self.link.send(Request::Saved(Ok(index))).await;
         }

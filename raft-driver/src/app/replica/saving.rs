@@ -2,11 +2,13 @@
 //!
 //! A replica takes snapshots like any other until it has its first row. So a release that only
 //! declares tables can still be rolled back. From then on, saving takes the place of snapshots.
+//!
+//! One transaction saves all replicas, so it must not wait for the long read of one.
 
 use std::io::Read;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kontiki_core::{Index, ReplicaId};
 
@@ -15,9 +17,10 @@ use crate::app::comparison::Standing;
 use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
 use crate::app::image::Image;
+use crate::app::runner::Host;
 use crate::app::{App, View};
 use crate::codec::CodecError;
-use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Use};
+use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};
 use crate::tables::rows::{Contents, Rows};
 use crate::tables::stream::{Destination, Incoming};
 
@@ -32,8 +35,25 @@ const SMALL_STATE_BYTES: u64 = 256 << 10;
 pub(super) struct Home {
     database: Arc<Database>,
     id: ReplicaId,
-    /// The index of the saved state. `None` until the replica has had a row.
-    durable: Option<Index>,
+    durable: Durable,
+}
+
+/// The index of the saved state, or `None` until the replica has had a row. Clones share it.
+#[derive(Clone)]
+struct Durable(Arc<Mutex<Option<Index>>>);
+
+/// A replica as its database knows it. The result of a saving reaches it without its lock.
+struct Saver<A> {
+    view: View<A>,
+    rows: Arc<Rows>,
+    durable: Durable,
+    host: Option<Arc<dyn Host>>,
+}
+
+impl Durable {
+    fn index(&self) -> MutexGuard<'_, Option<Index>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Takes over the rows of a first state, if it has tables.
@@ -59,12 +79,12 @@ impl<A> Replica<A> {
 
     /// Returns the index up to which the database has the state, once that has had a row.
     pub fn durable(&self) -> Option<Index> {
-        self.home.as_ref()?.durable
+        *self.home.as_ref()?.durable.index()
     }
 
     /// Returns the database, if it keeps this state.
     pub fn database(&self) -> Option<Arc<Database>> {
-        self.home.as_ref().filter(|it| it.durable.is_some()).map(|it| Arc::clone(&it.database))
+        self.durable().and(self.home.as_ref()).map(|home| Arc::clone(&home.database))
     }
 
     /// Calls the application's code with the replica.
@@ -108,7 +128,7 @@ impl<A: App> View<A> {
         let loaded = database.load(id, purpose).map_err(CodecError)?;
         self.change(|replica| {
             if replica.has_tables() && purpose == Use::Replica {
-                let durable = loaded.as_ref().map(|it| it.index);
+                let durable = Durable(Arc::new(loaded.as_ref().map(|it| it.index).into()));
                 replica.home = Some(Box::new(Home { database: Arc::clone(database), id, durable }));
             }
             let Some(Loaded { index, image, rows }) = loaded else { return Ok(()) };
@@ -139,17 +159,30 @@ impl<A: App> View<A> {
             let result = result.inspect_err(|error| rows.fail(error.to_string()))?;
             let weight = rows.take_unreported();
             let has_rows = rows.size().bytes > 0 && replica.phase() != Phase::New;
-            let home = replica.home.as_mut().filter(|home| has_rows || home.durable.is_some());
+            let home = replica.home.as_ref().filter(|_| has_rows || replica.durable().is_some());
             let changed = home.map(|home| {
-                home.durable.get_or_insert(Index::ZERO);
-                (Arc::clone(&home.database), home.id, weight)
+                home.durable.index().get_or_insert(Index::ZERO);
+                let durable = home.durable.clone();
+                let saver = Saver { view: self.clone(), rows, durable, host: replica.host.clone() };
+                (Arc::clone(&home.database), home.id, saver, weight)
             });
             Ok::<_, CodecError>((result, changed))
         })?;
-        if let Some((database, id, weight)) = changed {
-            database.on_changed(id, Box::new(self.clone()), weight);
+        if let Some((database, id, saver, weight)) = changed {
+            database.on_changed(id, Box::new(saver), weight);
         }
         Ok(result)
+    }
+
+    /// Saves the state if the database keeps it, and returns the index up to which it is saved.
+    pub fn save(&self) -> Option<Index> {
+        loop {
+            let skips = self.skips();
+            self.look(Replica::database)?.save(Saving::All);
+            if self.skips() == skips {
+                return self.look(Replica::durable);
+            }
+        }
     }
 
     /// Changes a state that belongs to no group yet. Its snapshot can found one.
@@ -165,9 +198,9 @@ impl<A: App> View<A> {
     }
 }
 
-impl<A: App> Saveable for View<A> {
+impl<A: App> Saveable for Saver<A> {
     fn checkpoint(&self, weight: usize, image_bytes_max: usize) -> Option<Checkpoint> {
-        self.look(|replica| {
+        self.view.look_unless_held_up(|replica| {
             let rows = replica.app.rows.as_ref().filter(|rows| rows.failure().is_none())?;
             let home = replica.home.as_ref()?;
             if weight > UNSAVED_WEIGHT_MAX {
@@ -183,23 +216,20 @@ impl<A: App> Saveable for View<A> {
                 image,
                 rows: rows.freeze(|| home.database.new_space()),
             })
-        })
+        })?
     }
 
     fn on_saved(&self, result: Result<Index, String>) {
-        self.change(|replica| {
-            let Some((rows, home)) = replica.app.rows.as_ref().zip(replica.home.as_mut()) else {
-                return;
-            };
-            match result {
-                Ok(index) => {
-                    rows.on_saved();
-                    home.durable = Some(index);
-                }
-                Err(reason) => rows.fail(reason),
+        match result {
+            Ok(index) => {
+                self.rows.on_saved();
+                *self.durable.index() = Some(index);
             }
-            replica.is_news = true;
-        });
+            Err(reason) => self.rows.fail(reason),
+        }
+        if let Some(host) = &self.host {
+            host.on_unlock(true);
+        }
     }
 }
 
