@@ -119,6 +119,23 @@ fn the_check_for_readers_wakes_those_that_it_has_turned_away() {
     assert_eq!(wakings.0.load(Ordering::SeqCst), 1, "no batch need follow");
 }
 
+#[test]
+fn no_read_begins_between_the_check_for_readers_and_quick_entries() {
+    let mut machine = Runner::new(Counter::<true>::default()).expect("encodable");
+    let view = machine.view();
+    view.edit(|_| ()).expect("founded");
+    let payload = kontiki_core::Payload::Empty;
+    let entries = [kontiki_core::Entry {
+        index: kontiki_core::Index(1),
+        term: kontiki_core::Term(1),
+        payload,
+    }];
+    assert!(machine.is_quick(&entries));
+    assert!(view.try_look(|_| ()).is_err());
+    machine.apply(&entries, &mut Vec::new()).expect("applied");
+    assert!(view.try_look(|_| ()).is_ok());
+}
+
 #[tokio::test(start_paused = true)]
 async fn more_callers_than_places_are_each_executed_once() {
     let nodes = Nodes::start(3, Counter::<true>::default);

@@ -141,6 +141,7 @@ fn long_queries_run_once_and_do_not_stop_their_host() {
     World::run(0, async |world| {
         let [_, _, bystander] = start_groups(&world).await;
         let caller = connect(&world).await;
+        let remote = caller.remote::<Worker>(GroupId(3));
         let term = bystander.status().leadership.term;
         SCANS.set(0);
         let scan = async |group, consistency| {
@@ -149,7 +150,7 @@ fn long_queries_run_once_and_do_not_stop_their_host() {
         };
         let beside = async {
             sleep(SECOND).await;
-            timeout(SECOND / 2, bystander.execute(NOTHING)).await
+            timeout(SECOND / 2, remote.execute(NOTHING)).await
         };
         let results =
             tokio::join!(scan(1, Consistency::Linearizable), scan(2, Consistency::Lease), beside);

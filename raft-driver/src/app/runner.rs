@@ -176,8 +176,9 @@ impl<A: App> StateMachine for Runner<A> {
     fn is_quick(&self, entries: &[Entry]) -> bool {
         // The lock for writing shows that no reader is there, and the reservation keeps it so.
         let reserve = |replica: &mut Replica<A>| {
-            replica.is_reserved = replica.is_quick(entries);
-            replica.is_reserved
+            let is_quick = replica.is_quick(entries);
+            replica.is_reserved = is_quick && !entries.is_empty();
+            is_quick
         };
         A::IS_QUICK
             && self.view.0.replica.try_write().is_ok_and(|replica| with_lock(replica, reserve))

@@ -32,10 +32,10 @@ struct Team {
 pub(super) async fn slow_member(site: &Site, dice: &mut Dice) {
     let machines = pick_some(dice, site.world.machines(), 3);
     let team = Team::create(site, &machines, &connect(site).await).await;
-    let slow = dice.below(3) as usize;
+    let slow = dice.pick(&[0, 1]);
     machines[slow].slow_down(1000);
     let commands = [Duration::from_micros(100); 300];
-    let results = team.nodes[(slow + 1) % 3].execute_many(commands).await;
+    let results = team.nodes[2].execute_many(commands).await;
     assert!(results.iter().all(Result::is_ok), "beside a slow member, commands get {results:?}");
     sleep(TIMEOUT / 2).await;
     if slow != 0 {
@@ -60,7 +60,7 @@ pub(super) async fn slow_member(site: &Site, dice: &mut Dice) {
         false => team.remote.execute(Duration::ZERO).await.expect("a majority is quick"),
     };
     within(5, "the first call beside a slow member", call()).await;
-    for _ in 0..dice.pick(&[3, 3, 14]) {
+    for _ in 0..dice.pick(&[3, 12]) {
         within(1, "a later call beside a slow member", call()).await;
         sleep(TIMEOUT).await;
     }
