@@ -313,7 +313,7 @@ fn a_saving_does_not_wait_for_a_long_read() {
                 database.save(Saving::All);
                 saved.send(!database.has_unsaved())
             });
-            savings.recv_timeout(std::time::Duration::from_secs(60))
+            savings.recv_timeout(Duration::from_secs(60))
         };
         assert_eq!(view.try_look(|_| is_saved()).ok(), Some(Ok(true)));
         view.edit(|_| ()).expect("changed");
