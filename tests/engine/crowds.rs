@@ -125,11 +125,7 @@ fn no_read_begins_between_the_check_for_readers_and_quick_entries() {
     let view = machine.view();
     view.edit(|_| ()).expect("founded");
     let payload = kontiki_core::Payload::Empty;
-    let entries = [kontiki_core::Entry {
-        index: kontiki_core::Index(1),
-        term: kontiki_core::Term(1),
-        payload,
-    }];
+    let entries = [Entry { index: Index(1), term: kontiki_core::Term(1), payload }];
     assert!(machine.is_quick(&entries));
     assert!(view.try_look(|_| ()).is_err());
     machine.apply(&entries, &mut Vec::new()).expect("applied");
