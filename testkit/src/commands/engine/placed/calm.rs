@@ -21,7 +21,7 @@ use crate::commands::engine::site::pause;
 /// The bounds, in election timeouts. That of a repair begins after `gone_after`.
 pub(super) const REPAIR_TIMEOUTS: u32 = 15;
 const DRAIN_TIMEOUTS: u32 = 15;
-const BACKUP_TIMEOUTS: u32 = 15;
+pub(super) const BACKUP_TIMEOUTS: u32 = 15;
 
 const CALLERS: usize = 4;
 /// A list that no command extends, so that its reads are cheap.
@@ -79,13 +79,19 @@ pub(super) async fn back_up(episode: &mut Episode<'_>) {
 }
 
 /// Fails the run unless the work ends in time.
-pub(super) async fn within(cluster: &Cluster, what: &str, bound: Duration, work: impl Future) {
+pub(super) async fn within<T>(
+    cluster: &Cluster,
+    what: &str,
+    bound: Duration,
+    work: impl Future<Output = T>,
+) -> T {
     let began = Instant::now();
-    if timeout(bound, work).await.is_err() {
+    let Ok(result) = timeout(bound, work).await else {
         let status = cluster.call(async |host| host.placement().await).await;
         panic!("{what} does not end within {bound:?}: {status:?}");
-    }
+    };
     cluster.world.note(format_args!("{what} has taken {:?}", began.elapsed()));
+    result
 }
 
 /// Causes and heals the faults. The load then goes on until the result is dropped.

@@ -21,6 +21,8 @@ use crate::commands::engine::runbook::retry;
 use crate::commands::engine::service::{Command, HAS_TABLES};
 use crate::commands::engine::site::pick_some;
 
+/// The time for which an episode causes its faults.
+pub(super) const FAULTY_TIME: Duration = Duration::from_secs(5);
 /// The time in which the groups of a failed host have other leaders, and callers have found them.
 const FAILOVER: Duration = Duration::from_secs(5);
 /// The default of the caller outside.
@@ -123,9 +125,9 @@ pub(super) async fn play(cluster: &Arc<Cluster>, kind: Kind) {
 }
 
 impl Episode<'_> {
-    /// Causes the faults of this episode for five seconds, and heals the world.
+    /// Causes the faults of this episode, and heals the world.
     pub(super) async fn cause_faults(&self) {
-        self.cluster.world.faults(&self.faults, Duration::from_secs(5)).await;
+        self.cluster.world.faults(&self.faults, FAULTY_TIME).await;
         self.cluster.world.heal().await;
     }
 }

@@ -35,6 +35,21 @@ pub(super) fn start(cluster: &Arc<Cluster>, pause_ms: u64) -> JoinSet<Infallible
     tasks
 }
 
+/// Appends to each group until it is dropped. A group that stalls does not delay the others.
+pub(super) fn start_writers(cluster: &Arc<Cluster>) -> JoinSet<Infallible> {
+    let write = |group| {
+        let cluster = Arc::clone(cluster);
+        async move {
+            let mut dice = cluster.world.dice();
+            loop {
+                pause(&mut dice, 150).await;
+                append(&cluster, group, 1 + dice.below(1 << 48)).await;
+            }
+        }
+    };
+    (0..=GROUPS).map(GroupId).map(write).collect()
+}
+
 async fn disturb(cluster: Arc<Cluster>) -> Infallible {
     let mut dice = cluster.world.dice();
     let network = cluster.world.network();
@@ -63,7 +78,8 @@ async fn call(cluster: Arc<Cluster>, pause_ms: u64) -> Infallible {
         match dice.below(30) {
             0 => assert!(remote(&cluster, group).execute(Command::Panic(0)).await.is_err()),
             1 => drop(timeout(Duration::from_secs(2), wait_for_more(&cluster, group)).await),
-            2..10 => drop(read(&cluster, group).await),
+            2..7 => drop(read(&cluster, group).await),
+            7..10 => drop(read_on(&cluster, &cluster.any_machine(), group).await),
             _ => append(&cluster, group, 1 + dice.below(1 << 48)).await,
         }
     }
@@ -114,20 +130,25 @@ pub(super) async fn check_answers(cluster: &Cluster) {
     assert!(is_rejected, "without faults, a command that panics gets {panicked:?}");
 }
 
-/// Reads a group through a host, which has no stale connections like the caller outside.
+/// Reads a group through a host, which may be a follower or be unreachable for the others.
 pub(super) async fn read_on(
     cluster: &Cluster,
     machine: &Machine,
     group: GroupId,
 ) -> Result<(), String> {
     let read = async move |host: Host<Service>| match group {
-        GroupId::ROOT => host.root().read(|_| ()).await.map_err(|error| error.to_string()),
+        GroupId::ROOT => {
+            host.root().read(|lists| lists.list(0)).await.map_err(|error| error.to_string())
+        }
         _ => {
             let list = host.remote::<Service>(group, []).query(Service::LIST, 0).await;
-            list.map(drop).map_err(|error| error.to_string())
+            list.map_err(|error| error.to_string())
         }
     };
-    cluster.call_on(machine, read).await
+    let (call, _) = begin(cluster, group, Input::Read);
+    let list = cluster.call_on(machine, read).await?;
+    end(cluster, call, Output::List(list));
+    Ok(())
 }
 
 pub(super) fn check_history(cluster: &Cluster) {
