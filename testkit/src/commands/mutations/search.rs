@@ -11,7 +11,7 @@ use kontiki_testkit::cluster::partitions::{self, Break};
 use kontiki_testkit::conformance::wal::WalOnSimDisk;
 use kontiki_testkit::conformance::{log_store, snapshot_store};
 use kontiki_testkit::hunt::{Found, Harness, hunt, words};
-use kontiki_testkit::mutations::{self, Mutation};
+use kontiki_testkit::mutations;
 use kontiki_testkit::sim::{self, Faults};
 use kontiki_testkit::simulation::Simulation;
 use kontiki_testkit::simulation::hosts::HostSearch;
@@ -19,15 +19,23 @@ use kontiki_testkit::{cuts, model, rot};
 
 use super::{Arguments, NONE};
 
-/// A harness, the crates that it runs, and how many seeds or states of it are worth the time.
+/// A harness, the code that it runs, and how many seeds or states of it are worth the time.
 struct Searcher {
     name: &'static str,
     how: How,
-    crates: Crates,
+    code: Code,
     most: u64,
 }
 
-type Crates = &'static [&'static str];
+/// The files that a harness runs: those within some paths, except within others.
+#[derive(Clone, Copy)]
+struct Code {
+    within: &'static [Paths],
+    except: &'static [Paths],
+}
+
+/// The beginnings of paths.
+type Paths = &'static [&'static str];
 
 #[derive(Clone, Copy)]
 enum How {
@@ -37,32 +45,62 @@ enum How {
     States,
 }
 
-const fn seeds(name: &'static str, run: fn(u64), crates: Crates, most: u64) -> Searcher {
-    Searcher { name, how: How::Seeds(run), crates, most }
+const fn seeds(name: &'static str, run: fn(u64), code: Code, most: u64) -> Searcher {
+    Searcher { name, how: How::Seeds(run), code, most }
 }
 
-const CORE: Crates = &["raft-core/"];
-const STORAGE: Crates = &["raft-storage/"];
-/// The simulator also runs state machines of the kit, which use the session table.
-const ALL: Crates = &["raft-core/", "raft-storage/", "raft-driver/", "testkit/"];
-const HOSTS: Crates = &[
+const HOSTS: Paths = &[
     "raft-driver/src/host",
     "raft-core/src/raft/sleep.rs",
     "raft-core/src/leader/quiet.rs",
     "raft-storage/src/shared",
 ];
-
-const ENGINE: Crates = &["src/", "raft-grpc/", "raft-driver/src/app/"];
-/// The search of the engine also has the only restored hosts, and real transfers.
+const ENGINE: Paths = &["src/", "raft-grpc/", "raft-driver/src/app/"];
+const TABLES: Paths = &["raft-driver/src/tables", "src/database"];
+/// The code that only the search of placement runs.
+const PLACEMENT: Paths = &["raft-driver/src/host/planner", "src/host/placement", "src/host/backup"];
+/// The code that the search of placement shares with others.
 #[cfg(feature = "world")]
-const WORLD: Crates = &[
-    "src/",
-    "raft-grpc/",
-    "raft-driver/src/app/",
-    "raft-driver/src/driver/reports.rs",
-    "raft-driver/src/transfer/",
-    "raft-storage/src/store.rs",
+const CALLS_AND_MOVES: Paths = &[
+    "raft-driver/src/app/outside.rs",
+    "raft-driver/src/driver/sleep.rs",
+    "raft-driver/src/host.rs",
+    "raft-grpc/src/line",
+    "raft-grpc/src/peer.rs",
+    "src/app/querying.rs",
+    "src/app/relay.rs",
+    "src/engine/replica/snapshots.rs",
+    "src/host/remote",
 ];
+#[cfg(feature = "world")]
+const BEGINNINGS: Paths =
+    &["src/start", "src/host/groups.rs", "src/host/opening.rs", "src/peers/", "raft-grpc/"];
+
+const CORE: Code = Code { within: &[&["raft-core/"]], except: &[HOSTS] };
+const STORAGE: Code = Code { within: &[&["raft-storage/"]], except: &[HOSTS] };
+/// The simulator also runs state machines of the kit, which use the session table.
+const ALL: Code = Code {
+    within: &[&["raft-core/", "raft-storage/", "raft-driver/", "testkit/"]],
+    except: &[HOSTS, ENGINE, TABLES],
+};
+/// The search of the engine also has the only restored hosts, real transfers, and steady load.
+#[cfg(feature = "world")]
+const WORLD: Code = Code {
+    within: &[
+        ENGINE,
+        TABLES,
+        &[
+            "raft-core/src/follower.rs",
+            "raft-core/src/leader.rs",
+            "raft-core/src/leader/transfer.rs",
+            "raft-core/src/node.rs",
+            "raft-driver/src/driver/reports.rs",
+            "raft-driver/src/transfer/",
+            "raft-storage/src/store.rs",
+        ],
+    ],
+    except: &[PLACEMENT],
+};
 
 /// The quick ones first.
 const SEARCHERS: &[Searcher] = &[
@@ -73,14 +111,30 @@ const SEARCHERS: &[Searcher] = &[
     seeds("snapshot-store", snapshot_store, STORAGE, 1),
     seeds("cuts", cuts, STORAGE, 20),
     seeds("sim", sim, ALL, 1000),
-    seeds("hosts", hosts, HOSTS, 1000),
+    seeds("hosts", hosts, Code { within: &[HOSTS], except: &[PLACEMENT] }, 1000),
+    Searcher { name: "model", how: How::States, code: CORE, most: u64::MAX },
+    #[cfg(feature = "world")]
+    seeds(
+        "placement",
+        placement,
+        Code { within: &[PLACEMENT, TABLES, CALLS_AND_MOVES], except: &[] },
+        200,
+    ),
     #[cfg(feature = "world")]
     seeds("engine", engine, WORLD, 500),
-    Searcher { name: "model", how: How::States, crates: CORE, most: u64::MAX },
+    #[cfg(feature = "world")]
+    seeds("beginnings", beginnings, Code { within: &[BEGINNINGS], except: &[] }, 200),
 ];
 
 /// The largest number of states for each search of the model checker.
 const STATES_EACH_MAX: u64 = 300_000;
+
+impl Code {
+    fn has(self, file: &str) -> bool {
+        let is_in = |lists: &[Paths]| lists.concat().iter().any(|path| file.starts_with(path));
+        is_in(self.within) && !is_in(self.except)
+    }
+}
 
 fn storm(seed: u64) {
     faults::storm(seed, false);
@@ -113,6 +167,18 @@ fn sim(seed: u64) {
 #[cfg(feature = "world")]
 fn engine(seed: u64) {
     crate::commands::engine::run_seed(seed).unwrap_or_else(|failure| panic!("{}", failure.reason));
+}
+
+#[cfg(feature = "world")]
+fn placement(seed: u64) {
+    let run = crate::commands::engine::placed::run_seed(seed);
+    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
+}
+
+#[cfg(feature = "world")]
+fn beginnings(seed: u64) {
+    let run = crate::commands::engine::beginnings::run_seed(seed);
+    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
 }
 
 fn hosts(seed: u64) {
@@ -182,17 +248,9 @@ pub(super) fn run(mutation: &str, arguments: &Arguments) -> ExitCode {
     let share = if arguments.smoke && mutation == NONE { 10 } else { 1 };
     let mut first: Option<Found> = None;
     print!("{mutation:<31}");
-    for &Searcher { name, how, crates, most } in searchers(arguments) {
+    for &Searcher { name, how, code, most } in searchers(arguments) {
         let width = name.len().max(6);
-        let is_in = |crates: Crates, file: &str| crates.iter().any(|name| file.starts_with(name));
-        // The other harnesses never run the code of hosts, or of the engine.
-        let runs = |edit: &Mutation| {
-            is_in(crates, edit.file)
-                && [HOSTS, ENGINE]
-                    .iter()
-                    .all(|own| crates.starts_with(own) || !is_in(own, edit.file))
-        };
-        let is_reached = mutation == NONE || edits.iter().any(runs);
+        let is_reached = mutation == NONE || edits.iter().any(|edit| code.has(edit.file));
         if !is_reached || (arguments.smoke && first.is_some()) {
             print!(" {:>width$}", "");
             continue;
