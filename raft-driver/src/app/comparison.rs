@@ -252,6 +252,11 @@ impl Comparison {
         self.checks.iter().any(|check| check.index <= last && matches!(check.state, Own::Pending))
     }
 
+    /// Returns whether this replica had other digests at a check that it still keeps.
+    pub(super) fn differs_from(&self, index: Index, report: &Digests) -> bool {
+        self.checks.iter().any(|check| check.index == index && check.difference(report).is_some())
+    }
+
     /// Returns the newest check with a digest if this node has not reported on it.
     pub(super) fn unreported(&self) -> Option<(Index, Digests)> {
         let node = self.node?;

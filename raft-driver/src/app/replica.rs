@@ -4,6 +4,7 @@ mod control;
 mod execute;
 mod founding;
 mod repair;
+mod replay;
 mod saving;
 mod snapshots;
 
@@ -30,6 +31,7 @@ use crate::sessions::{Answer, Outcome, Sessions};
 use execute::Executor;
 use founding::{First, FirstState};
 use repair::Backlog;
+use replay::Replay;
 
 /// The most due timers that the engine fires at once.
 const FIRED_MAX: usize = 256;
@@ -60,8 +62,7 @@ pub struct Replica<A> {
     /// The last check of each node that is known to have its report, unless it was applied. The state
     /// is not compared at other checks before them, so that a replay takes few digests.
     last_reported: BTreeMap<u64, Index>,
-    /// The last report in the log at the start. The replay is not verified before it.
-    replay_end: Index,
+    replay: Replay,
     backlog: Backlog,
     /// The index up to which a fetched state already has the effects of the entries.
     fetched: Index,
@@ -216,7 +217,7 @@ impl<A: App> Replica<A> {
             comparison: Comparison::default(),
             copies: VecDeque::new(),
             last_reported: BTreeMap::new(),
-            replay_end: Index::ZERO,
+            replay: Replay::default(),
             backlog: Backlog::default(),
             fetched: Index::ZERO,
             founded_at: Index::ZERO,
@@ -250,7 +251,7 @@ impl<A: App> Replica<A> {
             known_format: self.comparison.known_format(),
             unreported: self.comparison.unreported().map(|(check, _)| check),
             undigested: self.copies.front().map(|(check, ..)| *check),
-            is_replay_verified: !self.comparison.is_pending(self.replay_end),
+            is_replay_verified: !self.replay.awaits_digest(&self.comparison),
             digest_time: self.digest_time,
             undecided: self.group.rejections.undecided().collect(),
             next_timers_ms: self.next_timers_ms.clone(),
@@ -296,15 +297,16 @@ impl<A: App> Replica<A> {
     }
 
     pub(super) fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
-        self.replay_end = self.look_ahead(entries);
+        let mut replay = Replay::default();
+        self.look_ahead(entries.inspect(|entry| replay.preview(entry)));
+        self.replay = replay;
     }
 
-    /// Notes the rejections and the reports among entries that are not applied yet. Returns the
-    /// index of the last report.
-    fn look_ahead(&mut self, entries: impl Iterator<Item = impl Borrow<Entry>>) -> Index {
-        let (mut reported, mut last_report) = (self.group.rejections.reported(), Index::ZERO);
+    /// Notes the rejections and the reports among entries that are not applied yet.
+    fn look_ahead(&mut self, entries: impl Iterator<Item = impl Borrow<Entry>>) {
+        let mut reported = self.group.rejections.reported();
         for entry in entries {
-            let Entry { index: at, payload: Payload::Command(bytes), .. } = entry.borrow() else {
+            let Payload::Command(bytes) = &entry.borrow().payload else {
                 continue;
             };
             match Contents::control(bytes) {
@@ -315,13 +317,11 @@ impl<A: App> Replica<A> {
                     let last = self.last_reported.entry(node).or_default();
                     *last = Index(check).max(*last);
                     reported = reported.max(check);
-                    last_report = *at;
                 }
                 _ => {}
             }
         }
         self.last_reported.retain(|_, check| *check > self.applied);
-        last_report
     }
 
     /// Applies entries until their writes to the tables exceed `weight_max`. Returns their number.
@@ -353,6 +353,7 @@ impl<A: App> Replica<A> {
             }
         }
         self.backlog.extend(&entries[..done]);
+        self.replay.on_applied(self.applied);
         self.app.buffer = BytesMut::new();
         self.is_news |= before != (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.note_timers();

@@ -41,7 +41,7 @@ impl<A: App> Replica<A> {
 
     /// Returns whether the replay at the start was compared with the previous run.
     pub(super) fn is_verified(&self) -> bool {
-        self.applied >= self.replay_end && !self.comparison.is_pending(self.replay_end)
+        self.replay.is_verified(self.applied, &self.comparison)
     }
 
     pub(super) fn capture(&self, format: Format) -> Result<Box<dyn Read + Send>, CodecError> {

@@ -121,6 +121,25 @@ fn three_different_states_need_an_operator() {
 }
 
 #[test]
+fn a_replay_is_verified_by_reports_that_are_not_committed() {
+    let (mut log, mut nodes) = group([Code::Usual; 3]);
+    log.command::<Sum>(Op::Add(5));
+    log.compare(&mut nodes);
+    let mut same = Node::restarted(1, sum(Code::Usual), &log);
+    let mut changed = Node::restarted(1, sum(Code::Adds(1)), &log);
+    let check = log.entries.len() - 3;
+    let tail = log.entries.split_off(check - 1);
+    same.follow(&log);
+    assert_says(&same.snapshot().expect_err("before the check"), &["verified"]);
+
+    log.entries.push(tail[0].clone());
+    same.follow(&log);
+    changed.follow(&log);
+    assert_eq!(same.snapshot().map(|(index, _)| index.0), Ok(check as u64));
+    assert_says(&changed.snapshot().expect_err("the reports differ"), &["verified"]);
+}
+
+#[test]
 fn a_release_that_changes_the_past_on_all_nodes_is_noticed() {
     let (mut log, mut nodes) = group([Code::Usual; 3]);
     log.command::<Sum>(Op::Add(5));

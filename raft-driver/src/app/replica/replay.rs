@@ -1,0 +1,58 @@
+//! Decides when the replay at a start is *verified*: it has computed what the reports in the log say.
+//!
+//! The check of a report is committed, but the report itself need not be. Its commit may wait for a peer
+//! that needs a snapshot of this replica, so the reports count before they are applied.
+
+use kontiki_core::{Entry, Index, Payload};
+
+use crate::app::comparison::Comparison;
+use crate::app::entry::{Contents, Control, Digests};
+
+/// The reports in the log at the start.
+#[derive(Debug, Default)]
+pub(super) struct Replay {
+    /// The last check that has a report.
+    end: Index,
+    /// The reports after that check, until they are applied.
+    reports: Vec<Report>,
+}
+
+#[derive(Debug)]
+struct Report {
+    index: Index,
+    check: Index,
+    digests: Digests,
+}
+
+impl Replay {
+    pub(super) fn preview(&mut self, entry: &Entry) {
+        if let Payload::Command(bytes) = &entry.payload
+            && let Some(Control::Report { check, digests, .. }) = Contents::control(bytes)
+        {
+            self.end = self.end.max(Index(check));
+            self.reports.retain(|report| report.index > self.end);
+            self.reports.push(Report { index: entry.index, check: Index(check), digests });
+        }
+    }
+
+    pub(super) fn on_applied(&mut self, applied: Index) {
+        if self.reports.last().is_some_and(|last| last.index <= applied) {
+            self.reports = Vec::new();
+        }
+    }
+
+    /// Returns whether a digest that the reports need is still being computed.
+    pub(super) fn awaits_digest(&self, comparison: &Comparison) -> bool {
+        comparison.is_pending(self.end)
+    }
+
+    /// A report that differs decides the standing only once it is applied, so the replay waits for it.
+    pub(super) fn is_verified(&self, applied: Index, comparison: &Comparison) -> bool {
+        let is_settled = |report: &Report| {
+            report.index <= applied || !comparison.differs_from(report.check, &report.digests)
+        };
+        applied >= self.end
+            && !self.awaits_digest(comparison)
+            && self.reports.iter().all(is_settled)
+    }
+}
