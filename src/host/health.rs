@@ -29,7 +29,8 @@ pub(super) async fn check(
     loop {
         let mut down = None;
         let mut is_undecided = false;
-        for host in reachable_hosts(shared, founding) {
+        let hosts = reachable_hosts(shared, founding);
+        for &host in &hosts {
             match timeout(shared.election_timeout, shared.ask(host, Question::Health(group))).await
             {
                 Ok(Ok(Reply::Health(Health::Absent))) => {}
@@ -42,6 +43,8 @@ pub(super) async fn check(
                 Ok(Ok(_)) => return Ok(()),
             }
         }
+        // The only replica may be on a host that is still connecting.
+        is_undecided |= down.is_none() && hosts.len() < shared.hosts().members().len();
         if !is_undecided {
             return down.map_or(Ok(()), |down| Err(HostError::ReplicaDown(down)));
         }
