@@ -2,21 +2,25 @@
 
 use std::process::Command;
 
+fn assert_passes_twice(seeds: &str, flags: &[&str]) {
+    let mut search = Command::new(env!("CARGO_BIN_EXE_kontiki-testkit"));
+    search.args(["engine", "--twice", "--seeds", seeds]).args(flags);
+    let output = search.output().expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.stdout.starts_with(format!("{seeds} runs passed").as_bytes()), "{output:?}");
+}
+
 #[test]
 fn seeds_of_the_whole_engine_pass_and_repeat_exactly() {
-    let mut search = Command::new(env!("CARGO_BIN_EXE_kontiki-testkit"));
-    let output = search.args(["engine", "--seeds", "2", "--twice"]).output().expect("it runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.stdout.starts_with(b"2 runs passed"), "{output:?}");
+    assert_passes_twice("2", &[]);
 }
 
 #[test]
 fn a_seed_with_placement_passes_and_repeats_exactly() {
-    let mut search = Command::new(env!("CARGO_BIN_EXE_kontiki-testkit"));
-    let output = search
-        .args(["engine", "--placement", "--seeds", "1", "--twice"])
-        .output()
-        .expect("it runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.stdout.starts_with(b"1 runs passed"), "{output:?}");
+    assert_passes_twice("1", &["--placement"]);
+}
+
+#[test]
+fn seeds_of_beginnings_pass_and_repeat_exactly() {
+    assert_passes_twice("2", &["--beginnings"]);
 }
