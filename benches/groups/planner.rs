@@ -36,7 +36,9 @@ pub fn measure() {
             index: Index::ZERO,
             membership,
             failing: Vec::new(),
+            down: Vec::new(),
             stuck: None,
+            broken: None,
         };
         let surveys = surveys(&groups);
 

@@ -328,10 +328,8 @@ impl Peer {
         let was_connected = state.is_connected();
         let refused = failure.refused();
         let Failure { message: error, is_unused, .. } = failure;
-        if state.reached_at.as_ref() == Some(address) {
-            if is_unused && !state.is_gone {
-                state.is_gone = report(events, PeerEvent::Gone { peer: self.id });
-            }
+        if state.reached_at.as_ref() == Some(address) && is_unused && !state.is_gone {
+            state.is_gone = report(events, PeerEvent::Gone { peer: self.id });
         }
         if state.log_limiter.should_log(&error, Instant::now()) {
             let peer = self.id;

@@ -37,7 +37,7 @@ enum Present {
     /// The log is deleted once the node has a place in the group.
     InVain(Wal),
     /// The node has joined with this log, but has not received the members.
-    Joined(Wal, Recovered),
+    Joined(Wal, Box<Recovered>),
 }
 
 /// The kind of start.
@@ -156,7 +156,7 @@ impl Builder {
             && !known().any(|it| it.member(id).is_some() || it.was_removed(id));
         if (!knows_members || lacks_address) && !self.seeds().is_empty() {
             drop(listeners);
-            return self.enter(id, Present::Joined(log, recovered), options).await;
+            return self.enter(id, Present::Joined(log, recovered.into()), options).await;
         }
         if lacks_address {
             return Err(StartError::Settings(format!(
@@ -220,7 +220,7 @@ impl Builder {
                 log.delete().map_err(storage_error)?;
                 create()?
             }
-            Present::Joined(log, recovered) => (log, recovered),
+            Present::Joined(log, recovered) => (log, *recovered),
         };
         let others = addresses(&found.membership);
         Ok(Begun { log, recovered, listeners, standing: Standing::Expected, others })
