@@ -81,6 +81,9 @@ pub(super) async fn fail_replica(episode: &mut Episode<'_>) {
     let Episode { cluster, machine, machines, host, dice, .. } = episode;
     let before = groups_with_voter(cluster, *host).await;
     let Some(group) = pick(dice, before.iter().copied()) else { return };
+    let voters = async || cluster.members().await[&group].membership.voters().collect::<Vec<_>>();
+    // The group may soon return to this host, with another member.
+    let member = voters().await.into_iter().find(|id| id.host().get() == *host).expect("it votes");
     if dice.chance(300) {
         cluster.facts().unstartable = Some((machine.id(), group));
         machine.kill();
@@ -105,7 +108,7 @@ pub(super) async fn fail_replica(episode: &mut Episode<'_>) {
                 "a replica is down on {machine:?}, but it gets votes"
             );
         }
-        while groups_with_voter(cluster, *host).await.contains(&group) {
+        while voters().await.contains(&member) {
             sleep(ELECTION_TIMEOUT / 4).await;
         }
     };
