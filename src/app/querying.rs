@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use kontiki_core::Index;
 use kontiki_driver::protocol::{AnyQuery, Replica};
 use kontiki_driver::{App, View};
@@ -144,10 +145,20 @@ impl<A: App> Service<A> {
             let Admission { permit, decided, .. } = admission;
             let preparing = async {
                 let slot = Arc::clone(&self.queries).acquire_owned().await;
-                let thread = self.link.locking.reserve().await;
                 // Keeps a busy state machine from locking the state again before the thread does.
-                let ticket = self.host.register();
+                let mut ticket = self.host.register();
                 let changed_at = self.look_at_sound(decided, deadline, Replica::changed_at).await?;
+                // All groups share the threads, so a query waits for its state without one, and for a
+                // thread without holding up its commands.
+                let thread = match self.link.locking.reserve().now_or_never() {
+                    Some(thread) => thread,
+                    None => {
+                        drop(ticket);
+                        let thread = self.link.locking.reserve().await;
+                        ticket = self.host.register();
+                        thread
+                    }
+                };
                 Ok::<_, ReadError>((slot, thread, ticket, changed_at))
             };
             let (slot, thread, _ticket, changed_at) =
