@@ -72,18 +72,23 @@ impl Builder {
         found.get() == self.id || (is_replacement && self.follows_replacements())
     }
 
+    /// Fails if the state machine is ahead of a new log that will have the entries up to `last`. Call this
+    /// first, because the group must not replace a member for a node that cannot start.
+    pub(super) fn check_applied(&self, last: Index) -> Result<(), StartError> {
+        if self.applied > last {
+            return Err(
+                RestoreError::LogTooShort { last: Index::ZERO, needed: self.applied }.into()
+            );
+        }
+        Ok(())
+    }
+
     /// Waits until the group has a place for this node. Returns the group and the node's id in it.
     pub(super) async fn find_place(
         &self,
         id: NodeId,
         disk: Disk,
     ) -> Result<(Discovered, NodeId), StartError> {
-        // The group must not replace a member for a node that cannot start.
-        if disk == Disk::Empty && self.applied > Index::ZERO {
-            return Err(
-                RestoreError::LogTooShort { last: Index::ZERO, needed: self.applied }.into()
-            );
-        }
         let deadline = Instant::now() + self.config.start_patience();
         let mut knocking = None;
         let outcome = loop {
@@ -123,14 +128,17 @@ impl Builder {
         // A stranger may answer too, so take the most hopeful answer.
         let places =
             groups.into_iter().map(|Found { group, .. }| (self.place_in(&group, id, disk), group));
-        let rank =
-            |place: &Result<NodeId, StartError>| match place.as_ref().map_err(StartError::kind) {
-                Ok(_) => 0,
+        let rank = |(place, group): &(Result<NodeId, StartError>, Discovered)| {
+            match place.as_ref().map_err(StartError::kind) {
+                Ok(_) if !group.joined.is_empty() => 0,
                 Err(Kind::DiskLost) if self.rejoins => 1,
-                Err(Kind::NotMember) => 2,
-                Err(_) => 3,
-            };
-        let (place, group) = places.min_by_key(|(place, _)| rank(place)).expect("one has answered");
+                // A group that has never had a leader may have been begun in vain.
+                Ok(_) => 2,
+                Err(Kind::NotMember) => 3,
+                Err(_) => 4,
+            }
+        };
+        let (place, group) = places.min_by_key(rank).expect("one has answered");
         match place {
             Ok(id) => Ok(Ok((group, id))),
             Err(error) if error.kind() == Kind::NotMember => Ok(Err(error)),

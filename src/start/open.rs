@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kontiki_core::{Incarnation, LogStore, Membership, NodeId};
+use kontiki_core::{Incarnation, Index, LogPosition, LogStore, Membership, NodeId, RepairTarget};
 use kontiki_grpc::{CallerLimits, Standing};
 use kontiki_storage::{
     Archive, Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
@@ -15,9 +15,10 @@ use super::connect::Network;
 use super::founding::Beginning;
 use super::join::Disk;
 use super::listen::address_in;
-use super::provisional::{Founder, Provisional};
+use super::provisional::{Newcomer, Provisional};
 use super::servers::PeerListener;
 use super::{Builder, Opened};
+use crate::database::{FILE_NAME, OpenDatabase};
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 use crate::host::CallerService;
 
@@ -35,7 +36,7 @@ struct Begun {
 enum Present {
     NoLog,
     /// The log is deleted once the node has a place in the group.
-    InVain(Wal),
+    InVain(Wal, Provisional),
     /// The node has joined with this log, but has not received the members.
     Joined(Wal, Box<Recovered>),
 }
@@ -95,10 +96,8 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
     let incarnation = incarnation.ok_or_else(|| {
         storage_error("the identity file has incarnation 0, which is invalid; restore the file")
     })?;
-    let is_founder = !recovered.founders.members().is_empty() && !settings.seeds().is_empty();
-    let founder = Provisional::of(&log, &recovered)
-        .filter(|_| is_founder)
-        .map(|log| Founder { settings, log });
+    let provisional = Provisional::of(&log, &recovered).filter(|_| !settings.seeds().is_empty());
+    let newcomer = provisional.map(|log| Newcomer { settings, log });
     let stored = stored_address(&recovered);
     let network = Network {
         settings: builder.transport(config.raft.id)?,
@@ -115,7 +114,7 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
         network,
         has_open_admin: builder.has_open_admin,
         rejoins: builder.rejoins,
-        founder,
+        newcomer,
         callers: builder.caller_limits.map(CallerService::new),
         dir: builder.data_dir,
         report: builder.report,
@@ -144,8 +143,9 @@ impl Builder {
         if let Some(provisional) = provisional {
             // Founders that restart together must not wait for each other's answers.
             drop(listeners);
-            if self.witness_against(provisional).await?.is_some() {
-                return self.enter(id, Present::InVain(log), options).await;
+            if let Some(group) = self.superseding_group(provisional).await? {
+                self.check_applied(provisional.shared_with(&group).index)?;
+                return self.enter(id, Present::InVain(log, provisional), options).await;
             }
             listeners = self.bind_given().await?;
         }
@@ -186,6 +186,7 @@ impl Builder {
         let alone = || Membership::founded([(id, self.given_address().unwrap_or_default())]);
         let founders = self.founders(id)?.or_else(alone).ok_or_else(zero_members)?;
         let Beginning::Found(standing) = self.beginning(id).await? else {
+            self.check_applied(Index::ZERO)?;
             return self.enter(id, Present::NoLog, options).await;
         };
         let listeners = self.bind_as(id, &founders).await?;
@@ -215,10 +216,11 @@ impl Builder {
             || self.create_log(new_identity(id, found.cluster.0), &Membership::unknown(), options);
         let (log, recovered) = match present {
             Present::NoLog => create()?,
-            Present::InVain(log) => {
+            Present::InVain(log, provisional) => {
                 tracing::warn!(identity = %log.identity(), "deleting a log that was begun in vain");
                 log.delete().map_err(storage_error)?;
-                create()?
+                OpenDatabase::delete(&*options.disk, &self.data_dir.join(FILE_NAME));
+                expecting(create()?, provisional.shared_with(&found))?
             }
             Present::Joined(log, recovered) => (log, *recovered),
         };
@@ -289,6 +291,20 @@ impl Builder {
         };
         opened.map_err(open_error)
     }
+}
+
+/// Notes that a new log lacks the entries up to `last`, so that its state machine may keep their effects.
+fn expecting(
+    (mut log, mut recovered): (Wal, Recovered),
+    last: LogPosition,
+) -> Result<(Wal, Recovered), StartError> {
+    if last > LogPosition::ZERO {
+        let mut knowledge = log.knowledge();
+        knowledge.repair_target = Some(RepairTarget { last });
+        log.remember(&knowledge).map_err(storage_error)?;
+        recovered.repair_target = knowledge.repair_target;
+    }
+    Ok((log, recovered))
 }
 
 /// Returns the identity of a new disk.

@@ -15,7 +15,7 @@ use super::addresses::Addresses;
 use super::causes::{Report, storage_error};
 use super::connect::{Network, pass_on};
 use super::lost_state::usable_groups;
-use super::provisional::Founder;
+use super::provisional::Newcomer;
 use super::servers::Servers;
 use crate::database::OpenDatabase;
 use crate::engine::Groups;
@@ -61,7 +61,7 @@ pub struct Opened {
     pub(super) has_open_admin: bool,
     pub(super) rejoins: bool,
     /// Set if the log is provisional.
-    pub(super) founder: Option<Founder>,
+    pub(super) newcomer: Option<Newcomer>,
     pub(super) callers: Option<Arc<CallerService>>,
     pub(super) report: Report,
     pub(super) dir: PathBuf,
@@ -281,13 +281,13 @@ impl Opened {
             pause,
         };
         let link = node.link();
-        let founder = opened.founder;
+        let newcomer = opened.newcomer;
         let duties = async move {
             let may_be_replaced =
-                || founder.as_ref().is_some_and(|founder| founder.may_be_replaced(&link));
+                || newcomer.as_ref().is_some_and(|newcomer| newcomer.may_be_replaced(&link));
             let passing = pass_on(happened, &notices, may_be_replaced);
-            let founding = async {
-                let reason = founder.as_ref()?.watch(&link, pause).await?;
+            let watching = async {
+                let reason = newcomer.as_ref()?.watch(&link, pause).await?;
                 notices.send(Notice::WrongDisk(reason)).await.ok()
             };
             let saving = async {
@@ -295,7 +295,7 @@ impl Opened {
                     link.request_stop(maintaining.await).await;
                 }
             };
-            tokio::join!(passing, founding, scrubbing, saving, addresses.run())
+            tokio::join!(passing, watching, scrubbing, saving, addresses.run())
         };
         let stopped = node.stopped();
         kontiki_platform::spawn(async move {

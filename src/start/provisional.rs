@@ -3,12 +3,12 @@
 //! A node with an empty directory founds or restores a group if no member answers, because one node has
 //! to be the first. So its log is *provisional* until a leader writes to it. Such a log has acknowledged
 //! nothing, and makes way if the group turns out to exist without it: a start then joins the group as
-//! with an empty directory, and a running founder stops for that start.
+//! with an empty directory, and a running node stops for that start.
 
 use std::time::Duration;
 
-use kontiki_core::{Incarnation, Index, LogStore, NodeId};
-use kontiki_grpc::Found;
+use kontiki_core::{Incarnation, Index, LogPosition, LogStore};
+use kontiki_grpc::{Discovered, Found};
 use kontiki_storage::{Identity, Recovered, Wal, is_successor};
 use tokio::time::sleep;
 
@@ -23,14 +23,14 @@ use crate::sync::lock;
 pub(super) struct Provisional {
     identity: Identity,
     /// Zero, unless the log begins with a backup.
-    last: Index,
+    last: LogPosition,
     /// True for the log of a founder that has not even voted.
     pub(super) is_unused_founding: bool,
 }
 
 /// A running node whose log was provisional at its start.
 #[derive(Debug)]
-pub(super) struct Founder {
+pub(super) struct Newcomer {
     pub(super) settings: Builder,
     pub(super) log: Provisional,
 }
@@ -48,21 +48,26 @@ impl Provisional {
             && !was_admitted(&log.saved_groups().replicas);
         is_provisional.then_some(Self {
             identity: recovered.identity,
-            last: last.index,
+            last,
             is_unused_founding: is_founder && is_empty && log.is_unused(),
         })
+    }
+
+    /// Returns the part of this log that a group has too: the backup from which both were restored.
+    pub(super) fn shared_with(self, group: &Discovered) -> LogPosition {
+        if group.cluster.0 == self.identity.cluster_id { self.last } else { LogPosition::ZERO }
     }
 }
 
 impl Builder {
-    /// Returns a member of the group for which this log must make way, if all answers agree on that.
-    pub(super) async fn witness_against(
+    /// Returns the group for which this log must make way, if all answers agree on that.
+    pub(super) async fn superseding_group(
         &self,
         log: Provisional,
-    ) -> Result<Option<NodeId>, StartError> {
+    ) -> Result<Option<Discovered>, StartError> {
         let groups = self.existing_groups(log.identity.node_id).await?;
         let is_in_vain = groups.iter().all(|found| self.supersedes(found, log));
-        Ok(groups.first().filter(|_| is_in_vain).map(|found| found.group.node))
+        Ok(groups.into_iter().next().filter(|_| is_in_vain).map(|found| found.group))
     }
 
     /// Returns whether a group exists that will never count this log.
@@ -71,7 +76,7 @@ impl Builder {
         let group = &found.group;
         let is_same_cluster = group.cluster.0 == cluster_id;
         // An operator has put this backup into the directory, to succeed the group that answers.
-        if !is_same_cluster && log.last > Index::ZERO && self.backup.is_none() {
+        if !is_same_cluster && log.last.index > Index::ZERO && self.backup.is_none() {
             return false;
         }
         let has_missed_restore =
@@ -91,7 +96,7 @@ impl Builder {
     }
 }
 
-impl Founder {
+impl Newcomer {
     /// Asks the other members after each pause, while the log is provisional. Returns the reason to
     /// stop, if the log turns out to be in vain.
     pub(super) async fn watch<R>(&self, link: &Link<R>, pause: Duration) -> Option<String> {
@@ -102,10 +107,10 @@ impl Founder {
             if !self.is_provisional(link) {
                 return None;
             }
-            if let Ok(Some(witness)) = self.settings.witness_against(log).await {
+            if let Ok(Some(Discovered { node, .. })) = self.settings.superseding_group(log).await {
                 return Some(format!(
                     "this node has begun a group with an empty directory, but the group exists \
-                     already, says node {witness}; start this node again, so that it joins the group"
+                     already, says node {node}; start this node again, so that it joins the group"
                 ));
             }
         }
@@ -118,6 +123,6 @@ impl Founder {
     }
 
     fn is_provisional<R>(&self, link: &Link<R>) -> bool {
-        lock(&link.status).last == self.log.last
+        lock(&link.status).last == self.log.last.index
     }
 }

@@ -5,7 +5,7 @@ use kontiki::{Builder, StartErrorKind, StopReason};
 use tokio::time::{sleep, timeout};
 
 use crate::kit::site::{Running, Site, stop};
-use crate::kit::{ELECTION, LIMIT, eventually, id, simulate};
+use crate::kit::{ELECTION, LIMIT, eventually, id, simulate, world};
 
 const STEP: u64 = 1 << 32;
 
@@ -105,7 +105,8 @@ async fn return_first(
     }
     let reason = timeout(LIMIT, alone.node.stopped()).await.expect("it stops");
     assert!(matches!(reason, StopReason::WrongDisk(_)), "{reason}");
-    nodes.push(Running::start(first(site.founder(3))).await);
+    // The state machine keeps what it has restored.
+    nodes.push(Running::start_with(first(site.founder(3)), alone.list.reopened()).await);
     for running in &nodes {
         running.read().await;
         running.settle(3).await;
@@ -133,6 +134,34 @@ fn a_node_of_a_restored_group_rejoins_with_or_without_the_old_backup() {
             assert_eq!(nodes[2].read().await, ["a", "b"]);
             assert_eq!(voters(&nodes[2]), [1, 2, 3 + round * STEP]);
         }
+    });
+}
+
+#[test]
+fn a_node_that_has_joined_a_founder_in_vain_rejoins_the_restored_group() {
+    simulate(async {
+        let site = Site::new(5);
+        let file = site.path("backup");
+        let old = site.establish("a", Builder::rejoin).await;
+        old[0].node.backup(&file).await.expect("saved");
+        site.share(1, &file);
+        stop(old).await;
+        (1..=5).for_each(|number| site.lose_disk(number));
+        stop(site.establish("b", |builder| builder.rejoin().restore(&file)).await).await;
+
+        [4, 5].into_iter().for_each(|number| site.lose_disk(number));
+        let _founder = Running::start(site.founder(5).rejoin()).await;
+        let joiner = Running::start(site.founder(4).rejoin().never_found()).await;
+        // The founder does not notice the others, and keeps offering its own group.
+        let mut nodes = Vec::new();
+        for number in 1..=3 {
+            world().network().cut(5, number);
+            nodes.push(Running::start(site.founder(number).rejoin()).await);
+        }
+        let reason = timeout(LIMIT, joiner.node.stopped()).await.expect("it stops");
+        assert!(matches!(reason, StopReason::WrongDisk(_)), "{reason}");
+        let four = Running::start(site.founder(4).rejoin().never_found()).await;
+        assert_eq!(four.read().await, ["a", "b"]);
     });
 }
 
