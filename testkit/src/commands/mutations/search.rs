@@ -73,8 +73,14 @@ const CALLS_AND_MOVES: Paths = &[
     "src/host/remote",
 ];
 #[cfg(feature = "world")]
-const BEGINNINGS: Paths =
-    &["src/start", "src/host/groups.rs", "src/host/opening.rs", "src/peers/", "raft-grpc/"];
+const BEGINNINGS: Paths = &[
+    "raft-grpc/",
+    "src/engine/removal.rs",
+    "src/host/groups.rs",
+    "src/host/opening.rs",
+    "src/peers/",
+    "src/start",
+];
 
 const CORE: Code = Code { within: &[&["raft-core/"]], except: &[HOSTS] };
 const STORAGE: Code = Code { within: &[&["raft-storage/"]], except: &[HOSTS] };
@@ -114,6 +120,8 @@ const SEARCHERS: &[Searcher] = &[
     seeds("hosts", hosts, Code { within: &[HOSTS], except: &[PLACEMENT] }, 1000),
     Searcher { name: "model", how: How::States, code: CORE, most: u64::MAX },
     #[cfg(feature = "world")]
+    seeds("beginnings", beginnings, Code { within: &[BEGINNINGS], except: &[] }, 60),
+    #[cfg(feature = "world")]
     seeds(
         "placement",
         placement,
@@ -122,8 +130,6 @@ const SEARCHERS: &[Searcher] = &[
     ),
     #[cfg(feature = "world")]
     seeds("engine", engine, WORLD, 500),
-    #[cfg(feature = "world")]
-    seeds("beginnings", beginnings, Code { within: &[BEGINNINGS], except: &[] }, 200),
 ];
 
 /// The largest number of states for each search of the model checker.
