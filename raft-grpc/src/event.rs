@@ -3,6 +3,7 @@
 use kontiki_core::{Incarnation, NodeId, Snapshot, Term};
 use tokio::sync::mpsc;
 
+use crate::config::ClusterId;
 use crate::refusal::Refused;
 
 /// An event about a peer, for the engine.
@@ -42,6 +43,14 @@ pub enum PeerEvent {
         node: NodeId,
         /// Its address.
         address: String,
+    },
+    /// This node is about to found a group, but was called by a member of an existing one, which knows
+    /// it with another disk. Reported at each such call.
+    FoundedBefore {
+        /// The caller.
+        peer: NodeId,
+        /// The caller's cluster.
+        cluster: ClusterId,
     },
     /// Two processes with the same identity are running, because a data directory was copied. The
     /// second one is rejected while the first one runs.

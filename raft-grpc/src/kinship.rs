@@ -16,6 +16,7 @@ use http::Uri;
 use kontiki_core::{Incarnation, NodeId};
 use tokio::time::Instant;
 
+use crate::event::{PeerEvent, report};
 use crate::failure::Failure;
 use crate::hello::{Hello, KINSHIP_REVISION};
 use crate::peer::{Kind, Peer};
@@ -107,7 +108,13 @@ impl Shared {
         let is_known =
             peer.as_ref().and_then(|it| it.disk()).map(|it| it == hello.from.incarnation);
         let is_unrelated = knows_us.is_none() && is_known.is_none() && !is_removed;
-        let error = match (self.kinship.standing(), hello.claim.standing) {
+        let standings = (self.kinship.standing(), hello.claim.standing);
+        // The founders may have asked in vain, because the group has moved on to other members.
+        if standings == (Founding, Recorded) && knows_us == Some(false) {
+            let cluster = hello.from.cluster;
+            report(&self.events, PeerEvent::FoundedBefore { peer: from, cluster });
+        }
+        let error = match standings {
             // Every membership names all founders of its group, as members or as removed.
             (Recorded, Founding) if peer.is_none() && !is_removed => {
                 HandshakeError::NotMember { from, node }

@@ -61,26 +61,19 @@ impl Network {
     }
 }
 
-/// Forwards the events that concern the node, and logs the others. A removal is not final if the node
-/// `may_be_replaced`.
+/// Forwards the events that concern the node, and logs the others. `judge` may find a reason to stop.
 pub(super) async fn pass_on(
     mut events: mpsc::Receiver<PeerEvent>,
     notices: &mpsc::Sender<Notice>,
-    may_be_replaced: impl Fn() -> bool,
+    judge: impl Fn(&PeerEvent) -> Option<String>,
 ) {
     while let Some(event) = events.recv().await {
         let notice = match event {
+            _ if let Some(reason) = judge(&event) => Notice::WrongDisk(reason),
             PeerEvent::Identified { peer, incarnation } => Notice::Identified { peer, incarnation },
             PeerEvent::Gone { peer } => Notice::PeerGone(peer),
             PeerEvent::SnapshotReceived { from, term, snapshot } => {
                 Notice::SnapshotReceived { from, term, snapshot }
-            }
-            PeerEvent::RefusedUs { reason: Refused::Removed, peer, .. } if may_be_replaced() => {
-                Notice::WrongDisk(format!(
-                    "this node has begun a group with an empty directory, but the group has removed \
-                     or replaced it, says node {peer}; start this node again, so that it looks for \
-                     its place in the group"
-                ))
             }
             PeerEvent::RefusedUs { reason: Refused::Removed, .. } => Notice::Removed,
             PeerEvent::RefusedUs {

@@ -148,7 +148,8 @@ impl Builder {
                     *knocking = Some(Knocking::begin(self, lost, &group).await?);
                 }
                 Ok(Err(Kind::DiskLost.error(format!(
-                    "the leader has not replaced this node, and needs rejoin too: {error}"
+                    "the leader has not replaced this node yet; start this node again, and check that the \
+                     leader has rejoin too: {error}"
                 ))))
             }
             Err(error) => Err(error),

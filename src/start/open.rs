@@ -170,8 +170,7 @@ impl Builder {
                 .bind_newer(address_in(&recovered.founders, id), stored_address(&recovered))
                 .await?;
         }
-        let is_founding = provisional.is_some_and(|log| log.is_unused_founding);
-        let standing = if is_founding { Standing::Founding } else { Standing::Expected };
+        let standing = provisional.map_or(Standing::Expected, |log| self.standing_with(log));
         Ok(Begun { log, recovered, listeners, standing, others: BTreeMap::new() })
     }
 

@@ -283,9 +283,8 @@ impl Opened {
         let link = node.link();
         let newcomer = opened.newcomer;
         let duties = async move {
-            let may_be_replaced =
-                || newcomer.as_ref().is_some_and(|newcomer| newcomer.may_be_replaced(&link));
-            let passing = pass_on(happened, &notices, may_be_replaced);
+            let passing =
+                pass_on(happened, &notices, |event| newcomer.as_ref()?.judge(&link, event));
             let watching = async {
                 let reason = newcomer.as_ref()?.watch(&link, pause).await?;
                 notices.send(Notice::WrongDisk(reason)).await.ok()

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use kontiki_core::{Incarnation, Index, LogPosition, LogStore};
-use kontiki_grpc::{Discovered, Found};
+use kontiki_core::{Incarnation, Index, LogPosition, LogStore, NodeId};
+use kontiki_grpc::{Discovered, Found, PeerEvent, Refused, Standing};
 use kontiki_storage::{Identity, Recovered, Wal, is_successor};
 use tokio::time::sleep;
 
@@ -25,7 +25,7 @@ pub(super) struct Provisional {
     /// Zero, unless the log begins with a backup.
     last: LogPosition,
     /// True for the log of a founder that has not even voted.
-    pub(super) is_unused_founding: bool,
+    is_unused_founding: bool,
 }
 
 /// A running node whose log was provisional at its start.
@@ -70,17 +70,33 @@ impl Builder {
         Ok(groups.into_iter().next().filter(|_| is_in_vain).map(|found| found.group))
     }
 
+    /// Returns the standing with which a node resumes this log. A founder has no evidence of a group.
+    pub(super) fn standing_with(&self, log: Provisional) -> Standing {
+        let has_restored = log.last.index > Index::ZERO && !self.is_deliberate(log);
+        if log.is_unused_founding || has_restored { Standing::Founding } else { Standing::Expected }
+    }
+
+    /// Returns whether an operator has put a backup into the directory, to succeed whatever group exists.
+    fn is_deliberate(&self, log: Provisional) -> bool {
+        log.last.index > Index::ZERO && self.backup.is_none()
+    }
+
+    /// Returns whether a cluster is that of this log, or may have succeeded it without this node.
+    fn is_own_cluster(&self, cluster_id: u64, log: Provisional) -> bool {
+        cluster_id == log.identity.cluster_id
+            || !self.is_deliberate(log)
+                && is_successor(cluster_id, self.cluster_id.unwrap_or_default())
+    }
+
     /// Returns whether a group exists that will never count this log.
     fn supersedes(&self, found: &Found, log: Provisional) -> bool {
         let Identity { cluster_id, node_id: id, incarnation } = log.identity;
         let group = &found.group;
         let is_same_cluster = group.cluster.0 == cluster_id;
-        // An operator has put this backup into the directory, to succeed the group that answers.
-        if !is_same_cluster && log.last.index > Index::ZERO && self.backup.is_none() {
+        if !is_same_cluster && self.is_deliberate(log) {
             return false;
         }
-        let has_missed_restore =
-            !is_same_cluster && is_successor(group.cluster.0, self.cluster_id.unwrap_or_default());
+        let has_missed_restore = !is_same_cluster && self.is_own_cluster(group.cluster.0, log);
         let is_replaced = self.id_in(&group.membership, id) != id;
         let has_lost_disk = is_same_cluster
             && Incarnation::new(incarnation).is_some_and(|own| found.knows_other_disk(id, own));
@@ -108,21 +124,37 @@ impl Newcomer {
                 return None;
             }
             if let Ok(Some(Discovered { node, .. })) = self.settings.superseding_group(log).await {
-                return Some(format!(
-                    "this node has begun a group with an empty directory, but the group exists \
-                     already, says node {node}; start this node again, so that it joins the group"
-                ));
+                return Some(advice(node));
             }
         }
     }
 
-    /// Returns whether a refusal of this node's id may concern an earlier disk, whose member was
-    /// replaced. The next start finds out.
-    pub(super) fn may_be_replaced<R>(&self, link: &Link<R>) -> bool {
-        self.settings.rejoins && self.is_provisional(link)
+    /// Returns the reason to stop, if an event of the transport says that the log is in vain.
+    pub(super) fn judge<R>(&self, link: &Link<R>, event: &PeerEvent) -> Option<String> {
+        let witness = match event {
+            PeerEvent::FoundedBefore { peer, cluster } => {
+                self.settings.is_own_cluster(cluster.0, self.log).then_some(peer)
+            }
+            // A removal may concern an earlier disk, whose member was replaced. The next start finds out.
+            PeerEvent::RefusedUs {
+                peer,
+                reason: Refused::Removed | Refused::Incarnation { .. },
+                ..
+            } => self.settings.rejoins.then_some(peer),
+            _ => None,
+        };
+        witness.filter(|_| self.is_provisional(link)).map(|peer| advice(*peer))
     }
 
     fn is_provisional<R>(&self, link: &Link<R>) -> bool {
         lock(&link.status).last == self.log.last.index
     }
+}
+
+fn advice(witness: NodeId) -> String {
+    format!(
+        "this node has begun with an empty directory, but its group exists already, says node \
+         {witness}; start this node again, so that it joins the group; if it stops again, add the \
+         present members to its settings, or stop node {witness} if that group was given up"
+    )
 }

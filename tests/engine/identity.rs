@@ -127,6 +127,25 @@ fn founders_stop_if_a_member_with_a_group_starts_just_after_them() {
 }
 
 #[test]
+fn empty_founders_stop_when_a_later_member_calls_them() {
+    simulate(async {
+        let site = Site::new(3);
+        let nodes = site.establish("a", |builder| builder).await;
+        add_voter(&site, &nodes[0], 4).await;
+        let four = Running::start(site.node(4).join(&site.addresses)).await;
+        four.settle(4).await;
+        stop(nodes).await;
+        [1, 2].into_iter().for_each(|number| site.lose_disk(number));
+        for running in
+            [Running::start(site.founder(1)).await, Running::start(site.founder(2)).await]
+        {
+            let reason = timeout(LIMIT, running.node.stopped()).await.expect("stops");
+            assert!(reason.to_string().contains("exists already, says node 4"), "{reason}");
+        }
+    });
+}
+
+#[test]
 fn empty_volumes_found_no_group_beside_a_running_member() {
     simulate(async {
         let site = Site::new(3);

@@ -207,7 +207,8 @@ impl Shared {
         }
         if cluster.as_ref().is_some_and(|known| !known.may_be_kin(&found)) {
             let reason = "the node belongs to another cluster than the one that this caller has \
-                          connected to; after a restore, connect again";
+                          connected to; connect again if you have restored the cluster, and otherwise \
+                          stop that node";
             return Err(Obstacle::Refused(reason.to_owned()));
         }
         if cluster.as_ref().is_none_or(|known| known.group.index < found.group.index) {

@@ -35,13 +35,15 @@ pub(in crate::commands) fn run_seed(seed: u64) -> Result<Run<History<ListAppend>
         let cluster = Cluster::begin(world, dice).await;
         // The same machines lose their disks each time, so that replacements are replaced too.
         let machines = pick_some(dice, cluster.world.machines(), usize::MAX);
-        for _ in 0..dice.pick(&[0, 1, 2]) {
+        let rounds = dice.pick(&[0, 1, 2]);
+        for _ in 0..rounds {
             let count = 1 + dice.below(machines.len() as u64 / 2) as usize;
             lose_minority(&cluster, &machines[..count], dice).await;
         }
-        match dice.below(4) {
+        match dice.below(5) {
             0 => lose_majority(&cluster, &machines[..=machines.len() / 2]).await,
             1 => lose_log(&cluster, &machines[0]).await,
+            2 if machines.len() == 5 && rounds == 0 => lose_founders(&cluster).await,
             _ if cluster.has_hosts => {}
             _ => leave_at_once(&cluster, &machines[..3], dice).await,
         }
@@ -115,6 +117,23 @@ async fn lose_majority(cluster: &Arc<Cluster>, victims: &[Machine]) {
     }
     sleep(8 * SECOND).await;
     assert_eq!(cluster.facts().answers, answers, "a second cluster answers the caller");
+}
+
+/// Lets two members return with empty disks, and with settings that name only each other and a member
+/// that is down. The others call them, so they must not elect a leader.
+async fn lose_founders(cluster: &Cluster) {
+    let victims = [1, 2].map(|id| cluster.world.machine(id));
+    cluster.world.machine(3).kill();
+    cluster.facts().listed = Some(3);
+    victims.iter().for_each(|victim| cluster.lose_disk(victim));
+    for _ in 0..40 {
+        for victim in &victims {
+            drop(victim.start());
+            let leader = root(victim).and_then(|node| node.status().leadership.leader);
+            assert_eq!(leader, None, "{victim:?} has begun a second cluster");
+        }
+        sleep(SECOND / 10).await;
+    }
 }
 
 /// Starts a member without its log, but with the files of its state machine. It cannot run, so it must

@@ -40,6 +40,8 @@ pub(super) struct Facts {
     pub(super) answers: u64,
     /// False if the operator has removed `restore` from the settings.
     pub(super) has_backup_setting: bool,
+    /// Set if the settings name only the first members, as those of the founders do after a growth.
+    pub(super) listed: Option<u64>,
     backup: Option<Vec<u8>>,
     is_recovered: bool,
     caller: Option<Caller>,
@@ -71,9 +73,10 @@ impl Cluster {
 
     /// Adds the settings, which are the same at each start of a machine.
     pub(super) fn configure(&self, builder: Builder) -> Builder {
-        let members = (1..=self.founders).map(|id| (id, self.world.machine(id).address()));
-        let mut builder = builder.members(members).rejoin();
         let facts = self.facts();
+        let listed = 1..=facts.listed.unwrap_or(self.founders);
+        let members = listed.map(|id| (id, self.world.machine(id).address()));
+        let mut builder = builder.members(members).rejoin();
         if facts.backup.is_some() && facts.has_backup_setting {
             builder = builder.restore(BACKUP);
         }
