@@ -26,8 +26,6 @@ use crate::error::ReadError;
 
 /// The longest time for which one attempt waits for a change.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
-/// The most queries that run on one replica at once, so that other groups find threads too.
-pub(super) const QUERIES_MAX: usize = 8;
 
 /// One attempt at a query.
 #[derive(Clone, Debug, Serialize, Deserialize)]

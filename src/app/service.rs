@@ -13,12 +13,14 @@ use tokio::time::{Instant, timeout_at};
 use super::decode_test::DecodeTests;
 use super::home::Home;
 use super::host::TokioHost;
-use super::querying::QUERIES_MAX;
 use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Session;
 use crate::status::AppStatus;
 use crate::sync::watch;
+
+/// The most queries that run on one replica at once, so that other groups find threads too.
+const QUERIES_MAX: usize = 8;
 
 /// A replica and its connection to the group. It does not keep the node running.
 pub(super) struct Service<A> {
@@ -30,6 +32,7 @@ pub(super) struct Service<A> {
     pub(super) facts: watch::Sender<Facts>,
     pub(super) decode_tests: DecodeTests,
     /// A permit for each query that may still run.
+    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     pub(super) queries: Arc<Semaphore>,
     pub(super) home: Home,
 }
