@@ -170,6 +170,8 @@ async fn delete_doomed(site: &Site) -> Result<(), String> {
     let doomed = site.facts().doomed.clone();
     for group in doomed {
         for machine in site.world.machines() {
+            // A power cut within a write may end a machine just after the world was healed.
+            drop(machine.start().await);
             let removed = operator::remove(site, &machine, group).await;
             if removed != Some(Ok(())) {
                 return Err(format!("{machine:?} cannot remove group {group}: {removed:?}"));

@@ -120,7 +120,7 @@ const SEARCHERS: &[Searcher] = &[
     seeds("hosts", hosts, Code { within: &[HOSTS], except: &[PLACEMENT] }, 1000),
     Searcher { name: "model", how: How::States, code: CORE, most: u64::MAX },
     #[cfg(feature = "world")]
-    seeds("beginnings", beginnings, Code { within: &[BEGINNINGS], except: &[] }, 60),
+    seeds("beginnings", beginnings, Code { within: &[BEGINNINGS], except: &[] }, 300),
     #[cfg(feature = "world")]
     seeds(
         "placement",
