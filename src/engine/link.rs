@@ -36,6 +36,7 @@ pub(crate) struct Shared<R> {
     pub(crate) requests: Arc<Mailbox<Request<R>>>,
     /// A permit for each request that may still wait for the engine, which returns it.
     pub(crate) room: Arc<Semaphore>,
+    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     pub(crate) blocking: Blocking,
     /// Runs queries, and other jobs that lock a state and may therefore wait for a query.
     pub(crate) locking: Blocking,
