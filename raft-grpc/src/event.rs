@@ -44,14 +44,6 @@ pub enum PeerEvent {
         /// Its address.
         address: String,
     },
-    /// This node is about to found a group, but was called by a member of an existing one, which knows
-    /// it with another disk. Reported at each such call.
-    FoundedBefore {
-        /// The caller.
-        peer: NodeId,
-        /// The caller's cluster.
-        cluster: ClusterId,
-    },
     /// Two processes with the same identity are running, because a data directory was copied. The
     /// second one is rejected while the first one runs.
     Twins {
@@ -66,6 +58,14 @@ pub enum PeerEvent {
         term: Term,
         /// The position and membership of the snapshot.
         snapshot: Snapshot,
+    },
+    /// This node is about to found a group, but was called by a member of an existing one, which knows
+    /// it with another disk. Reported at each such call.
+    FoundedBefore {
+        /// The caller.
+        peer: NodeId,
+        /// The caller's cluster.
+        cluster: ClusterId,
     },
 }
 
