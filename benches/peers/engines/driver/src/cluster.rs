@@ -11,12 +11,19 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use crate::Error;
-use crate::plan::{Call, Setup, System, Workload};
+use crate::plan::{Call, Language, Setup, System, Workload};
 use crate::process::{Node, POLL, Process};
 use crate::programs::command;
 
 /// The longest wait for anything but the load itself.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A JVM has finished compiling if it compiles for at most this share of a run.
+const COMPILING_SHARE_MAX: f64 = 0.03;
+/// The longest wait for that.
+const COMPILING_MAX: Duration = Duration::from_secs(180);
+/// The callers with which a JVM warms up. They make many batches, so that rare paths are compiled too.
+const WARM_CALLERS: u64 = 32;
 
 /// The figures of one run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,6 +47,7 @@ pub struct Timing {
 }
 
 pub struct Cluster {
+    system: System,
     workload: Workload,
     nodes: Vec<Node>,
     /// The directories are removed after the nodes have been killed.
@@ -86,7 +94,7 @@ impl Cluster {
         };
         let processes = if workload.setup == Setup::Memory { 1 } else { 3 };
         let nodes = (1..=processes).map(start).collect::<Result<_, _>>()?;
-        Ok(Self { workload, nodes, dir, _buffers: buffers })
+        Ok(Self { system, workload, nodes, dir, _buffers: buffers })
     }
 
     /// Waits until node 1 leads every group.
@@ -126,15 +134,52 @@ impl Cluster {
             .bytes;
         File::open(self.dir.path())?.sync_all()?; // Commits the removal of the previous run's files.
         let before = status(&self.nodes[0])?;
-        let Outcome { mut sample, bytes } = self.load(self.workload, timing, perf)?;
+        let mut bytes = first;
+        if self.system.language() == Language::Java {
+            let warming = Workload { callers: WARM_CALLERS, ..self.workload };
+            self.load_compiled(warming, timing, None, &mut bytes)?;
+        }
+        let mut sample = self.load_compiled(self.workload, timing, perf, &mut bytes)?;
         for node in &self.nodes {
             let megabytes = node.process.peak_bytes()? as f64 / 1e6;
             sample.peak_megabytes = sample.peak_megabytes.max(megabytes);
         }
-        self.check_counts(first.start() + bytes.start()..=first.end() + bytes.end())?;
+        self.check_counts(bytes)?;
         let after = status(&self.nodes[0])?;
         sample.has_new_term = after.led != groups || after.terms != before.terms;
         Ok(sample)
+    }
+
+    /// Repeats a load until no JVM compiles during it. Adds the bytes of all runs to `bytes`.
+    fn load_compiled(
+        &self,
+        workload: Workload,
+        timing: Timing,
+        perf: Option<&str>,
+        bytes: &mut RangeInclusive<u64>,
+    ) -> Result<Sample, Error> {
+        let tolerated = (timing.warm + timing.measure).mul_f64(COMPILING_SHARE_MAX);
+        let start = Instant::now();
+        while start.elapsed() < COMPILING_MAX {
+            let before = self.compile_times()?;
+            let outcome = self.load(workload, timing, perf)?;
+            *bytes = bytes.start() + outcome.bytes.start()..=bytes.end() + outcome.bytes.end();
+            let after = self.compile_times()?;
+            if after.into_iter().zip(before).all(|(after, before)| after - before <= tolerated) {
+                return Ok(outcome.sample);
+            }
+        }
+        Err(format!("the JVMs still compile after {COMPILING_MAX:?}").into())
+    }
+
+    /// Returns the time for which each JVM has compiled so far.
+    fn compile_times(&self) -> Result<Vec<Duration>, Error> {
+        let jvms = self.nodes.iter().filter(|_| self.system.language() == Language::Java);
+        let ask = |node: &Node| {
+            node.send("compiled")?;
+            node.answer(PATIENCE).map(|[millis]| Duration::from_millis(millis))
+        };
+        jvms.map(ask).collect()
     }
 
     fn load(
@@ -145,7 +190,8 @@ impl Cluster {
     ) -> Result<Outcome, Error> {
         let Workload { setup, callers, .. } = workload;
         let bytes = workload.bytes();
-        let node = &self.nodes[usize::from(setup == Setup::Follower)];
+        let is_on_follower = matches!(setup, Setup::Follower | Setup::Remote | Setup::Outside);
+        let node = &self.nodes[usize::from(is_on_follower)];
         let kind = if setup == Setup::Rate { "arrive" } else { "load" };
         node.send(&format!(
             "{kind} {bytes} {callers} {} {}",

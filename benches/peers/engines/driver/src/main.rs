@@ -46,13 +46,16 @@ struct Options {
     /// The systems to compare, separated by commas
     #[arg(long, value_delimiter = ',')]
     #[arg(
-        default_value = "execute,many,tables,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
+        default_value = "execute,many,tables,earlier,earlier-many,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
     )]
     systems: Vec<System>,
     /// Workloads or sets of them, separated by commas; see below
     #[arg(long, value_delimiter = ',', value_parser = Workload::parse_set)]
     #[arg(default_value = "disk,rate,follower,memory,groups")]
     workloads: Vec<std::vec::Vec<Workload>>, // The full path makes clap parse a `Vec` as one value.
+    /// The commit of the systems earlier and earlier-many, from 0e990a9 on
+    #[arg(long, value_name = "COMMIT", default_value = "0e990a9")]
+    earlier: String,
     /// The number of runs of each system and workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
@@ -70,13 +73,13 @@ struct Options {
     picture: Option<PathBuf>,
     /// Write the results into docs/internals/performance.md and engines.svg of this checkout. Runs
     /// all default systems and workloads, and uploads nothing
-    #[arg(long, conflicts_with_all = ["systems", "workloads", "picture", "perf"])]
+    #[arg(long, conflicts_with_all = ["systems", "workloads", "earlier", "picture", "perf"])]
     publish: bool,
     /// Attach perf to the nodes during each measurement, as in --perf 'record -o perf.data'
     #[arg(long, value_name = "ARGUMENTS")]
     perf: Option<String>,
-    /// Skip the build, and take the node programs from this directory, for example to measure those
-    /// of another commit. An earlier run has left them in engines/ of its build directory
+    /// Skip the build, and take the node programs from this directory. An earlier run has left them
+    /// in engines/ of its build directory
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
 }
@@ -118,7 +121,7 @@ fn compare(options: &Options) -> Result<(), Error> {
     let systems = plan.iter().flat_map(|(_, systems)| systems).copied().collect();
     match &options.programs {
         Some(dir) => programs::check(&systems, dir)?,
-        None => programs::build(&systems, &output)?,
+        None => programs::build(&systems, &output, &options.earlier)?,
     }
 
     let (results, failures) =
@@ -200,7 +203,7 @@ fn run(
                 process::check_signals()?;
                 let text =
                     sample.as_ref().map_or_else(|error| format!("FAILED: {error}"), describe);
-                eprintln!("{:<16} {:<14} {text}", workload.to_string(), system.name());
+                eprintln!("{:<16} {:<20} {text}", workload.to_string(), system.name());
                 failures += u32::from(sample.is_err());
                 results.add(workload, system, sample.ok());
             }

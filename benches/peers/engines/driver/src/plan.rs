@@ -11,7 +11,7 @@ pub const PEAK_CALLERS: u64 = 1024;
 const SETS: [(&str, &str); 6] = [
     ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
     ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
-    ("follower", "disk/16/1024 follower/16/1024"),
+    ("follower", "disk/16/1024 follower/16/1024 remote/16/1024 outside/16/1024"),
     ("memory", "memory/16/1 memory/16/1024"),
     ("overload", "disk/16/1024 disk/16/102400"),
     ("groups", "groups/1/256 groups/64/256"),
@@ -25,6 +25,8 @@ pub fn help() -> String {
   disk/BYTES/CALLERS     one group in three processes, with TCP and synced logs
   rate/BYTES/RATE        like disk, with so many calls per second that begin independently
   follower/BYTES/CALLERS like disk, with the callers on a follower
+  remote/BYTES/CALLERS   like follower, with callers that use Host::remote
+  outside/BYTES/CALLERS  like follower, with callers that use a Caller
   memory/BYTES/CALLERS   one group in one process, without disk and network
   groups/GROUPS/CALLERS  like disk, with 16-byte commands that are spread over many groups
   rows/ROWS/CALLERS      like disk, with commands that replace random rows of 256 bytes
@@ -47,9 +49,13 @@ pub enum System {
     Many,
     /// The same with its rows in tables: rows
     Tables,
+    /// Like execute, at the commit of --earlier
+    Earlier,
+    /// Like many, at that commit
+    EarlierMany,
     /// Kontiki with a plain state machine: disk and memory
     Propose,
-    /// The Go library: all but memory
+    /// The Go library: all but remote, outside and memory
     Dragonboat,
     /// The Go library hashicorp/raft: disk and rate
     Hashicorp,
@@ -70,6 +76,8 @@ impl System {
             Self::Execute => "execute",
             Self::Many => "execute_many",
             Self::Tables => "Tables",
+            Self::Earlier => "earlier execute",
+            Self::EarlierMany => "earlier execute_many",
             Self::Propose => "propose",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp/raft",
@@ -80,10 +88,11 @@ impl System {
         }
     }
 
-    /// Returns the file name of the node program. Those of Rust are also the names of packages.
+    /// Returns the file name of the node program. Those of `Language::Rust` are also packages.
     pub fn program(self) -> &'static str {
         match self {
             Self::Execute | Self::Many | Self::Tables | Self::Propose => "node-kontiki",
+            Self::Earlier | Self::EarlierMany => "node-earlier",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp",
             Self::Jraft => "engines/JRaftNode.class",
@@ -97,6 +106,7 @@ impl System {
         match self {
             Self::Dragonboat | Self::Hashicorp => Language::Go,
             Self::Jraft | Self::Aeron => Language::Java,
+            Self::Earlier | Self::EarlierMany => Language::EarlierRust,
             _ => Language::Rust,
         }
     }
@@ -109,6 +119,8 @@ impl System {
 #[derive(Clone, Copy, PartialEq)]
 pub enum Language {
     Rust,
+    /// Rust, with the crates of an earlier commit.
+    EarlierRust,
     Go,
     Java,
 }
@@ -122,6 +134,10 @@ pub enum Setup {
     Rate,
     /// The same, with the callers on node 2.
     Follower,
+    /// The same, with callers that use `Host::remote`.
+    Remote,
+    /// The same, with callers that use a `Caller`.
+    Outside,
     /// One group in one process, without disk and network.
     Memory,
     /// Three processes that can host many groups.
@@ -164,6 +180,8 @@ impl Workload {
             ["disk", bytes, callers] => (Setup::Disk, call(bytes)?, callers),
             ["rate", bytes, rate] => (Setup::Rate, call(bytes)?, rate),
             ["follower", bytes, callers] => (Setup::Follower, call(bytes)?, callers),
+            ["remote", bytes, callers] => (Setup::Remote, call(bytes)?, callers),
+            ["outside", bytes, callers] => (Setup::Outside, call(bytes)?, callers),
             ["memory", bytes, callers] => (Setup::Memory, call(bytes)?, callers),
             ["rows", rows, callers] => {
                 (Setup::Rows(number("ROWS", rows, 1 << 30)?), Call::Write(256), callers)
@@ -211,6 +229,10 @@ impl Workload {
     pub fn variant(self, system: System) -> Option<&'static str> {
         let is_plain = self.call != Call::Read && !self.is_overload();
         match (self.setup, system) {
+            (_, System::Earlier) => self.variant(System::Execute),
+            (_, System::EarlierMany) => self.variant(System::Many),
+            (Setup::Remote, System::Execute) if is_plain => Some("remote"),
+            (Setup::Outside, System::Execute) if is_plain => Some("outside"),
             (Setup::Disk | Setup::Rate | Setup::Follower, System::Execute) => Some("execute"),
             (Setup::Disk, System::Many) if is_plain => Some("many"),
             (Setup::Disk, System::Propose) => Some("propose"),
@@ -243,6 +265,8 @@ impl fmt::Display for Workload {
             Setup::Disk => write!(f, "disk/{call}/{}", self.callers),
             Setup::Rate => write!(f, "rate/{call}/{}", self.callers),
             Setup::Follower => write!(f, "follower/{call}/{}", self.callers),
+            Setup::Remote => write!(f, "remote/{call}/{}", self.callers),
+            Setup::Outside => write!(f, "outside/{call}/{}", self.callers),
             Setup::Memory => write!(f, "memory/{call}/{}", self.callers),
             Setup::Rows(rows) => write!(f, "rows/{rows}/{}", self.callers),
             Setup::Groups(groups) => write!(f, "groups/{groups}/{}", self.callers),

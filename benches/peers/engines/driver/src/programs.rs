@@ -1,6 +1,8 @@
 //! Builds the node programs of the chosen systems.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -63,15 +65,16 @@ pub fn command(system: System, dir: &Path, buffers: &Path) -> Command {
     command
 }
 
-pub fn build(systems: &BTreeSet<System>, output: &Path) -> Result<(), Error> {
-    for language in [Language::Go, Language::Java, Language::Rust] {
+pub fn build(systems: &BTreeSet<System>, output: &Path, earlier: &str) -> Result<(), Error> {
+    for language in [Language::Go, Language::Java, Language::EarlierRust, Language::Rust] {
         let chosen = systems.iter().filter(|it| it.language() == language);
         let programs: Vec<_> = chosen.map(|it| it.program()).collect();
         match language {
             _ if programs.is_empty() => {}
             Language::Go => build_go(&programs, output)?,
             Language::Java => build_java(&programs, output)?,
-            Language::Rust => build_rust(&programs, output)?,
+            Language::EarlierRust => build_earlier(earlier, output)?,
+            Language::Rust => build_rust(&workspace(), &programs, output)?,
         }
     }
     Ok(())
@@ -109,7 +112,48 @@ fn build_java(programs: &[&str], output: &Path) -> Result<(), Error> {
     run(javac.current_dir(&sources))
 }
 
-fn build_rust(programs: &[&str], output: &Path) -> Result<(), Error> {
+/// Builds today's node program with the crates of an earlier commit. This replaces today's program in
+/// `output`, so build that afterwards.
+fn build_earlier(commit: &str, output: &Path) -> Result<(), Error> {
+    let tree = output.join("earlier").join(resolve(commit)?);
+    let peers = tree.join("benches/peers");
+    if !peers.join("engines").is_symlink() {
+        let archive = tree.with_extension("tar");
+        fs::create_dir_all(&tree)?;
+        let mut git = Command::new("git");
+        git.arg("-C").arg(workspace().join("../..")).args(["archive", "--output"]);
+        run(git.arg(&archive).arg(commit))?;
+        let mut tar = Command::new("tar");
+        run(tar
+            .arg("-xf")
+            .arg(&archive)
+            .arg("--exclude=benches/peers/engines")
+            .current_dir(&tree))?;
+        fs::remove_file(archive)?;
+        symlink(workspace().join("engines"), peers.join("engines"))?;
+    }
+    for file in ["Cargo.toml", "Cargo.lock"] {
+        fs::copy(workspace().join(file), peers.join(file))?;
+    }
+    let program = System::Execute.program();
+    build_rust(&peers, &[program], output)?;
+    fs::copy(output.join(program), output.join(System::Earlier.program()))?;
+    Ok(())
+}
+
+/// Returns the full hash of a commit.
+fn resolve(commit: &str) -> Result<String, Error> {
+    let mut git = tool("git", "git", "earlier and earlier-many")?;
+    git.args(["rev-parse", "--quiet", "--verify", "--end-of-options"]);
+    let found = git.arg(format!("{commit}^{{commit}}")).current_dir(workspace()).output()?;
+    if !found.status.success() {
+        let advice = "check --earlier, or run: git fetch --unshallow";
+        return Err(format!("this clone has no commit {commit}; {advice}").into());
+    }
+    Ok(String::from_utf8(found.stdout)?.trim().to_owned())
+}
+
+fn build_rust(workspace: &Path, programs: &[&str], output: &Path) -> Result<(), Error> {
     // The packages are always the same, so that the features of their dependencies are too.
     let mut command = Command::new("cargo");
     command.args(["build", "--profile", "engines", "--workspace", "--exclude", "kontiki-peers"]);
@@ -122,7 +166,7 @@ fn build_rust(programs: &[&str], output: &Path) -> Result<(), Error> {
         }
     }
     command.arg("--target-dir").arg(output.parent().expect("it has a name"));
-    run(command.current_dir(workspace()))
+    run(command.current_dir(workspace))
 }
 
 fn run(command: &mut Command) -> Result<(), Error> {

@@ -3,13 +3,15 @@
 use std::fmt;
 
 use crate::plan::System::{
-    Aeron, Dragonboat, Execute, Hashicorp, Jraft, Limit, Many, Openraft, Propose, Tables,
+    Aeron, Dragonboat, Earlier, EarlierMany, Execute, Hashicorp, Jraft, Limit, Many, Openraft,
+    Propose, Tables,
 };
 use crate::plan::{Call, PEAK_CALLERS, Setup, System, Workload};
 use crate::results::{Figure, P50, P99, Results, THROUGHPUT, grouped, number};
 
 const CPU: Figure = |sample| sample.cpu_micros;
-const COLUMNS: [System; 8] = [Execute, Many, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Limit];
+const COLUMNS: [System; 10] =
+    [Execute, Many, Earlier, EarlierMany, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Limit];
 
 pub struct Table {
     /// The first cell names the table: it is how the table is found in the page.
@@ -32,7 +34,7 @@ fn throughput(results: &Results) -> Table {
 }
 
 fn latency(results: &Results) -> Table {
-    let systems = [Execute, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Limit];
+    let systems = [Execute, Earlier, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Limit];
     let mut table = Table::new("p50 / p99 of a call, µs", &systems, &[]);
     for workload in
         results.workloads(|it| is_ordinary(it) && it.callers == 1 || it.setup == Setup::Rate)
@@ -51,14 +53,20 @@ fn cpu(results: &Results) -> Table {
 }
 
 fn arrangements(results: &Results) -> Table {
-    let systems = [Execute, Propose, Dragonboat, Openraft];
+    let systems = [Execute, Earlier, Propose, Dragonboat, Openraft];
     let is_other = |it: &Workload| !matches!(it.setup, Setup::Disk | Setup::Rate | Setup::Rows(_));
     grid(results, "other arrangements, calls per second", &systems, is_other, THROUGHPUT)
 }
 
 fn rows(results: &Results) -> Table {
     let has_rows = |it: &Workload| matches!(it.setup, Setup::Rows(_));
-    grid(results, "random writes per second", &[Tables, Execute, Dragonboat], has_rows, THROUGHPUT)
+    grid(
+        results,
+        "random writes per second",
+        &[Tables, Execute, Earlier, Dragonboat],
+        has_rows,
+        THROUGHPUT,
+    )
 }
 
 /// Returns one figure for each system and workload.
@@ -94,7 +102,7 @@ fn overload(results: &Results) -> Table {
             callers: PEAK_CALLERS,
         });
     }
-    for system in [Execute, Propose, Dragonboat, Hashicorp] {
+    for system in [Execute, Earlier, Propose, Dragonboat, Hashicorp] {
         let median = |workload: &Workload| results.median(*workload, system, THROUGHPUT);
         let peak = workloads.iter().filter_map(median).reduce(f64::max);
         for &workload in workloads.iter().filter(|it| !results.rounds(**it, system).is_empty()) {
@@ -138,12 +146,19 @@ fn label(workload: Workload) -> String {
         Setup::Disk | Setup::Groups(_) | Setup::Rows(_) => format!("{work}, {callers}"),
         Setup::Rate => format!("{work}, {} per second", grouped(workload.callers)),
         Setup::Follower => format!("{work}, {callers} on a follower"),
+        Setup::Remote => format!("{work}, {callers} through `remote`"),
+        Setup::Outside => format!("{work}, {callers} outside"),
         Setup::Memory => format!("{work}, {callers}, in memory"),
     }
 }
 
 fn title(system: System) -> String {
-    if system.is_kontiki() { format!("`{}`", system.name()) } else { system.name().into() }
+    match system {
+        Earlier => "earlier `execute`".into(),
+        EarlierMany => "earlier `execute_many`".into(),
+        _ if system.is_kontiki() => format!("`{}`", system.name()),
+        _ => system.name().into(),
+    }
 }
 
 impl Table {
@@ -205,12 +220,13 @@ mod tests {
     fn cells_are_medians_unless_a_run_has_failed() {
         let results = results(&[
             ("disk/16/64", Execute, &[9000.0, 1000.0, 6000.0]),
+            ("disk/16/64", Earlier, &[3000.0]),
             ("disk/16/64", Propose, &[8000.0, -1.0, 8000.0]),
             ("disk/16/64", Dragonboat, &[1000.0, 3000.0]),
             ("disk/16/64", Hashicorp, &[2400.0]),
         ]);
-        let row = ["16 bytes, 64 callers", "6,000", "–", "failed", "2,000", "2,400", "–", "–", "–"];
-        assert_eq!(throughput(&results).rows, [row]);
+        let row = ["16 bytes, 64 callers", "6,000", "–", "3,000", "–", "failed", "2,000", "2,400"];
+        assert_eq!(throughput(&results).rows, [[&row[..], &["–"; 3]].concat()]);
     }
 
     #[test]

@@ -23,11 +23,6 @@ final class Program {
     /** The driver gives out fewer ports than this, so the further ports of a node are free. */
     private static final int PORT_STEP = 1024;
 
-    private static final int JVM_WARM_MIN_S = 6;
-    /** The driver waits 30 s for both phases. */
-    private static final int JVM_WARM_MAX_S = 12;
-    private static final int JVM_WARM_CALLERS = 32;
-    private static final int CALM_S = 3, CALM_COMPILING_MS = 30;
     private static final CompilationMXBean COMPILER = ManagementFactory.getCompilationMXBean();
 
     final String variant;
@@ -91,6 +86,7 @@ final class Program {
                     }
                     answer(0);
                 }
+                case "compiled" -> answer(COMPILER.getTotalCompilationTime());
                 case "load" -> {
                     int[] n = Arrays.stream(words).skip(1).mapToInt(Integer::parseInt).toArray();
                     load(member, n[0], n[1], n[2], n[3]);
@@ -102,47 +98,17 @@ final class Program {
 
     private void load(Member member, int bytes, int callers, int warmMs, int measureMs)
             throws InterruptedException {
-        // The compiler first needs many batches, and then the paths of the real load. The driver's
-        // first, brief load has no warm-up.
-        long succeeded = 0, failed = 0, warmSeconds = 0;
-        for (int warmCallers : warmMs > 0 ? new int[] {JVM_WARM_CALLERS, callers} : new int[0]) {
-            Load warmUp = new Load(member, bytes, warmCallers);
-            warmSeconds += waitForCompiler(warmUp);
-            warmUp.finish();
-            succeeded += warmUp.succeeded.get();
-            failed += warmUp.failed.get();
-        }
-
         Load load = new Load(member, bytes, callers);
         Thread.sleep(warmMs);
-        long compiled = COMPILER.getTotalCompilationTime(), start = System.nanoTime();
+        long start = System.nanoTime();
         load.isMeasuring = true;
         answer(0);
         Thread.sleep(measureMs);
         load.isMeasuring = false;
         long nanos = System.nanoTime() - start;
-        compiled = COMPILER.getTotalCompilationTime() - compiled;
         answer(load.calls(), load.failedWhileMeasuring.get(), nanos);
         load.finish();
-        if (warmMs > 0) {
-            System.err.printf("jvm: warmed up for %d s, compiled for %d ms while measured%n", warmSeconds, compiled);
-        }
-        long p50 = load.percentileNanos(50), p99 = load.percentileNanos(99);
-        succeeded += load.succeeded.get();
-        failed += load.failed.get();
-        answer(p50, p99, succeeded, failed);
-    }
-
-    /** Waits until this JVM's compiler has calmed down under the load, and returns the seconds. */
-    private int waitForCompiler(Load load) throws InterruptedException {
-        int seconds = 0;
-        for (int calm = 0; seconds < JVM_WARM_MAX_S && (seconds < JVM_WARM_MIN_S || calm < CALM_S); seconds++) {
-            load.isMeasuring = seconds % 2 == 0; // The compiler must see both branches.
-            long before = COMPILER.getTotalCompilationTime();
-            Thread.sleep(1000);
-            calm = COMPILER.getTotalCompilationTime() - before < CALM_COMPILING_MS ? calm + 1 : 0;
-        }
-        return seconds;
+        answer(load.percentileNanos(50), load.percentileNanos(99), load.succeeded.get(), load.failed.get());
     }
 
     private void answer(long... numbers) {

@@ -1,6 +1,9 @@
 //! A node of Kontiki, with the default settings. Variants: `execute` and `many` run an `App`, `host` runs one
 //! in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
-//! without disk and network. `tables:ROWS` and `map:ROWS` keep so many rows.
+//! without disk and network. `tables:ROWS` and `map:ROWS` keep so many rows. `remote` calls through
+//! `Host::remote`, and `outside` through a `Caller`.
+//!
+//! The driver also builds this program with an earlier release, so it uses no later API.
 
 mod memory;
 mod rows;
@@ -12,9 +15,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engines_load::{Error, Member, Program};
+use kontiki::host::Remote;
 use kontiki::machine::{Entry, Handle, Payload, StateMachine};
-use kontiki::{App, Consistency, Context, GroupId, Host, Index, Node, NodeId, Tables};
+use kontiki::{App, Caller, CallerLimits, Consistency, Context, GroupId, Host, Index};
+use kontiki::{Node, NodeId, Tables};
 use serde::{Deserialize, Serialize};
+
+/// The longest wait for the other nodes.
+const START_MAX: Duration = Duration::from_secs(30);
 
 fn main() -> Result<(), Error> {
     let program = Program::start()?;
@@ -35,6 +43,18 @@ fn main() -> Result<(), Error> {
             let host = runtime.block_on(host)?;
             let groups = (1..=program.groups).map(|id| runtime.block_on(join(&host, GroupId(id))));
             program.serve(&groups.collect::<Vec<_>>())
+        }
+        "remote" => {
+            let host = builder.start_host(Counter(0), |group| group.start(Counter(0)));
+            let host = runtime.block_on(host)?;
+            let member = runtime.block_on(join(&host, GroupId(1)));
+            program.serve(&[Calling { member, remote: host.remote(GroupId(1), [1]) }])
+        }
+        "outside" => {
+            let node = builder.serve_callers(CallerLimits::default()).start(Counter(0));
+            let member = Executing(runtime.block_on(node)?);
+            let caller = Caller::builder(program.addresses.clone()).call_timeout(START_MAX);
+            program.serve(&[Calling { member, remote: runtime.block_on(caller.connect())?.root() }])
         }
         "propose" => {
             let start = |machine| Ok(runtime.block_on(builder.start_machine(machine))?);
@@ -129,6 +149,39 @@ impl<const BATCH_MAX: usize, A: Counting> Member for Executing<BATCH_MAX, A> {
 
     async fn yield_to_first(&self) {
         let _ = self.0.transfer_leadership(NodeId::new(1)).await; // The driver asks again.
+    }
+}
+
+/// A member whose callers do not use it, but call the leader over the network.
+#[derive(Clone)]
+struct Calling {
+    member: Executing<1>,
+    remote: Remote<Counter>,
+}
+
+impl Member for Calling {
+    async fn write(&self, command: Bytes) -> Result<(), Error> {
+        Ok(self.remote.execute(command).await.map(drop)?)
+    }
+
+    async fn read(&self) -> Result<u64, Error> {
+        self.member.read().await
+    }
+
+    async fn count(&self) -> u64 {
+        self.member.count().await
+    }
+
+    fn is_leader(&self) -> bool {
+        self.member.is_leader()
+    }
+
+    fn term(&self) -> u64 {
+        self.member.term()
+    }
+
+    async fn yield_to_first(&self) {
+        self.member.yield_to_first().await;
     }
 }
 

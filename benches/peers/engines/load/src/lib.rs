@@ -10,6 +10,7 @@
 //!                                          CALLS FAILED NANOS, when it ends
 //!                                          P50_NANOS P99_NANOS ALL_CALLS ALL_FAILED, at the end
 //! arrive BYTES RATE WARM_MS MEASURE_MS     the same, for calls that begin independently
+//! compiled                                 MILLIS for which the JVM has compiled; only in Java
 //! ```
 
 mod callers;
