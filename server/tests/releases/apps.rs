@@ -8,6 +8,7 @@ use kontiki::host::HostError;
 
 use self::ledger::{Command, Ledger, commands};
 use self::profiles::{Profiles, REMOVED, WITH_LOG, WITH_SNAPSHOT};
+use self::shelves::Shelves;
 use crate::kit::DEADLINE;
 use crate::release::{Release, read};
 
@@ -17,6 +18,9 @@ mod ledger;
 #[allow(dead_code)] // Its `main` writes the test data.
 #[path = "../../../tests/releases/profiles.rs"]
 mod profiles;
+#[allow(dead_code)] // Its `main` writes the test data.
+#[path = "../../../tests/releases/shelves.rs"]
+mod shelves;
 
 #[tokio::test]
 async fn directories_open_with_their_state_and_their_clock() {
@@ -77,6 +81,21 @@ async fn hosts_open_with_all_their_groups() {
             }
             let created = host.create(REMOVED, [1], "profiles").await;
             assert_eq!(created, Err(HostError::Removed { group: REMOVED, host: 1 }));
+            host.shutdown().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn tables_open_from_their_directory_and_from_a_backup_of_all_groups() {
+    for release in Release::keeping("data").iter().filter(|release| release.has_tables()) {
+        let dir = release.unpack("tables");
+        let in_dir = |name| Node::builder(1).data_dir(dir.path().join(name)).call_timeout(DEADLINE);
+        for builder in [in_dir("host"), in_dir("restored").restore(dir.path().join("backup"))] {
+            let host = shelves::start(builder).await.expect("starts");
+            assert_eq!(host.root().execute(("bolts".into(), 1)).await, Ok(8));
+            let group = host.remote::<Shelves>(shelves::GROUP, []);
+            assert_eq!(group.execute(("nuts".into(), 1)).await, Ok(43));
             host.shutdown().await;
         }
     }

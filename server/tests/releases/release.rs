@@ -37,6 +37,11 @@ impl Release {
         !self.is_first() && self.commit != "6570a09"
     }
 
+    /// Returns true for the releases from the first one with `Tables` on.
+    pub(crate) fn has_tables(&self) -> bool {
+        self.has_hosts() && self.commit != "33db866"
+    }
+
     /// Returns the path of a file of the test data.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         let commit = &self.commit;
