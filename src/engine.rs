@@ -4,6 +4,7 @@
 //! it. The root comes first in every turn, and has its own threads and budgets, so that the other
 //! groups cannot starve it.
 
+pub(crate) mod batching;
 pub(crate) mod blocking;
 pub(crate) mod callers;
 pub(crate) mod commits;
@@ -57,6 +58,8 @@ pub(crate) struct Engine<S: StateMachine, L, T> {
     pub(crate) writes: Writes,
     /// The root's knowledge, while the disk has to stay marked as restored for the other groups.
     pub(crate) withheld: Option<Knowledge>,
+    /// Set once all members were seen to run this release.
+    pub(crate) is_upgraded: bool,
 }
 
 /// The groups of a host besides its root.

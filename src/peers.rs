@@ -37,6 +37,13 @@ pub trait Peers: Transport {
         let _ = (index, membership);
     }
 
+    /// Returns whether `peer` is known to run this release of Kontiki, or a later one. When all members
+    /// do, the log begins its newest format, and nodes can no longer be rolled back. `false` by default.
+    fn is_upgraded(&self, peer: NodeId) -> bool {
+        let _ = peer;
+        false
+    }
+
     /// Sends a snapshot, and cancels any other transfer to the same peer. Must not block.
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
         outgoing.end(None);

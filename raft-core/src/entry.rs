@@ -24,6 +24,7 @@ pub enum Payload {
 
 impl Payload {
     /// Returns the size of the payload in bytes.
+    #[inline]
     pub fn len(&self) -> usize {
         match self {
             Self::Empty => 0,
@@ -61,6 +62,7 @@ impl Entry {
     }
 
     /// Returns the size that all limits count for this entry.
+    #[inline]
     pub fn size_bytes(&self) -> usize {
         Self::OVERHEAD_BYTES + self.payload.len()
     }

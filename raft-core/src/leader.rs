@@ -285,6 +285,8 @@ impl Leader {
 
     /// Handles a durable write of this node, which counts towards its quorums.
     pub(crate) fn on_persisted(&mut self, node: &mut Node) {
+        let matched = self.peers.values().map(|peer| peer.matched);
+        node.log.evict_unneeded(matched.fold(node.applied, Index::min));
         if self.pending_joint.is_some() {
             self.try_enter_joint(node);
         }

@@ -16,6 +16,12 @@ use alloc::vec::Vec;
 use crate::untracked::Untracked;
 use crate::{Entries, Entry, Index, Instant, LogPosition, Term, TermRuns, Ticket};
 
+/// The size of the recent entries that stay in memory although nothing waits for them. A new leader
+/// sends them without reading storage.
+const UNNEEDED_BYTES_MAX: usize = 2 << 20;
+/// The number of entries from which a chunk is passed on as it is, rather than copied into a larger one.
+const CHUNK_ENTRIES_MIN: usize = 128;
+
 /// Invariants: `base <= durable <= last`; `recent` is consecutive and ends at `last`; the indexes
 /// in `writing` never decrease.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -242,10 +248,14 @@ impl Log {
         let chunk = &self.recent[at];
         let start = (first.0 - chunk.first.0) as usize;
         let count = (last.0 - first.0 + 1) as usize;
-        let (taken, bytes) = fitting(&chunk.entries[start..], count, bytes_max);
+        let (taken, bytes) = if start == 0 && chunk.last <= last && chunk.bytes() <= bytes_max {
+            (chunk.entries.len(), chunk.bytes())
+        } else {
+            fitting(&chunk.entries[start..], count, bytes_max)
+        };
         let whole = start + taken == chunk.entries.len();
         // Combine small chunks into one message. Large chunks are sent alone.
-        if taken == count || !whole || bytes >= bytes_max / 2 {
+        if taken == count || !whole || bytes >= bytes_max / 2 || taken >= CHUNK_ENTRIES_MIN {
             return Some(chunk.entries.slice(start..start + taken));
         }
         let (mut all, mut bytes): (Vec<Entry>, usize) = (chunk.entries[start..].to_vec(), bytes);
@@ -278,9 +288,19 @@ impl Log {
 
     /// Removes the oldest durable entries from memory while they exceed `bytes_max`.
     pub(crate) fn evict(&mut self, bytes_max: usize) {
+        self.evict_up_to(self.durable, bytes_max);
+    }
+
+    /// Removes most of the entries up to `last` from memory, because they are applied and replicated.
+    /// New entries then get memory that is still in the processor's cache.
+    pub(crate) fn evict_unneeded(&mut self, last: Index) {
+        self.evict_up_to(last.min(self.durable), UNNEEDED_BYTES_MAX);
+    }
+
+    fn evict_up_to(&mut self, last: Index, bytes_max: usize) {
         while self.recent_bytes > bytes_max {
             let Some(oldest) = self.recent.front() else { break };
-            if oldest.last > self.durable {
+            if oldest.last > last {
                 break;
             }
             self.recent_bytes -= oldest.bytes();

@@ -47,6 +47,10 @@ pub trait LogStore: Send + 'static {
         Ok(())
     }
 
+    /// Called at most once in each run, when every member runs this release of Kontiki or a later one.
+    /// The log may then write a format that earlier releases cannot read. Does nothing by default.
+    fn on_members_upgraded(&mut self) {}
+
     /// Returns a reader of the durable entries.
     fn reader(&self) -> Self::Reader;
 

@@ -148,7 +148,7 @@ impl Raft {
     #[inline(always)] // Leaves one branch if the caller knows the kind of the event.
     pub fn handle(&mut self, now: Instant, event: Event, effects: &mut Vec<Effect>) {
         if let Event::Applied(index) = event {
-            return self.node.on_applied(index, now); // No effect follows from it.
+            return self.on_applied(index, now); // No effect follows from it.
         }
         self.step(
             now,
@@ -349,6 +349,14 @@ impl Raft {
             self.node.lost_leader.0 = Some(peer);
             self.become_follower(None);
             self.campaign_early();
+        }
+    }
+
+    /// A follower frees entries here, and a leader after its writes, because no caller waits then.
+    fn on_applied(&mut self, index: Index, now: Instant) {
+        self.node.on_applied(index, now);
+        if !matches!(self.role, Role::Leader(_)) {
+            self.node.log.evict_unneeded(self.node.applied);
         }
     }
 

@@ -239,13 +239,13 @@ impl<W, S: StateMachine> Feed<'_, W, S> {
         machine.apply(entries, responses).map_err(|error| TaskError::Machine(error.to_string()))?;
         *index = newest.index;
         let commands = entries.iter().filter(|entry| matches!(entry.payload, Payload::Command(_)));
-        if commands.clone().count() != responses.len() {
-            let reason = format!(
-                "it returned {} responses for {} commands",
-                responses.len(),
-                commands.count()
-            );
+        let count = commands.clone().count();
+        if count != responses.len() {
+            let reason = format!("it returned {} responses for {count} commands", responses.len());
             return Err(TaskError::Machine(reason));
+        }
+        if self.waiters.len() == 0 {
+            responses.clear();
         }
         for (entry, response) in commands.zip(responses.drain(..)) {
             while let Some((_, gone)) = self.waiters.next_if(|(index, _)| *index < entry.index) {

@@ -75,26 +75,29 @@ impl Encoding {
         }
     }
 
-    /// Returns `bytes` followed by the value.
+    /// Appends the value to `bytes`. After an error or a panic, they may end with a part of it.
+    #[inline]
     pub(crate) fn append<T: Serialize>(
         self,
         value: &T,
-        mut bytes: Vec<u8>,
-    ) -> Result<Vec<u8>, CodecError> {
+        bytes: &mut Vec<u8>,
+    ) -> Result<(), CodecError> {
         match self {
-            Self::MessagePack => Packer::appending(bytes).pack(value),
+            Self::MessagePack => pack::append(value, bytes),
             Self::Bincode => {
                 let config = bincode::config::standard();
-                let written = bincode::serde::encode_into_std_write(value, &mut bytes, config);
-                written.map(|_| bytes).map_err(CodecError::encoding)
+                let written = bincode::serde::encode_into_std_write(value, bytes, config);
+                written.map(drop).map_err(CodecError::encoding)
             }
         }
     }
 
     pub(crate) fn encode<T: Serialize>(self, value: &T) -> Result<Vec<u8>, CodecError> {
-        self.append(value, Vec::with_capacity(64))
+        let mut bytes = Vec::with_capacity(64);
+        self.append(value, &mut bytes).map(|()| bytes)
     }
 
+    #[inline]
     pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, CodecError> {
         match self {
             Self::MessagePack => T::deserialize(&mut Unpacker::new(Source::Slice(bytes))),

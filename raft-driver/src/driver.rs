@@ -505,9 +505,11 @@ impl<W> Driver<W> {
                 (Outcome::Committed { first }, Kind::Admin(..)) => RequestResult::Changed(first),
                 (Outcome::Committed { first }, _) if first.0 + offset > applying.0 => {
                     let index = Index(first.0 + offset);
+                    if committed.back().is_none_or(|(last, _)| *last < index) {
+                        return committed.push_back((index, waiter));
+                    }
                     let at = committed.partition_point(|(other, _)| *other < index);
-                    committed.insert(at, (index, waiter));
-                    return;
+                    return committed.insert(at, (index, waiter));
                 }
                 // The entry was applied before its index became known here, so its response is
                 // gone.

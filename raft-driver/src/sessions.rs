@@ -13,8 +13,10 @@
 
 #[doc(hidden)]
 pub mod client;
+mod commands;
 mod frame;
 mod responses;
+mod run;
 mod secret;
 mod version;
 
@@ -26,8 +28,10 @@ use bytes::Bytes;
 use kontiki_core::{Entry, Index, Payload, Term};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use frame::Head;
 pub use frame::{Frame, Request};
 use responses::Responses;
+pub(crate) use run::Admission;
 pub(crate) use secret::{SecretOpening, is_secret};
 
 /// The most responses that a session keeps. A caller must not have more commands in flight.
@@ -69,6 +73,7 @@ impl Context {
 
     /// Returns this context with another active version, for tests of `apply`.
     #[must_use]
+    #[inline]
     pub fn with_version(self, version: u32) -> Self {
         Self { version, ..self }
     }
@@ -183,7 +188,7 @@ impl Sessions {
         for (id, number, response) in responses {
             let session = table.sessions.get_mut(&id);
             let session = session.ok_or(DamagedSessions("a response has no session"))?;
-            session.responses.insert(number, response);
+            session.responses.insert_one(number, response);
         }
         table.changed = Some(BTreeSet::new());
         Ok(table)
@@ -216,8 +221,18 @@ impl Sessions {
         execute: impl FnOnce(&Context, &Bytes) -> Result<Bytes, E>,
     ) -> Result<Option<Answer>, E> {
         let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
+        if let Some((head, command)) = Head::decode(bytes) {
+            let run = match self.admit(entry, head) {
+                Admission::Answered(answer) => return Ok(Some(answer)),
+                Admission::New(run) => run,
+            };
+            let response = execute(&run.context(entry), &bytes.slice_ref(command))?;
+            let mut answer = None;
+            run.end(response, Vec::new(), |only| answer = Some(only));
+            return Ok(answer);
+        }
         if let Some(frame) = Frame::decode(bytes) {
-            return self.apply_frame(entry, frame, execute).map(Some);
+            return Ok(Some(self.apply_request(entry, &frame)));
         }
         let outcome = match SecretOpening::decode(bytes) {
             Some(opening) => self.open_secret(entry.index, opening),
@@ -226,32 +241,14 @@ impl Sessions {
         Ok(Some(self.answer(outcome)))
     }
 
-    /// Applies the frame that `entry` contains.
-    pub(crate) fn apply_frame<E>(
-        &mut self,
-        entry: &Entry,
-        Frame { clock_ms, request }: Frame,
-        execute: impl FnOnce(&Context, &Bytes) -> Result<Bytes, E>,
-    ) -> Result<Answer, E> {
-        self.advance(clock_ms);
-        let outcome = match request {
-            Request::Tick => Outcome::Ticked,
-            Request::Open { lifetime_ms } => {
-                self.open(entry.index.0, lifetime_ms);
-                Outcome::Opened(entry.index.0)
-            }
-            Request::Execute { session, number, answered, command } => {
-                match self.find(session, number, answered) {
-                    Some(known) => known,
-                    None => {
-                        let response = execute(&self.context(entry), &command)?;
-                        self.keep(session, number, response.clone());
-                        Outcome::Executed(response)
-                    }
-                }
-            }
+    /// Applies a frame without a command.
+    pub(crate) fn apply_request(&mut self, entry: &Entry, frame: &Frame) -> Answer {
+        self.advance(frame.clock_ms);
+        let Request::Open { lifetime_ms } = frame.request else {
+            return self.answer(Outcome::Ticked);
         };
-        Ok(self.answer(outcome))
+        self.open(entry.index.0, lifetime_ms);
+        self.answer(Outcome::Opened(entry.index.0))
     }
 
     pub(crate) fn context(&self, entry: &Entry) -> Context {
@@ -292,37 +289,6 @@ impl Sessions {
         let (used_at_ms, responses) = (self.clock_ms, Responses::default());
         self.sessions.insert(id, Session { lifetime_ms, used_at_ms, answered: 0, responses });
         self.note(Key::Session(id));
-    }
-
-    /// Returns what is known of a command, or `None` if it has to be executed.
-    fn find(&mut self, id: u64, number: u64, answered: u64) -> Option<Outcome> {
-        let clock_ms = self.clock_ms;
-        let session = self
-            .sessions
-            .get_mut(&id)
-            .filter(|it| id != version::VERSION_SESSION && !it.is_expired(clock_ms));
-        let Some(session) = session else { return Some(Outcome::Expired) };
-        session.used_at_ms = clock_ms;
-        session.answered = session.answered.max(answered);
-        while let Some(dropped) = session.responses.pop_below(session.answered) {
-            if let Some(changed) = &mut self.changed {
-                changed.insert(Key::Response(id, dropped));
-            }
-        }
-        let known = match session.responses.get(number) {
-            _ if number < session.answered => Some(Outcome::Forgotten),
-            Some(response) => Some(Outcome::Executed(response.clone())),
-            _ if session.responses.len() as u64 >= RESPONSES_MAX => Some(Outcome::Crowded),
-            _ => None,
-        };
-        self.note(Key::Session(id));
-        known
-    }
-
-    fn keep(&mut self, id: u64, number: u64, response: Bytes) {
-        let session = self.sessions.get_mut(&id).expect("the session was found before");
-        session.responses.insert(number, response);
-        self.note(Key::Response(id, number));
     }
 
     fn remove(&mut self, id: u64) {

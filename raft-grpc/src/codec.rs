@@ -5,6 +5,7 @@
 
 use std::marker::PhantomData;
 
+use bytes::Buf;
 use prost::Message;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -58,6 +59,7 @@ impl<U: Message + Default> Decoder for StreamDecoder<U> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         // `bytes` fields share the receive buffer, so payloads are not copied.
-        U::decode(buffer).map(Some).map_err(|error| Status::invalid_argument(error.to_string()))
+        let message = buffer.copy_to_bytes(buffer.remaining());
+        U::decode(message).map(Some).map_err(|error| Status::invalid_argument(error.to_string()))
     }
 }

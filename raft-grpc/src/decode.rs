@@ -166,6 +166,20 @@ fn entries(
     names: Names,
 ) -> Result<Entries, DecodeError> {
     let total = payloads.len();
+    // Nearly every message has only commands of one term, which are collected in place.
+    if let [run] = &runs[..]
+        && run.kind == proto::Kind::Command as i32
+        && run.count == total as u64
+        && total > 0
+    {
+        let term = term(names.term, run.term)?;
+        let entry = |bytes| Entry {
+            index: indexes.next().unwrap_or_default(),
+            term,
+            payload: Payload::Command(bytes),
+        };
+        return Ok(payloads.into_iter().map(entry).collect());
+    }
     let mut payloads = payloads.into_iter();
     let mut entry = |term, kind, bytes: Bytes| {
         let payload = match kind {

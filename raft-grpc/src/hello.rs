@@ -12,13 +12,15 @@ use crate::refusal::HandshakeError;
 
 pub(crate) const VERSION: u32 = 2;
 /// The revision of the protocol within its version. Nodes of different revisions are compatible.
-pub(crate) const REVISION: u32 = 3;
+pub(crate) const REVISION: u32 = 4;
 /// The first revision with `Message::Admin`.
 pub(crate) const ADMIN_REVISION: u32 = 1;
 /// The first revision with the service in `questions.proto`.
 pub(crate) const QUESTIONS_REVISION: u32 = 2;
 /// The first revision whose rejections show the disk of their sender.
 pub(crate) const KINSHIP_REVISION: u32 = 3;
+/// The first revision whose nodes read a log with runs of commands.
+pub(crate) const RUNS_REVISION: u32 = 4;
 const KEY: &str = "kontiki-hello-bin";
 
 /// The first message in each direction of a stream, sent as metadata.

@@ -280,6 +280,13 @@ impl Peer {
         self.lock().revision.is_some_and(|theirs| theirs < revision)
     }
 
+    /// Returns whether the peer runs with this protocol revision or a later one. A peer without a
+    /// connection may have been rolled back.
+    pub(crate) fn has_revision(&self, revision: u32) -> bool {
+        let state = self.lock();
+        state.is_connected() && state.revision >= Some(revision)
+    }
+
     /// Sets the incarnation that [`check_incarnation`](Self::check_incarnation) accepts. If another
     /// one was recorded, closes all streams and has `link` spawn tasks that open new ones.
     pub(crate) fn expect_incarnation(

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use crate::accept::Connections;
 use crate::address;
 use crate::config::{Config, ConfigError, Identity};
-use crate::hello::ADMIN_REVISION;
+use crate::hello::{ADMIN_REVISION, RUNS_REVISION};
 use crate::host::HostInbound;
 use crate::kinship::Standing;
 use crate::link;
@@ -256,6 +256,11 @@ impl GrpcTransport {
     #[doc(hidden)]
     pub fn is_absent(&self, peer: NodeId) -> bool {
         self.shared.peer(peer).is_some_and(|peer| peer.has_other_disk())
+    }
+
+    /// Returns whether the peer is connected, and runs a release that reads the newest format of the log.
+    pub fn is_upgraded(&self, peer: NodeId) -> bool {
+        self.shared.peer(peer).is_some_and(|peer| peer.has_revision(RUNS_REVISION))
     }
 
     /// Returns the validity of the certificates and revocation lists that are in use.

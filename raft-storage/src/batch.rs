@@ -7,6 +7,7 @@ use kontiki_core::{Entry, HardState, LogPosition, NodeId, Payload, SnapshotMark,
 
 use crate::check::link;
 use crate::frame::{Commit, Frame, Kind, Promise, encode_mark, is_within_limit};
+use crate::run;
 use crate::sector::{Salt, Sectors};
 use crate::state::{State, Step};
 
@@ -17,6 +18,9 @@ pub(crate) struct Batch {
     steps: Vec<Step>,
     frames: u32,
     chain: u32,
+    pub(crate) may_have_runs: bool,
+    /// The payload of the last run.
+    run: Vec<u8>,
 }
 
 impl Batch {
@@ -35,8 +39,9 @@ impl Batch {
                 let term = state.log.term_at(last).expect("a truncation is within the log");
                 self.truncate(LogPosition { term, index: last }, state);
             }
-            for entry in &*write.entries {
-                self.entry(entry, state);
+            let mut entries = &*write.entries;
+            while !entries.is_empty() {
+                entries = &entries[self.entries(entries, state)..];
             }
             if let Some(hard_state) = write.hard_state {
                 state.apply_new(&Step::HardState(hard_state));
@@ -89,9 +94,28 @@ impl Batch {
         self.frame(Kind::Truncate, last, &[]);
     }
 
+    /// Writes one frame with the first entries, and returns their number.
+    fn entries(&mut self, entries: &[Entry], state: &mut State) -> usize {
+        let may_be_run = self.may_have_runs && entries.len() > 1;
+        let count = if may_be_run { run::encode(entries, &mut self.run) } else { 0 };
+        if count < 2 {
+            self.entry(&entries[0], state);
+            return 1;
+        }
+        let (first, last) = (entries[0].position(), entries[count - 1].position());
+        assert!(is_within_limit(last), "{last:?} exceeds the on-disk limit");
+        let stream_offset = self.sectors.stream_offset();
+        let step = Step::Entries { first, last: last.index, stream_offset };
+        state.apply_new(&step);
+        self.steps.push(step);
+        let payload = std::mem::take(&mut self.run);
+        self.frame(Kind::Run, first, &payload);
+        self.run = payload;
+        count
+    }
+
     fn entry(&mut self, entry: &Entry, state: &mut State) {
-        let step =
-            Step::Entry { position: entry.position(), stream_offset: self.sectors.stream_offset() };
+        let step = Step::entry(entry.position(), self.sectors.stream_offset());
         state.apply_new(&step);
         self.steps.push(step);
         match &entry.payload {
@@ -172,7 +196,7 @@ mod tests {
         batch.encode(&[write(None, &lengths, 1)], &mut state());
         let mut stream_offset = 0;
         for (step, length) in batch.steps().iter().zip(lengths) {
-            let Step::Entry { stream_offset: found, .. } = step else { panic!("{step:?}") };
+            let Step::Entries { stream_offset: found, .. } = step else { panic!("{step:?}") };
             assert_eq!(*found, stream_offset);
             stream_offset += (HEADER_BYTES + length) as u64;
         }

@@ -14,7 +14,7 @@ use kontiki_core::Membership;
 use crate::disk::{Access, Disk, DiskLock, list_or_empty, read_full};
 use crate::error::{CreateError, DiskError, OpenError};
 use crate::map::Map;
-use crate::meta::{Copies, Meta, NAMES, SyncMark};
+use crate::meta::{Copies, Meta, NAMES, Records, SyncMark};
 use crate::open::{CHUNK_BYTES, Recovered, StoreParts, lock, newest_meta, preallocator, remove};
 use crate::options::{Identity, Options};
 use crate::sector::{SECTOR_BYTES, is_zero};
@@ -160,7 +160,7 @@ impl<'a> Vacant<'a> {
             repair_target: None,
             repair: None,
             knowledge: Default::default(),
-            has_groups: false,
+            records: Records::Entries,
         };
         meta.write(&**disk, dir)?;
         tracing::info!(dir = %dir.display(), %identity, "created a log");

@@ -73,6 +73,12 @@ pub trait DiskFile: Debug + Send + Sync {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Advises the system that the synced bytes before `end` will not be read soon, so that it can
+    /// use their memory again. The default does nothing.
+    fn uncache(&self, end: u64) {
+        let _ = end;
+    }
+
     /// Returns whether `path` still leads to this file. The default assumes that it does.
     fn is_at(&self, path: &Path) -> io::Result<bool> {
         let _ = path;

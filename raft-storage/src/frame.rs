@@ -13,6 +13,7 @@
 //!   kind            form                index         term         payload
 //!   1 entry         0 empty, 1 command, its own       its own      the command; the members
 //!                   2 membership
+//!                   3 run               the first     their own    commands; see run.rs
 //!   2 truncate      0                   new last      its term     none
 //!   3 hard state    0                   commit        term         vote, u64 (0: none)
 //!   4 commit        0                   last entry    its term     batch    u64: its number
@@ -60,6 +61,7 @@ pub(crate) enum Kind {
     EmptyEntry,
     CommandEntry,
     MembershipEntry,
+    Run,
     Truncate,
     HardState,
     Commit,
@@ -72,6 +74,7 @@ impl Kind {
             Self::EmptyEntry => [1, 0],
             Self::CommandEntry => [1, 1],
             Self::MembershipEntry => [1, 2],
+            Self::Run => [1, 3],
             Self::Truncate => [2, 0],
             Self::HardState => [3, 0],
             Self::Commit => [4, 0],
@@ -84,6 +87,7 @@ impl Kind {
             [1, 0] => Some(Self::EmptyEntry),
             [1, 1] => Some(Self::CommandEntry),
             [1, 2] => Some(Self::MembershipEntry),
+            [1, 3] => Some(Self::Run),
             [2, 0] => Some(Self::Truncate),
             [3, 0] => Some(Self::HardState),
             [4, 0] => Some(Self::Commit),
@@ -280,7 +284,7 @@ mod tests {
 
     #[test]
     fn distinguishes_unknown_kinds_and_groups_from_damage() {
-        for (place, value) in [(12, 6), (13, 3), (14, 1)] {
+        for (place, value) in [(12, 6), (13, 4), (14, 1)] {
             let (mut bytes, _) = Frame::new(Kind::Truncate, LogPosition::ZERO, b"").encode();
             bytes[place] = value;
             let check = crc(&bytes[4..]);

@@ -14,7 +14,6 @@ use crate::disk::{Access, Disk, RealDisk, list_or_empty};
 use crate::error::{Damage, DiskError, OpenError, SnapshotError};
 use crate::meta::{Copies, Copy, Meta, NAMES};
 use crate::open::newest_meta;
-use crate::preamble::FORMAT;
 use crate::replay::{Failure, Replay, ReplayedSegment, Tail};
 use crate::sector::SECTOR_BYTES;
 use crate::shared::{FORMAT_SHARED, Survey};
@@ -260,7 +259,7 @@ fn examine_once(disk: &dyn Disk, dir: &Path, scope: Scope) -> Result<Report, Ope
     // A state machine with files of its own needs no snapshot.
     let mut files =
         Files { snapshots: vec![(dir.to_owned(), LogPosition::ZERO)], catalogs: vec![] };
-    let (state, found, ending) = if meta.has_groups {
+    let (state, found, ending) = if meta.has_groups() {
         match Survey::read(disk, dir, meta, Access::Read) {
             Ok(survey) => {
                 let ending = survey.first_damage(dir).map_or(Ok(survey.tail.clone()), Err);
@@ -310,7 +309,7 @@ fn report(dir: &Path, copies: &Copies, meta: &Meta, state: &State, verdict: Verd
     let identity = meta.identity;
     Report {
         dir: dir.display().to_string(),
-        format: if meta.has_groups { FORMAT_SHARED } else { FORMAT },
+        format: meta.records.format(),
         cluster_id: identity.cluster_id,
         node_id: identity.node_id.get(),
         incarnation: identity.incarnation,

@@ -95,6 +95,10 @@
 //!   0        4         8         12     13     14      16      24     32
 //! ```
 //!
+//! One record can hold many consecutive commands, as a run: see `run.rs`. A log writes runs only after
+//! [`on_members_upgraded`](kontiki_core::LogStore::on_members_upgraded). Its meta files then have
+//! format 4, which earlier releases refuse.
+//!
 //! The segment header is described in `segment.rs`, the meta file in `meta.rs`, and snapshots in
 //! `snapshots.rs`.
 //!
@@ -162,6 +166,7 @@ mod reader;
 mod recover;
 mod repair;
 mod replay;
+mod run;
 mod scrub;
 mod sector;
 mod segment;

@@ -1,7 +1,7 @@
 //! A sparse map from log indexes to positions in segments. It has one anchor for about 64 KiB of
 //! log instead of one for each entry, so 10 GB of log need about 4 MB of memory.
 //!
-//! An anchor gives the position of one entry. The entries up to the next anchor follow it
+//! An anchor gives the position of the frame that begins with one entry. The entries up to the next anchor follow it
 //! contiguously. After a truncation or at the start of a segment, the next entry gets a new anchor,
 //! so a reader that starts at an anchor never encounters truncated entries.
 
@@ -66,12 +66,9 @@ impl Map {
     pub(crate) fn apply(&mut self, step: &Step, segment: u64, origin: u64, log: &TermRuns) {
         match step {
             Step::Truncate(last) => self.truncate(last.index),
-            Step::Entry { position, stream_offset } => {
-                let anchor = Anchor {
-                    first: position.index,
-                    segment,
-                    stream_offset: origin + stream_offset,
-                };
+            Step::Entries { first, last, stream_offset } => {
+                let anchor =
+                    Anchor { first: first.index, segment, stream_offset: origin + stream_offset };
                 let is_covered = self.anchors.back().is_some_and(|back| {
                     !self.needs_anchor
                         && anchor.stream_offset < back.stream_offset + ANCHOR_INTERVAL_BYTES
@@ -79,7 +76,7 @@ impl Map {
                 if !is_covered {
                     self.anchors.push_back(anchor);
                 }
-                (self.last, self.needs_anchor) = (position.index, false);
+                (self.last, self.needs_anchor) = (*last, false);
             }
             Step::Mark(_) => self.begin_after(log.base().index, log.last_index()),
             Step::Members(_) | Step::HardState(_) => {}

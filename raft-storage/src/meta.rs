@@ -19,7 +19,7 @@
 //!         zeros up to a multiple of 512; the last four bytes are a CRC-32C of all preceding bytes
 //! ```
 //!
-//! The formats 1, 2 and 3 have this layout. The number tells older releases to refuse the directory.
+//! The formats 1 to 4 have this layout. The number tells older releases to refuse the directory.
 //!
 //! The *first cluster id* is the cluster id with which the log was created. Segments and snapshots
 //! contain it. It differs from the cluster id after
@@ -53,6 +53,8 @@ pub(crate) const MAGIC: [u8; 8] = *b"KONTMETA";
 /// A format of the meta file. It has the layout of format 1, and is written only while the
 /// node must not take part in its group. Releases that would ignore that refuse the directory.
 const FORMAT_HELD_BACK: u32 = 2;
+/// The format of a log that may have [runs](crate::run). It is the newest format of the meta file.
+pub(crate) const FORMAT_RUNS: u32 = 4;
 const MEMBERS_OFFSET: usize = 192;
 /// The maximum length of a meta file, enough for any realistic number of members.
 const BYTES_MAX: u64 = 16 << 20;
@@ -86,8 +88,18 @@ pub(crate) struct Meta {
     pub(crate) repair: Option<Repair>,
     /// The knowledge of the node, without its repair target. Releases without it drop it.
     pub(crate) knowledge: Box<Knowledge>,
-    /// Set if the directory has a shared log. The file then has that format, and the same layout.
-    pub(crate) has_groups: bool,
+    pub(crate) records: Records,
+}
+
+/// The records that the segments may contain. They decide the format of the meta file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Records {
+    /// Those of one group, with a record for each entry.
+    Entries,
+    /// The same, and runs of commands.
+    Runs,
+    /// Those of a shared log.
+    Groups,
 }
 
 /// The plan to repair a damaged log. It is durable before any other file is changed, so an
@@ -170,7 +182,21 @@ impl Copies {
     }
 }
 
+impl Records {
+    pub(crate) fn format(self) -> u32 {
+        match self {
+            Self::Entries => preamble::FORMAT,
+            Self::Runs => FORMAT_RUNS,
+            Self::Groups => FORMAT_SHARED,
+        }
+    }
+}
+
 impl Meta {
+    pub(crate) fn has_groups(&self) -> bool {
+        self.records == Records::Groups
+    }
+
     /// Writes and syncs every copy.
     pub(crate) fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let (bytes, mut made) = (self.encode(), false);
@@ -218,13 +244,12 @@ impl Meta {
         let used = MEMBERS_OFFSET + parts.len() + 4;
         let length = used.next_multiple_of(SECTOR_BYTES);
         let mut bytes = vec![0; length];
-        if self.has_groups {
-            preamble::put_format(&mut bytes, MAGIC, FORMAT_SHARED);
-        } else if self.knowledge.is_restored || self.knowledge.contradiction.is_some() {
-            preamble::put_format(&mut bytes, MAGIC, FORMAT_HELD_BACK);
-        } else {
-            preamble::put(&mut bytes, MAGIC);
-        }
+        let is_held_back = self.knowledge.is_restored || self.knowledge.contradiction.is_some();
+        let format = match self.records {
+            Records::Entries if is_held_back => FORMAT_HELD_BACK,
+            records => records.format(),
+        };
+        preamble::put_format(&mut bytes, MAGIC, format);
         let repair_target =
             self.repair_target.map_or(LogPosition::ZERO, |repair_target| repair_target.last);
         for (offset, number) in [
@@ -301,7 +326,7 @@ fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
 
 pub(crate) fn decode(bytes: &[u8]) -> Copy {
     match preamble::read(bytes, MAGIC) {
-        Preamble::Known | Preamble::Newer(FORMAT_HELD_BACK | FORMAT_SHARED) => {
+        Preamble::Known | Preamble::Newer(FORMAT_HELD_BACK | FORMAT_SHARED | FORMAT_RUNS) => {
             decode_known(bytes).map_or(Copy::Damaged, Copy::Valid)
         }
         Preamble::Newer(format) => Copy::Newer(format),
@@ -346,7 +371,11 @@ fn decode_known(bytes: &[u8]) -> Option<Meta> {
             .then_some(RepairTarget { last: repair_target }),
         repair: Repair::of(std::array::from_fn(|at| number(104 + 8 * at)), members)?,
         knowledge: Box::new(knowledge),
-        has_groups: u32_at(bytes, 8) == FORMAT_SHARED,
+        records: match u32_at(bytes, 8) {
+            FORMAT_RUNS => Records::Runs,
+            FORMAT_SHARED => Records::Groups,
+            _ => Records::Entries,
+        },
     })
 }
 
@@ -374,7 +403,7 @@ mod tests {
             repair_target: None,
             repair: None,
             knowledge: Box::default(),
-            has_groups: false,
+            records: Records::Entries,
         }
     }
 

@@ -21,7 +21,7 @@ use kontiki_core::{
 use crate::disk::{Access, Disk, DiskLock, read_full, write_full};
 use crate::error::{DiskError, OpenError, SnapshotError, WalError};
 use crate::map::Map;
-use crate::meta::{Copies, Meta, SyncMark};
+use crate::meta::{Copies, FORMAT_RUNS, Meta, SyncMark};
 use crate::options::{Identity, Options, Owner, StateKept};
 use crate::preallocate::Preallocator;
 use crate::preamble::FORMAT;
@@ -29,7 +29,7 @@ use crate::repair::{self, DamagedLog};
 use crate::replay::{Failure, Replay, ReplayedSegment, Tail};
 use crate::sector::SECTOR_BYTES;
 use crate::segment::{NEXT_NAME, Segment, number_in};
-use crate::shared::{FORMAT_SHARED, GroupFiles, remove_leftovers};
+use crate::shared::{GroupFiles, remove_leftovers};
 use crate::single::SingleLog;
 use crate::snapshots::Snapshots;
 use crate::state::State;
@@ -170,7 +170,7 @@ impl Wal {
         check(meta.identity)?;
 
         let mut repairs = copies.faults();
-        if meta.has_groups {
+        if meta.has_groups() {
             return Self::open_shared(dir, options, chosen, meta, lock, repairs);
         }
         let stale = !repairs.is_empty();
@@ -337,7 +337,7 @@ impl From<WalError> for OpenError {
 /// Returns the newest valid copy of the meta file.
 pub(crate) fn newest_meta<'a>(copies: &'a Copies, dir: &Path) -> Result<&'a Meta, OpenError> {
     if let Some((file, found)) = copies.newer(dir) {
-        return Err(OpenError::NewerFormat { file, found, known: FORMAT_SHARED });
+        return Err(OpenError::NewerFormat { file, found, known: FORMAT_RUNS });
     }
     copies.newest().ok_or_else(|| OpenError::IdentityLost {
         dir: dir.to_owned(),

@@ -31,7 +31,7 @@ use crate::shared::remove_snapshots;
 const CHUNK_BYTES: u64 = 1 << 20;
 const GENTLE_CHUNK_BYTES: u64 = 128 << 10;
 /// The mean size of batches from which space is reserved, and the size of such a chunk.
-const LARGE_BATCH_BYTES: u64 = 32 << 10;
+const LARGE_BATCH_BYTES: u64 = 16 << 10;
 const LARGE_CHUNK_BYTES: u64 = 4 << 20;
 /// The units in which progress on a segment is measured.
 const STEPS: u64 = 64;
@@ -121,6 +121,11 @@ impl Preallocator {
     pub(crate) fn report_batch(&self, bytes: u64) {
         let mean = &self.shared.batch_bytes;
         mean.store((7 * mean.load(Ordering::Relaxed) + bytes) / 8, Ordering::Relaxed);
+    }
+
+    /// Returns whether the recent batches were large.
+    pub(crate) fn has_large_batches(&self) -> bool {
+        self.shared.has_large_batches()
     }
 
     /// Starts to preallocate a file of `bytes` in the background.
@@ -256,6 +261,10 @@ impl Shared {
         Ok(space)
     }
 
+    fn has_large_batches(&self) -> bool {
+        self.batch_bytes.load(Ordering::Relaxed) >= LARGE_BATCH_BYTES
+    }
+
     fn new_space(&self) -> Result<PreallocatedFile, DiskError> {
         let file = self.disk.create(&self.path).map_err(|error| self.error("create", 0, error))?;
         Ok(PreallocatedFile { file, bytes: 0 })
@@ -267,7 +276,7 @@ impl Shared {
         chunk_bytes: u64,
         bytes: u64,
     ) -> Result<(), DiskError> {
-        let is_large = self.batch_bytes.load(Ordering::Relaxed) >= LARGE_BATCH_BYTES;
+        let is_large = self.has_large_batches();
         let end = bytes.min(space.bytes + if is_large { LARGE_CHUNK_BYTES } else { chunk_bytes });
         if !is_large || space.file.reserve(end).is_err() {
             self.write_zeros(space, end)?;

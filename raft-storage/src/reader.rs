@@ -115,7 +115,7 @@ impl Read<'_> {
         let mut stream = Stream::new(&run.segment, run.stream_offset);
         let last = self.last.min(run.last);
         while self.next <= last {
-            if !self.frame(&mut stream).map_err(|stop| self.failure(&run.segment, stop))? {
+            if !self.frame(&mut stream, last).map_err(|stop| self.failure(&run.segment, stop))? {
                 self.bytes_left = 0;
                 break;
             }
@@ -123,8 +123,8 @@ impl Read<'_> {
         self.deliver(&run.segment)
     }
 
-    /// Reads one frame. Returns `false` if its entry exceeds the size limit.
-    fn frame(&mut self, stream: &mut Stream<'_>) -> Result<bool, Stop> {
+    /// Reads one frame, up to the entry `last`. Returns `false` if an entry exceeds the size limit.
+    fn frame(&mut self, stream: &mut Stream<'_>, last: Index) -> Result<bool, Stop> {
         let offset = stream.offset();
         let (frame, _) = stream.frame()?;
         match frame.kind {
@@ -138,23 +138,49 @@ impl Read<'_> {
             {
                 stream.skip(&frame);
             }
+            _ if frame.position.index > self.next => {
+                return Err(Stop::Bad { offset, reason: "the preceding entry is missing" });
+            }
             Kind::EmptyEntry | Kind::CommandEntry | Kind::MembershipEntry => {
-                if frame.position.index > self.next {
-                    let reason = "the preceding entry is missing";
-                    return Err(Stop::Bad { offset, reason });
-                }
-                let size = Entry::OVERHEAD_BYTES + frame.payload_bytes as usize;
-                if size > self.bytes_left && self.next != self.first {
+                if !self.has_room(frame.payload_bytes as usize) {
                     return Ok(false);
                 }
                 let payloads = &mut self.payloads;
                 stream.payload(&frame, |piece| payloads.extend_from_slice(piece))?;
-                self.found.push((frame.position, frame.kind, frame.payload_bytes as usize));
-                self.bytes_left = self.bytes_left.saturating_sub(size);
-                self.next = self.next.next();
+                self.on_read(frame.position, frame.kind, frame.payload_bytes as usize);
+            }
+            Kind::Run => {
+                let (commands, lengths) = stream.run(&frame)?;
+                let mut end = 0;
+                // A truncation may have cut the run: the frame still has the entries after `last`.
+                for (index, length) in (frame.position.index.0..=last.0).map(Index).zip(lengths) {
+                    end += length;
+                    if index < self.next {
+                        continue;
+                    }
+                    if !self.has_room(length) {
+                        return Ok(false);
+                    }
+                    self.payloads.extend_from_slice(&commands[end - length..end]);
+                    self.on_read(
+                        LogPosition { index, ..frame.position },
+                        Kind::CommandEntry,
+                        length,
+                    );
+                }
             }
         }
         Ok(true)
+    }
+
+    fn has_room(&self, payload_bytes: usize) -> bool {
+        Entry::OVERHEAD_BYTES + payload_bytes <= self.bytes_left || self.next == self.first
+    }
+
+    fn on_read(&mut self, position: LogPosition, kind: Kind, payload_bytes: usize) {
+        self.found.push((position, kind, payload_bytes));
+        self.bytes_left = self.bytes_left.saturating_sub(Entry::OVERHEAD_BYTES + payload_bytes);
+        self.next = self.next.next();
     }
 
     fn deliver(&mut self, segment: &Segment) -> Result<(), WalError> {
@@ -162,7 +188,7 @@ impl Read<'_> {
         for (position, kind, length) in self.found.drain(..) {
             let bytes = payloads.split_to(length);
             let payload = match kind {
-                Kind::CommandEntry => Payload::Command(bytes),
+                Kind::CommandEntry | Kind::Run => Payload::Command(bytes),
                 Kind::MembershipEntry => {
                     let membership = Membership::decode(&bytes)
                         .map_err(|error| membership_error(segment, position, error))?;

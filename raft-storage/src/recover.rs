@@ -13,7 +13,7 @@ use kontiki_core::{
 
 use crate::check::crc;
 use crate::error::{DiskError, OpenError, RecoverError};
-use crate::meta::Copies;
+use crate::meta::{Copies, Meta};
 use crate::open::Recovered;
 use crate::options::{Identity, OnDamage, Options, Owner};
 use crate::successor::{first_term, successor_id};
@@ -135,7 +135,7 @@ impl Survivor {
         check: impl FnOnce(Identity) -> Result<(), OpenError>,
     ) -> Result<Self, OpenError> {
         // Each group would need a recovery of its own, from the host with its longest log.
-        if Copies::read(&*options.disk, dir)?.newest().is_some_and(|meta| meta.has_groups) {
+        if Copies::read(&*options.disk, dir)?.newest().is_some_and(Meta::has_groups) {
             let reason = "the directory belongs to a host with several groups, which cannot be \
                           made a new cluster; salvage and restore each group instead";
             let error = io::Error::new(io::ErrorKind::Unsupported, reason);

@@ -238,9 +238,10 @@ impl<'a> Replay<'a> {
         for step in &self.steps {
             self.state.apply(step).map_err(|_| Stop::Bad { offset, reason })?;
             self.map.apply(step, found.segment.number, 0, &self.state.log);
-            if let Step::Entry { position, .. } = *step {
-                found.entries += 1;
-                found.span = Some((found.span.map_or(position, |(first, _)| first), position));
+            if let Step::Entries { first, last, .. } = *step {
+                found.entries += last.0 - first.index.0 + 1;
+                let oldest = found.span.map_or(first, |(oldest, _)| oldest);
+                found.span = Some((oldest, LogPosition { index: last, ..first }));
             }
         }
         if self.state.log.last() != frame.position
@@ -342,12 +343,17 @@ pub(crate) fn read_steps(
     match frame.kind {
         Kind::EmptyEntry | Kind::CommandEntry => {
             stream.payload(frame, |_| {})?;
-            steps.push(Step::Entry { position, stream_offset });
+            steps.push(Step::entry(position, stream_offset));
+        }
+        Kind::Run => {
+            let (_, lengths) = stream.run(frame)?;
+            let last = Index(position.index.0 + lengths.len() as u64 - 1);
+            steps.push(Step::Entries { first: position, last, stream_offset });
         }
         Kind::MembershipEntry => {
             let membership =
                 Membership::decode(&stream.bytes(frame)?).map_err(membership_error(offset))?;
-            steps.push(Step::Entry { position, stream_offset });
+            steps.push(Step::entry(position, stream_offset));
             steps.push(Step::Members(Arc::new(membership)));
         }
         Kind::HardState => {

@@ -1,4 +1,4 @@
-//! Writes the batches of a log in format 1, which has only the root.
+//! Writes the batches of a log that has only the root.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,6 +7,7 @@ use kontiki_core::Write;
 use crate::batch::Batch;
 use crate::error::{DiskError, WalError};
 use crate::map::Map;
+use crate::meta::Records;
 use crate::reader::lock;
 use crate::sector::{DATA_BYTES, SECTOR_BYTES};
 use crate::segment::{Header, header_bytes, publish};
@@ -22,16 +23,24 @@ pub(crate) struct SingleLog {
     next_state: State,
     pub(crate) map: Arc<Mutex<Map>>,
     batch: Batch,
+    /// Set if all members can read [runs](crate::run).
+    pub(crate) is_upgraded: bool,
 }
 
 impl SingleLog {
     pub(crate) fn new(state: State, map: Map) -> Self {
         let map = Arc::new(Mutex::new(map));
-        Self { next_state: state.clone(), state, map, batch: Batch::default() }
+        Self { next_state: state.clone(), state, map, batch: Batch::default(), is_upgraded: false }
     }
 
     /// Writes one batch.
     pub(crate) fn persist(&mut self, store: &mut Store, writes: &[Write]) -> Result<(), WalError> {
+        // First, because an earlier release would take a run for a torn write while it repairs the log.
+        if self.is_upgraded && store.meta.records == Records::Entries {
+            store.meta.records = Records::Runs;
+            store.write_meta()?;
+        }
+        self.batch.may_have_runs = store.meta.records == Records::Runs;
         self.batch.encode(writes, &mut self.next_state);
         if self.batch.is_empty() { Ok(()) } else { self.append(store) }
     }
@@ -47,12 +56,10 @@ impl SingleLog {
 
         let mut map = lock(&self.map);
         let mut is_marked = false;
-        for steps in self.batch.steps().chunk_by(Step::is_same_term) {
-            self.state.apply_valid(steps);
-            for step in steps {
-                map.apply(step, segment.number, store.end * DATA_BYTES as u64, &self.state.log);
-                is_marked |= matches!(step, Step::Mark(_));
-            }
+        for step in self.batch.steps() {
+            self.state.apply_new(step);
+            map.apply(step, segment.number, store.end * DATA_BYTES as u64, &self.state.log);
+            is_marked |= matches!(step, Step::Mark(_));
         }
         drop(map);
         // The steps do not include the batch number and the chain.

@@ -10,8 +10,8 @@ use kontiki_core::{HardState, Index, LogPosition, Membership, SnapshotMark, Term
 pub(crate) enum Step {
     /// Removes all entries after this one.
     Truncate(LogPosition),
-    /// Appends an entry whose frame starts at this stream offset.
-    Entry { position: LogPosition, stream_offset: u64 },
+    /// Appends the entries of one term in the frame that starts at this stream offset.
+    Entries { first: LogPosition, last: Index, stream_offset: u64 },
     /// States the membership in the entry that was just appended.
     Members(Arc<Membership>),
     /// Replaces the hard state.
@@ -21,13 +21,9 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Returns whether both steps append an entry of the same term.
-    pub(crate) fn is_same_term(&self, next: &Self) -> bool {
-        let term = |step: &Self| match step {
-            Self::Entry { position, .. } => Some(position.term),
-            Self::Truncate(_) | Self::Members(_) | Self::HardState(_) | Self::Mark(_) => None,
-        };
-        term(self).is_some() && term(self) == term(next)
+    /// Returns the step that appends one entry.
+    pub(crate) fn entry(position: LogPosition, stream_offset: u64) -> Self {
+        Self::Entries { first: position, last: position.index, stream_offset }
     }
 }
 
@@ -75,12 +71,12 @@ impl State {
                 self.log.truncate(last.index);
                 self.remove_memberships_after(last.index);
             }
-            Step::Entry { position, .. } => {
-                let last = self.log.last();
-                if position.index != last.index.next() || position.term < last.term {
-                    return Err(format!("entry {position:?} cannot follow {last:?}"));
+            Step::Entries { first, last, .. } => {
+                let end = self.log.last();
+                if first.index != end.index.next() || first.term < end.term {
+                    return Err(format!("entry {first:?} cannot follow {end:?}"));
                 }
-                self.log.push(position.index, position.index, position.term);
+                self.log.push(first.index, *last, first.term);
             }
             Step::Members(membership) => {
                 self.memberships.push((self.log.last_index(), Arc::clone(membership)));
@@ -105,23 +101,6 @@ impl State {
     pub(crate) fn apply_new(&mut self, step: &Step) {
         if let Err(reason) = self.apply(step) {
             panic!("the write does not fit the log: {reason}");
-        }
-    }
-
-    /// Applies steps that have been validated before: a single step, or consecutive entries of one
-    /// term at once.
-    ///
-    /// # Panics
-    /// Panics if a step is invalid.
-    pub(crate) fn apply_valid(&mut self, steps: &[Step]) {
-        match (steps.first(), steps.last()) {
-            (
-                Some(Step::Entry { position: first, .. }),
-                Some(Step::Entry { position: last, .. }),
-            ) => {
-                self.log.push(first.index, last.index, first.term);
-            }
-            _ => steps.iter().for_each(|step| self.apply(step).expect("the step was validated")),
         }
     }
 
@@ -186,7 +165,7 @@ mod tests {
     }
 
     fn entry(index: u64, term: u64) -> Step {
-        Step::Entry { position: at(index, term), stream_offset: 0 }
+        Step::entry(at(index, term), 0)
     }
 
     fn members(count: u64) -> Arc<Membership> {

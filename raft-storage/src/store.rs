@@ -19,6 +19,9 @@ use crate::snapshots::Snapshots;
 
 /// The growth factor from one segment to the next, until segments reach their full size.
 const GROWTH: u64 = 4;
+/// The steps in which a log with large batches leaves the page cache. The next writes then get memory
+/// that was just used, which takes a third of the CPU time. The core has the recent entries anyway.
+const CACHED_BYTES: u64 = 2 << 20;
 
 /// The open directory of a log.
 #[derive(Debug)]
@@ -66,6 +69,10 @@ impl Store {
         let began = Instant::now();
         segment.file.sync_data().map_err(|error| segment.error("sync", offset, error))?;
         self.meter.on_synced(began.elapsed());
+        let end = offset + bytes.len() as u64;
+        if self.preallocator.has_large_batches() && end / CACHED_BYTES > offset / CACHED_BYTES {
+            segment.file.uncache(end - end % CACHED_BYTES);
+        }
         self.check_presence()
     }
 

@@ -6,13 +6,14 @@
 use crate::check::Crc32c;
 use crate::disk::read_full;
 use crate::error::DiskError;
-use crate::frame::{Frame, FrameError, HEADER_BYTES};
+use crate::frame::{Frame, FrameError, HEADER_BYTES, NUMBER_MAX};
+use crate::run;
 use crate::sector::{DATA_BYTES, HEAD_BYTES, SECTOR_BYTES, SectorState, first_record, state_of};
 use crate::segment::Segment;
 
 /// The size of one read in sectors. It starts small, because most readers need little, and doubles
 /// with each read.
-const CHUNK_SECTORS_MIN: u64 = 16;
+const CHUNK_SECTORS_MIN: u64 = 2;
 const CHUNK_SECTORS_MAX: u64 = 256;
 
 /// Why a stream cannot be read further. Offsets are file offsets.
@@ -164,6 +165,15 @@ impl<'a> Stream<'a> {
         let mut bytes = Vec::new();
         self.payload(frame, |piece| bytes.extend_from_slice(piece))?;
         Ok(bytes)
+    }
+
+    /// Reads the commands of a run into one buffer, and returns it with their lengths.
+    pub(crate) fn run(&mut self, frame: &Frame) -> Result<(Vec<u8>, Vec<usize>), Stop> {
+        let offset = self.offset();
+        let run = run::decode(&self.bytes(frame)?);
+        let last = |lengths: &[usize]| frame.position.index.0 + lengths.len() as u64 - 1;
+        let run = run.filter(|(_, lengths)| last(lengths) <= NUMBER_MAX);
+        run.ok_or(Stop::Bad { offset, reason: "the run of commands in a record is malformed" })
     }
 
     /// Skips the payload of `frame` without verifying it.

@@ -52,6 +52,7 @@ impl DecodeTests {
 
 impl<A: App> Service<A> {
     /// Fails if a member cannot read the command.
+    #[inline]
     pub(super) async fn test_decoding(
         &self,
         command: &Prepared,

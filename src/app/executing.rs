@@ -1,14 +1,16 @@
 //! Executes the commands of an [`App`]: checks and encodes them, and decodes their responses.
 
-use kontiki_driver::protocol::{Control, Prepared, Response, is_active};
-use kontiki_driver::sessions::{Outcome, RESPONSES_MAX};
+use bytes::Bytes;
+use kontiki_core::Index;
+use kontiki_driver::protocol::{Control, Format, Prepared, Response, is_active};
+use kontiki_driver::sessions::RESPONSES_MAX;
 use kontiki_driver::{App, Rejected};
 use tokio::time::Instant;
 
 use super::Node;
 use super::service::{Service, Serving};
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::{End, Route};
+use crate::handle::sessions::{End, Many, response_of};
 
 impl<A: App> Node<A> {
     /// Executes a command exactly once, and returns the response of [`App::apply`].
@@ -26,9 +28,17 @@ impl<A: App> Node<A> {
         let service = &self.service;
         let deadline = service.link.deadline();
         let group = service.serving(deadline).await?;
-        let mut prepared = service.encode(command, group, deadline).await?;
-        let end = service.session.run(prepared.take_call(), deadline).await;
-        service.decode(&prepared, end, deadline).await
+        let ticket = {
+            let mut prepared = Prepared::default();
+            service.encode(command, &mut prepared, group, deadline).await?;
+            service.session.batches.submit(prepared.encoded(), deadline)
+        };
+        let end = &ticket.ends().await[0];
+        let panicked = match service.decode(group.format, end, service.has_diverged()) {
+            Ok(outcome) => return outcome,
+            Err(panicked) => panicked,
+        };
+        Err(Box::pin(service.reject(panicked, deadline)).await)
     }
 
     /// Executes many commands, each exactly once, and returns their outcomes in the order of the
@@ -78,74 +88,100 @@ impl<A: App> Service<A> {
                     break;
                 }
             };
-            let mut encoded = Vec::with_capacity(commands.len().min(RESPONSES_MAX as usize));
-            for command in commands.by_ref().take(RESPONSES_MAX as usize) {
-                encoded.push(self.encode(command, group, deadline).await);
+            let mut many = Many::new(&self.session.batches, deadline);
+            let mut prepared = Prepared::default();
+            let count = commands.len().min(RESPONSES_MAX as usize);
+            let mut refusals = Vec::with_capacity(count);
+            for (following, command) in (0..count).rev().zip(&mut commands) {
+                let encoded = self.encode(command, &mut prepared, group, deadline).await;
+                refusals.push(
+                    encoded.map(|()| many.push(prepared.encoded(), following)).err().map(Box::new),
+                );
             }
-            let calls = encoded.iter_mut().flatten().map(Prepared::take_call).collect();
-            let mut ends = self.session.run_many(calls, deadline).await;
-            for prepared in encoded {
-                outcomes.push(match prepared {
-                    Ok(it) => self.decode(&it, ends.next().expect("one for each"), deadline).await,
-                    Err(reason) => Err(reason.into()),
-                });
+            let mut ends = many.ends().await;
+            let has_diverged = self.has_diverged();
+            for refusal in refusals {
+                if let Some(reason) = refusal {
+                    outcomes.push(Err((*reason).into()));
+                    continue;
+                }
+                match self.decode(group.format, ends.next().expect("one for each"), has_diverged) {
+                    Ok(outcome) => outcomes.push(outcome),
+                    Err(panicked) => {
+                        outcomes.push(Err(Box::pin(self.reject(panicked, deadline)).await))
+                    }
+                }
             }
         }
         outcomes
     }
 
     /// Encodes a command, if the group has activated its version and the members can read it.
+    #[inline]
     async fn encode(
         &self,
         command: A::Command,
+        prepared: &mut Prepared,
         group: Serving,
         deadline: Instant,
-    ) -> Result<Prepared, NotExecuted> {
+    ) -> Result<(), NotExecuted> {
         let needed = A::version_of(&command);
         if !is_active(needed, group.active_version) {
             Box::pin(self.check_active(needed, deadline)).await?;
         }
-        let prepared = Prepared::new::<A>(&command, group.format).map_err(NotExecuted::Encode)?;
+        let decoded = prepared.encode::<A>(&command, group.format).map_err(NotExecuted::Encode)?;
         drop(command); // Do not keep both while the call waits.
-        let prepared = prepared.map_err(|error| {
+        if let Err(error) = decoded {
             tracing::warn!(%error, "rejected a command that cannot be decoded");
-            NotExecuted::Rejected(Rejected::Undecodable)
-        })?;
-        self.test_decoding(&prepared, group.starts, deadline).await?;
-        Ok(prepared)
+            return Err(NotExecuted::Rejected(Rejected::Undecodable));
+        }
+        self.test_decoding(prepared, group.starts, deadline).await
     }
 
-    async fn decode(
-        &self,
-        command: &Prepared,
-        end: End,
-        deadline: Instant,
-    ) -> Result<A::Response, ExecuteError> {
-        let Outcome::Executed(response) = end? else { return Err(ExecuteError::Unknown) };
-        if self.has_diverged() {
-            return Err(ExecuteError::Unknown); // The group may have responded differently.
+    #[inline]
+    fn decode(&self, format: Format, end: &End, has_diverged: bool) -> Concluded<A> {
+        if has_diverged && end.is_ok() {
+            return Ok(Err(ExecuteError::Unknown)); // The group may have responded differently.
         }
-        conclude::<A, _>(command, &response, |reject| async move {
-            self.propose(&reject, deadline).await == Ok(true)
-        })
-        .await
+        conclude::<A>(format, end)
+    }
+
+    async fn reject(&self, panicked: Panicked, deadline: Instant) -> ExecuteError {
+        Panicked::error(self.propose(&panicked.rejection(), deadline).await == Ok(true))
     }
 }
 
-/// Decodes the response to a command. If it has panicked, `propose` makes the rejection final, and
-/// returns whether that has taken effect.
-pub(crate) async fn conclude<A: App, F: Future<Output = bool>>(
-    command: &Prepared,
-    response: &[u8],
-    propose: impl FnOnce(Control) -> F,
-) -> Result<A::Response, ExecuteError> {
-    let index = match command.response::<A>(response).map_err(ExecuteError::Executed)? {
-        Response::Executed(response) => return Ok(response),
-        Response::Rejected(reason) => return Err(NotExecuted::Rejected(reason).into()),
-        Response::Panicked(index) => index.0,
-    };
-    match Box::pin(propose(Control::Reject { index })).await {
-        true => Err(NotExecuted::Rejected(Rejected::Panicked).into()),
-        false => Err(ExecuteError::Unknown),
+/// The outcome of a command, unless it has panicked.
+pub(crate) type Concluded<A> = Result<Result<<A as App>::Response, ExecuteError>, Panicked>;
+
+/// A command that has panicked at this index. Its caller may hear of that once the rejection is final.
+pub(crate) struct Panicked(Index);
+
+impl Panicked {
+    /// Returns the entry that makes the rejection final.
+    pub(crate) fn rejection(&self) -> Control {
+        Control::Reject { index: self.0.0 }
     }
+
+    /// Returns the error for the caller, depending on whether that entry has taken effect.
+    pub(crate) fn error(is_final: bool) -> ExecuteError {
+        if is_final {
+            NotExecuted::Rejected(Rejected::Panicked).into()
+        } else {
+            ExecuteError::Unknown
+        }
+    }
+}
+
+/// Decodes the response in the end of a command that was encoded in this format.
+#[inline]
+pub(crate) fn conclude<A: App>(format: Format, end: &End) -> Concluded<A> {
+    let decode =
+        |response: &Bytes| Response::decode::<A>(format, response).map_err(ExecuteError::Executed);
+    Ok(match response_of(end).and_then(decode) {
+        Ok(Response::Executed(response)) => Ok(response),
+        Ok(Response::Rejected(reason)) => Err(NotExecuted::Rejected(reason).into()),
+        Ok(Response::Panicked(index)) => return Err(Panicked(index)),
+        Err(error) => Err(error),
+    })
 }

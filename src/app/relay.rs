@@ -2,9 +2,11 @@
 
 use std::any::{Any, type_name};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki_core::NodeId;
+use futures_util::future::join_all;
+use kontiki_core::{Index, NodeId};
 use kontiki_driver::App;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{
@@ -20,11 +22,12 @@ use super::Node;
 use super::identity::AppId;
 use super::querying::{Queried, QueryCall};
 use super::service::Service;
+use crate::engine::link::Link;
 use crate::error::NotExecuted;
 use crate::handle::sessions::{Route, Session};
 
 /// The result of a proposal on behalf of another process.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Attempt {
     Answered(Answer),
     Failed(NoAnswer),
@@ -44,6 +47,18 @@ pub(crate) enum Attempt {
     Down(String),
     /// The entry of a caller that is no member is not taken, for this reason.
     Refused(String),
+}
+
+impl Attempt {
+    /// Returns the index of the command, if it has panicked.
+    fn panicked_at(&self) -> Option<Index> {
+        match self {
+            Self::Answered(Answer { outcome: Outcome::Executed(response), .. }) => {
+                Response::panicked_at(response)
+            }
+            _ => None,
+        }
+    }
 }
 
 impl From<NotExecuted> for Attempt {
@@ -76,6 +91,15 @@ impl Sender {
     }
 }
 
+/// Entries of another process that are to be proposed together.
+pub(crate) struct Relayed {
+    pub(crate) sender: Sender,
+    pub(crate) app: AppId,
+    pub(crate) entries: Vec<Bytes>,
+    /// The time for which they may still wait for others.
+    pub(crate) patience: Duration,
+}
+
 /// The node of a replica, of any `App`.
 pub(crate) trait AnyNode: Any + Send + Sync {
     fn relay(&self) -> &dyn Relay;
@@ -89,8 +113,9 @@ pub(crate) trait Relay: Send + Sync {
         Stamp { clock_ms: self.session().clock_ms(), random: kontiki_platform::random }
     }
 
-    /// Checks the command in an entry like one of its own, and proposes the entry once.
-    fn propose(&self, sender: Sender, app: AppId, entry: Bytes) -> Boxed<'_, Attempt>;
+    /// Checks the commands in the entries like its own, and proposes those that pass once. Returns a
+    /// result for each entry.
+    fn propose(&self, relayed: Relayed) -> Boxed<'_, Vec<Attempt>>;
 
     fn query(&self, sender: Sender, app: AppId, call: QueryCall) -> Boxed<'_, Queried>;
 }
@@ -112,23 +137,31 @@ impl<A: App> Relay for Service<A> {
         &self.session
     }
 
-    fn propose(&self, sender: Sender, app: AppId, entry: Bytes) -> Boxed<'_, Attempt> {
+    fn propose(&self, relayed: Relayed) -> Boxed<'_, Vec<Attempt>> {
+        let Relayed { sender, app, entries, patience } = relayed;
         Box::pin(async move {
             if !sender.accepts(app, AppId::of::<A>()) {
-                return Attempt::OtherApp(type_name::<A>().to_owned());
+                return vec![Attempt::OtherApp(type_name::<A>().to_owned()); entries.len()];
             }
             let deadline = self.link.deadline();
-            let entry = match self.admit(sender, entry, deadline).await {
-                Ok(entry) => entry,
-                Err(refusal) => return refusal.into(),
-            };
-            match Route::propose(&self.link, entry, deadline).await {
+            // A check may wait for the group, so all run at once.
+            let checks = entries.into_iter().map(|entry| self.admit(sender, entry, deadline));
+            let checked = join_all(checks).await;
+            let mut attempts = propose_admitted(&self.link, checked, patience, deadline).await;
+            let answered =
+                attempts.iter_mut().filter(|attempt| matches!(attempt, Attempt::Answered(_)));
+            if self.has_diverged() {
                 // The group may have responded differently.
-                Ok(_) if self.has_diverged() => Attempt::Failed(NoAnswer::Unknown),
-                Ok(answer) if sender == Sender::Outside => self.make_final(answer, deadline).await,
-                Ok(answer) => Attempt::Answered(answer),
-                Err(failure) => Attempt::Failed(failure),
+                answered.for_each(|attempt| *attempt = Attempt::Failed(NoAnswer::Unknown));
+            } else if sender == Sender::Outside {
+                let panicked =
+                    answered.filter_map(|attempt| Some((attempt.panicked_at()?, attempt)));
+                let rejections: Vec<_> = panicked
+                    .map(|(index, attempt)| self.make_final(index, attempt, deadline))
+                    .collect();
+                join_all(rejections).await;
             }
+            attempts
         })
     }
 
@@ -169,16 +202,33 @@ impl<A: App> Service<A> {
     }
 
     /// Rejects a command that has panicked, because its caller may propose no control entry.
-    async fn make_final(&self, answer: Answer, deadline: Instant) -> Attempt {
-        let Outcome::Executed(response) = &answer.outcome else { return Attempt::Answered(answer) };
-        let Some(index) = Response::panicked_at(response) else { return Attempt::Answered(answer) };
-        match self.propose(&Control::Reject { index: index.0 }, deadline).await {
-            Ok(true) => Attempt::Answered(answer),
+    async fn make_final(&self, index: Index, attempt: &mut Attempt, deadline: Instant) {
+        match (self.propose(&Control::Reject { index: index.0 }, deadline).await, attempt) {
+            (Ok(true), _) => {}
             // The group no longer knows its decision, so a retry would not help.
-            Ok(false) => Attempt::Answered(Answer { outcome: Outcome::Forgotten, ..answer }),
-            Err(_) => Attempt::Failed(NoAnswer::Unknown),
+            (Ok(false), Attempt::Answered(answer)) => answer.outcome = Outcome::Forgotten,
+            (_, attempt) => *attempt = Attempt::Failed(NoAnswer::Unknown),
         }
     }
+}
+
+/// Proposes the entries that have passed their checks, and returns a result for all.
+pub(crate) async fn propose_admitted(
+    link: &Link<Answer>,
+    mut checked: Vec<Result<Bytes, NotExecuted>>,
+    patience: Duration,
+    deadline: Instant,
+) -> Vec<Attempt> {
+    let entries = checked.iter_mut().flatten().map(std::mem::take).collect();
+    let mut results = Route::propose(link, entries, patience, deadline).await.into_iter();
+    let attempts = checked.into_iter().map(|checked| match checked {
+        Ok(_) => match results.next().expect("each entry has a result") {
+            Ok(answer) => Attempt::Answered(answer),
+            Err(failure) => Attempt::Failed(failure.kind),
+        },
+        Err(refusal) => refusal.into(),
+    });
+    attempts.collect()
 }
 
 fn unreadable<A: App>(error: CodecError) -> NotExecuted {

@@ -1,11 +1,11 @@
 //! The waiting callers, and the conversion of results to their error types.
 
 use kontiki_core::{Refusal, TransferError};
-use kontiki_driver::{Applied, NoSnapshot, RequestResult};
+use kontiki_driver::{NoSnapshot, RequestResult};
 
 use crate::clock::Clock;
 use crate::engine::link::{ChangeCaller, ReadCaller, SnapshotCaller, TransferCaller};
-use crate::engine::proposing::ProposeCaller;
+use crate::engine::proposing::{OpenRuns, Seat};
 use crate::engine::reads::ReadPermit;
 use crate::error::{
     ChangeMembershipError, ProposeError, ReadError, Refused, SnapshotError, TransferLeadershipError,
@@ -13,8 +13,8 @@ use crate::error::{
 
 /// A caller that waits for a result. Errors of its channel are ignored: the caller dropped its
 /// receiver.
-pub(crate) enum Caller<R> {
-    Propose(ProposeCaller<R>),
+pub(crate) enum Caller {
+    Propose(Seat),
     Read(ReadCaller),
     LeasedRead(ReadCaller),
     ChangeMembership(ChangeCaller),
@@ -24,18 +24,11 @@ pub(crate) enum Caller<R> {
     Node,
 }
 
-impl<R> Caller<R> {
-    /// Reports the response to a command, or an unknown outcome if the response is lost.
-    pub(crate) fn applied(self, applied: Option<Applied<R>>) {
-        if let Self::Propose(caller) = self {
-            caller.answer(applied.ok_or(ProposeError::Unknown));
-        }
-    }
-
+impl Caller {
     /// Reports the result of a request that was not applied here.
-    pub(crate) fn end(self, result: RequestResult, clock: Clock) {
+    pub(super) fn end<R>(self, result: RequestResult, runs: &mut OpenRuns<R>, clock: Clock) {
         match self {
-            Self::Propose(caller) => caller.answer(Err(propose_error(result))),
+            Self::Propose(seat) => runs.answer(seat, Err(propose_error(result))),
             Self::Read(caller) | Self::LeasedRead(caller) => {
                 let _ = caller.send(match result {
                     RequestResult::Readable { index, until } => {

@@ -5,7 +5,6 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use kontiki_core::{ChangeSet, GroupId, Index, NodeId, SnapshotStore};
 use kontiki_driver::{Captured, ReadKind};
 use kontiki_platform::{Boxed, Platform};
@@ -13,10 +12,12 @@ use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
+use crate::engine::batching::Crowd;
 use crate::engine::blocking::Blocking;
+use crate::engine::config::Callers;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::pacer::Pacer;
-use crate::engine::proposing::{BatchCaller, ProposeCaller};
+use crate::engine::proposing::Run;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::engine::removal;
 use crate::engine::sources::Sources;
@@ -44,6 +45,10 @@ pub(crate) struct Shared<R> {
     pub(crate) checks: Pacer,
     /// A permit for each byte of commands that may still become pending.
     pub(crate) budget: Arc<Semaphore>,
+    /// The number of all those permits.
+    pub(crate) budget_bytes: usize,
+    pub(crate) callers: Callers,
+    pub(crate) crowd: Crowd,
     /// A permit for each state that may still be fetched from another replica.
     pub(crate) fetching: Arc<Semaphore>,
     pub(crate) entry_bytes_max: usize,
@@ -65,6 +70,7 @@ pub(crate) struct Shared<R> {
     pub(crate) capture: Box<dyn Fn() -> Result<Captured, String> + Send + Sync>,
     pub(crate) metrics: Sources,
     pub(crate) platform: Platform,
+    pub(crate) runtime: tokio::runtime::Handle,
     /// Set for the replicas of a host, including its root.
     pub(crate) host: OnceLock<Box<dyn HostRules>>,
     /// Saves a state that is durable by itself, so that a snapshot can include all of it.
@@ -94,8 +100,7 @@ pub(crate) trait HostRules: Send + Sync {
 
 /// A request to the driver.
 pub(crate) enum Request<R> {
-    Propose(Bytes, ProposeCaller<R>),
-    ProposeMany(Vec<Bytes>, BatchCaller<R>),
+    Propose(Run<R>),
     Read(ReadKind, ReadCaller),
     Change(ChangeSet, ChangeCaller),
     Transfer(Option<NodeId>, TransferCaller),

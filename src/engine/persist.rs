@@ -39,6 +39,8 @@ pub(crate) enum Job {
     Remember(Knowledge),
     /// Checks that the log is still in its place.
     CheckPresence,
+    /// Lets the log begin its newest format.
+    MembersUpgraded,
     /// Calls the function once these writes are durable, unless later ones are by then.
     #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     Groups(Vec<GroupWrite>, Box<dyn FnOnce() + Send>),
@@ -115,6 +117,7 @@ impl<S: LogStore, A: Send> Log for Writer<S, A> {
                 Job::Write(more) => writes.extend(more),
                 Job::Remember(newest) => knowledge = Some(newest),
                 Job::CheckPresence => presence = presence.and(store.check_presence()),
+                Job::MembersUpgraded => store.on_members_upgraded(),
                 Job::Groups(more, tell) => {
                     groups.extend(more);
                     tell_groups = Some(tell);

@@ -1,117 +1,119 @@
-//! Proposes one command or many, within the budget of pending bytes, and returns their results.
+//! Proposes a run of commands with one request, within the budget of pending bytes, and returns their
+//! results together.
 
-use std::convert::Infallible;
-use std::mem;
-use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::Applied;
-use tokio::sync::{OwnedSemaphorePermit, TryAcquireError, oneshot};
+use slab::Slab;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
+use crate::engine::batching::WAIT_MAX;
 use crate::engine::link::{Link, NoAnswer, Request};
 use crate::error::{ProposeError, Refused};
-use crate::sync::lock;
 
-type Proposed<R> = Result<Applied<R>, ProposeError>;
+pub(crate) type Proposed<R> = Result<Applied<R>, ProposeError>;
 
-/// The caller of a command. It holds the permits for the command's bytes.
-pub(crate) enum ProposeCaller<R> {
-    Alone { answer: oneshot::Sender<Proposed<R>>, _permits: OwnedSemaphorePermit },
-    InBatch { batch: Arc<BatchCaller<R>>, position: usize },
+/// Commands that are to become consecutive entries.
+pub(crate) struct Run<R> {
+    pub(super) commands: Vec<Bytes>,
+    /// The time for which the run may still wait for others.
+    pub(super) patience: Duration,
+    pub(super) caller: RunCaller<R>,
 }
 
-/// The caller of many commands. It wakes up once, when the last of them has ended.
-pub(crate) struct BatchCaller<R> {
-    results: Arc<Mutex<Vec<Option<Proposed<R>>>>>,
+/// The caller of a run. It holds the permits for the run's bytes.
+pub(super) struct RunCaller<R> {
+    answer: oneshot::Sender<Vec<Proposed<R>>>,
     _permits: OwnedSemaphorePermit,
-    _ended: oneshot::Sender<Infallible>,
+}
+
+/// The runs of a replica in which some command has no result yet.
+pub(super) struct OpenRuns<R>(Slab<OpenRun<R>>);
+
+struct OpenRun<R> {
+    results: Vec<Proposed<R>>,
+    missing: usize,
+    caller: RunCaller<R>,
+}
+
+/// The place of a command in the [`OpenRuns`].
+pub(crate) struct Seat {
+    run: u32,
+    position: u32,
 }
 
 impl<R: Send + 'static> Link<R> {
-    pub(crate) async fn propose(&self, command: Bytes) -> Result<Applied<R>, ProposeError> {
-        self.propose_until(command, self.deadline()).await.map_err(|error| self.explain(error))
+    pub(crate) async fn propose(&self, command: Bytes) -> Proposed<R> {
+        let mut results = self.propose_run(vec![command], WAIT_MAX, self.deadline()).await;
+        results.pop().expect("each command has a result").map_err(|error| self.explain(error))
     }
 
-    pub(crate) async fn propose_until(
-        &self,
-        command: Bytes,
-        deadline: Instant,
-    ) -> Result<Applied<R>, ProposeError> {
-        if command.len() > self.entry_bytes_max {
-            return Err(ProposeError::Refused(Refused::TooLarge));
-        }
-        let permits = self.reserve_bytes(command.len(), deadline).await?;
-        let ask =
-            |answer| Request::Propose(command, ProposeCaller::Alone { answer, _permits: permits });
-        self.ask(ask, deadline).await.unwrap_or_else(|reason| Err(error_of(&reason)))
-    }
-
-    async fn reserve_bytes(
-        &self,
-        bytes: usize,
-        deadline: Instant,
-    ) -> Result<OwnedSemaphorePermit, ProposeError> {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        match Arc::clone(&self.budget).try_acquire_many_owned(bytes) {
-            Ok(permits) => Ok(permits),
-            Err(TryAcquireError::Closed) => Err(ProposeError::Stopped),
-            Err(TryAcquireError::NoPermits) => {
-                let permits = Arc::clone(&self.budget).acquire_many_owned(bytes);
-                let permits = timeout_at(deadline, permits).await;
-                let permits = permits.map_err(|_| ProposeError::Refused(Refused::Overloaded))?;
-                permits.map_err(|_| ProposeError::Stopped)
-            }
-        }
-    }
-
-    /// Proposes commands with one request and one timer. Returns `None`, and proposes none, if one is
-    /// too large or if their bytes would have to wait.
-    pub(crate) async fn try_propose_many(
+    /// Proposes commands once. Returns their results in the same order.
+    pub(crate) async fn propose_run(
         &self,
         commands: Vec<Bytes>,
+        patience: Duration,
         deadline: Instant,
-    ) -> Option<impl Iterator<Item = Proposed<R>> + use<R>> {
-        let sizes =
-            commands.iter().map(|it| Some(it.len()).filter(|len| *len <= self.entry_bytes_max));
-        let bytes = sizes.sum::<Option<usize>>()?.try_into().ok()?;
-        let _permits = Arc::clone(&self.budget).try_acquire_many_owned(bytes).ok()?;
-        let results = Arc::new(Mutex::new(commands.iter().map(|_| None).collect()));
-        let ask = |_ended| {
-            Request::ProposeMany(
-                commands,
-                BatchCaller { results: Arc::clone(&results), _permits, _ended },
-            )
-        };
-        let Err(reason) = self.ask(ask, deadline).await;
-        let results = mem::take(&mut *lock(&results));
-        Some(
-            results.into_iter().map(move |result| result.unwrap_or_else(|| Err(error_of(&reason)))),
-        )
-    }
-}
-
-impl<R> ProposeCaller<R> {
-    /// Passes the result to the caller, unless that has stopped waiting.
-    pub(super) fn answer(self, result: Proposed<R>) {
-        match self {
-            Self::Alone { answer, .. } => drop(answer.send(result)),
-            Self::InBatch { batch, position } => {
-                if let Some(place) = lock(&batch.results).get_mut(position) {
-                    *place = Some(result);
-                }
-            }
+    ) -> Vec<Proposed<R>> {
+        let count = commands.len();
+        if count == 0 {
+            return Vec::new();
         }
+        let results = async {
+            let _permits = self.reserve_bytes(&commands, deadline).await?;
+            let request = |answer| {
+                Request::Propose(Run { commands, patience, caller: RunCaller { answer, _permits } })
+            };
+            self.ask(request, deadline).await
+        };
+        results.await.unwrap_or_else(|reason| (0..count).map(|_| Err(error_of(&reason))).collect())
+    }
+
+    /// A run above the whole budget passes alone. A command that is too large is never pending.
+    async fn reserve_bytes(
+        &self,
+        commands: &[Bytes],
+        deadline: Instant,
+    ) -> Result<OwnedSemaphorePermit, NoAnswer> {
+        let sizes = commands.iter().map(Bytes::len).filter(|len| *len <= self.entry_bytes_max);
+        let bytes = u32::try_from(sizes.sum::<usize>().min(self.budget_bytes)).unwrap_or(u32::MAX);
+        if let Ok(permits) = self.budget.clone().try_acquire_many_owned(bytes) {
+            return Ok(permits);
+        }
+        let permits = timeout_at(deadline, self.budget.clone().acquire_many_owned(bytes)).await;
+        permits.map_err(|_| NoAnswer::NotSent)?.map_err(|_| NoAnswer::Stopped)
     }
 }
 
-impl<R> BatchCaller<R> {
-    /// Returns the caller of each command, or none if the call has timed out.
-    pub(super) fn parts(self) -> impl Iterator<Item = ProposeCaller<R>> {
-        let count = lock(&self.results).len();
-        let batch = Arc::new(self);
-        (0..count)
-            .map(move |position| ProposeCaller::InBatch { batch: Arc::clone(&batch), position })
+impl<R> OpenRuns<R> {
+    pub(super) fn new() -> Self {
+        Self(Slab::new())
+    }
+
+    /// Adds a run of so many commands. Pass each seat to [`answer`](Self::answer).
+    pub(super) fn add(
+        &mut self,
+        caller: RunCaller<R>,
+        count: usize,
+    ) -> impl Iterator<Item = Seat> + use<R> {
+        let results = (0..count).map(|_| Err(ProposeError::Unknown)).collect();
+        // The mailbox and the driver limit the number of runs.
+        let run = self.0.insert(OpenRun { results, missing: count, caller }) as u32;
+        (0..count as u32).map(move |position| Seat { run, position })
+    }
+
+    /// Notes the result of a command. The last one of a run wakes its caller.
+    #[inline]
+    pub(super) fn answer(&mut self, seat: Seat, result: Proposed<R>) {
+        let run = &mut self.0[seat.run as usize];
+        run.results[seat.position as usize] = result;
+        run.missing -= 1;
+        if run.missing == 0 {
+            let OpenRun { results, caller, .. } = self.0.remove(seat.run as usize);
+            drop(caller.answer.send(results)); // Ignore the error: the caller has stopped waiting.
+        }
     }
 }
 

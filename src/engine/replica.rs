@@ -4,7 +4,6 @@
 //! [`take_mail`](Replica::take_mail), [`perform_tasks`](Replica::perform_tasks) and
 //! [`dispatch`](Replica::dispatch).
 
-mod batching;
 mod complete;
 mod dispatch;
 mod forwarded;
@@ -22,29 +21,29 @@ use kontiki_core::{Index, Instant, LogReader, NodeId, RoleKind, SnapshotStore};
 use kontiki_driver::{Answer, Driver, Input, RequestResult, StateMachine, Work};
 use tokio::sync::oneshot;
 
+use crate::engine::batching::Batching;
 use crate::engine::callers::Caller;
 use crate::engine::commits::CommitTimer;
 use crate::engine::completion::{Completion, Completions};
 use crate::engine::config::Config;
 use crate::engine::link::Request;
 use crate::engine::mailbox::Mailbox;
+use crate::engine::proposing::OpenRuns;
 use crate::error::StopReason;
 use crate::peers::Peers;
 use crate::status::transfers::Transfers;
 use crate::status::{Leadership, Members, Status};
 use crate::sync::lock;
 use crate::sync::watch;
-use batching::Batching;
 use forwarded::Forwarded;
 pub(crate) use start::{Facilities, Seed};
 use tasks::Worker;
 
-pub(crate) type CallerOf<S> = Caller<<S as StateMachine>::Response>;
-pub(crate) type AnswerOf<S> = Answer<CallerOf<S>, S>;
+pub(crate) type AnswerOf<S> = Answer<Caller, S>;
 
 pub(crate) struct Replica<S: StateMachine, L, T> {
-    pub(crate) driver: Driver<CallerOf<S>>,
-    pub(crate) work: Work<CallerOf<S>>,
+    pub(crate) driver: Driver<Caller>,
+    pub(crate) work: Work<Caller>,
     pub(crate) facilities: Arc<Facilities>,
     pub(crate) transport: Arc<T>,
     /// False while too many entries of its host wait for the disk.
@@ -55,11 +54,14 @@ pub(crate) struct Replica<S: StateMachine, L, T> {
     jobs_ended: Option<oneshot::Receiver<Infallible>>,
     /// The number of tasks in the pool.
     queued: usize,
-    proposals: Batching<(Bytes, CallerOf<S>)>,
+    runs: OpenRuns<S::Response>,
+    /// Decides when `proposed` and `forwarded` go to the driver.
+    proposals: Batching,
+    proposed: Vec<(Bytes, Caller)>,
     forwarded: Forwarded,
-    /// The size of the commands in `proposals` and `forwarded`.
-    proposed_bytes: usize,
-    reads: Batching<CallerOf<S>>,
+    /// Decides when `readers` go to the driver.
+    reads: Batching,
+    readers: Vec<Caller>,
     snapshots: Arc<dyn SnapshotStore>,
     transfers: Transfers,
     shutting_down: Option<ShuttingDown>,
@@ -150,8 +152,10 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         self.facilities.room.add_permits(requests.len());
         requests.into_iter().for_each(|request| self.reject(request, RequestResult::Stopped));
         let now = self.now();
-        let proposers = self.proposals.take().into_iter().map(|(_, caller)| caller);
-        let gathered = proposers.chain(self.reads.take());
+        self.proposals.on_left();
+        self.reads.on_left();
+        let proposers = self.proposed.drain(..).map(|(_, caller)| caller);
+        let gathered = proposers.chain(self.readers.drain(..));
         self.work.ended.extend(gathered.map(|caller| (caller, RequestResult::Stopped)));
         self.driver.write_commit(now, &mut self.work);
         self.driver.stop(&mut self.work);

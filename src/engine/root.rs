@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{Instant, LogReader};
+use kontiki_core::{Instant, LogReader, Raft};
 use kontiki_driver::{Questions, StateMachine};
 use tokio::time::timeout;
 
@@ -45,6 +45,10 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
             root.transport.send(&mut root.work.sends);
         }
         if !root.work.writes.is_empty() {
+            if !self.is_upgraded && is_upgraded(root.driver.raft(), &*root.transport) {
+                self.is_upgraded = true;
+                self.writes.send(Job::MembersUpgraded);
+            }
             self.writes.send(Job::Write(std::mem::take(&mut root.work.writes)));
         }
         let is_restoring = self.groups.as_ref().is_some_and(|groups| groups.is_restoring());
@@ -81,4 +85,11 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
             });
         }
     }
+}
+
+/// Returns whether all members run this release. A node that catches up may not know all of them yet.
+fn is_upgraded(raft: &Raft, transport: &impl Peers) -> bool {
+    let members = raft.membership().members();
+    let mut peers = members.iter().map(|member| member.id).filter(|id| *id != raft.id());
+    raft.membership().member(raft.id()).is_some() && peers.all(|peer| transport.is_upgraded(peer))
 }

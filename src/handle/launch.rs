@@ -85,7 +85,8 @@ pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
         root.driver.observe(Box::new(recorder));
     }
     let (running, handles) = oneshot::channel();
-    let engine = Engine { root, groups, handles, inbox, writes, withheld: None };
+    let engine =
+        Engine { root, groups, handles, inbox, writes, withheld: None, is_upgraded: false };
     kontiki_platform::spawn(async move {
         let reason = engine.run([apply_threads, storage_thread]).await;
         if let Some(recorder) = recorder {

@@ -60,23 +60,31 @@
 //! }
 //! ```
 
-mod calls;
+mod attempts;
+mod batches;
+mod many;
+mod route;
 
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
+use kontiki_driver::sessions::client::Client;
 pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
 use tokio::time::{self, Instant};
 
+use crate::engine::batching::Batching;
 use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::Handle;
 use crate::status::Status;
 use crate::sync::lock;
-use calls::answer_of;
-pub(crate) use calls::{Calls, End, Route};
+pub(crate) use attempts::{End, response_of};
+pub(crate) use batches::Batches;
+pub(crate) use many::Many;
+pub(crate) use route::Route;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub(crate) use route::Unanswered;
 
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
@@ -85,11 +93,9 @@ pub(crate) use calls::{Calls, End, Route};
 /// [`StateMachine`](crate::machine::StateMachine) create one for each node when it has started: it
 /// also keeps the replicated clock. Clones share it. It does not keep the node running.
 #[derive(Clone)]
-pub struct Session(Arc<Shared>);
-
-struct Shared {
+pub struct Session {
     link: Link<Answer>,
-    calls: Calls,
+    pub(crate) batches: Arc<Batches>,
 }
 
 impl Session {
@@ -113,12 +119,13 @@ impl Session {
     /// Creates a session that proposes nothing by itself. Its owner must [keep the
     /// time](Self::keep_time).
     pub(crate) fn idle(link: Link<Answer>) -> Self {
-        Self(Arc::new(Shared { link, calls: Calls::new() }))
+        let batching = Batching::new(link.callers).within(link.crowd.clone());
+        Self { batches: Batches::new(Arc::new(link.clone()), batching), link }
     }
 
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn link(&self) -> &Link<Answer> {
-        &self.0.link
+        &self.link
     }
 
     /// Executes a command exactly once, and returns the response of the state machine. The command
@@ -131,41 +138,17 @@ impl Session {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
-        match self.run(Call::of_command(&[], command.into()), self.0.link.deadline()).await? {
-            Outcome::Executed(response) => Ok(response),
-            _ => Err(ExecuteError::Unknown),
-        }
+        self.batches.execute(command.into(), self.link.deadline()).await
     }
 
     /// Proposes an entry until there is an answer. The state machine must tolerate duplicates.
-    pub(crate) async fn propose(
-        &self,
-        entry: Bytes,
-        deadline: Instant,
-    ) -> Result<Outcome, ExecuteError> {
-        // Boxed, because every replica keeps a task that has many of these calls.
-        Box::pin(self.run(Call::of_entry(entry), deadline)).await
-    }
-
-    pub(crate) async fn run(&self, call: Call, deadline: Instant) -> Result<Outcome, ExecuteError> {
-        let Shared { link, calls } = &*self.0;
-        calls.run(link, call, deadline).await.map_err(|error| link.explain(error))
-    }
-
-    /// Runs up to 1024 commands, and returns their ends in the same order.
-    pub(crate) async fn run_many(
-        &self,
-        commands: Vec<Call>,
-        deadline: Instant,
-    ) -> impl Iterator<Item = End> {
-        let Shared { link, calls } = &*self.0;
-        let ends = calls.run_many(link, commands, deadline).await;
-        ends.into_iter().map(|end| end.map_err(|error| link.explain(error)))
+    pub(crate) async fn propose(&self, entry: Bytes, deadline: Instant) -> End {
+        self.batches.propose(entry, deadline).await
     }
 
     /// Returns the reason why a call has waited for this node's state until it timed out.
     pub(crate) fn delay(&self) -> NotExecuted {
-        let Status { applied, committed, leadership, .. } = *lock(&self.0.link.status);
+        let Status { applied, committed, leadership, .. } = *lock(&self.link.status);
         match leadership.leader {
             Some(_) if applied < committed => NotExecuted::Behind { applied, committed },
             Some(_) => NotExecuted::Overloaded,
@@ -175,46 +158,21 @@ impl Session {
 
     /// Returns an estimate of the replicated clock, which is never ahead of it.
     pub(crate) fn clock_ms(&self) -> u64 {
-        let link = &self.0.link;
-        self.0.calls.client(link).clock_ms(link.now())
+        self.batches.client().clock_ms(self.link.now())
     }
 
     /// Proposes the [ticks](Client::tick) of the replicated clock. Returns at once for the groups
     /// of a host, which take the time from its root and could not sleep otherwise.
     pub(crate) async fn keep_time(&self) {
-        let link = &self.0.link;
+        let link = &self.link;
         while link.root_clock_ms().is_none() {
-            let tick = self.0.calls.client(link).tick(link.now(), link.fencing_token().is_some());
+            let tick = self.batches.client().tick(link.now(), link.fencing_token().is_some());
             if let Some(tick) = tick {
                 // Ignore the error: the clock is advanced later.
-                let _ = Box::pin(self.run(tick, link.deadline())).await;
+                let _ = self.propose(tick, link.deadline()).await;
             }
             time::sleep(Client::TICK / 10).await;
         }
-    }
-}
-
-impl Route for Link<Answer> {
-    fn now(&self) -> kontiki_core::Instant {
-        self.clock.now()
-    }
-
-    fn root_clock_ms(&self) -> Option<u64> {
-        self.host.get()?.clock_ms()
-    }
-
-    /// Calls also pile up while there is no leader, or during a replay, and that is not overload.
-    fn delay(&self) -> NotExecuted {
-        let Status { applied, committed, leadership, replay_target, .. } = *lock(&self.status);
-        match leadership.leader {
-            Some(_) if replay_target.is_some() => NotExecuted::Behind { applied, committed },
-            Some(_) => NotExecuted::Overloaded,
-            None => NotExecuted::Unavailable,
-        }
-    }
-
-    async fn propose(&self, entry: Bytes, deadline: Instant) -> Result<Answer, NoAnswer> {
-        answer_of(self.propose_until(entry, deadline).await)
     }
 }
 

@@ -11,18 +11,17 @@ use futures_util::future::join_all;
 use kontiki_core::NodeId;
 use kontiki_driver::StateMachine;
 use kontiki_driver::protocol::{Activation, rewrite_frame, without_panic};
-use kontiki_driver::sessions::client::Call;
 use kontiki_driver::sessions::{Answer, Frame, Outcome, Request, Sessions};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, timeout};
 
 use crate::app::identity::AppId;
 use crate::app::querying::{Queried, QueryCall};
-use crate::app::relay::{AnyNode, Attempt, Relay, Sender};
+use crate::app::relay::{AnyNode, Attempt, Relay, Relayed, Sender, propose_admitted};
 use crate::engine::reads::Consistency;
 use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
 use crate::handle::Handle;
-use crate::handle::sessions::{Route, Session};
+use crate::handle::sessions::Session;
 use crate::peers::AnswerFn;
 use crate::peers::wire::ReplicaQuestion;
 
@@ -84,10 +83,7 @@ impl<M: HostedMachine> MachineNode<M> {
         let command = command.into();
         let deadline = self.link().deadline();
         self.admit(&command, deadline).await?;
-        match self.0.session.run(Call::of_command(&[], command), deadline).await? {
-            Outcome::Executed(response) => Ok(response),
-            _ => Err(ExecuteError::Unknown),
-        }
+        self.0.session.batches.execute(command, deadline).await
     }
 
     /// Returns the reader once the state on this host has this consistency. Each read needs a call.
@@ -136,6 +132,24 @@ impl<M: HostedMachine> MachineNode<M> {
         }
     }
 
+    /// Checks the entry of another process, and returns the entry to propose.
+    async fn admit_entry(
+        &self,
+        sender: Sender,
+        mut entry: Bytes,
+        deadline: Instant,
+    ) -> Result<Bytes, NotExecuted> {
+        if sender == Sender::Outside {
+            let rewritten = rewrite_frame(&entry, self.stamp());
+            entry = rewritten.map_err(|error| NotExecuted::Refused(error.to_string()))?;
+        }
+        if let Some(Frame { request: Request::Execute { command, .. }, .. }) = Frame::decode(&entry)
+        {
+            self.admit(&command, deadline).await?;
+        }
+        Ok(entry)
+    }
+
     async fn admit(&self, command: &[u8], deadline: Instant) -> Result<(), NotExecuted> {
         let needed = without_panic(|| Ok(M::version_of(command)))
             .map_err(|error| NotExecuted::Refused(format!("version_of cannot read it: {error}")))?;
@@ -166,28 +180,16 @@ impl<M: HostedMachine> Relay for MachineNode<M> {
         Box::pin(async { Queried::OtherApp(type_name::<M>().to_owned()) })
     }
 
-    fn propose(&self, sender: Sender, app: AppId, mut entry: Bytes) -> Boxed<'_, Attempt> {
+    fn propose(&self, relayed: Relayed) -> Boxed<'_, Vec<Attempt>> {
+        let Relayed { sender, app, entries, patience } = relayed;
         Box::pin(async move {
             if !sender.accepts(app, AppId::of_machine::<M>(M::VERSION)) {
-                return Attempt::OtherApp(type_name::<M>().to_owned());
-            }
-            if sender == Sender::Outside {
-                match rewrite_frame(&entry, self.stamp()) {
-                    Ok(rewritten) => entry = rewritten,
-                    Err(error) => return Attempt::Refused(error.to_string()),
-                }
+                return vec![Attempt::OtherApp(type_name::<M>().to_owned()); entries.len()];
             }
             let link = self.link();
             let deadline = link.deadline();
-            if let Some(Frame { request: Request::Execute { command, .. }, .. }) =
-                Frame::decode(&entry)
-                && let Err(refusal) = self.admit(&command, deadline).await
-            {
-                return refusal.into();
-            }
-            Route::propose(&link, entry, deadline)
-                .await
-                .map_or_else(Attempt::Failed, Attempt::Answered)
+            let checks = entries.into_iter().map(|entry| self.admit_entry(sender, entry, deadline));
+            propose_admitted(&link, join_all(checks).await, patience, deadline).await
         })
     }
 }

@@ -118,6 +118,9 @@ pub(super) enum Reply {
     Placement(Option<Bytes>),
     Marks(Vec<(GroupId, Mark)>),
     Piece(Piece),
+    /// The results of the first entries of a run, and the leader that the replica knows. The other
+    /// entries were proposed too, but their results are too large for one reply.
+    ProposedRun(Vec<Attempt>, Option<NodeId>),
 }
 
 impl Question {

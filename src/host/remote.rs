@@ -4,34 +4,31 @@
 //! another replica is recognised like any other.
 
 mod caller;
+mod hosts;
 mod order;
 mod origin;
 mod querying;
+mod run;
 mod serving;
 
 use std::fmt;
-use std::future::poll_fn;
 use std::marker::PhantomData;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
 
 use bytes::Bytes;
-use kontiki_core::{GroupId, Instant, NodeId, ReplicaId};
+use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::protocol::{Format, Prepared};
-use kontiki_driver::sessions::client::{Call, NoAnswer};
-use kontiki_driver::sessions::{Answer, Outcome};
-use kontiki_driver::transfer::time_on_slow_link;
+use kontiki_driver::sessions::{Outcome, RESPONSES_MAX};
 use kontiki_driver::{App, Rejected};
-use tokio::time::{self, timeout_at};
+use tokio::time::Instant;
 
-use super::question::Reply;
-use crate::app::conclude;
 use crate::app::identity::AppId;
-use crate::app::relay::Attempt;
-use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
-use crate::handle::sessions::{Calls, Route};
+use crate::app::{Panicked, conclude};
+use crate::engine::batching::Batching;
+use crate::engine::config::Callers;
+use crate::error::{ExecuteError, NotExecuted};
+use crate::handle::sessions::{Batches, End, Many};
 use crate::sync::lock;
 pub use caller::{Caller, CallerBuilder, ConnectError};
 use order::HostOrder;
@@ -44,6 +41,7 @@ pub(super) use serving::{Absence, Request, answer_on_host};
 /// [`Host::remote`](super::Host::remote) and [`Caller::remote`]. Clones are cheap, and share one session.
 pub struct Remote<A> {
     caller: Arc<RemoteCaller>,
+    batches: Arc<Batches>,
     app: PhantomData<fn(A)>,
 }
 
@@ -55,20 +53,10 @@ struct RemoteCaller {
     origin: Origin,
     group: GroupId,
     app: AppId,
-    calls: Calls,
     order: Mutex<HostOrder>,
     /// True if no host could take the last entry. Calls then retry one at a time.
     is_unavailable: AtomicBool,
     retrying: tokio::sync::Mutex<()>,
-}
-
-/// One call on its way through the hosts.
-struct RemoteRoute<'a> {
-    caller: &'a RemoteCaller,
-    /// The reason why a replica has refused the command.
-    refusal: Mutex<Option<NotExecuted>>,
-    /// The hosts whose answers are awaited.
-    asked: Mutex<Vec<NodeId>>,
 }
 
 impl<A> Remote<A> {
@@ -84,12 +72,22 @@ impl<A> Remote<A> {
             origin,
             group,
             app,
-            calls: Calls::new(),
             order,
             is_unavailable: AtomicBool::new(false),
             retrying: Default::default(),
         };
-        Self { caller: Arc::new(caller), app: PhantomData }
+        let caller = Arc::new(caller);
+        Self {
+            batches: Batches::new(caller.clone(), Batching::new(Callers::Local)),
+            caller,
+            app: PhantomData,
+        }
+    }
+
+    /// Returns a remote with the same session.
+    fn for_app<B>(&self) -> Remote<B> {
+        let Self { caller, batches, .. } = self;
+        Remote { caller: Arc::clone(caller), batches: Arc::clone(batches), app: PhantomData }
     }
 }
 
@@ -99,12 +97,7 @@ impl RemoteMachine {
     /// # Errors
     /// See [`Remote::execute`].
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
-        let caller = &self.0.caller;
-        let deadline = caller.origin.deadline();
-        match caller.run(Call::of_command(&[], command.into()), deadline).await? {
-            Outcome::Executed(response) => Ok(response),
-            _ => Err(ExecuteError::Unknown),
-        }
+        self.0.batches.execute(command.into(), self.0.caller.origin.deadline()).await
     }
 }
 
@@ -116,37 +109,94 @@ impl<A: App> Remote<A> {
     /// [`Unavailable`](NotExecuted::Unavailable) also if the group exists, but no reachable host
     /// has a replica.
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
-        let caller = &self.caller;
-        let deadline = caller.origin.deadline();
+        let deadline = self.caller.origin.deadline();
+        let mut prepared = Prepared::default();
+        let format = self.encode(command, &mut prepared)?;
+        let ticket = self.batches.submit(prepared.encoded(), deadline);
+        drop(prepared);
+        self.decode(format, &ticket.ends().await[0], deadline).await
+    }
+
+    /// Executes many commands, each exactly once, like [`Node::execute_many`](crate::Node::execute_many).
+    /// Returns their outcomes in the order of the commands.
+    ///
+    /// # Examples
+    /// ```
+    /// # async fn run<A: kontiki::App<Command = u64>>(caller: kontiki::Caller) {
+    /// let outcomes = caller.root::<A>().execute_many(1..=100).await;
+    /// println!("{} have failed", outcomes.iter().filter(|outcome| outcome.is_err()).count());
+    /// # }
+    /// ```
+    #[must_use = "each command may have failed"]
+    pub fn execute_many<I: IntoIterator<Item = A::Command>>(
+        &self,
+        commands: I,
+    ) -> impl Future<Output = Vec<Result<A::Response, ExecuteError>>> + use<'_, A, I> {
+        // An iterator with closures would often keep the future from being `Send`.
+        self.execute_all(Vec::from_iter(commands))
+    }
+
+    async fn execute_all(
+        &self,
+        commands: Vec<A::Command>,
+    ) -> Vec<Result<A::Response, ExecuteError>> {
+        let deadline = self.caller.origin.deadline();
+        let mut outcomes = Vec::with_capacity(commands.len());
+        let mut commands = commands.into_iter();
+        while commands.len() > 0 {
+            let mut many = Many::new(&self.batches, deadline);
+            let mut prepared = Prepared::default();
+            let mut formats = Vec::new();
+            let count = commands.len().min(RESPONSES_MAX as usize);
+            for (following, command) in (0..count).rev().zip(&mut commands) {
+                formats.push(
+                    self.encode(command, &mut prepared)
+                        .inspect(|_| many.push(prepared.encoded(), following)),
+                );
+            }
+            let mut ends = many.ends().await;
+            for format in formats {
+                outcomes.push(match format {
+                    Ok(format) => {
+                        self.decode(format, ends.next().expect("one for each"), deadline).await
+                    }
+                    Err(reason) => Err(reason.into()),
+                });
+            }
+        }
+        outcomes
+    }
+
+    fn encode(&self, command: A::Command, prepared: &mut Prepared) -> Result<Format, NotExecuted> {
         // This host may lag behind the format of the root. A replica refuses what its group cannot read.
-        let prepared = Prepared::new::<A>(&command, caller.origin.format())
-            .or_else(|_| Prepared::new::<A>(&command, Format::NEWEST))
+        let decoded = prepared
+            .encode::<A>(&command, self.caller.origin.format())
+            .or_else(|_| prepared.encode::<A>(&command, Format::NEWEST))
             .map_err(NotExecuted::Encode)?;
-        let mut prepared = prepared.map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))?;
-        let Outcome::Executed(response) = caller.run(prepared.take_call(), deadline).await? else {
-            return Err(ExecuteError::Unknown);
+        decoded
+            .map(|()| prepared.format())
+            .map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))
+    }
+
+    async fn decode(
+        &self,
+        format: Format,
+        end: &End,
+        deadline: Instant,
+    ) -> Result<A::Response, ExecuteError> {
+        let panicked = match conclude::<A>(format, end) {
+            Ok(outcome) => return outcome,
+            Err(panicked) => panicked,
         };
-        conclude::<A, _>(&prepared, &response, |reject| async move {
-            // A replica does this before it answers a caller that is no member.
-            matches!(caller.origin, Origin::Outside(_))
-                || caller.run(Call::of_entry(reject.encode()), deadline).await
-                    == Ok(Outcome::Ticked)
-        })
-        .await
+        // A replica makes the rejection final before it answers a caller that is no member.
+        let is_final = matches!(self.caller.origin, Origin::Outside(_))
+            || self.batches.propose(panicked.rejection().encode(), deadline).await
+                == Ok(Outcome::Ticked);
+        Err(Panicked::error(is_final))
     }
 }
 
 impl RemoteCaller {
-    async fn run(&self, call: Call, deadline: time::Instant) -> Result<Outcome, ExecuteError> {
-        let route =
-            RemoteRoute { caller: self, refusal: Mutex::default(), asked: Mutex::default() };
-        let outcome = self.calls.run(&route, call, deadline).await;
-        match (outcome, lock(&route.refusal).take()) {
-            (Err(ExecuteError::NotExecuted(_)), Some(refusal)) => Err(refusal.into()),
-            (outcome, _) => outcome,
-        }
-    }
-
     /// Returns all hosts in the order in which they are tried.
     fn candidates(&self) -> impl Iterator<Item = NodeId> + use<> {
         let first = lock(&self.order).first();
@@ -182,181 +232,11 @@ impl RemoteCaller {
             self.origin.pause().await;
         }
     }
-
-    /// Proposes an entry through one host. `None` if it has no replica.
-    async fn propose_at(
-        &self,
-        host: NodeId,
-        entry: Bytes,
-        deadline: time::Instant,
-    ) -> Option<Attempt> {
-        let origin = &self.origin;
-        let Ok(_place) = origin.take_place(host, self.group, deadline).await else {
-            return Some(Attempt::Failed(NoAnswer::Overloaded));
-        };
-        let request = Request::Propose { group: self.group, app: self.app, entry };
-        match timeout_at(deadline, origin.ask(host, request)).await {
-            Ok(Ok(Reply::Proposed(attempt, leader))) => {
-                match attempt {
-                    Attempt::Failed(_) | Attempt::Diverged(_) | Attempt::Down(_) => {
-                        self.try_last(host)
-                    }
-                    _ => self.on_answered(host, leader),
-                }
-                Some(attempt)
-            }
-            Ok(Ok(Reply::Busy)) => Some(Attempt::Failed(NoAnswer::Overloaded)),
-            Ok(Ok(Reply::Invalid(reason))) => Some(Attempt::Refused(reason)),
-            Ok(Ok(_)) => None,
-            Ok(Err(_)) | Err(_) => {
-                self.try_last(host);
-                Some(Attempt::Failed(NoAnswer::Unknown))
-            }
-        }
-    }
-}
-
-impl Route for RemoteRoute<'_> {
-    fn now(&self) -> Instant {
-        self.caller.origin.now()
-    }
-
-    fn root_clock_ms(&self) -> Option<u64> {
-        self.caller.origin.host().map(|host| host.root().clock_ms())
-    }
-
-    fn delay(&self) -> NotExecuted {
-        NotExecuted::Unavailable
-    }
-
-    /// A host that is late may hang, or its group may just be slow. So the call keeps waiting for it,
-    /// and tries the other hosts meanwhile. The first answer counts.
-    async fn propose(&self, entry: Bytes, deadline: time::Instant) -> Result<Answer, NoAnswer> {
-        let mut patience = lock(&self.caller.order).first_patience();
-        let mut rounds = Vec::new();
-        let mut is_unknown = false;
-        lock(&self.asked).clear();
-        loop {
-            rounds.push(Box::pin(self.try_hosts(&entry, deadline)));
-            // A second copy on the wire would slow the first one down.
-            let next_at = time::Instant::now() + patience + time_on_slow_link(entry.len());
-            while let Ok(result) = timeout_at(next_at, first_of(&mut rounds)).await {
-                is_unknown |= matches!(result, Err(NoAnswer::Unknown));
-                if result.is_ok() || rounds.is_empty() {
-                    return result.map_err(|it| if is_unknown { NoAnswer::Unknown } else { it });
-                }
-            }
-            if let Some(&host) = lock(&self.asked).last() {
-                self.caller.on_late(host);
-            }
-            patience = lock(&self.caller.order).patience();
-        }
-    }
-}
-
-impl RemoteRoute<'_> {
-    /// Returns a failure that ends the call, with this reason.
-    fn refuse(&self, refusal: NotExecuted) -> NoAnswer {
-        *lock(&self.refusal) = Some(refusal);
-        NoAnswer::Stopped
-    }
-
-    /// Proposes an entry through one host after the other, until one takes it.
-    async fn try_hosts(&self, entry: &Bytes, deadline: time::Instant) -> Result<Answer, NoAnswer> {
-        let caller = self.caller;
-        if caller.origin.host().is_some_and(|it| entry.len() > it.root().link().entry_bytes_max) {
-            return Err(NoAnswer::TooLarge);
-        }
-        if caller.origin.has_stopped() {
-            return Err(NoAnswer::Stopped);
-        }
-        *lock(&self.refusal) = None;
-        let (mut has_replica, mut unfit) = (false, None);
-        for host in caller.candidates().filter(|host| caller.origin.is_reachable(*host)) {
-            if lock(&self.asked).contains(&host) {
-                has_replica = true;
-                continue;
-            }
-            lock(&self.asked).push(host);
-            let attempt = caller.propose_at(host, entry.clone(), deadline).await;
-            lock(&self.asked).retain(|other| *other != host);
-            let refusal = match attempt {
-                None => continue,
-                Some(Attempt::Failed(NoAnswer::Stopped | NoAnswer::NoLeader)) => {
-                    has_replica = true;
-                    continue;
-                }
-                Some(Attempt::Diverged(reason)) => {
-                    unfit = Some(NotExecuted::Diverged(format!("on host {host}, {reason}")));
-                    continue;
-                }
-                Some(Attempt::Down(reason)) => {
-                    let replica = ReplicaId { group: caller.group, member: host };
-                    unfit = Some(NotExecuted::ReplicaDown(ReplicaDown::new(replica, reason)));
-                    continue;
-                }
-                Some(Attempt::Refused(reason)) => NotExecuted::Refused(reason),
-                Some(Attempt::OtherApp(app)) => NotExecuted::OtherApp { group: caller.group, app },
-                Some(Attempt::Answered(answer)) => {
-                    caller.is_unavailable.store(false, Relaxed);
-                    return Ok(answer);
-                }
-                Some(Attempt::Failed(NoAnswer::Overloaded)) if caller.origin.host().is_none() => {
-                    *lock(&self.refusal) = Some(NotExecuted::Overloaded);
-                    return Err(NoAnswer::Overloaded);
-                }
-                Some(Attempt::Failed(failure)) => return Err(failure),
-                Some(Attempt::Inactive { needed, active }) => {
-                    NotExecuted::Inactive { needed, active }
-                }
-                Some(Attempt::Unreadable { node, reason }) => {
-                    NotExecuted::Unreadable { node, reason }
-                }
-            };
-            return Err(self.refuse(refusal));
-        }
-        let refusal = match unfit {
-            _ if has_replica => None,
-            None => {
-                Box::pin(caller.origin.absence(caller.group, deadline)).await.map(|it| match it {
-                    Absence::NoGroup => NotExecuted::NoGroup(caller.group),
-                    Absence::Lost => NotExecuted::Lost(caller.group),
-                })
-            }
-            Some(_) if caller.candidates().all(|host| caller.origin.is_reachable(host)) => unfit,
-            Some(_) => {
-                // A sound replica may come back. If none does, the call ends with this reason.
-                *lock(&self.refusal) = unfit;
-                return Err(NoAnswer::LeaderChanged);
-            }
-        };
-        if let Some(refusal) = refusal {
-            return Err(self.refuse(refusal));
-        }
-        *lock(&self.refusal) = caller.origin.refusal().map(NotExecuted::Refused);
-        // Either outcome ends the wait.
-        let _ = Box::pin(timeout_at(deadline, caller.wait_for_retry())).await;
-        Err(NoAnswer::LeaderChanged) // A replica may be starting or moving, so retry.
-    }
-}
-
-/// Waits until one of the futures completes, and removes it.
-async fn first_of<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> F::Output {
-    poll_fn(|context| {
-        for at in 0..futures.len() {
-            if let Poll::Ready(output) = futures[at].as_mut().poll(context) {
-                drop(futures.remove(at));
-                return Poll::Ready(output);
-            }
-        }
-        Poll::Pending
-    })
-    .await
 }
 
 impl<A> Clone for Remote<A> {
     fn clone(&self) -> Self {
-        Self { caller: Arc::clone(&self.caller), app: PhantomData }
+        self.for_app()
     }
 }
 

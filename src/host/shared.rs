@@ -80,7 +80,7 @@ pub(super) struct Running {
     pub(super) id: ReplicaId,
     pub(super) founding: Founding,
     pub(super) link: Link<Answer>,
-    pub(super) completions: Completions<(Caller<Answer>, Option<Applied<Answer>>)>,
+    pub(super) completions: Completions<(Caller, Option<Applied<Answer>>)>,
     pub(super) service: Box<dyn AnyNode>,
     /// Locked while the disk works.
     pub(super) receiver: Mutex<Receiver>,

@@ -31,6 +31,10 @@ impl Peers for kontiki_grpc::GrpcTransport {
         self.publish_membership(index, Arc::clone(membership));
     }
 
+    fn is_upgraded(&self, peer: NodeId) -> bool {
+        Self::is_upgraded(self, peer)
+    }
+
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
         let (peer, source) = (outgoing.peer, Arc::clone(&outgoing.source));
         let sending = Self::send_snapshot(self, peer, outgoing.term, source);

@@ -128,9 +128,11 @@ impl SimDisk {
         self.lock().lies = true;
     }
 
-    /// Removes all scheduled faults.
+    /// Removes all scheduled faults, also a power cut.
     pub fn forget_faults(&self) {
-        self.lock().faults.forget();
+        let mut state = self.lock();
+        state.faults.forget();
+        state.off_after = None;
     }
 
     /// Limits the growth of all files together. `None` removes the limit.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki::machine::ProposeError;
+use kontiki::machine::{Config, ProposeError};
 use kontiki::{ExecuteError, Node, NotExecuted, Rejected, StopReason};
 use kontiki_testkit::nodes::Nodes;
 use tokio::time::{Instant, sleep, timeout};
@@ -157,21 +157,34 @@ async fn calls_wait_when_a_session_has_too_many_in_flight() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_waits_behind_others_reports_overload() {
+    let impatient = |config: &mut Config| config.call_timeout = config.raft.election_timeout / 2;
+    let group = Nodes::builder(2).configure(impatient).start(Journal::default);
+    let leader = group.leader().await;
+    let node = &group[leader.get()];
+    node.execute(note("open")).await.expect("a session is opened");
+
+    // The first calls fill the session, and time out before the leader notices that it is alone.
+    group.isolate(leader);
+    let early = node.execute_many((0..1024).map(|_| note("early")));
+    let (early, first, second) =
+        tokio::join!(biased; early, node.execute(note("late")), node.execute(note("late")));
+    assert_eq!(early, vec![Err(ExecuteError::Unknown); 1024]);
+    assert_eq!(first, Err(NotExecuted::Overloaded.into()));
+    assert_eq!(second, Err(NotExecuted::Overloaded.into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_are_not_polled_do_not_fill_the_session() {
     let group = journals(1);
     let node = &group[1];
     node.execute(note("open")).await.expect("a session is opened");
-
-    // These calls fill the session, and stay in flight because they are not polled again.
     let mut calls: Vec<_> = (0..1024).map(|_| Box::pin(node.execute(note("early")))).collect();
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     tokio::task::unconstrained(async {
         assert!(calls.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
     })
     .await;
-    // The first call waits for room, and the second one behind it.
-    let (first, second) = tokio::join!(node.execute(note("late")), node.execute(note("late")));
-    assert_eq!(first, Err(NotExecuted::Overloaded.into()));
-    assert_eq!(second, Err(NotExecuted::Overloaded.into()));
+    assert_eq!(node.execute(note("late")).await.map(|(length, _)| length), Ok(1026));
 }
 
 #[tokio::test(start_paused = true)]

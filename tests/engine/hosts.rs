@@ -14,6 +14,7 @@ mod limits;
 mod losses;
 mod machines;
 mod malformed;
+mod many;
 mod moves;
 mod naming;
 mod placement;

@@ -1,12 +1,13 @@
-//! Many commands in one call.
+//! Many commands in one call, and the batches of concurrent calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::task::{self, Waker};
 use std::time::Duration;
 
-use kontiki::{App, Context, ExecuteError, NotExecuted, Rejected};
+use kontiki::{App, Consistency, Context, ExecuteError, Index, Node, NotExecuted, Rejected};
 use kontiki_testkit::world::{Fault, World};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::kit::site::Site;
 use crate::kit::{simulate, world};
@@ -48,7 +49,7 @@ fn each_command_has_its_own_index_and_outcome() {
             _ => Ok(state[&text][0]),
         });
         assert_eq!(outcomes, Vec::from_iter(expected));
-        let indexes = std::collections::BTreeSet::from_iter(state.values().flatten());
+        let indexes = BTreeSet::from_iter(state.values().flatten());
         assert_eq!(indexes.len(), 2098);
 
         node.shutdown().await;
@@ -105,4 +106,80 @@ fn every_outcome_is_true_through_faults() {
             }
         }
     });
+}
+
+#[test]
+fn concurrent_calls_share_their_syncs_and_none_affects_another() {
+    simulate(async {
+        let builder = Site::new(1).node(1).entry_bytes_max(4000);
+        let node = builder.start(Indexes::default()).await.expect("starts");
+        node.execute("first".into()).await.expect("the session is open");
+        sleep(Duration::from_secs(1)).await;
+        let mut commands = Vec::from_iter(texts(0..300));
+        commands[100] = "panic".into();
+        commands[200] = "x".repeat(4000);
+        let operations = world().machine(1).disk().operations();
+        let mut calls =
+            Vec::from_iter(commands.iter().map(|text| Box::pin(node.execute(text.clone()))));
+        for call in &mut calls {
+            assert!(call.as_mut().poll(&mut task::Context::from_waker(Waker::noop())).is_pending());
+        }
+        drop(calls.remove(0)); // The call that has opened the batch.
+        let _never_polled = calls.remove(0);
+
+        let mut indexes = BTreeSet::new();
+        for (text, call) in commands[2..].iter().zip(calls) {
+            match (text.as_str(), call.await) {
+                ("panic", outcome) => {
+                    assert_eq!(outcome, Err(NotExecuted::Rejected(Rejected::Panicked).into()))
+                }
+                (_, Err(error)) => {
+                    assert_eq!((text.len(), error), (4000, NotExecuted::TooLarge.into()))
+                }
+                (_, Ok(index)) => {
+                    let fresh = Consistency::Stale { at_least: Index(index) };
+                    assert_eq!(
+                        node.read_with(fresh, |state| state.0[text].clone()).await,
+                        Ok(vec![index])
+                    );
+                    indexes.insert(index);
+                }
+            }
+        }
+        assert_eq!(indexes.len(), 296);
+        let operations = world().machine(1).disk().operations() - operations;
+        assert!(operations < 30, "{operations} operations of the disk");
+        node.execute("last".into()).await.expect("a caller that is never polled holds nothing up");
+    });
+}
+
+#[test]
+fn a_batch_whose_callers_have_all_given_up_is_not_proposed() {
+    simulate(async {
+        let node = Site::new(1).node(1).start(Indexes::default()).await.expect("starts");
+        node.execute("first".into()).await.expect("the session is open");
+        world().machine(1).delay_disk(Duration::from_secs(1));
+        let (full, late) = tokio::join!(
+            node.execute_many(texts(0..1024)),
+            timeout(Duration::from_millis(500), node.execute("late".into())),
+        );
+        assert!(full.iter().all(Result::is_ok) && late.is_err());
+        node.execute("last".into()).await.expect("executed");
+        assert_eq!(node.read(|state| state.0.contains_key("late")).await, Ok(false));
+    });
+}
+
+#[test]
+fn a_call_from_another_runtime_ends_when_that_of_the_node_is_gone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let starting = Node::builder(1).data_dir(dir.path()).start(Indexes::default());
+    let node = runtime.block_on(starting).expect("starts");
+    let other =
+        tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    other.block_on(node.execute("first".into())).expect("executed");
+    drop(runtime);
+    for _ in 0..2 {
+        assert_eq!(other.block_on(node.execute("second".into())), Err(NotExecuted::Stopped.into()));
+    }
 }

@@ -272,3 +272,18 @@ fn returns_one_entry_even_if_it_exceeds_the_limit() {
     let sent = log.recent(Index(1), Index(2), 1).expect("it is in memory");
     assert_eq!(sent.len(), 1);
 }
+
+#[test]
+fn entries_that_nothing_waits_for_leave_the_memory_but_for_two_megabytes() {
+    let mut log = Log::restore(TermRuns::default());
+    for index in 1..=8 {
+        let payload = Payload::Command(alloc::vec![0; (1 << 20) - Entry::OVERHEAD_BYTES].into());
+        log.append(Entry { index: Index(index), term: Term(1), payload }.into());
+        log.on_write(Ticket(index), Instant(0));
+    }
+    for (durable, unneeded, first) in [(3, 8, 4), (8, 4, 5), (8, 8, 7)] {
+        log.on_persisted(Ticket(durable));
+        log.evict_unneeded(Index(unneeded));
+        assert_eq!(log.recent_first(), Index(first));
+    }
+}

@@ -1,17 +1,16 @@
 //! Encodes and decodes commands and responses, so that nothing in them is lost on the way.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use kontiki_core::Index;
 
 use super::completeness::check_kept;
 use super::digest::{Digest, Rules, Summary, Survey};
-use super::entry::{Contents, Label};
+use super::entry::{Command, Contents, Label};
 use super::fidelity::Original;
 use super::format::Format;
 use super::{App, Rejected};
 use crate::codec::{CodecError, Encoding, decode};
-use crate::sessions::client::Call;
-use crate::sessions::{Frame, Request};
+use crate::sessions::client::Commands;
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
 /// begin with the tag of their encoding.
@@ -27,84 +26,96 @@ const LOSSY: u32 = u32::MAX;
 /// An encoded command.
 #[derive(Debug)]
 pub struct Prepared {
-    /// The bytes of the command.
-    pub command: Bytes,
-    /// `None` in format 1.
-    label: Option<[u8; Label::BYTES]>,
-    digest: Digest,
+    encoded: Commands,
+    survey: Survey,
     pub(super) format: Format,
 }
 
+impl Default for Prepared {
+    /// Returns room for a command.
+    #[inline]
+    fn default() -> Self {
+        let survey = Survey::without_paths(Rules::Fields);
+        Self { encoded: Commands::default(), survey, format: Format::NEWEST }
+    }
+}
+
 impl Prepared {
-    /// Encodes a command, and decodes it once. The inner error is that of decoding.
-    ///
-    /// # Errors
-    /// Serde cannot serialize the command, or it would come back changed.
+    /// Encodes a command; see [`encode`](Self::encode).
     pub fn new<A: App>(
         value: &A::Command,
         format: Format,
     ) -> Result<Result<Self, CodecError>, CodecError> {
-        let mut survey = Survey::without_paths(Rules::Fields);
-        let summary = survey.add(0, value)?;
-        let encoding = format.encoding::<A>(&summary);
-        let original = Original { value, survey: &survey, summary, encoding };
-        let command = encoding.append(value, Vec::with_capacity(summary.bytes as usize + 64))?;
-        match encoding.decode(&command) {
-            Ok(decoded) => original.check::<A>(&decoded)?,
-            // The format of the group is at fault, and not the command.
-            Err(error) if format == Format::Two && encoding != A::ENCODING => {
-                return Err(original.refusal::<A>(error));
-            }
-            Err(error) => return Ok(Err(error)),
-        }
-        let command = command.into();
-        if format == Format::One {
-            return Ok(Ok(Self { command, label: None, digest: Digest::default(), format }));
-        }
-        let label = Label { encoding, version: A::VERSION, shape: shape(&survey.digest) };
-        Ok(Ok(Self { command, label: Some(label.encode()), digest: survey.digest, format }))
+        let mut prepared = Self::default();
+        Ok(prepared.encode::<A>(value, format)?.map(|()| prepared))
     }
 
-    /// Returns the bytes that precede the frame of the session in the entry.
+    /// Encodes a command in place of the previous one, and decodes it once. The inner error is that of
+    /// decoding.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the command, or it would come back changed.
+    #[inline]
+    pub fn encode<A: App>(
+        &mut self,
+        value: &A::Command,
+        format: Format,
+    ) -> Result<Result<(), CodecError>, CodecError> {
+        self.format = format;
+        let Self { encoded, survey, .. } = self;
+        survey.clear();
+        let summary = survey.add(0, value)?;
+        let encoding = format.encoding::<A>(&summary);
+        let original = Original { value, survey, summary, encoding };
+        let label = Label { encoding, version: A::VERSION, shape: shape(&survey.digest) }.encode();
+        let label = if format == Format::One { &[][..] } else { &label };
+        let append = |bytes: &mut _| encoding.append(value, bytes);
+        match encoding.decode(encoded.replace(label, summary.bytes as usize + 64, append)?) {
+            Ok(decoded) => original.check::<A>(&decoded).map(Ok),
+            // The format of the group is at fault, and not the command.
+            Err(error) if format == Format::Two && encoding != A::ENCODING => {
+                Err(original.refusal::<A>(error))
+            }
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    /// Returns the bytes that precede the frame of the session in the entry. Format 1 has none.
     pub fn label(&self) -> &[u8] {
-        self.label.as_ref().map_or(&[], |label| label)
+        self.encoded.first().0
+    }
+
+    /// Returns the bytes of the command.
+    pub fn command(&self) -> &[u8] {
+        self.encoded.first().1
     }
 
     /// Returns the input of [`decode_command`].
     pub fn labelled(&self) -> Bytes {
-        [self.label(), &self.command].concat().into()
+        [self.label(), self.command()].concat().into()
     }
 
-    /// Returns the ids of the fields and variants that the command uses.
+    /// Returns the ids of the fields and variants that the command uses. Format 1 names none.
+    #[inline]
     pub fn fields(&self) -> impl Iterator<Item = u64> {
-        self.digest.used()
+        self.survey.digest.used().take_while(|_| self.format != Format::One)
     }
 
-    /// Returns the bytes of the command, and keeps only what its [response](Self::response) needs.
-    pub fn take_command(&mut self) -> Bytes {
-        self.digest = Digest::default();
-        std::mem::take(&mut self.command)
+    /// Returns the command, for its session to take.
+    #[inline]
+    pub fn encoded(&mut self) -> &mut Commands {
+        &mut self.encoded
     }
 
-    /// Returns the call that executes the command; see [`take_command`](Self::take_command).
-    pub fn take_call(&mut self) -> Call {
-        let command = self.take_command();
-        Call::of_command(self.label(), command)
+    /// Returns the format of the command, in which its response is decoded.
+    #[inline]
+    pub fn format(&self) -> Format {
+        self.format
     }
 
-    /// Decodes the response to this command.
-    ///
-    /// # Errors
-    /// The bytes are not a response of this type.
+    /// Decodes the response to this command; see [`Response::decode`].
     pub fn response<A: App>(&self, bytes: &[u8]) -> Result<Response<A::Response>, CodecError> {
-        if self.label.is_none() && bytes.first() != Some(&UNREADABLE) {
-            let response: Result<A::Response, Rejected> = decode(bytes)?;
-            return Ok(response.map_or_else(Response::Rejected, Response::Executed));
-        }
-        match Response::panicked_at(bytes) {
-            Some(index) => Ok(Response::Panicked(index)),
-            None => decode_response::<A>(bytes).map(Response::Executed),
-        }
+        Response::decode::<A>(self.format, bytes)
     }
 }
 
@@ -121,7 +132,27 @@ pub enum Response<R> {
 }
 
 impl Response<()> {
+    /// Decodes the response to a command that was encoded in this format.
+    ///
+    /// # Errors
+    /// The bytes are not a response of this type.
+    #[inline]
+    pub fn decode<A: App>(
+        format: Format,
+        bytes: &[u8],
+    ) -> Result<Response<A::Response>, CodecError> {
+        if format == Format::One && bytes.first() != Some(&UNREADABLE) {
+            let response: Result<A::Response, Rejected> = decode(bytes)?;
+            return Ok(response.map_or_else(Response::Rejected, Response::Executed));
+        }
+        match Self::panicked_at(bytes) {
+            Some(index) => Ok(Response::Panicked(index)),
+            None => decode_response::<A>(bytes).map(Response::Executed),
+        }
+    }
+
     /// Returns the index of the command if this is the response to one that panicked.
+    #[inline]
     pub fn panicked_at(bytes: &[u8]) -> Option<Index> {
         Some(Index(u64::from_le_bytes(bytes.strip_prefix(&[PANICKED])?.try_into().ok()?)))
     }
@@ -131,32 +162,41 @@ pub(super) fn panic_response(index: Index) -> Bytes {
     [&[PANICKED][..], &index.0.to_le_bytes()].concat().into()
 }
 
-/// Encodes a response in the unused part of `buffer`. `survey` is the one that has made `summary`.
+/// Appends a response to `buffer`. `survey` is the one that has made `summary`.
 ///
 /// # Errors
 /// Serde cannot serialize the response.
+#[inline]
 pub(super) fn encode_response<A: App>(
     value: &A::Response,
-    (survey, summary): (&Survey, Summary),
+    (survey, summary): (&Survey, &Summary),
     format: Format,
-    buffer: &mut BytesMut,
-) -> Result<Bytes, CodecError> {
-    let encoding = format.encoding::<A>(&summary);
-    buffer.clear(); // The last response may have panicked halfway.
-    buffer.put_u8(if format == Format::One { EXECUTED_IN_FORMAT_1 } else { encoding.tag() });
-    let original = Original { value, survey, summary, encoding };
-    let checked = encoding.write(value, &mut buffer.writer()).map(|()| {
-        let decoded = encoding.decode(&buffer[1..]).map_err(|it| original.refusal::<A>(it))?;
-        original.check::<A>(&decoded)
-    });
-    match checked {
-        Ok(Ok(())) => Ok(buffer.split().freeze()),
-        // Only a caller of an earlier release cannot read this, which is better than none.
-        _ if format == Format::Two && encoding != A::ENCODING => {
-            encode_response::<A>(value, (survey, summary), Format::Three, buffer)
+    buffer: &mut Vec<u8>,
+) -> Result<(), CodecError> {
+    let start = buffer.len();
+    let mut encoding = format.encoding::<A>(summary);
+    loop {
+        buffer.push(if format == Format::One { EXECUTED_IN_FORMAT_1 } else { encoding.tag() });
+        let original = Original { value, survey, summary: *summary, encoding };
+        let checked =
+            encoding.append(value, buffer).map(|()| match encoding.decode(&buffer[start + 1..]) {
+                Ok(decoded) => original.check::<A>(&decoded),
+                Err(error) => Err(original.refusal::<A>(error)),
+            });
+        if let Ok(Ok(())) = checked {
+            return Ok(());
         }
-        Ok(Err(reason)) => Ok([&[UNREADABLE], reason.0.as_bytes()].concat().into()),
-        Err(error) => Err(error),
+        buffer.truncate(start);
+        if format == Format::Two && encoding != A::ENCODING {
+            // Only a caller of an earlier release cannot read this, which is better than none.
+            encoding = A::ENCODING;
+            continue;
+        }
+        if let Err(reason) = checked? {
+            buffer.push(UNREADABLE);
+            buffer.extend(reason.0.as_bytes());
+        }
+        return Ok(());
     }
 }
 
@@ -164,6 +204,7 @@ pub(super) fn encode_response<A: App>(
 ///
 /// # Errors
 /// The bytes are not a response of this type, or the response would have come back changed.
+#[inline]
 pub fn decode_response<A: App>(bytes: &[u8]) -> Result<A::Response, CodecError> {
     if let Some(reason) = bytes.strip_prefix(&[UNREADABLE]) {
         return Err(CodecError(String::from_utf8_lossy(reason).into()));
@@ -187,11 +228,11 @@ pub fn decode_command<A: App>(labelled: &Bytes) -> Result<A::Command, CodecError
 /// This release could not apply the entry.
 pub fn command_of<A: App>(entry: &Bytes) -> Result<Option<A::Command>, CodecError> {
     match Contents::decode(Index::ZERO, entry)? {
-        Contents::Request(label, Frame { request: Request::Execute { command, .. }, .. }) => {
+        Contents::Command(Command { label, bytes, .. }) => {
             let label = label.ok_or_else(|| CodecError::decoding("its format is unknown"))?;
-            decode_labelled::<A>(label, &command).map(Some)
+            decode_labelled::<A>(label, bytes).map(Some)
         }
-        Contents::Request(..) | Contents::Control(_) | Contents::Opening(_) | Contents::Foreign => {
+        Contents::Request(_) | Contents::Control(_) | Contents::Opening(_) | Contents::Foreign => {
             Ok(None)
         }
     }
@@ -223,6 +264,7 @@ pub(super) fn check_complete<A: App>(
 }
 
 /// Returns a hash of the fields in which a command has data.
+#[inline]
 fn shape(digest: &Digest) -> u32 {
     digest.used().fold(0, |shape, id| shape ^ id as u32)
 }

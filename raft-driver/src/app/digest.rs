@@ -73,6 +73,7 @@ impl Digest {
     }
 
     /// Returns the ids of the fields that hold data.
+    #[inline]
     pub(super) fn used(&self) -> impl Iterator<Item = u64> {
         self.fields.iter().filter(|(_, sum)| *sum != 0).map(|(id, _)| *id)
     }
@@ -131,6 +132,7 @@ impl Survey {
         Self { paths: Some(Vec::new()), ..Self::without_paths(rules) }
     }
 
+    #[inline]
     pub(super) fn without_paths(rules: Rules) -> Self {
         Self { rules, ..Self::default() }
     }
@@ -139,6 +141,17 @@ impl Survey {
     /// that lists the keys of a hash map does no harm.
     pub(super) fn for_responses(rules: Rules) -> Self {
         Self { is_unordered: true, ..Self::new(rules) }
+    }
+
+    /// Forgets all values, and keeps the memory.
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        self.digest.fields.clear();
+        self.paths.iter_mut().for_each(Vec::clear);
+        self.total = 0;
+        self.whole = 0;
+        self.structure = 0;
+        self.bytes = 0;
     }
 
     /// Surveys a state.
@@ -159,6 +172,7 @@ impl Survey {
     }
 
     /// Adds a value. `number` tells it from the other values.
+    #[inline(always)]
     pub(super) fn add<T: Serialize>(
         &mut self,
         number: u64,
@@ -168,6 +182,7 @@ impl Survey {
     }
 
     /// Returns what [`add`](Self::add) would return, and adds nothing.
+    #[inline(always)]
     pub(super) fn summarize<T: Serialize>(&self, value: &T) -> Result<Summary, CodecError> {
         Walk::summarize(value, self.rules, &mut self.order())
     }
@@ -189,10 +204,12 @@ impl Survey {
         at.and_then(|at| self.paths.as_ref()?.get(at)).map_or("?", String::as_str)
     }
 
+    #[inline]
     fn order(&self) -> Order {
         if self.is_unordered { Order::ignored() } else { Order::default() }
     }
 
+    #[inline(always)]
     fn add_in_order<T: Serialize>(
         &mut self,
         number: u64,

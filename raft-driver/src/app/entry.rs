@@ -17,20 +17,30 @@ use serde::{Deserialize, Serialize};
 use super::digest::Digest;
 use super::registry::Registration;
 use crate::codec::{CodecError, Encoding, decode, encode};
-use crate::sessions::{Frame, SecretOpening};
+use crate::sessions::{Frame, Head, SecretOpening};
 
 const MAGIC: [u8; 2] = [0xf5, b'K'];
 const COMMAND: u8 = 1;
 const CONTROL: u8 = 2;
 
 /// The contents of an entry.
-pub(super) enum Contents {
-    /// A request of a session. It has no label in format 1.
-    Request(Option<Label>, Frame),
+pub(super) enum Contents<'a> {
+    Command(Command<'a>),
+    /// Another request of a session.
+    Request(Frame),
     Control(Control),
     Opening(SecretOpening),
     /// Bytes that the application has proposed by itself. They have no effect.
     Foreign,
+}
+
+/// A command in a session.
+#[derive(Clone, Copy)]
+pub(super) struct Command<'a> {
+    /// `None` in format 1.
+    pub(super) label: Option<Label>,
+    pub(super) head: Head,
+    pub(super) bytes: &'a [u8],
 }
 
 /// The description of a command.
@@ -125,8 +135,9 @@ impl Control {
 }
 
 impl Label {
-    pub(super) const BYTES: usize = crate::sessions::client::LABEL_BYTES;
+    pub(super) const BYTES: usize = 12;
 
+    #[inline]
     pub(super) fn encode(self) -> [u8; Self::BYTES] {
         let [v0, v1, v2, v3] = self.version.to_le_bytes();
         let [s0, s1, s2, s3] = self.shape.to_le_bytes();
@@ -134,6 +145,7 @@ impl Label {
     }
 
     /// Decodes the label with which the bytes begin.
+    #[inline]
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut label = bytes.strip_prefix(&MAGIC)?.strip_prefix(&[COMMAND])?;
         let encoding = Encoding::from_tag(label.try_get_u8().ok()?)?;
@@ -144,6 +156,7 @@ impl Label {
 }
 
 impl Encoding {
+    #[inline]
     pub(super) fn tag(self) -> u8 {
         match self {
             Self::Bincode => 0,
@@ -151,27 +164,42 @@ impl Encoding {
         }
     }
 
+    #[inline]
     pub(super) fn from_tag(tag: u8) -> Option<Self> {
         [Self::Bincode, Self::MessagePack].into_iter().find(|encoding| encoding.tag() == tag)
     }
 }
 
-impl Contents {
+impl<'a> Command<'a> {
+    /// Decodes an entry if it is a command.
+    #[inline]
+    pub(super) fn decode(entry: &'a [u8]) -> Option<Self> {
+        let (label, frame) = match Label::decode(entry) {
+            Some(label) => (Some(label), &entry[Label::BYTES..]),
+            None => (None, entry),
+        };
+        Head::decode(frame).map(|(head, bytes)| Self { label, head, bytes })
+    }
+}
+
+impl<'a> Contents<'a> {
     /// Decodes the entry at `index`.
     ///
     /// # Errors
     /// The entry is of a later format.
-    pub(super) fn decode(index: Index, bytes: &Bytes) -> Result<Self, CodecError> {
-        if !bytes.starts_with(&MAGIC) {
-            return Ok(Frame::decode(bytes).map_or(Self::Foreign, |it| Self::Request(None, it)));
+    pub(super) fn decode(index: Index, bytes: &'a Bytes) -> Result<Self, CodecError> {
+        if let Some(command) = Command::decode(bytes) {
+            return Ok(Self::Command(command));
         }
-        let command = || {
-            let label = Label::decode(bytes)?;
-            Some(Self::Request(Some(label), Frame::decode_after(bytes, Label::BYTES)?))
+        if !bytes.starts_with(&MAGIC) {
+            return Ok(Frame::decode(bytes).map_or(Self::Foreign, Self::Request));
+        }
+        let request = || {
+            Label::decode(bytes).and(Frame::decode_after(bytes, Label::BYTES)).map(Self::Request)
         };
         let control = || Self::control(bytes).map(Self::Control);
         let opening = || SecretOpening::decode(bytes).map(Self::Opening);
-        command().or_else(control).or_else(opening).ok_or_else(|| {
+        request().or_else(control).or_else(opening).ok_or_else(|| {
             CodecError(format!(
                 "entry {index} has a format that this release of Kontiki does not know; upgrade it"
             ))
@@ -184,6 +212,7 @@ impl Contents {
     }
 
     /// Decodes an entry if it is a control entry.
+    #[inline]
     pub(super) fn control(bytes: &[u8]) -> Option<Control> {
         decode(bytes.strip_prefix(&MAGIC)?.strip_prefix(&[CONTROL])?).ok()
     }

@@ -22,6 +22,7 @@ pub(super) struct Original<'a, T> {
 
 impl<T: Serialize> Original<'_, T> {
     /// Fails unless `decoded` equals the original.
+    #[inline(always)]
     pub(super) fn check<A: App>(&self, decoded: &T) -> Result<(), CodecError> {
         if self.survey.summarize(decoded)?.identity == self.summary.identity {
             return Ok(());
@@ -45,7 +46,7 @@ pub(crate) fn encode_row<T: Serialize + DeserializeOwned>(
     let summary = survey.add(0, value)?;
     let mut row = Vec::with_capacity(gap + summary.bytes as usize + 64);
     row.resize(gap, 0);
-    let row = Encoding::MessagePack.append(value, row)?;
+    Encoding::MessagePack.append(value, &mut row)?;
     let decoded: T = Encoding::MessagePack.decode(&row[gap..])?;
     if survey.summarize(&decoded)?.identity != summary.identity {
         return Err(CodecError(changed(&fields_of(value)?, &fields_of(&decoded)?)));

@@ -90,6 +90,7 @@ impl Group {
         }
     }
 
+    #[inline]
     pub(super) fn on_command(&mut self, Label { version, shape, .. }: Label) {
         if let Some(lowest) = self.shapes.get_mut(&shape) {
             *lowest = version.min(*lowest);

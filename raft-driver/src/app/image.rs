@@ -87,8 +87,8 @@ impl Capture {
                 written.check::<A>(&mut stream::copying(encoded, into))
             }));
         }
-        let (head, written) = self.head(state)?;
-        let bytes = written.encoding.append(state, head)?;
+        let (mut bytes, written) = self.head(state)?;
+        written.encoding.append(state, &mut bytes)?;
         Ok(stream::checked(bytes, move |mut bytes| written.check::<A>(&mut bytes)))
     }
 

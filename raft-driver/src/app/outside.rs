@@ -40,7 +40,7 @@ pub fn rewrite_entry<A: App>(
     let mut frame = stamp.command(&entry.slice(Label::BYTES..))?;
     let Request::Execute { command, .. } = &mut frame.request else { return Err(unknown_format()) };
     let (needed, prepared) = without_panic(|| prepare::<A>(label, command, format))?;
-    *command = prepared.command.clone();
+    *command = Bytes::copy_from_slice(prepared.command());
     Ok((frame.encode_after(prepared.label()), Some((needed, prepared))))
 }
 
@@ -84,7 +84,7 @@ fn prepare<A: App>(
     let own = Label::decode(prepared.label()).ok_or_else(unknown_format)?;
     match label.encoding {
         Encoding::MessagePack if own.encoding == label.encoding => {
-            check_kept(sent, &prepared.command)?
+            check_kept(sent, prepared.command())?
         }
         Encoding::MessagePack => check_kept(sent, &label.encoding.encode(&command)?)?,
         // The bytes have no names, but the shape is a hash of them.

@@ -14,20 +14,19 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use kontiki_core::{Entry, Index, Payload};
 
 use super::App;
 use super::comparison::{Comparison, Naming, Standing};
 use super::digest::{Rules, Survey};
-use super::entry::{Contents, Control};
+use super::entry::{Command, Contents, Control};
 use super::format::Format;
 use super::group::{Group, Phase};
 use super::registry::Registry;
 use super::runner::Host;
 use super::savepoint::Savepoint;
 use crate::codec::CodecError;
-use crate::sessions::{Answer, Outcome, Sessions};
+use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
 use execute::Executor;
 use founding::{First, FirstState};
 use repair::Backlog;
@@ -38,9 +37,8 @@ const FIRED_MAX: usize = 256;
 /// The size of a report without its fields, and of each field, at most.
 const REPORT_BYTES: usize = 40;
 const FIELD_BYTES: usize = 18;
-/// The room for a small response, and the most responses for which room is allocated at once.
-const RESPONSE_BYTES: usize = 32;
-const SHARING_MAX: usize = 32;
+/// The size of responses at which a run ends. They are freed together.
+const RUN_BYTES_MAX: usize = 64 << 10;
 /// The largest batch that is applied on the engine's thread.
 const QUICK_BYTES_MAX: usize = 1 << 20;
 /// The largest state that is encoded or compared on the engine's thread.
@@ -207,7 +205,6 @@ impl<A: App> Replica<A> {
                 doomed: BTreeSet::new(),
                 complete_shapes: BTreeSet::new(),
                 rejected: 0,
-                buffer: BytesMut::new(),
             },
             sessions: Sessions::default(),
             group: Group::unfounded(),
@@ -335,54 +332,103 @@ impl<A: App> Replica<A> {
         self.look_ahead(entries.iter());
         answers.reserve(entries.len());
         let mut done = 0;
-        for entry in entries {
-            if self.app.buffer.capacity() < RESPONSE_BYTES {
-                let responses = (entries.len() - done).min(SHARING_MAX);
-                self.app.buffer = BytesMut::with_capacity(responses * RESPONSE_BYTES);
-            }
-            if let Payload::Command(bytes) = &entry.payload {
-                answers.push(match entry.index <= self.fetched || self.is_lost() {
-                    true => self.sessions.answer(Outcome::Foreign),
-                    false => self.apply_contents(entry, Contents::decode(entry.index, bytes)?)?,
-                });
-            }
-            self.applied = entry.index;
-            done += 1;
-            if self.app.rows.as_ref().is_some_and(|rows| rows.unreported() > weight_max) {
+        while done < entries.len() {
+            done += self.apply_next(&entries[done..], answers, weight_max)?;
+            self.applied = entries[done - 1].index;
+            if self.app.exceeds(weight_max) {
                 break;
             }
         }
         self.backlog.extend(&entries[..done]);
         self.replay.on_applied(self.applied);
-        self.app.buffer = BytesMut::new();
         self.is_news |= before != (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.note_timers();
         Ok(done)
     }
 
-    fn apply_contents(&mut self, entry: &Entry, contents: Contents) -> Result<Answer, CodecError> {
-        match contents {
-            Contents::Request(label, frame) => {
-                if self.group.phase == Phase::New {
-                    self.group = Group::new(Format::One, 1, 0);
-                    self.founding = None;
-                    self.is_news = true;
-                }
-                let Self { app, group, sessions, .. } = self;
-                sessions.apply_frame(entry, frame, |context, command| {
-                    app.command(group, context, label, command)
-                })
+    /// Applies the first entry, or the run of commands that it begins. Returns the number of entries.
+    fn apply_next(
+        &mut self,
+        entries: &[Entry],
+        answers: &mut Vec<Answer>,
+        weight_max: usize,
+    ) -> Result<usize, CodecError> {
+        let entry = &entries[0];
+        let Payload::Command(bytes) = &entry.payload else { return Ok(1) };
+        let is_skipped = entry.index <= self.fetched || self.is_lost();
+        let contents =
+            if is_skipped { Contents::Foreign } else { Contents::decode(entry.index, bytes)? };
+        let outcome = match contents {
+            Contents::Command(Command { head, .. }) => {
+                self.found_in_format_1();
+                return self.apply_run(head, entries, answers, weight_max);
+            }
+            Contents::Request(frame) => {
+                self.found_in_format_1();
+                self.sessions.apply_request(entry, &frame).outcome
             }
             Contents::Control(control) => {
                 self.is_news = true;
-                let outcome = self.control(entry, control)?;
-                Ok(self.sessions.answer(outcome))
+                self.control(entry, control)?
             }
-            Contents::Opening(opening) => {
-                let outcome = self.sessions.open_secret(entry.index, opening);
-                Ok(self.sessions.answer(outcome))
+            Contents::Opening(opening) => self.sessions.open_secret(entry.index, opening),
+            Contents::Foreign => Outcome::Foreign,
+        };
+        answers.push(self.sessions.answer(outcome));
+        Ok(1)
+    }
+
+    /// Applies the commands of the run that begins with `head`. Returns their number.
+    fn apply_run(
+        &mut self,
+        head: Head,
+        entries: &[Entry],
+        answers: &mut Vec<Answer>,
+        weight_max: usize,
+    ) -> Result<usize, CodecError> {
+        let Self { app, group, sessions, applied, .. } = self;
+        let run = match sessions.admit(&entries[0], head) {
+            Admission::New(run) => run,
+            Admission::Answered(answer) => {
+                answers.push(answer);
+                return Ok(1);
             }
-            Contents::Foreign => Ok(self.sessions.answer(Outcome::Foreign)),
+        };
+        let mut responses = Vec::with_capacity(32);
+        let mut ends = Vec::new();
+        let mut result = Ok(());
+        while let Some(entry @ Entry { payload: Payload::Command(bytes), .. }) =
+            entries.get(ends.len())
+            && let Some(Command { label, head, bytes }) = Command::decode(bytes)
+            && run.includes(ends.len(), head)
+        {
+            if let Err(error) = app.command(group, run.context(entry), label, bytes, &mut responses)
+            {
+                result = Err(error);
+                break;
+            }
+            ends.push(responses.len());
+            *applied = entry.index;
+            if responses.len() >= RUN_BYTES_MAX || app.exceeds(weight_max) {
+                break;
+            }
+        }
+        // Also after an error, the table must know the commands that the state has.
+        let count = ends.len();
+        if let Some(end) = ends.pop() {
+            responses.truncate(end);
+            ends.shrink_to_fit();
+            run.end(responses.into_boxed_slice().into(), ends, |answer| answers.push(answer));
+        }
+        result.map(|()| count)
+    }
+
+    /// A group of format 1 has no entry that founds it, and begins with the request of a session.
+    fn found_in_format_1(&mut self) {
+        if self.group.phase == Phase::New {
+            self.group = Group::new(Format::One, 1, 0);
+            self.founding = None;
+            self.is_news = true;
         }
     }
 

@@ -19,7 +19,7 @@ impl Prepared {
     /// Returns a shorter command that uses the same fields. `None` if this one is short, or if its type
     /// accepts no shortened one.
     pub fn sample<A: App>(&self) -> Option<Self> {
-        if self.command.len() <= COMMAND_BYTES_MAX {
+        if self.command().len() <= COMMAND_BYTES_MAX {
             return None;
         }
         let whole =

@@ -82,6 +82,7 @@ impl<A: App> Savepoint<A> {
     }
 
     /// Records a step.
+    #[inline]
     pub(super) fn add(&mut self, step: Step, context: &Context, command: &[u8]) {
         self.rows_bytes = self.rows.as_deref().map_or(0, Rows::end_command);
         self.commands.extend_from_slice(command);
@@ -94,12 +95,27 @@ impl<A: App> Savepoint<A> {
     }
 
     /// Saves the current state if the steps have reached their limit.
+    #[inline]
     pub(super) fn renew(&mut self, state: &A, state_bytes: u64) {
-        if self.has_room(0) {
-            return;
+        if !self.has_room(0) {
+            self.save(state, state_bytes);
         }
+    }
+
+    #[cold]
+    fn save(&mut self, state: &A, state_bytes: u64) {
         match Self::new(state, state_bytes).and_then(|new| new.checked(state)) {
-            Ok(savepoint) => *self = savepoint.with_rows(self.rows.take()),
+            Ok(savepoint) => {
+                // Use the memory of the steps again.
+                let Self { mut commands, mut steps, rows, .. } = std::mem::replace(self, savepoint);
+                commands.clear();
+                commands.shrink_to(self.bytes_max);
+                steps.clear();
+                rows.iter().for_each(|rows| rows.set_savepoint());
+                self.commands = commands;
+                self.steps = steps;
+                self.rows = rows;
+            }
             Err(error) => {
                 tracing::warn!(%error, "the state cannot be saved, so no snapshot can be taken");
                 self.bytes_max *= 2;

@@ -4,6 +4,7 @@ mod generated;
 mod group;
 mod releases;
 mod replicas;
+mod runs;
 mod values;
 
 use std::sync::atomic::{AtomicU32, Ordering};

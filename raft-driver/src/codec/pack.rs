@@ -14,6 +14,7 @@
 
 use std::any::type_name;
 use std::io::Write;
+use std::mem;
 
 use rmp::encode::{self, ByteBuf};
 use serde::ser::{self, Serialize};
@@ -45,11 +46,23 @@ pub(super) struct Packer<'a> {
     repeated_bytes: usize,
 }
 
-impl<'a> Packer<'a> {
-    pub(super) fn appending(bytes: Vec<u8>) -> Self {
-        Self { buffer: bytes.into(), ..Self::default() }
+/// Appends a value to `bytes`.
+#[inline]
+pub(super) fn append<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Done {
+    /// Gives the bytes back, also in a panic.
+    struct Loan<'a>(Packer<'static>, &'a mut Vec<u8>);
+
+    impl Drop for Loan<'_> {
+        #[inline]
+        fn drop(&mut self) {
+            mem::swap(self.0.buffer.as_mut_vec(), self.1);
+        }
     }
 
+    Loan(Packer { buffer: mem::take(bytes).into(), ..Packer::default() }, bytes).0.value(value)
+}
+
+impl<'a> Packer<'a> {
     pub(super) fn streaming(sink: &'a mut dyn Write) -> Self {
         Self { sink: Some(sink), ..Self::default() }
     }
@@ -59,6 +72,7 @@ impl<'a> Packer<'a> {
     }
 
     /// Writes a value, and returns the bytes that no sink has taken.
+    #[inline]
     pub(super) fn pack<T: Serialize>(mut self, value: &T) -> Result<Vec<u8>, CodecError> {
         self.value(value)?;
         self.pass_on()?;
@@ -74,6 +88,7 @@ impl<'a> Packer<'a> {
         Ok(())
     }
 
+    #[inline]
     fn pass_on(&mut self) -> Done {
         if let Some(sink) = &mut self.sink {
             sink.write_all(self.buffer.as_slice()).map_err(CodecError::encoding)?;

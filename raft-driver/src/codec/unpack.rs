@@ -26,6 +26,17 @@ pub(super) enum Source<'de> {
 impl Source<'_> {
     #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
+        if let Self::Slice(slice) = self
+            && let Some((bytes, rest)) = slice.split_first_chunk()
+        {
+            *slice = rest;
+            return Ok(*bytes);
+        }
+        self.read_array()
+    }
+
+    #[inline(never)]
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
         let mut bytes = [0; N];
         match self {
             Self::Slice(slice) => slice.read_exact(&mut bytes),
@@ -74,6 +85,7 @@ impl Data<'_, '_> {
 }
 
 impl<'de> Unpacker<'de> {
+    #[inline]
     pub(super) fn new(source: Source<'de>) -> Self {
         Self { source, peeked: None, depth: 0 }
     }
@@ -88,25 +100,35 @@ impl<'de> Unpacker<'de> {
         }
     }
 
-    #[inline]
+    // Without optimisation, each copy would take stack space at each level of a nested value.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn head(&mut self) -> Result<Head, CodecError> {
         if let Some(head) = self.peeked.take() {
             return Ok(head);
         }
         let [byte] = self.source.array()?;
         Ok(match Marker::from_u8(byte) {
-            Marker::Null => Head::Nil(0),
             Marker::FixStr(len) => Head::Text(len.into()),
+            Marker::FixMap(len) => Head::Map(len.into()),
+            Marker::Bin8 => Head::Bytes(self.length::<1>()?),
+            marker @ (Marker::FixPos(_) | Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64) => {
+                Head::Scalar(marker)
+            }
+            marker => self.rarer_head(marker)?,
+        })
+    }
+
+    fn rarer_head(&mut self, marker: Marker) -> Result<Head, CodecError> {
+        Ok(match marker {
+            Marker::Null => Head::Nil(0),
             Marker::Str8 => Head::Text(self.length::<1>()?),
             Marker::Str16 => Head::Text(self.length::<2>()?),
             Marker::Str32 => Head::Text(self.length::<4>()?),
-            Marker::Bin8 => Head::Bytes(self.length::<1>()?),
             Marker::Bin16 => Head::Bytes(self.length::<2>()?),
             Marker::Bin32 => Head::Bytes(self.length::<4>()?),
             Marker::FixArray(len) => Head::Array(len.into()),
             Marker::Array16 => Head::Array(self.length::<2>()?),
             Marker::Array32 => Head::Array(self.length::<4>()?),
-            Marker::FixMap(len) => Head::Map(len.into()),
             Marker::Map16 => Head::Map(self.length::<2>()?),
             Marker::Map32 => Head::Map(self.length::<4>()?),
             Marker::FixExt1 => self.extension(1)?,
@@ -127,6 +149,7 @@ impl<'de> Unpacker<'de> {
         Ok(*self.peeked.insert(head))
     }
 
+    #[inline]
     fn length<const N: usize>(&mut self) -> Result<u32, CodecError> {
         Ok(self.source.array::<N>()?.into_iter().fold(0, |len, byte| len << 8 | u32::from(byte)))
     }
@@ -226,9 +249,12 @@ macro_rules! scalars {
     ($($method:ident),*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
-            let Head::Scalar(marker) = self.peek()? else { return self.deserialize_any(visitor) };
-            self.peeked = None;
-            self.scalar(marker, visitor)
+            let head = self.head()?;
+            if let Head::Scalar(marker) = head {
+                return self.scalar(marker, visitor);
+            }
+            self.peeked = Some(head);
+            self.deserialize_any(visitor)
         }
     )*};
 }

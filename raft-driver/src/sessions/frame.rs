@@ -7,7 +7,11 @@
 //!   All little-endian.
 //! ```
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
+
+const OPEN: u8 = 1;
+const TICK: u8 = 2;
+const EXECUTE: u8 = 3;
 
 /// One command of a state machine with sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +45,40 @@ pub enum Request {
     },
 }
 
+/// The bytes of an `Execute` frame before its command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Head {
+    pub(crate) clock_ms: u64,
+    pub(crate) session: u64,
+    pub(crate) number: u64,
+    pub(crate) answered: u64,
+}
+
+impl Head {
+    pub(crate) const BYTES: usize = 33;
+
+    #[inline]
+    pub(crate) fn encode(self) -> [u8; Self::BYTES] {
+        let numbers = [self.clock_ms, self.session, self.number, self.answered];
+        let mut bytes = [EXECUTE; Self::BYTES];
+        bytes[1..].copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        bytes
+    }
+
+    /// Decodes an `Execute` frame into its head and its command.
+    #[inline]
+    pub(crate) fn decode(frame: &[u8]) -> Option<(Self, &[u8])> {
+        let ([EXECUTE, numbers @ ..], command) = frame.split_first_chunk::<{ Self::BYTES }>()?
+        else {
+            return None;
+        };
+        let (numbers, _) = numbers.as_chunks();
+        let [clock_ms, session, number, answered] =
+            std::array::from_fn(|at| u64::from_le_bytes(numbers[at]));
+        Some((Self { clock_ms, session, number, answered }, command))
+    }
+}
+
 impl Frame {
     /// Encodes the frame.
     pub fn encode(&self) -> Bytes {
@@ -49,31 +87,18 @@ impl Frame {
 
     /// Encodes the frame after a prefix, which the state machine must remove.
     pub fn encode_after(&self, prefix: &[u8]) -> Bytes {
-        let command_len = match &self.request {
-            Request::Execute { command, .. } => 24 + command.len(),
-            Request::Open { .. } => 8,
-            Request::Tick => 0,
-        };
-        let mut bytes = BytesMut::with_capacity(prefix.len() + 9 + command_len);
-        bytes.put_slice(prefix);
-        let kind = match self.request {
-            Request::Open { .. } => 1,
-            Request::Tick => 2,
-            Request::Execute { .. } => 3,
-        };
-        bytes.put_u8(kind);
-        bytes.put_u64_le(self.clock_ms);
-        match &self.request {
-            Request::Open { lifetime_ms } => bytes.put_u64_le(*lifetime_ms),
-            Request::Tick => {}
-            Request::Execute { session, number, answered, command } => {
-                bytes.put_u64_le(*session);
-                bytes.put_u64_le(*number);
-                bytes.put_u64_le(*answered);
-                bytes.put_slice(command);
+        let clock_ms = self.clock_ms;
+        let clock = clock_ms.to_le_bytes();
+        let bytes = match self.request {
+            Request::Open { lifetime_ms } => {
+                [prefix, &[OPEN], &clock, &lifetime_ms.to_le_bytes()].concat()
             }
-        }
-        bytes.freeze()
+            Request::Tick => [prefix, &[TICK], &clock].concat(),
+            Request::Execute { session, number, answered, ref command } => {
+                [prefix, &Head { clock_ms, session, number, answered }.encode(), command].concat()
+            }
+        };
+        bytes.into()
     }
 
     /// Decodes a frame. Returns `None` if the bytes were not written by [`encode`](Self::encode).
@@ -84,18 +109,18 @@ impl Frame {
     /// Decodes the frame that follows a prefix of this length.
     pub(crate) fn decode_after(bytes: &Bytes, prefix_len: usize) -> Option<Self> {
         let mut rest = bytes.get(prefix_len..)?;
+        if let Some((Head { clock_ms, session, number, answered }, command)) = Head::decode(rest) {
+            let command = bytes.slice_ref(command);
+            return Some(Self {
+                clock_ms,
+                request: Request::Execute { session, number, answered, command },
+            });
+        }
         let kind = rest.try_get_u8().ok()?;
         let clock_ms = rest.try_get_u64_le().ok()?;
         let request = match kind {
-            1 => Request::Open { lifetime_ms: rest.try_get_u64_le().ok()? },
-            2 => Request::Tick,
-            3 => {
-                let session = rest.try_get_u64_le().ok()?;
-                let number = rest.try_get_u64_le().ok()?;
-                let answered = rest.try_get_u64_le().ok()?;
-                let command = bytes.slice_ref(std::mem::take(&mut rest));
-                Request::Execute { session, number, answered, command }
-            }
+            OPEN => Request::Open { lifetime_ms: rest.try_get_u64_le().ok()? },
+            TICK => Request::Tick,
             _ => return None,
         };
         rest.is_empty().then_some(Self { clock_ms, request })

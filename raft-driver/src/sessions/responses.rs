@@ -1,57 +1,132 @@
-//! The responses that a session keeps. Numbers mostly arrive in order and leave in order, so a queue
-//! is faster than a tree. It is serialized as a map.
+//! The responses that a session keeps. Those of one run share a buffer. Runs mostly arrive in order and
+//! leave in order, so a queue is faster than a tree. It is serialized as a map from numbers to responses.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Invariant: the numbers ascend.
+/// Invariant: the numbers ascend, and `len` counts them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Responses(VecDeque<(u64, Bytes)>);
+pub(super) struct Responses {
+    runs: VecDeque<RunResponses>,
+    len: u64,
+}
+
+/// The responses to consecutive numbers. Never empty.
+#[derive(Clone, Debug)]
+pub(super) struct RunResponses {
+    /// The number of the first response in the buffer, and that of the first one that is not forgotten.
+    first: u64,
+    kept_from: u64,
+    bytes: Bytes,
+    /// The positions at which the second and the later responses begin.
+    borders: Vec<usize>,
+}
 
 impl Responses {
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
+    pub(super) fn len(&self) -> u64 {
+        self.len
     }
 
     pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
-        self.0.iter().map(|(number, _)| *number)
+        self.runs.iter().flat_map(RunResponses::numbers)
     }
 
-    pub(super) fn get(&self, number: u64) -> Option<&Bytes> {
-        self.position(number).ok().map(|at| &self.0[at].1)
+    pub(super) fn get(&self, number: u64) -> Option<Bytes> {
+        let run = self.runs.get(self.position(number))?;
+        (run.kept_from <= number).then(|| run.get(number))
     }
 
-    pub(super) fn insert(&mut self, number: u64, response: Bytes) {
-        match self.position(number) {
-            Ok(at) => self.0[at].1 = response,
-            Err(at) => self.0.insert(at, (number, response)),
+    /// Returns how many consecutive numbers have no response, from one that has none.
+    pub(super) fn gap_at(&self, number: u64) -> u64 {
+        match self.runs.get(self.position(number)) {
+            Some(next) => next.kept_from - number,
+            None => (u64::MAX - number).saturating_add(1),
         }
     }
 
-    /// Removes the first response if its number is below `end`, and returns that number.
-    pub(super) fn pop_below(&mut self, end: u64) -> Option<u64> {
-        self.0.pop_front_if(|(number, _)| *number < end).map(|(number, _)| number)
+    /// Adds responses to numbers that have none.
+    pub(super) fn insert(&mut self, run: RunResponses) {
+        self.len += run.len();
+        self.runs.insert(self.position(run.first), run);
     }
 
-    fn position(&self, number: u64) -> Result<usize, usize> {
-        match self.0.back() {
-            Some((last, _)) if *last >= number => self.0.binary_search_by_key(&number, |it| it.0),
-            Some(_) | None => Err(self.0.len()),
+    /// Adds one response, unless its number has one.
+    pub(super) fn insert_one(&mut self, number: u64, response: Bytes) {
+        if self.get(number).is_none() {
+            self.insert(RunResponses::new(number, response, Vec::new()));
         }
+    }
+
+    /// Removes the responses whose numbers are below `end`.
+    pub(super) fn remove_below(&mut self, end: u64) {
+        while let Some(run) = self.runs.pop_front_if(|run| run.last() < end) {
+            self.len -= run.len();
+        }
+        if let Some(run) = self.runs.front_mut().filter(|run| run.kept_from < end) {
+            self.len -= end - run.kept_from;
+            run.kept_from = end;
+        }
+    }
+
+    /// Returns the position of the first run that reaches `number`.
+    fn position(&self, number: u64) -> usize {
+        match self.runs.back() {
+            Some(run) if run.last() >= number => {
+                self.runs.partition_point(|run| run.last() < number)
+            }
+            Some(_) | None => self.runs.len(),
+        }
+    }
+}
+
+impl RunResponses {
+    pub(super) fn new(first: u64, bytes: Bytes, borders: Vec<usize>) -> Self {
+        Self { first, kept_from: first, bytes, borders }
+    }
+
+    #[inline]
+    pub(super) fn numbers(&self) -> RangeInclusive<u64> {
+        self.kept_from..=self.last()
+    }
+
+    #[inline]
+    pub(super) fn get(&self, number: u64) -> Bytes {
+        let offset = (number - self.first) as usize;
+        let start = offset.checked_sub(1).map_or(0, |before| self.borders[before]);
+        self.bytes.slice(start..self.borders.get(offset).copied().unwrap_or(self.bytes.len()))
+    }
+
+    #[inline]
+    fn last(&self) -> u64 {
+        self.first + self.borders.len() as u64
+    }
+
+    fn len(&self) -> u64 {
+        self.last() - self.kept_from + 1
     }
 }
 
 impl Serialize for Responses {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(number, response)| (number, response)))
+        let mut map = serializer.serialize_map(Some(self.len as usize))?;
+        for run in &self.runs {
+            run.numbers().try_for_each(|number| map.serialize_entry(&number, &run.get(number)))?;
+        }
+        map.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Responses {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        BTreeMap::deserialize(deserializer).map(|map| Self(map.into_iter().collect()))
+        let mut responses = Self::default();
+        for (number, response) in BTreeMap::deserialize(deserializer)? {
+            responses.insert_one(number, response);
+        }
+        Ok(responses)
     }
 }
 
@@ -62,16 +137,25 @@ mod tests {
 
     #[test]
     fn behaves_and_is_encoded_like_a_map() {
-        let (mut responses, mut map) = (Responses::default(), BTreeMap::new());
-        for (number, text) in [(5, "a"), (9, "b"), (2, "c"), (7, "d"), (9, "e"), (10, "f")] {
-            responses.insert(number, text.into());
-            map.insert(number, Bytes::from(text));
+        let mut responses = Responses::default();
+        let mut map = BTreeMap::new();
+        let runs: [(u64, &[&str]); 4] =
+            [(5, &["a", "", "bc"]), (10, &["d"]), (1, &["e", "f"]), (u64::MAX - 1, &["g", "h"])];
+        for (first, texts) in runs {
+            let borders = (1..texts.len()).map(|count| texts[..count].concat().len()).collect();
+            responses.insert(RunResponses::new(first, texts.concat().into(), borders));
+            map.extend((first..=u64::MAX).zip(texts.iter().copied().map(Bytes::from)));
         }
-        assert!((0..12).all(|number| responses.get(number) == map.get(&number)));
-        let bytes = encode(&map).expect("encodes");
-        assert_eq!(encode(&responses).expect("encodes"), bytes);
-        let mut decoded: Responses = decode(&bytes).expect("decodes");
-        let dropped: Vec<_> = std::iter::from_fn(|| decoded.pop_below(7)).collect();
-        assert_eq!((dropped, decoded.numbers().collect()), (vec![2, 5], vec![7, 9, 10]));
+        assert_eq!([0, 3, 8].map(|number| responses.gap_at(number)), [1, 2, 2]);
+        for end in 0..12 {
+            responses.remove_below(end);
+            map.retain(|number, _| *number >= end);
+            assert_eq!(responses.len(), map.len() as u64);
+            assert!((0..12).all(|number| responses.get(number).as_ref() == map.get(&number)));
+            let bytes = encode(&map).expect("encodes");
+            assert_eq!(encode(&responses).expect("encodes"), bytes);
+            let decoded: Responses = decode(&bytes).expect("decodes");
+            assert!(decoded.numbers().eq(map.keys().copied()));
+        }
     }
 }

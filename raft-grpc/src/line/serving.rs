@@ -64,16 +64,18 @@ impl Default for CallerLimits {
 }
 
 type AnswerFn = dyn Fn(Bytes) -> Boxed<'static, Bytes> + Send + Sync;
+type CountFn = fn(&[u8]) -> usize;
 type ReplyStream = Pin<Box<dyn Stream<Item = Result<LineReply, Status>> + Send>>;
 
 /// A reply, with the permits for its bytes.
 type Reply = (LineReply, Option<OwnedSemaphorePermit>);
 
 impl GrpcTransport {
-    /// Answers the calls of processes that are no members. Only the first call has an effect.
+    /// Answers the calls of processes that are no members. A payload may stand for several calls, which
+    /// `count` tells. Only the first call of this method has an effect.
     #[doc(hidden)]
-    pub fn serve_callers(&self, limits: CallerLimits, answer: Arc<AnswerFn>) {
-        let service = Service { limits, answer, bytes: permits(PENDING_BYTES_MAX) };
+    pub fn serve_callers(&self, limits: CallerLimits, count: CountFn, answer: Arc<AnswerFn>) {
+        let service = Service { limits, count, answer, bytes: permits(PENDING_BYTES_MAX) };
         self.shared.served_callers.0.get_or_init(|| (service, permits(limits.connections)));
     }
 }
@@ -97,6 +99,7 @@ impl fmt::Debug for ServedCallers {
 #[derive(Clone)]
 struct Service {
     limits: CallerLimits,
+    count: CountFn,
     answer: Arc<AnswerFn>,
     /// A permit for each byte of calls that may still begin.
     bytes: Arc<Semaphore>,
@@ -122,6 +125,7 @@ impl Lines for PeerService {
         let id = peer.id;
         let service = Service {
             limits: CallerLimits { calls: usize::MAX, ..CallerLimits::default() },
+            count: |_| 1,
             answer: Arc::new(move |question| Box::pin(in_task(answer(id, question)))),
             bytes: permits(PENDING_BYTES_MAX),
         };
@@ -174,6 +178,7 @@ fn serve(
         party,
         answers: FuturesUnordered::new(),
         running: BTreeMap::new(),
+        running_calls: 0,
         unread: permits(PENDING_BYTES_MAX),
         second_began: Instant::now(),
         calls_in_second: 0,
@@ -194,7 +199,9 @@ struct ServedLine {
     service: Service,
     party: Party,
     answers: FuturesUnordered<Abortable<Boxed<'static, (u64, Bytes)>>>,
-    running: BTreeMap<u64, AbortHandle>,
+    /// Each payload in flight with the number of its calls, and the sum of those numbers.
+    running: BTreeMap<u64, (AbortHandle, usize)>,
+    running_calls: usize,
     /// A permit for each byte of answers that may still wait to be read.
     unread: Arc<Semaphore>,
     second_began: Instant,
@@ -239,13 +246,15 @@ impl ServedLine {
 
     /// Begins or cancels a call. Returns the reply to one that is refused.
     fn on_call(&mut self, LineCall { id, payload }: LineCall) -> Option<Reply> {
-        self.running.remove(&id).inspect(AbortHandle::abort);
+        self.remove(id).inspect(AbortHandle::abort);
         let payload = payload?;
-        let Some(admitted) = self.admit(&payload) else {
+        let calls = (self.service.count)(&payload);
+        let Some(admitted) = self.admit(&payload, calls) else {
             return Some((LineReply { id, body: Some(Body::IsBusy(true)) }, None));
         };
         let (handle, registration) = AbortHandle::new_pair();
-        self.running.insert(id, handle);
+        self.running.insert(id, (handle, calls));
+        self.running_calls += calls;
         let answering = (self.service.answer)(payload);
         let answering = Box::pin(async move {
             let _admitted = admitted;
@@ -256,23 +265,31 @@ impl ServedLine {
     }
 
     fn on_answer(&mut self, (id, answer): (u64, Bytes)) -> Reply {
-        self.running.remove(&id);
+        self.remove(id);
         let room = reserve(&self.unread, answer.len());
         let body = if room.is_some() { Body::Payload(answer) } else { Body::IsDropped(true) };
         (LineReply { id, body: Some(body) }, room)
     }
 
-    fn admit(&mut self, payload: &Bytes) -> Option<OwnedSemaphorePermit> {
+    fn remove(&mut self, id: u64) -> Option<AbortHandle> {
+        let (handle, calls) = self.running.remove(&id)?;
+        self.running_calls -= calls;
+        Some(handle)
+    }
+
+    fn admit(&mut self, payload: &Bytes, calls: usize) -> Option<OwnedSemaphorePermit> {
         if self.second_began.elapsed() >= Duration::from_secs(1) {
             self.second_began = Instant::now();
             self.calls_in_second = 0;
         }
         let Service { limits, bytes, .. } = &self.service;
-        if self.running.len() >= limits.calls || self.calls_in_second >= limits.calls_per_second {
+        if self.running_calls + calls > limits.calls
+            || self.calls_in_second + calls > limits.calls_per_second
+        {
             return None;
         }
-        self.calls_in_second += 1;
-        reserve(bytes, payload.len().max(CALL_BYTES_MIN))
+        self.calls_in_second += calls;
+        reserve(bytes, payload.len().max(calls * CALL_BYTES_MIN))
     }
 }
 

@@ -28,7 +28,8 @@ pub struct Hello {
     #[prost(bool, tag = "9")]
     pub calls_back: bool,
     /// The revision of the protocol within its version. Revision 1 adds Admin, revision 2
-    /// questions.proto, and revision 3 KeepAlive and the fields by which a group knows itself.
+    /// questions.proto, and revision 3 KeepAlive and the fields by which a group knows itself. Revision 4
+    /// says that the sender reads a log with runs of commands.
     #[prost(uint32, tag = "10")]
     pub revision: u32,
     /// True if the sender is a host: it runs further groups beside the root group.

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::common::{Node, TIMEOUT, id, identity, listen};
 
 /// Starts a node that holds its answers back until `together` calls are in flight, and two callers.
+/// A request that begins with 1 counts as 4,096 calls.
 async fn start(together: usize, answer: Bytes) -> (Node, [CallerTransport; 2]) {
     let config = || Config::for_timing(TIMEOUT / 10, TIMEOUT);
     let (listener, address) = listen().await;
@@ -24,8 +25,11 @@ async fn start(together: usize, answer: Bytes) -> (Node, [CallerTransport; 2]) {
     let members = members.changed(&[disk], |_| true).expect("recorded");
     node.transport.publish_membership(Index(1), Arc::new(members));
     let barrier = Arc::new(Barrier::new(together));
+    let mut limits = CallerLimits::default();
+    limits.calls = 1 << 20;
     node.transport.serve_callers(
-        CallerLimits::default(),
+        limits,
+        |request| if request.first() == Some(&1) { 4096 } else { 1 },
         Arc::new(move |_| {
             let barrier = Arc::clone(&barrier);
             let answer = answer.clone();
@@ -49,10 +53,16 @@ async fn start(together: usize, answer: Bytes) -> (Node, [CallerTransport; 2]) {
 #[tokio::test]
 async fn all_callers_together_have_64_mib_in_flight() {
     let mebibyte = Bytes::from(vec![0; 1 << 20]);
-    for (count, first_end) in [(64, Ok(Bytes::new())), (65, Err(LineError::Busy))] {
+    let batch = Bytes::from_static(&[1]);
+    for (request, count, first_end) in [
+        (&mebibyte, 64, Ok(Bytes::new())),
+        (&mebibyte, 65, Err(LineError::Busy)),
+        (&batch, 16, Ok(Bytes::new())),
+        (&batch, 17, Err(LineError::Busy)),
+    ] {
         let (_node, callers) = start(count, Bytes::new()).await;
         let calls = callers.iter().cycle().take(count);
-        let calls = calls.map(|it| Box::pin(it.call(id(1), mebibyte.clone())));
+        let calls = calls.map(|it| Box::pin(it.call(id(1), request.clone())));
         assert_eq!(select_all(calls).await.0, first_end);
     }
 }

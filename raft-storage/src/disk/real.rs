@@ -135,6 +135,15 @@ impl DiskFile for RealFile {
         Ok(rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, len)?)
     }
 
+    #[cfg(target_os = "linux")]
+    fn uncache(&self, end: u64) {
+        // No length would mean the whole file.
+        if let Some(len) = std::num::NonZeroU64::new(end) {
+            // Ignore the error: the cache then keeps the bytes.
+            let _ = rustix::fs::fadvise(&self.0, 0, Some(len), rustix::fs::Advice::DontNeed);
+        }
+    }
+
     fn is_at(&self, path: &Path) -> io::Result<bool> {
         #[cfg(target_os = "linux")]
         if os::has_inode_of(&self.0, path) {

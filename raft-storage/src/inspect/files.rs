@@ -31,7 +31,7 @@ impl Files {
         let metas = copies.0.iter().zip(NAMES).filter_map(|(copy, name)| match copy {
             Copy::Damaged => Some((name, "damaged")),
             // The first release wrote fewer copies.
-            Copy::Missing if meta.has_groups => Some((name, "missing")),
+            Copy::Missing if meta.has_groups() => Some((name, "missing")),
             Copy::Missing | Copy::Valid(_) | Copy::Newer(_) => None,
         });
         if let Some((name, state)) = metas.chain(self.catalogs.iter().copied()).next() {

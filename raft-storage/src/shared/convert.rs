@@ -1,4 +1,4 @@
-//! Converts a log of format 1 to a shared log, when its first group is written.
+//! Converts the log of one group to a shared log, when its first group is written.
 //!
 //! The entries of the root are copied to new segments, and the catalog is written. Format 1 ignores
 //! these files. Then the meta files get the new format, which completes the conversion, and the old
@@ -16,6 +16,7 @@ use super::{catalog_file, segments, snapshots};
 use crate::disk::Disk;
 use crate::error::{DiskError, WalError};
 use crate::map::Map;
+use crate::meta::Records;
 use crate::open::remove;
 use crate::reader::{WalReader, lock};
 use crate::single::SingleLog;
@@ -50,7 +51,7 @@ impl SharedLog {
             next = Index(next.0 + entries.len() as u64);
         }
         log.write_catalog(store)?;
-        store.meta.has_groups = true;
+        store.meta.records = Records::Groups;
         store.mark_synced(log.catalog.batch)?;
 
         store.files.serve_root();

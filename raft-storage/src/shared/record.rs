@@ -81,9 +81,12 @@ impl Record {
                 let membership = Membership::decode(&bytes);
                 Payload::Membership(Arc::new(membership.map_err(|_| Stop::Bad { offset, reason })?))
             }
-            Kind::EmptyEntry | Kind::Truncate | Kind::HardState | Kind::Commit | Kind::Mark => {
-                Payload::Empty
-            }
+            Kind::EmptyEntry
+            | Kind::Run
+            | Kind::Truncate
+            | Kind::HardState
+            | Kind::Commit
+            | Kind::Mark => Payload::Empty,
         };
         let LogPosition { term, index } = self.frame.position;
         Ok(Entry { index, term, payload })

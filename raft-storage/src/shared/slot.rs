@@ -132,7 +132,7 @@ impl Replica {
             state.apply_new(&Step::Truncate(LogPosition { term, index: last }));
         }
         for entry in &*write.entries {
-            state.apply_new(&Step::Entry { position: entry.position(), stream_offset: 0 });
+            state.apply_new(&Step::entry(entry.position(), 0));
             if let Payload::Membership(membership) = &entry.payload {
                 state.apply_new(&Step::Members(Arc::clone(membership)));
             }

@@ -248,7 +248,7 @@ impl SharedLog {
         tracing::info!(segment = %path, bytes, "started a new segment");
         store.files.index().space().add(Arc::clone(&store.segment));
         // During the conversion, the log in format 1 must remain valid.
-        if store.meta.has_groups {
+        if store.meta.has_groups() {
             self.write_catalog(store)?;
             store.mark_synced(self.catalog.batch)?;
         }

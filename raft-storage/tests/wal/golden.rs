@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kontiki_core::{Entry, Index, LogStore, Membership, Payload, Term, Write};
+use kontiki_core::{Entry, Index, LogReader, LogStore, Membership, Payload, Term, Write};
 use kontiki_testkit::disk::SimDisk;
 
 use crate::model::{
@@ -55,6 +55,80 @@ fn reads_a_log_of_format_1() {
         disk.put_file(&dir().join(name), bytes);
     }
     assert_eq!(open(&disk).1, written().1);
+}
+
+/// Runs that a truncation, a mark and a restart cut. The meta files have format 4.
+#[test]
+fn reads_and_writes_a_log_with_runs() {
+    const GOLDEN: [(&str, &[u8]); 2] = [
+        (SEGMENT, include_bytes!("golden/format-4/0000000000000001-0000000000000001.wal")),
+        ("meta.0", include_bytes!("golden/format-4/meta.0")),
+    ];
+    let run =
+        |indexes: std::ops::RangeInclusive<u64>, term| {
+            entries(indexes.map(|index| {
+                command(index, term, format!("term {term}, entry {index}").as_bytes())
+            }))
+        };
+    let disk = SimDisk::new();
+    let mut wal = create(&disk);
+    wal.on_members_upgraded();
+    let mut model = Model::default();
+    for writes in [
+        vec![hard(1, Some(1), 0), run(1..=40, 1)],
+        vec![hard(2, None, 1), Write { truncate: Some(Index(30)), ..run(31..=33, 2) }],
+        vec![mark(at(20, 1), at(10, 1), (Index(0), voters().into()))],
+    ] {
+        persist(&mut wal, &writes).expect("a healthy disk");
+        writes.iter().for_each(|write| model.apply(write));
+    }
+    drop(wal);
+    let written = GOLDEN.map(|(name, _)| {
+        let file = disk.files().into_iter().find(|(path, _)| *path == dir().join(name));
+        let (_, bytes) = file.expect("the file exists");
+        if let Some(target) = std::env::var_os("WAL_GOLDEN") {
+            let path = Path::new(&target).join(format!("format-4-{name}"));
+            std::fs::write(path, &bytes).expect("a directory");
+        }
+        bytes
+    });
+    assert!(
+        written == GOLDEN.map(|(_, bytes)| bytes),
+        "the format has changed; give it a new number"
+    );
+    let (wal, read) = open(&disk);
+    assert_eq!(read, model);
+    for (first, last, bytes_max, expected) in [(29, 32, usize::MAX, 29..33), (12, 33, 200, 12..14)]
+    {
+        let mut entries = Vec::new();
+        wal.reader().read(Index(first), Index(last), bytes_max, &mut entries).expect("read");
+        let terms = expected.map(|index| at(index, 1 + u64::from(index > 30)));
+        assert!(entries.iter().map(Entry::position).eq(terms), "{entries:?}");
+    }
+}
+
+/// An earlier release must refuse the log at once, and not only where its replay finds a run.
+#[test]
+fn format_4_begins_with_the_first_write_after_the_upgrade_and_stays() {
+    let disk = SimDisk::new();
+    let formats = || {
+        let copies =
+            disk.files().into_iter().filter(|(path, _)| path.file_stem() == Some("meta".as_ref()));
+        Vec::from_iter(copies.map(|(_, bytes)| bytes[8]))
+    };
+    let mut wal = create(&disk);
+    persist(&mut wal, &[hard(1, None, 0)]).expect("a healthy disk");
+    wal.on_members_upgraded();
+    assert_eq!(formats(), [1; 3]);
+    persist(&mut wal, &[hard(2, None, 0)]).expect("a healthy disk");
+    assert_eq!(formats(), [4; 3]);
+    drop(wal);
+
+    let mut wal = open(&disk).0;
+    let mut knowledge = wal.knowledge();
+    knowledge.is_restored = true;
+    wal.remember(&knowledge).expect("a healthy disk");
+    assert_eq!(formats(), [4; 3]);
 }
 
 /// Only the meta files have a format 2, and only while the node is held back.

@@ -77,11 +77,11 @@ fn rejects_a_newer_format_without_changing_it() {
     drop(create(&disk));
     for (path, mut bytes) in disk.files().into_iter().filter(|(_, bytes)| !bytes.is_empty()) {
         let disk = SimDisk::from_image(disk.image());
-        as_format(&mut bytes, 4);
+        as_format(&mut bytes, 5);
         disk.put_file(&path, &bytes);
         let before = disk.files();
         let error = try_open(&disk).map(drop).expect_err("too new");
-        let OpenError::NewerFormat { file, found: 4, known: 1 | 3 } = &error else {
+        let OpenError::NewerFormat { file, found: 5, known: 1 | 4 } = &error else {
             panic!("{error}")
         };
         assert_eq!(*file, path);

@@ -34,6 +34,38 @@ async fn a_rolling_upgrade_may_skip_releases() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "builds an earlier release"]
+async fn a_node_can_be_rolled_back_until_the_last_one_is_upgraded() {
+    let old = Release::keeping("peers").last().expect("not empty").binary();
+    let mut cluster = Cluster::plan("rollback");
+    cluster.nodes[0].start();
+    cluster.nodes[1].start();
+    cluster.nodes[2].start_with(command(&old));
+    cluster.leader().await;
+    // Many writers, so that the nodes write several commands at once.
+    let load = Load::start("load", &cluster.endpoints(), 24);
+    load.wait_for_writes(300).await;
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    cluster.nodes[0].start_with(command(&old));
+    cluster.make_leader(0).await;
+
+    for at in [0, 2] {
+        assert_eq!(cluster.nodes[at].stop(), Some(0));
+        cluster.nodes[at].start();
+        cluster.make_leader(at).await;
+    }
+    load.wait_for_writes(300).await;
+    cluster.assert_stored(&load.stop().await).await;
+    assert_eq!(cluster.nodes[1].stop(), Some(0));
+    cluster.nodes[1].start_with(command(&old));
+    let has_refused = async || cluster.nodes[1].log().contains("has format 4").then_some(());
+    until("the earlier release refuses the log", has_refused).await;
+    cluster.nodes[1].kill();
+    cluster.nodes[1].start();
+    cluster.same_hash().await;
+}
+
 async fn upgrade(old: &Path) {
     let mut cluster = Cluster::plan("upgrade");
     for node in &mut cluster.nodes {

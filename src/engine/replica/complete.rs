@@ -4,8 +4,9 @@ use kontiki_core::{Instant, LogReader, PeerReport};
 use kontiki_driver::{BuildFailed, Input, StateMachine, TaskError, TaskOutput};
 
 use super::{AnswerOf, Replica};
+use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
-use crate::error::StopReason;
+use crate::error::{ProposeError, StopReason};
 use crate::peers::{IncomingReport, Notice, Peers};
 
 impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
@@ -85,7 +86,10 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             TaskOutput::Applied { progress, answers } => {
                 self.proposals.on_answered(answers.len());
                 for (caller, applied) in answers {
-                    caller.applied(applied);
+                    if let Caller::Propose(seat) = caller {
+                        // The response is lost if a snapshot has replaced the entry.
+                        self.runs.answer(seat, applied.ok_or(ProposeError::Unknown));
+                    }
                 }
                 if let Some(missing) = self.driver.missing_entry(progress) {
                     return Some(StopReason::Storage(format!(

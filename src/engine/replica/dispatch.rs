@@ -45,7 +45,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         for (caller, result) in self.work.ended.drain(..) {
             self.proposals.on_answered(matches!(caller, Caller::Propose(_)).into());
             self.reads.on_answered(matches!(caller, Caller::Read(_)).into());
-            caller.end(result, self.facilities.clock);
+            caller.end(result, &mut self.runs, self.facilities.clock);
         }
         if self.proposals.is_released() || self.reads.is_released() {
             self.requests.ring();

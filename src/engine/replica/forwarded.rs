@@ -1,4 +1,4 @@
-//! [Gathers](super::batching) the proposals that followers forward, together with those of the leader.
+//! [Gathers](crate::engine::batching) the proposals that followers forward, together with those of the leader.
 //!
 //! Otherwise the callers of each member would form batches of their own, and every member would sync
 //! each of them. Raft allows any message to be delayed.
@@ -9,6 +9,7 @@ use kontiki_core::{Envelope, Index, Instant, LogReader, Message, RoleKind};
 use kontiki_driver::{Input, StateMachine};
 
 use super::Replica;
+use crate::engine::batching::{Size, WAIT_MAX};
 use crate::peers::Peers;
 
 /// The proposals of other members, until they are committed.
@@ -27,10 +28,11 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         match &envelope.message {
             Message::Propose { entries, .. } if !self.is_shutting_down() => {
                 let callers = entries.len().max(1);
-                self.make_room(now, entries.size_bytes());
-                self.proposals.on_arrived(now, callers);
+                self.proposals
+                    .on_arrived(now + WAIT_MAX, Size::of_callers(callers, entries.size_bytes()));
                 self.forwarded.callers += callers;
-                return self.forwarded.messages.push(envelope);
+                self.forwarded.messages.push(envelope);
+                return self.propose_if_full(now);
             }
             // The core would take the earlier requests of this member for duplicates.
             Message::Admin { .. } => self.propose_batch(now),

@@ -1,21 +1,21 @@
 //! Passes the requests of callers to the driver.
 
-use bytes::Bytes;
+use std::mem;
+
 use kontiki_core::{AdminRequest, Instant, LogReader, Refusal};
 use kontiki_driver::{ReadKind, RequestResult, StateMachine, TaskError};
 
 use super::Replica;
+use crate::engine::batching::{Size, WAIT_MAX};
 use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
 use crate::engine::link::Request;
-use crate::engine::proposing::ProposeCaller;
+use crate::engine::proposing::Run;
+use crate::error::{ProposeError, Refused};
 use crate::peers::Peers;
 
-/// The maximum size of the commands in one proposal.
-const PROPOSAL_BYTES_MAX: usize = 256 << 10;
-
 impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
-    /// Handles new requests, and those that were [gathered](super::batching) for long enough.
+    /// Handles new requests, and those that were [gathered](crate::engine::batching) for long enough.
     pub(super) fn request(&mut self, now: Instant, requests: Vec<Request<S::Response>>) {
         let is_idle = requests.is_empty() && self.proposals.is_empty() && self.reads.is_empty();
         if !is_idle || self.driver.has_pending() {
@@ -34,16 +34,14 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                     self.completions().send(Completion::Task(Err(TaskError::Machine(reason))));
                 }
                 request if is_shutting_down => self.reject(request, RequestResult::Stopped),
-                Request::Propose(..) | Request::ProposeMany(..) if !self.has_room => {
+                Request::Propose(_) if !self.has_room => {
                     self.reject(request, RequestResult::Refused(Refusal::Overloaded));
                 }
-                Request::Propose(command, caller) => self.gather(now, command, caller),
-                Request::ProposeMany(commands, caller) => {
-                    for (command, caller) in commands.into_iter().zip(caller.parts()) {
-                        self.gather(now, command, caller);
-                    }
+                Request::Propose(run) => self.gather(now, run),
+                Request::Read(ReadKind::Confirmed, caller) => {
+                    self.reads.on_arrived(now + WAIT_MAX, Size::of_callers(1, 0));
+                    self.readers.push(Caller::Read(caller));
                 }
-                Request::Read(ReadKind::Confirmed, it) => self.reads.push(now, Caller::Read(it)),
                 Request::Read(ReadKind::Leased, it) => leased.push(Caller::LeasedRead(it)),
                 Request::Change(set, it) => {
                     let (request, caller) =
@@ -74,35 +72,52 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         self.driver.read(now, ReadKind::Leased, &mut leased, &mut self.work);
     }
 
-    fn gather(&mut self, now: Instant, command: Bytes, caller: ProposeCaller<S::Response>) {
-        self.make_room(now, command.len());
-        self.proposals.push(now, (command, Caller::Propose(caller)));
+    /// Adds a run to the next proposal, without its commands that are too large: the core would refuse
+    /// all others with them.
+    fn gather(&mut self, now: Instant, Run { commands, patience, caller }: Run<S::Response>) {
+        let due_at = now + patience.min(WAIT_MAX);
+        let entry_bytes_max = self.config().raft.entry_bytes_max;
+        self.proposed.reserve(commands.len());
+        for (seat, command) in self.runs.add(caller, commands.len()).zip(commands) {
+            if command.len() > entry_bytes_max {
+                self.runs.answer(seat, Err(ProposeError::Refused(Refused::TooLarge)));
+            } else {
+                self.proposals.on_arrived(due_at, Size::of_callers(1, command.len()));
+                self.proposed.push((command, Caller::Propose(seat)));
+            }
+        }
+        self.propose_if_full(now);
     }
 
-    /// Counts commands that join the next batch. Sends that batch first if it would be too large.
-    pub(super) fn make_room(&mut self, now: Instant, bytes: usize) {
-        if self.proposed_bytes + bytes > PROPOSAL_BYTES_MAX {
+    pub(super) fn propose_if_full(&mut self, now: Instant) {
+        if self.proposals.is_full() {
             self.propose_batch(now);
         }
-        self.proposed_bytes += bytes;
     }
 
     pub(super) fn propose_batch(&mut self, now: Instant) {
-        self.proposed_bytes = 0;
-        self.driver.propose(now, &mut self.proposals.take(), &mut self.work);
+        self.proposals.on_left();
+        self.driver.propose(now, &mut mem::take(&mut self.proposed), &mut self.work);
         self.propose_forwarded(now);
     }
 
     pub(super) fn read_batch(&mut self, now: Instant) {
-        self.driver.read(now, ReadKind::Confirmed, &mut self.reads.take(), &mut self.work);
+        self.reads.on_left();
+        self.driver.read(
+            now,
+            ReadKind::Confirmed,
+            &mut mem::take(&mut self.readers),
+            &mut self.work,
+        );
     }
 
     pub(super) fn reject(&mut self, request: Request<S::Response>, result: RequestResult) {
+        let clock = self.facilities.clock;
         let caller = match request {
-            Request::Propose(_, it) => Caller::Propose(it),
-            Request::ProposeMany(_, it) => {
-                let end = |it| Caller::Propose(it).end(result.clone(), self.facilities.clock);
-                return it.parts().for_each(end);
+            Request::Propose(Run { commands, caller, .. }) => {
+                let seats = self.runs.add(caller, commands.len());
+                let end = |seat| Caller::Propose(seat).end(result.clone(), &mut self.runs, clock);
+                return seats.for_each(end);
             }
             Request::Read(_, it) => Caller::Read(it),
             Request::Change(_, it) => Caller::ChangeMembership(it),
@@ -110,7 +125,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             Request::Snapshot(it) | Request::SnapshotFile(it) => Caller::Snapshot(it),
             Request::ReleaseLog(_) | Request::Saved(_) | Request::Shutdown(_) => Caller::Node,
         };
-        caller.end(result, self.facilities.clock);
+        caller.end(result, &mut self.runs, clock);
     }
 
     /// Returns whether the transport can reach the leader. True on the leader, and without one.

@@ -11,8 +11,9 @@ use kontiki_platform::{Platform, Pool, Threads, Work};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::tasks::Worker;
-use super::{Batching, Replica, Views};
+use super::{Replica, Views};
 use crate::clock::Clock;
+use crate::engine::batching::{Batching, Crowd};
 use crate::engine::blocking::Blocking;
 use crate::engine::commits::CommitTimer;
 use crate::engine::completion::Completion;
@@ -21,6 +22,7 @@ use crate::engine::link::{Link, Shared};
 use crate::engine::mailbox::{Bell, Mailbox};
 use crate::engine::pacer::Pacer;
 use crate::engine::places::Places;
+use crate::engine::proposing::OpenRuns;
 use crate::engine::sources::Sources;
 use crate::error::{StartError, StopReason};
 use crate::peers::{Peers, Questions, ReportReceiver};
@@ -63,6 +65,7 @@ pub(crate) struct Facilities {
     pub(crate) budget: Arc<Semaphore>,
     fetching: Arc<Semaphore>,
     checks: Pacer,
+    crowd: Crowd,
 }
 
 /// The durable state of a replica, and its connections.
@@ -109,6 +112,7 @@ impl Facilities {
             budget: permits(config.proposing_bytes_max),
             fetching: permits(FETCHING_MAX),
             checks: Pacer::new(CHECK_SPACING, CHECK_DELAY_MAX),
+            crowd: Crowd::default(),
             config,
         };
         Ok((Arc::new(facilities), handles))
@@ -167,6 +171,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             requests: Arc::clone(&requests),
             room: Arc::clone(&facilities.room),
             budget: Arc::clone(&facilities.budget),
+            budget_bytes: config.proposing_bytes_max,
+            callers: config.callers,
+            crowd: facilities.crowd.clone(),
             fetching: Arc::clone(&facilities.fetching),
             blocking: facilities.blocking.clone(),
             locking: facilities.locking.clone(),
@@ -191,6 +198,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             capture: Box::new(move || weak.upgrade().ok_or("it has stopped")?.capture()),
             metrics: Sources::new(&commits),
             platform: Platform::current(),
+            runtime: tokio::runtime::Handle::current(),
             host: Default::default(),
             save: Default::default(),
             down: Mutex::default(),
@@ -206,10 +214,12 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             jobs_ended: Some(jobs_ended),
             has_room: true,
             queued: 0,
+            runs: OpenRuns::new(),
             proposals: Batching::new(config.callers),
+            proposed: Vec::new(),
             forwarded: Default::default(),
-            proposed_bytes: 0,
             reads: Batching::new(config.callers),
+            readers: Vec::new(),
             snapshots,
             transfers: Transfers::default(),
             shutting_down: None,

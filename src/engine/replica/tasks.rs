@@ -9,7 +9,8 @@ use kontiki_core::{Instant, LogReader};
 use kontiki_driver::{Applier, Captured, StateMachine, Task, TaskError, TaskOutput};
 use tokio::sync::oneshot;
 
-use super::{AnswerOf, CallerOf, Replica};
+use super::{AnswerOf, Replica};
+use crate::engine::callers::Caller;
 use crate::engine::completion::{Completion, Completions};
 use crate::error::StopReason;
 use crate::peers::Peers;
@@ -38,7 +39,7 @@ impl<S: StateMachine, L: LogReader> Worker<S, L> {
     }
 
     /// Performs a task. Returns the function that reports its result.
-    fn perform(self: Arc<Self>, task: Task<CallerOf<S>>) -> impl FnOnce() + Send {
+    fn perform(self: Arc<Self>, task: Task<Caller>) -> impl FnOnce() + Send {
         let mut done = None;
         if !self.has_failed.load(Ordering::Relaxed) && !self.is_given_up() {
             let result = done.insert(self.applier.perform(task));
@@ -79,7 +80,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         None
     }
 
-    fn hand_over(&mut self, task: Task<CallerOf<S>>) {
+    fn hand_over(&mut self, task: Task<Caller>) {
         self.queued += 1;
         // Restoring a large state takes minutes, for which other groups cannot spare a thread.
         let is_long = matches!(task, Task::Install(_)) && self.facilities.queued_max == 1;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::marker::PhantomData;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,10 +9,11 @@ use kontiki_core::GroupId;
 use kontiki_driver::App;
 use kontiki_grpc::line::CallerTransport;
 use kontiki_grpc::{Config, PeerTls};
+use kontiki_platform::Platform;
 use tokio::time::{Instant, sleep};
 
 use super::origin::{Origin, Outside};
-use super::{Remote, RemoteCaller, RemoteMachine};
+use super::{Remote, RemoteMachine};
 use crate::app::identity::AppId;
 use crate::clock::Clock;
 use crate::engine::link::deadline;
@@ -43,7 +43,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 #[derive(Clone)]
 pub struct Caller {
     outside: Arc<Outside>,
-    groups: Arc<Mutex<BTreeMap<GroupId, Arc<RemoteCaller>>>>,
+    groups: Arc<Mutex<BTreeMap<GroupId, Remote<()>>>>,
 }
 
 /// The settings of a [`Caller`].
@@ -112,14 +112,15 @@ impl Caller {
 
     fn remote_of<A>(&self, group: GroupId, app: AppId) -> Remote<A> {
         let mut groups = lock(&self.groups);
-        if let Some(known) = groups.get(&group).filter(|it| it.app.is_named_like(app)) {
-            return Remote { caller: Arc::clone(known), app: PhantomData };
+        if let Some(known) = groups.get(&group).filter(|known| known.caller.app.is_named_like(app))
+        {
+            return known.for_app();
         }
         if groups.len() == GROUPS_MAX {
             groups.pop_first();
         }
         let remote = Remote::new(Origin::Outside(Arc::clone(&self.outside)), group, app, []);
-        groups.insert(group, Arc::clone(&remote.caller));
+        groups.insert(group, remote.for_app());
         remote
     }
 }
@@ -170,7 +171,14 @@ impl CallerBuilder {
             }
             sleep(Duration::from_millis(2)).await;
         }
-        let outside = Outside { transport, clock: Clock::start(), call_timeout, election_timeout };
+        let outside = Outside {
+            transport,
+            platform: Platform::current(),
+            runtime: tokio::runtime::Handle::current(),
+            clock: Clock::start(),
+            call_timeout,
+            election_timeout,
+        };
         Ok(Caller { outside: Arc::new(outside), groups: Arc::default() })
     }
 }

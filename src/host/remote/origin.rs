@@ -7,12 +7,14 @@ use kontiki_core::{GroupId, Membership, NodeId};
 use kontiki_driver::codec::decode;
 use kontiki_driver::protocol::Format;
 use kontiki_grpc::line::{CallerTransport, LineError};
+use kontiki_platform::{Boxed, Platform};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::serving::{self, Absence, Request};
 use crate::clock::Clock;
 use crate::engine::link::deadline;
+use crate::handle::sessions::Route;
 use crate::host::call_places::Place;
 use crate::host::question::{Question, Reply};
 use crate::host::shared::Shared;
@@ -25,6 +27,8 @@ pub(in crate::host) enum Origin {
 /// The connections and settings of a process that is no member.
 pub(in crate::host) struct Outside {
     pub(super) transport: CallerTransport,
+    pub(super) platform: Platform,
+    pub(super) runtime: tokio::runtime::Handle,
     pub(super) clock: Clock,
     pub(super) call_timeout: Duration,
     pub(super) election_timeout: Duration,
@@ -40,6 +44,21 @@ impl Origin {
             Self::Host(host) => host.root().link().clock.now(),
             Self::Outside(outside) => outside.clock.now(),
         }
+    }
+
+    pub(super) fn spawn(&self, task: Boxed<'static, ()>) {
+        match self {
+            Self::Host(host) => host.root().link().spawn(task),
+            Self::Outside(outside) => {
+                let _runtime = outside.runtime.enter();
+                outside.platform.spawn(task);
+            }
+        }
+    }
+
+    /// Returns whether no replica would take an entry of this size. Only a host knows that.
+    pub(super) fn is_too_large(&self, bytes: usize) -> bool {
+        self.host().is_some_and(|host| bytes > host.root().link().entry_bytes_max)
     }
 
     pub(super) fn deadline(&self) -> Instant {

@@ -13,9 +13,11 @@ use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
+use super::run::{self, PackedRun};
 use crate::app::identity::AppId;
 use crate::app::querying::{Queried, QueryCall};
-use crate::app::relay::{Attempt, Relay, Sender};
+use crate::app::relay::{Attempt, Relay, Relayed, Sender};
+use crate::engine::batching::WAIT_MAX;
 use crate::engine::reads::Consistency;
 use crate::host::HostError;
 use crate::host::question::Reply;
@@ -30,6 +32,7 @@ pub(in crate::host) enum Request {
     Propose { group: GroupId, app: AppId, entry: Bytes },
     Query { group: GroupId, app: AppId, call: QueryCall },
     Absence(GroupId),
+    ProposeRun { group: GroupId, app: AppId, run: PackedRun },
 }
 
 /// The reason why no host has a replica of a group.
@@ -58,14 +61,27 @@ impl Request {
         encode(self).expect("a request is plain data")
     }
 
+    /// Returns the number of calls that an encoded request counts as, in the limits of callers.
+    fn count_calls(request: &[u8]) -> usize {
+        match decode(request) {
+            Ok(Self::ProposeRun { run, .. }) => run.len().max(1),
+            _ => 1,
+        }
+    }
+
     fn group(&self) -> GroupId {
-        let (Self::Propose { group, .. } | Self::Query { group, .. } | Self::Absence(group)) = self;
+        let (Self::Propose { group, .. }
+        | Self::Query { group, .. }
+        | Self::Absence(group)
+        | Self::ProposeRun { group, .. }) = self;
         *group
     }
 
     fn reply_if_down(&self, reason: String) -> Reply {
         match self {
-            Self::Propose { .. } => Reply::Proposed(Attempt::Down(reason), None),
+            Self::Propose { .. } | Self::ProposeRun { .. } => {
+                Reply::Proposed(Attempt::Down(reason), None)
+            }
             _ => Reply::Queried(Queried::Failed(format!("the replica is down: {reason}")), None),
         }
     }
@@ -77,7 +93,9 @@ impl CallerService {
     }
 
     pub(crate) fn serve_on(self: Arc<Self>, transport: &GrpcTransport) {
-        transport.serve_callers(self.limits, Arc::new(move |request| self.on_request(&request)));
+        let limits = self.limits;
+        let answer = Arc::new(move |request: Bytes| self.on_request(&request));
+        transport.serve_callers(limits, Request::count_calls, answer);
     }
 
     pub(crate) fn on_started(&self, root: Weak<dyn Relay>, host: Option<Weak<Shared>>) {
@@ -134,12 +152,21 @@ async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> R
         link.requests.ring(); // A replica with a caller does not wait for its turn to wake.
     }
     match request {
-        Request::Propose { .. } if is_leaderless => {
+        Request::Propose { .. } | Request::ProposeRun { .. } if is_leaderless => {
             Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None)
         }
         Request::Propose { app, entry, .. } => {
-            Reply::Proposed(replica.propose(sender, app, entry).await, leader())
+            let relayed = Relayed { sender, app, entries: vec![entry], patience: WAIT_MAX };
+            let attempt = replica.propose(relayed).await.pop().expect("the entry has a result");
+            Reply::Proposed(attempt, leader())
         }
+        Request::ProposeRun { app, run, .. } => match run.unpack() {
+            Some((entries, patience)) => {
+                let attempts = replica.propose(Relayed { sender, app, entries, patience }).await;
+                Reply::ProposedRun(run::fitting(attempts), leader())
+            }
+            None => Reply::Invalid("the lengths of its commands are wrong".to_owned()),
+        },
         Request::Query { call, .. }
             if is_leaderless && !matches!(call.consistency, Consistency::Stale { .. }) =>
         {

@@ -18,6 +18,7 @@
 //! | The episodes of real networks | `engine/networks.rs` |
 //! | Hosts that place their groups, and a caller outside | `engine/placed.rs` |
 //! | Restores and other beginnings, with stale settings and empty disks | `engine/beginnings.rs` |
+//! | Batches whose runs are cut by faults | `engine/runs.rs` |
 //! | The repairs after an episode, and the checks | `engine/runbook.rs` |
 
 pub(super) mod beginnings;
@@ -28,12 +29,14 @@ mod networks;
 mod operator;
 pub(super) mod placed;
 mod runbook;
+pub(super) mod runs;
 mod service;
 mod site;
 mod traces;
 mod traffic;
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -61,6 +64,9 @@ pub(crate) struct Arguments {
     /// Run clusters that were founded, restored, imported or recovered, and whose machines lose their disks.
     #[arg(long, conflicts_with = "placement")]
     beginnings: bool,
+    /// Run batches of commands, which new leaders, snapshots and power failures cut.
+    #[arg(long, conflicts_with_all = ["placement", "beginnings", "histories"])]
+    runs: bool,
     /// Run each seed twice, and fail if the runs differ.
     #[arg(long)]
     twice: bool,
@@ -72,12 +78,48 @@ pub(crate) struct Arguments {
     histories: Option<PathBuf>,
 }
 
+/// The calls of one run.
+trait Calls {
+    fn count(&self) -> usize;
+
+    /// Writes their history, if they have one.
+    fn save(&self, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Calls for usize {
+    fn count(&self) -> usize {
+        *self
+    }
+}
+
+impl Calls for History<ListAppend> {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn save(&self, file: &Path) -> io::Result<()> {
+        Self::save(self, file)
+    }
+}
+
 pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
-    let (run_seed, flag): (fn(u64) -> _, _) = match arguments {
-        Arguments { placement: true, .. } => (placed::run_seed, " --placement"),
-        Arguments { beginnings: true, .. } => (beginnings::run_seed, " --beginnings"),
-        _ => (run_seed, ""),
-    };
+    match arguments {
+        Arguments { placement: true, .. } => search(arguments, placed::run_seed, " --placement"),
+        Arguments { beginnings: true, .. } => {
+            search(arguments, beginnings::run_seed, " --beginnings")
+        }
+        Arguments { runs: true, .. } => search(arguments, runs::run_seed, " --runs"),
+        _ => search(arguments, run_seed, ""),
+    }
+}
+
+fn search<C: Calls>(
+    arguments: &Arguments,
+    run_seed: fn(u64) -> Result<Run<C>, Failure>,
+    flag: &str,
+) -> super::Outcome {
     let mut calls = 0;
     let mut failures = 0;
     let mut elapsed = Duration::ZERO;
@@ -106,7 +148,7 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
             let file = dir.join(format!("{seed}.json"));
             run.output.save(&file).map_err(|error| format!("cannot write {file:?}: {error}"))?;
         }
-        calls += run.output.len();
+        calls += run.output.count();
         elapsed += run.elapsed;
     }
     let passed = arguments.seeds - failures;

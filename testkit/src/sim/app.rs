@@ -2,6 +2,8 @@
 
 use std::any::Any;
 use std::fmt::Debug;
+use std::ops::ControlFlow::Break;
+use std::time::Duration;
 
 use kontiki_core::Instant;
 use kontiki_driver::codec::CodecError;
@@ -76,9 +78,10 @@ impl<A: App<Command: Debug>> AppClients<A> {
         }
         let command = (self.commands)(dice);
         match Prepared::new::<A>(&command, Format::NEWEST).expect("a command can be encoded") {
-            Ok(it) => {
-                Some((Call::of_command(it.label(), it.command.clone()), format!("{command:?}")))
-            }
+            Ok(mut prepared) => Some((
+                Call::of_commands(std::mem::take(prepared.encoded())),
+                format!("{command:?}"),
+            )),
             Err(error) => {
                 self.rejected.get_or_insert(format!("{command:?}: {error}"));
                 None
@@ -104,14 +107,15 @@ impl<A: App<Command: Debug>> Workload<Runner<A>> for AppClients<A> {
             self.calls[client] = self.begin(dice);
         }
         let (call, _) = self.calls[client].as_mut()?;
-        self.session.prepare(call, now).then(|| Request::Propose(call.entry()))
+        self.session.prepare(call, now).then(|| Request::Propose(call.entries().remove(0)))
     }
 
     fn on_outcome(&mut self, client: u64, now: Instant, end: CallOutcome<'_, Runner<A>>) {
         let Some((call, text)) = &mut self.calls[client as usize] else { return };
         let CallOutcome::Applied(answer) = end else { return };
-        let Some(end) = self.session.on_answer(call, now, answer) else { return };
-        if matches!(end, Ok(Outcome::Executed(it)) if Response::panicked_at(&it).is_some()) {
+        let next = self.session.on_attempt(call, now, vec![Ok(answer)], Duration::MAX);
+        let Break(ends) = next else { return };
+        if matches!(&ends[0], Ok(Outcome::Executed(it)) if Response::panicked_at(it).is_some()) {
             self.rejected.get_or_insert(format!("{text}: {}", Rejected::Panicked));
         }
         self.session.end(call);

@@ -208,6 +208,7 @@ impl<S: StateMachine> Node<S> {
                 Identity { cluster_id: CLUSTER_ID, node_id: self.id(), incarnation: fresh };
             Wal::create(&dir, identity, &self.founders, &options).map_err(disk_failed)?
         };
+        wal.on_members_upgraded();
         if self.is_restored {
             let mut knowledge = wal.knowledge();
             knowledge.is_restored = true;

@@ -6,7 +6,7 @@ use core::time::Duration;
 use bytes::{Buf, Bytes};
 use kontiki_core::Instant;
 use kontiki_driver::StateMachine;
-use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
+use kontiki_driver::sessions::client::{self as client, Call, Client, NoAnswer};
 use kontiki_driver::sessions::{self, Answer, Frame, Outcome};
 
 use super::machine::{Lists, SessionLists};
@@ -165,7 +165,10 @@ impl ListClients {
         let id = self.history.call(client, now.0, key, Input::Append(self.last_number));
         let command = Lists::append(key, self.last_number);
         match sessions {
-            true => call(CallKind::InSession(Call::of_command(&[], command)), Some(id)),
+            true => call(
+                CallKind::InSession(Call::of_commands(client::Commands::one(&[], &command))),
+                Some(id),
+            ),
             false => call(CallKind::Plain(command), Some(id)),
         }
     }
@@ -193,7 +196,15 @@ impl ListClients {
             other => panic!("exactly once: client {client} is answered {other:?}"),
         }
         let end = match &mut call.kind {
-            CallKind::InSession(call) => self.sessions[client / 2].on_answer(call, now, answer),
+            CallKind::InSession(call) => {
+                let next = self.sessions[client / 2].on_attempt(
+                    call,
+                    now,
+                    vec![Ok(answer)],
+                    Duration::MAX,
+                );
+                next.break_value().and_then(|mut ends| ends.pop())
+            }
             CallKind::Plain(_) | CallKind::Read { .. } => Some(Ok(answer.outcome)),
         };
         let output = |outcome| match outcome {
@@ -209,7 +220,10 @@ impl ListClients {
         let Some(call) = &mut self.calls[client] else { return };
         call.has_timed_out |= failure == NoAnswer::Unknown;
         let end = match &mut call.kind {
-            CallKind::InSession(it) => it.on_failure(failure, call.deadline.since(now)).err(),
+            CallKind::InSession(it) => {
+                let next = it.on_failure(failure, call.deadline.since(now));
+                next.break_value().and_then(|mut ends| ends.pop()?.err())
+            }
             CallKind::Plain(_) => Some(failure),
             CallKind::Read { .. } => Some(NoAnswer::NoLeader),
         };
@@ -236,9 +250,9 @@ impl<S: ListMachine> Workload<S> for ListClients {
             self.calls[at] = Some(self.new_call(client, S::HAS_SESSIONS, now, dice));
         }
         match &mut self.calls[at].as_mut()?.kind {
-            CallKind::InSession(call) => {
-                self.sessions[at / 2].prepare(call, now).then(|| Request::Propose(call.entry()))
-            }
+            CallKind::InSession(call) => self.sessions[at / 2]
+                .prepare(call, now)
+                .then(|| Request::Propose(call.entries().remove(0))),
             CallKind::Plain(command) => Some(Request::Propose(command.clone())),
             CallKind::Read { lease, .. } => Some(Request::Read { lease: *lease }),
         }

@@ -2,13 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{Index, Instant, NodeId, Raft, Refusal};
 use kontiki_driver::protocol::{Control, is_active};
 use kontiki_driver::sessions::Answer;
-use kontiki_driver::sessions::client::{self, Client, NoAnswer};
+use kontiki_driver::sessions::client::{self, Client, Commands, NoAnswer};
 use kontiki_driver::{Applied, NoSnapshot, RequestResult};
 
 use super::finding::{Finding, FindingKind};
@@ -118,7 +119,7 @@ impl<N: Nodes> Callers<'_, N> {
         let client = self.calls.client(node, run);
         let (tick, clock_ms) = (client.tick(now, leads), client.clock_ms(now));
         if let Some(tick) = tick {
-            self.begin(node, Request::InSession(tick), None)?;
+            self.propose(node, tick)?;
         } else if leads {
             let overview = self.cluster.look(node, |it| it.overview()).flatten();
             for _ in 0..overview.map_or(0, |it| it.due_timers(clock_ms)) {
@@ -149,7 +150,7 @@ impl<N: Nodes> Callers<'_, N> {
         let request = match self.releases.borrow().of(node).kind {
             Kind::Plain => Request::Once(Submission::Propose(bytes)),
             Kind::App | Kind::Sessions => {
-                Request::InSession(client::Call::of_command(label, bytes))
+                Request::InSession(client::Call::of_commands(Commands::one(label, &bytes)))
             }
         };
         self.begin(node, request, Some(command))
@@ -223,7 +224,7 @@ impl<N: Nodes> Callers<'_, N> {
                 if !client.prepare(it, now) {
                     return self.on_failure(call, NoAnswer::Overloaded);
                 }
-                (Submission::Propose(it.entry()), !it.is_waiting())
+                (Submission::Propose(it.entries().remove(0)), !it.is_waiting())
             }
         };
         if let (Submission::Propose(entry), Some(command), true) =
@@ -246,7 +247,8 @@ impl<N: Nodes> Callers<'_, N> {
             && let Some(answer) = response.downcast_ref::<Answer>()
         {
             let now = self.cluster.process(*node).map_or(Instant(0), |(_, now)| now);
-            match client.on_answer(it, now, answer.clone()) {
+            let next = client.on_attempt(it, now, vec![Ok(answer.clone())], CALL_TIMEOUT);
+            match next.break_value().and_then(|mut ends| ends.pop()) {
                 None => return self.attempt(call),
                 Some(Err(end)) => return self.end(call, unanswered(end)),
                 Some(Ok(_)) => {}
@@ -298,7 +300,10 @@ impl<N: Nodes> Callers<'_, N> {
         let now = self.cluster.now();
         let Some(open) = self.calls.open.get_mut(&call) else { return Ok(()) };
         let next = match &mut open.request {
-            Request::InSession(it) => it.on_failure(failure, open.deadline.since(now)),
+            Request::InSession(it) => match it.on_failure(failure, open.deadline.since(now)) {
+                ControlFlow::Continue(pause) => Ok(pause),
+                ControlFlow::Break(mut ends) => Err(ends.remove(0).expect_err("it has failed")),
+            },
             // A read has no effect, so its outcome is never unknown.
             Request::Once(Submission::Read) if failure == NoAnswer::Unknown => {
                 Err(NoAnswer::NoLeader)

@@ -216,7 +216,7 @@ impl<A: App> Service for A {
             [text.clone(), format!("parse(r{hashes}\"{text}\"{hashes})")]
         };
         Ok(Command {
-            labelled: [prepared.label(), &prepared.command].concat().into(),
+            labelled: prepared.labelled(),
             label_len: prepared.label().len(),
             release: TypeId::of::<A>(),
             needs_version: A::version_of(command),

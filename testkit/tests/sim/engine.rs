@@ -24,3 +24,8 @@ fn a_seed_with_placement_passes_and_repeats_exactly() {
 fn seeds_of_beginnings_pass_and_repeat_exactly() {
     assert_passes_twice("2", &["--beginnings"]);
 }
+
+#[test]
+fn seeds_of_cut_runs_pass_and_repeat_exactly() {
+    assert_passes_twice("2", &["--runs"]);
+}

@@ -95,8 +95,9 @@ async fn log_bytes(host: &Host<Root>) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock)]
-async fn at_most_18_remote_calls_of_a_group_are_in_flight_to_one_host() {
-    const COMMAND_BYTES: usize = 20_000;
+async fn at_most_18_remote_batches_of_a_group_are_in_flight_to_one_host() {
+    /// Such a command is a batch by itself.
+    const COMMAND_BYTES: usize = 600_000;
     let site = Site::new(1);
     // A call is repeated after two election timeouts.
     let builder = site.founder(1).election_timeout(LIMIT / 4).disk_stall_timeout(LIMIT);

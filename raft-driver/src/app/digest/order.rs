@@ -42,6 +42,7 @@ pub(super) struct Order {
 }
 
 impl Order {
+    #[inline]
     pub(super) fn ignored() -> Self {
         Self { is_ignored: true, ..Self::default() }
     }

@@ -31,6 +31,7 @@ pub(super) struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
+    #[inline]
     pub(super) fn root(rules: Rules, number: u64) -> Self {
         let field = match rules {
             Rules::Format2 | Rules::Fields => 0,

@@ -75,6 +75,7 @@ pub(super) struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     /// Adds a value to a survey.
+    #[inline(always)]
     pub(super) fn add<T: Serialize>(
         value: &T,
         number: u64,
@@ -85,6 +86,7 @@ impl<'a> Walk<'a> {
         Self { survey: Some(survey), ..walk }.run(value, number)
     }
 
+    #[inline(always)]
     pub(super) fn summarize<T: Serialize>(
         value: &T,
         rules: Rules,
@@ -93,10 +95,12 @@ impl<'a> Walk<'a> {
         Self::new(rules, order).run(value, 0)
     }
 
+    #[inline]
     fn new(rules: Rules, order: &'a mut Order) -> Self {
         Self { rules, order, summary: Summary::default(), survey: None, cursor: 0, key: None }
     }
 
+    #[inline(always)]
     fn run<T: Serialize>(mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
         self.summary.identity.whole = self.visit(&Place::root(self.rules, number), value)?;
         Ok(self.summary)
@@ -160,7 +164,7 @@ impl<'a> Walk<'a> {
         self.add_value(place, aspect as u64, value);
     }
 
-    #[inline]
+    #[inline(always)]
     fn add_value(&mut self, place: &Place<'_>, aspect: u64, value: u64) {
         let hash = if value == 0 { 0 } else { mix(place.exact.wrapping_add(aspect), value) };
         self.add_to_field(place.field.wrapping_add(aspect), hash, place);

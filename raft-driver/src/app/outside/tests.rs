@@ -49,7 +49,7 @@ fn frame(command: Bytes, clock_ms: u64) -> Frame {
 
 fn entry<A: App>(command: A::Command, clock_ms: u64) -> Bytes {
     let prepared = Prepared::new::<A>(&command, Format::NEWEST).flatten().expect("encoded");
-    frame(prepared.command.clone(), clock_ms).encode_after(prepared.label())
+    frame(Bytes::copy_from_slice(prepared.command()), clock_ms).encode_after(prepared.label())
 }
 
 fn rewrite<A: App>(entry: Bytes) -> Result<Bytes, String> {
@@ -72,7 +72,7 @@ fn a_caller_can_neither_name_the_session_of_a_member_nor_choose_a_secret() {
     type Own = Release<Plain, 1>;
     let prepared = Prepared::new::<Own>(&Plain::Delete { key: 1 }, Format::NEWEST);
     let prepared = prepared.flatten().expect("encoded");
-    let command = prepared.command.clone();
+    let command = Bytes::copy_from_slice(prepared.command());
     let request = Request::Execute { session: 5, number: 6, answered: u64::MAX, command };
     let forged = Frame { clock_ms: 0, request };
     let refusal = Err("it names the session of a member".into());

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use kontiki_core::Index;
 
 use crate::app::command::{check_complete, encode_response, panic_response};
@@ -39,22 +39,22 @@ pub(super) struct Executor<A> {
     /// The versions and shapes of commands that this release decodes without a loss.
     pub(super) complete_shapes: BTreeSet<(u32, u32)>,
     pub(super) rejected: u64,
-    /// The memory for the next responses. Those of one batch share few allocations.
-    pub(super) buffer: BytesMut,
 }
 
 impl<A: App> Executor<A> {
-    /// Executes a command, and returns the encoded response.
+    /// Executes a command, and appends the encoded response to `responses`.
     ///
     /// # Errors
     /// This release cannot decode the command, which the other nodes may have executed.
+    #[inline]
     pub(super) fn command(
         &mut self,
         group: &mut Group,
-        context: &Context,
+        context: Context,
         label: Option<Label>,
         bytes: &[u8],
-    ) -> Result<Bytes, CodecError> {
+        responses: &mut Vec<u8>,
+    ) -> Result<(), CodecError> {
         let context = &context.with_version(group.active_version);
         let encoding = label.map_or(Encoding::Bincode, |label| label.encoding);
         let is_new = |it: &Label| !self.complete_shapes.contains(&(it.version, it.shape));
@@ -65,11 +65,13 @@ impl<A: App> Executor<A> {
             Ok(command)
         };
         let format = label.map_or(Format::One, |_| group.format.max(Format::Two));
-        let respond = |response: &A::Response, surveyed: (&Survey, Summary), buffer: &mut _| {
-            encode_response::<A>(response, surveyed, format, buffer)
+        let start = responses.len();
+        let respond = |response: &A::Response, survey: &Survey, summary: &Summary| {
+            responses.truncate(start); // The first attempt may have panicked halfway.
+            encode_response::<A>(response, (survey, summary), format, responses)
         };
         let reason = match self.run(context, decode, respond)? {
-            Run::Executed(response) => {
+            Run::Executed => {
                 match label {
                     Some(label) => group.on_command(label),
                     // It was in flight at the conversion, and needs a snapshot like those before it.
@@ -80,7 +82,7 @@ impl<A: App> Executor<A> {
                     self.complete_shapes.insert((label.version, label.shape));
                 }
                 self.record(Step::Command(encoding), context, bytes);
-                return Ok(response);
+                return Ok(());
             }
             Run::Panicked => Rejected::Panicked,
             // Nodes of a founded group propose only labelled commands, so these bytes are junk.
@@ -90,10 +92,17 @@ impl<A: App> Executor<A> {
             Run::Undecodable(error) => return Err(undecodable::<A>(context.index, label, &error)),
         };
         self.reject(group, context.index);
-        match label {
-            Some(_) => Ok(panic_response(context.index)),
-            None => encode(&Err::<(), _>(reason)),
-        }
+        responses.truncate(start);
+        responses.extend(match label {
+            Some(_) => panic_response(context.index),
+            None => encode(&Err::<(), _>(reason))?,
+        });
+        Ok(())
+    }
+
+    /// Returns whether the writes to the tables that the database has not seen exceed this weight.
+    pub(super) fn exceeds(&self, weight_max: usize) -> bool {
+        self.rows.as_ref().is_some_and(|rows| rows.unreported() > weight_max)
     }
 
     /// Executes the first timer if it is due. Returns the response if it has panicked.
@@ -108,7 +117,7 @@ impl<A: App> Executor<A> {
             return Ok(None);
         }
         let pop = |state: &mut A| Ok(pop_timer(state, context).expect("the timer is due"));
-        if let Run::Executed(_) = self.run(context, pop, |_, _, _| Ok(Bytes::new()))? {
+        if let Run::Executed = self.run(context, pop, |_, _, _| Ok(()))? {
             self.record(Step::Timer, context, &[]);
             return Ok(None);
         }
@@ -119,14 +128,15 @@ impl<A: App> Executor<A> {
     }
 
     /// Executes the command that `take` returns. Leaves the state unchanged unless it is executed.
+    #[inline]
     fn run(
         &mut self,
         context: &Context,
         take: impl Fn(&mut A) -> Result<A::Command, CodecError>,
-        respond: impl Fn(&A::Response, (&Survey, Summary), &mut BytesMut) -> Result<Bytes, CodecError>,
+        mut respond: impl FnMut(&A::Response, &Survey, &Summary) -> Result<(), CodecError>,
     ) -> Result<Run, CodecError> {
         let index = context.index;
-        if self.doomed.remove(&index) {
+        if !self.doomed.is_empty() && self.doomed.remove(&index) {
             return Ok(Run::Panicked);
         }
         // A panic that does not repeat has a local cause: the other nodes execute the command.
@@ -140,13 +150,19 @@ impl<A: App> Executor<A> {
                 let response = self.state.apply(context, command);
                 attach(&mut self.state, self.rows.as_ref());
                 is_responding = true;
-                let mut unused = Survey::for_responses(Rules::Fields);
-                let survey = self.responses.as_mut().unwrap_or(&mut unused);
+                let mut unused;
+                let survey = match &mut self.responses {
+                    Some(survey) => survey,
+                    None => {
+                        unused = Survey::for_responses(Rules::Fields);
+                        &mut unused
+                    }
+                };
                 let added = survey.add(index.0, &response);
-                let buffer = &mut self.buffer;
-                let response =
-                    added.and_then(|summary| respond(&response, (survey, summary), buffer));
-                Run::Executed(response.unwrap_or_else(|error| panic!("its response: {error}")))
+                if let Err(error) = added.and_then(|summary| respond(&response, survey, &summary)) {
+                    panic!("its response: {error}");
+                }
+                Run::Executed
             }));
             // A failure of the tables is one of this node, and says nothing about the command.
             self.rows.as_deref().map_or(Ok(()), Rows::check)?;
@@ -163,6 +179,7 @@ impl<A: App> Executor<A> {
         Ok(Run::Panicked)
     }
 
+    #[inline]
     fn record(&mut self, step: Step, context: &Context, command: &[u8]) {
         self.changed_at = context.index;
         self.savepoint.add(step, context, command);
@@ -180,7 +197,7 @@ impl<A: App> Executor<A> {
 }
 
 enum Run {
-    Executed(Bytes),
+    Executed,
     Panicked,
     Undecodable(CodecError),
 }

@@ -60,7 +60,7 @@ fn send<const IS_BINCODE: bool>(choices: &[u8], format: Format) -> [bool; 3] {
     let value = Any::from_choices(choices);
     let command = Prepared::new::<Taker<IS_BINCODE>>(&value, format).ok().and_then(Result::ok);
     if let Some(it) = &command {
-        let labelled = [it.label(), &it.command].concat().into();
+        let labelled = it.labelled();
         assert_eq!(protocol::decode_command::<Taker<IS_BINCODE>>(&labelled).as_ref(), Ok(&value));
     }
 

@@ -11,7 +11,7 @@ pub(super) struct Log {
     pub(super) term: Term,
     pub(super) unix_ms: u64,
     pub(super) format: Format,
-    session: u64,
+    pub(super) session: u64,
 }
 
 impl Log {
@@ -50,7 +50,7 @@ impl Log {
         let prepared = Prepared::new::<A>(&command, self.format).expect("encodable");
         let prepared = prepared.expect("decodable");
         let (session, number) = (self.session, self.entries.len() as u64);
-        let command = prepared.command.clone();
+        let command = prepared.command().to_vec().into();
         let request = Request::Execute { session, number, answered: number, command };
         (self.push(Frame { clock_ms: 0, request }.encode_after(prepared.label())), prepared)
     }

@@ -96,11 +96,11 @@ fn rejects_a_newer_format_of_any_file() {
     for (path, mut bytes) in disk.files().into_iter().filter(|(_, bytes)| !bytes.is_empty()) {
         assert_eq!(bytes[8], 3, "{}", path.display());
         let disk = SimDisk::from_image(disk.image());
-        as_format(&mut bytes, 4);
+        as_format(&mut bytes, 5);
         disk.put_file(&path, &bytes);
         let error = try_open(&disk).map(drop).expect_err("too new");
         assert!(
-            matches!(error, OpenError::NewerFormat { file, found: 4, known: 3 } if file == path)
+            matches!(error, OpenError::NewerFormat { file, found: 5, known: 3 | 4 } if file == path)
         );
         assert_eq!(disk.operations(), 0);
     }

@@ -88,11 +88,16 @@ pub(super) async fn execute(
 }
 
 async fn append_many(site: &Site, machine: &Machine, group: GroupId, key: u8, numbers: [u64; 3]) {
-    let Some(Ok(())) = on!(machine, |it| it.open(group).await.map(drop)) else { return };
+    if super::site::root(machine).is_none() {
+        return;
+    }
     let calls = numbers.map(|number| begin(site, machine, group, key, Input::Append(number)));
     let commands = numbers.map(|number| Command::Append(key, number));
-    let outcomes = on!(machine, |it| Some(it.open(group).await.ok()?.execute_many(commands).await));
-    for (call, outcome) in calls.into_iter().zip(outcomes.flatten().unwrap_or_default()) {
+    let outcomes = on!(machine, |it| match it.open(group).await {
+        Ok(node) => node.execute_many(commands).await,
+        Err(_) => it.remote(group).execute_many(commands).await,
+    });
+    for (call, outcome) in calls.into_iter().zip(outcomes.unwrap_or_default()) {
         match outcome {
             Ok(length) => end(site, call, Output::Appended(length[0])),
             Err(ExecuteError::NotExecuted(_)) => site.facts().history.refused(call),

@@ -82,6 +82,16 @@ const BEGINNINGS: Paths = &[
     "src/start",
 ];
 
+#[cfg(feature = "world")]
+const RUNS: Paths = &[
+    "raft-driver/src/sessions",
+    "raft-storage/src/reader.rs",
+    "raft-storage/src/replay.rs",
+    "src/engine/proposing.rs",
+    "src/handle/sessions",
+    "src/host/remote",
+];
+
 const CORE: Code = Code { within: &[&["raft-core/"]], except: &[HOSTS] };
 const STORAGE: Code = Code { within: &[&["raft-storage/"]], except: &[HOSTS] };
 /// The simulator also runs state machines of the kit, which use the session table.
@@ -119,6 +129,8 @@ const SEARCHERS: &[Searcher] = &[
     seeds("sim", sim, ALL, 1000),
     seeds("hosts", hosts, Code { within: &[HOSTS], except: &[PLACEMENT] }, 1000),
     Searcher { name: "model", how: How::States, code: CORE, most: u64::MAX },
+    #[cfg(feature = "world")]
+    seeds("runs", runs, Code { within: &[RUNS], except: &[] }, 300),
     #[cfg(feature = "world")]
     seeds("beginnings", beginnings, Code { within: &[BEGINNINGS], except: &[] }, 300),
     #[cfg(feature = "world")]
@@ -184,6 +196,12 @@ fn placement(seed: u64) {
 #[cfg(feature = "world")]
 fn beginnings(seed: u64) {
     let run = crate::commands::engine::beginnings::run_seed(seed);
+    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
+}
+
+#[cfg(feature = "world")]
+fn runs(seed: u64) {
+    let run = crate::commands::engine::runs::run_seed(seed);
     run.unwrap_or_else(|failure| panic!("{}", failure.reason));
 }
 

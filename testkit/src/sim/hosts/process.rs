@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
-use kontiki_core::{GroupChange, GroupId, GroupWrite, Instant, Membership, NodeId, ReplicaId};
+use kontiki_core::{
+    GroupChange, GroupId, GroupWrite, Instant, LogStore, Membership, NodeId, ReplicaId,
+};
 use kontiki_driver::StateMachine;
 use kontiki_driver::host::{Host, ReplicaChange};
 use kontiki_storage::{GroupFiles, Identity, Options, Preparation, Wal};
@@ -102,10 +104,11 @@ impl<S: StateMachine> HostCluster<S> {
         options.segment_bytes = self.setup.settings.segment_bytes;
         options.preparation = Preparation::Inline;
         let identity = Identity { cluster_id: CLUSTER_ID, node_id: id, incarnation: id.get() };
-        let (wal, _) = match Wal::exists(&dir(), &options).map_err(disk_failed)? {
+        let (mut wal, _) = match Wal::exists(&dir(), &options).map_err(disk_failed)? {
             true => Wal::open(&dir(), identity.owner(), &options).map_err(open_failure)?,
             false => Wal::create(&dir(), identity, hosts, &options).map_err(disk_failed)?,
         };
+        wal.on_members_upgraded();
         Ok(wal)
     }
 

@@ -69,6 +69,16 @@ impl Group {
         *node = Some(Node { process, answers });
     }
 
+    /// Kills a node, and returns the error with which this program fails to start in its place.
+    pub fn start_error(&self, id: usize, program: &Path) -> String {
+        self.kill(id);
+        let mut command = command(program);
+        command.args(["first", &id.to_string()]).arg(self.data_dir(id)).arg(&self.addresses);
+        let output = command.stdin(Stdio::null()).output().expect("runs");
+        assert!(!output.status.success(), "node {id} has started");
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    }
+
     /// Sends a line to a node, and returns its answer or its error.
     pub fn ask(&self, id: usize, line: &str) -> Result<Value, String> {
         let mut node = self.nodes[id - 1].lock().expect("no panic");

@@ -60,8 +60,8 @@ fn a_group_in_bincode_is_converted_once_all_members_are_upgraded() {
     group.assert_balances(&ALL, &json!({"Anna": deposits + 1}));
 
     // The old release would skip the new entries, so it must not start.
-    group.run(3, &old, "first", None);
-    group.refuses(3, "stopped", &["cannot be decoded"]);
+    let error = group.start_error(3, &old);
+    assert!(error.contains("format 4"), "{error}");
 }
 
 #[test]
@@ -93,8 +93,8 @@ fn a_group_begins_format_3_once_all_members_are_upgraded() {
     });
     group.assert_balances(&ALL, &json!({"Anna": deposits + 1}));
 
-    group.run(3, &old, "first", None);
-    group.refuses(3, "stopped", &["does not know; upgrade it"]);
+    let error = group.start_error(3, &old);
+    assert!(error.contains("format 4"), "{error}");
 }
 
 /// Returns the format in which a node writes its state.

@@ -1,0 +1,221 @@
+//! A call from its first attempt to its end, and the rule for what each of its callers is told.
+
+use std::mem;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::NoAnswer;
+use crate::sessions::commands::{Commands, Records};
+use crate::sessions::frame::Head;
+use crate::sessions::{Answer, Frame, Outcome, RESPONSES_MAX, Request};
+
+/// The pause before entries are proposed again.
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// The ends of all commands of a call, in their order, or the pause before its next attempt. A command
+/// that ends with a failure was not executed and never will be, unless that is [`NoAnswer::Unknown`].
+pub type Next<F> = ControlFlow<Vec<Result<Outcome, F>>, Duration>;
+
+/// A [`NoAnswer`], and whatever else the caller should learn about it.
+pub trait Failure: From<NoAnswer> + Clone {
+    /// Returns the part that decides whether the command is retried.
+    fn kind(&self) -> NoAnswer;
+}
+
+/// A batch of commands, or one other entry. Pass it to [`Client::end`](super::Client::end) at last.
+#[derive(Debug)]
+pub struct Call<F = NoAnswer> {
+    contents: Contents,
+    stage: Stage,
+    commands: Vec<Progress<F>>,
+}
+
+#[derive(Debug)]
+enum Contents {
+    Commands(Records),
+    Entry(Bytes),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stage {
+    /// The commands have no numbers.
+    New,
+    /// The call opens a session for its commands.
+    Opening { clock_ms: u64, lifetime_ms: u64 },
+    /// The commands are in flight, with the numbers from `first` on.
+    Numbered { session: u64, first: u64 },
+    /// The call is an entry that the state machine tolerates twice.
+    Entry,
+}
+
+/// The state of one command.
+#[derive(Clone, Debug)]
+enum Progress<F> {
+    Open,
+    /// An attempt at the current stage had an unknown outcome, so the log may hold its entry.
+    InDoubt,
+    Ended(Result<Outcome, F>),
+}
+
+impl Failure for NoAnswer {
+    fn kind(&self) -> NoAnswer {
+        *self
+    }
+}
+
+impl<F: Failure> Call<F> {
+    /// Creates the call of a batch of commands.
+    ///
+    /// # Panics
+    /// There is no command, or there are more than [`RESPONSES_MAX`].
+    pub fn of_commands(commands: Commands) -> Self {
+        assert!((1..=RESPONSES_MAX).contains(&(commands.len() as u64)), "the batch fits a session");
+        Self {
+            commands: vec![Progress::Open; commands.len()],
+            contents: Contents::Commands(commands.into_records()),
+            stage: Stage::New,
+        }
+    }
+
+    /// Creates the call of an entry that the state machine tolerates twice.
+    pub fn of_entry(entry: Bytes) -> Self {
+        Self {
+            contents: Contents::Entry(entry),
+            stage: Stage::Entry,
+            commands: vec![Progress::Open],
+        }
+    }
+
+    /// Returns whether the call has commands that still need a session or numbers.
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.stage, Stage::New | Stage::Opening { .. })
+    }
+
+    /// Returns the entries of the next attempt.
+    ///
+    /// # Panics
+    /// The attempt was not [prepared](super::Client::prepare).
+    pub fn entries(&self) -> Vec<Bytes> {
+        match (&self.contents, self.stage) {
+            (Contents::Entry(entry), _) => vec![entry.clone()],
+            (_, Stage::Opening { clock_ms, lifetime_ms }) => {
+                vec![Frame { clock_ms, request: Request::Open { lifetime_ms } }.encode()]
+            }
+            (Contents::Commands(records), Stage::Numbered { .. }) => {
+                let mut entries = Vec::with_capacity(self.len());
+                let all = records.entries().zip(&self.commands);
+                entries
+                    .extend(all.filter(|(_, command)| command.is_open()).map(|(entry, _)| entry));
+                entries
+            }
+            (_, Stage::New | Stage::Entry) => panic!("the attempt is not prepared"),
+        }
+    }
+
+    /// Handles an attempt that has failed as a whole, or could not begin.
+    pub fn on_failure(&mut self, failure: F, time_left: Duration) -> Next<F> {
+        self.on_results(vec![Err(failure); self.len()], time_left);
+        self.retry()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.commands.len()
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    pub(super) fn open_session(&mut self, clock_ms: u64, lifetime_ms: u64) {
+        self.stage = Stage::Opening { clock_ms, lifetime_ms };
+    }
+
+    pub(super) fn number(&mut self, head: Head) {
+        if let Contents::Commands(records) = &mut self.contents {
+            records.number(head);
+            self.stage = Stage::Numbered { session: head.session, first: head.number };
+        }
+    }
+
+    /// Passes each result to the next open command.
+    pub(super) fn on_results(&mut self, results: Vec<Result<Answer, F>>, time_left: Duration) {
+        let stage = self.stage;
+        let open = self.commands.iter_mut().filter(|command| command.is_open());
+        for (command, result) in open.zip(results) {
+            match (stage, result.map(|answer| answer.outcome)) {
+                (Stage::Entry, Ok(outcome)) | (_, Ok(outcome @ Outcome::Executed(_))) => {
+                    *command = Progress::Ended(Ok(outcome));
+                }
+                (_, Ok(Outcome::Expired)) => {}
+                (_, Ok(_)) => *command = Progress::unknown(),
+                (_, Err(failure)) => command.on_failure(failure, stage, time_left),
+            }
+        }
+    }
+
+    /// Repeats the open commands after a pause, if there are any.
+    pub(super) fn retry(&mut self) -> Next<F> {
+        self.continue_after(RETRY_AFTER)
+    }
+
+    /// Lets the open commands begin again, because a session is open now, or theirs has expired.
+    pub(super) fn begin_again(&mut self) -> Next<F> {
+        let is_waiting = self.is_waiting();
+        for command in self.commands.iter_mut().filter(|command| command.is_in_doubt()) {
+            // The command may have been executed before its session expired, and another session
+            // would not recognise it.
+            *command = if is_waiting { Progress::Open } else { Progress::unknown() };
+        }
+        self.stage = Stage::New;
+        self.continue_after(Duration::ZERO)
+    }
+
+    fn continue_after(&mut self, pause: Duration) -> Next<F> {
+        if self.commands.iter().any(Progress::is_open) {
+            return Continue(pause);
+        }
+        let end = |command| match command {
+            Progress::Ended(end) => end,
+            Progress::Open | Progress::InDoubt => unreachable!("no command is open"),
+        };
+        Break(mem::take(&mut self.commands).into_iter().map(end).collect())
+    }
+}
+
+impl<F: Failure> Progress<F> {
+    fn unknown() -> Self {
+        Self::Ended(Err(NoAnswer::Unknown.into()))
+    }
+
+    fn is_open(&self) -> bool {
+        !matches!(self, Self::Ended(_))
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        matches!(self, Self::InDoubt)
+    }
+
+    fn on_failure(&mut self, failure: F, stage: Stage, time_left: Duration) {
+        let is_in_doubt = self.is_in_doubt() || failure.kind() == NoAnswer::Unknown;
+        let may_retry = match failure.kind() {
+            NoAnswer::Unknown | NoAnswer::LeaderChanged | NoAnswer::Overloaded => true,
+            NoAnswer::NoLeader => is_in_doubt,
+            NoAnswer::TooLarge | NoAnswer::Stopped => false,
+        };
+        *self = match stage {
+            _ if may_retry && time_left > RETRY_AFTER => {
+                if is_in_doubt {
+                    Self::InDoubt
+                } else {
+                    Self::Open
+                }
+            }
+            Stage::Numbered { .. } | Stage::Entry if is_in_doubt => Self::unknown(),
+            // Only the session is in doubt.
+            _ if is_in_doubt && may_retry => Self::Ended(Err(NoAnswer::Overloaded.into())),
+            _ => Self::Ended(Err(failure)),
+        };
+    }
+}

@@ -1,0 +1,151 @@
+//! The commands of a batch, in the buffer that becomes their entries.
+//!
+//! ```text
+//!   length u32 │ label length u8 │ label │ room for the head of a frame │ command │ length u32 │ …
+//!                                └───────────────── one entry ───────────────────┘
+//! ```
+//! The heads are written when the commands get their numbers. This layout never leaves the process.
+
+use std::convert::Infallible;
+use std::mem;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::frame::Head;
+
+const LENGTHS_BYTES: usize = 5;
+
+/// Encoded commands that have no numbers yet.
+#[derive(Clone, Debug, Default)]
+pub struct Commands {
+    records: Vec<u8>,
+    len: usize,
+}
+
+/// Commands whose entries share one buffer.
+#[derive(Debug)]
+pub(super) struct Records(Bytes);
+
+impl Commands {
+    /// Returns one command, whose entry begins with `label`.
+    pub fn one(label: &[u8], command: &[u8]) -> Self {
+        let mut commands = Self::default();
+        let Ok(_) = commands.replace(label, command.len(), |bytes| {
+            bytes.extend_from_slice(command);
+            Ok::<_, Infallible>(())
+        });
+        commands
+    }
+
+    /// Replaces all commands by one of about `size_bytes`, which `append` writes. Returns its bytes.
+    #[inline]
+    pub(crate) fn replace<E>(
+        &mut self,
+        label: &[u8],
+        size_bytes: usize,
+        append: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+    ) -> Result<&[u8], E> {
+        self.clear();
+        let record = &mut self.records;
+        let start = LENGTHS_BYTES + label.len() + Head::BYTES;
+        record.reserve(start + size_bytes);
+        record.extend_from_slice(&[0, 0, 0, 0, label.len().try_into().expect("a label is short")]);
+        record.extend_from_slice(label);
+        record.extend_from_slice(&[0; Head::BYTES]);
+        append(record)?;
+        // No limit allows a larger entry, so it is refused whatever its end is.
+        record.truncate(u32::MAX as usize);
+        let length = (record.len() - LENGTHS_BYTES) as u32;
+        record[..4].copy_from_slice(&length.to_le_bytes());
+        self.len = 1;
+        Ok(&record[start..])
+    }
+
+    /// Moves the commands of `other` to the end.
+    #[inline]
+    pub fn append(&mut self, other: &mut Self) {
+        if self.is_empty() && self.records.capacity() < other.records.len() {
+            mem::swap(self, other);
+        } else {
+            self.records.extend_from_slice(&other.records);
+            self.len += other.len;
+        }
+        other.clear();
+    }
+
+    #[inline]
+    fn clear(&mut self) {
+        self.records.clear();
+        self.len = 0;
+    }
+
+    /// Makes room for further commands of this size.
+    pub fn reserve(&mut self, size_bytes: usize) {
+        self.records.reserve(size_bytes);
+    }
+
+    /// Returns the number of commands.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns whether there is no command.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Returns the size of the buffer, which is a little more than the size of the entries.
+    #[inline]
+    pub fn size_bytes(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Returns the label and the bytes of the first command.
+    #[inline]
+    pub(crate) fn first(&self) -> (&[u8], &[u8]) {
+        let (entry, head) = record_at(&self.records, 0);
+        (&self.records[entry.start..head], &self.records[head + Head::BYTES..entry.end])
+    }
+
+    pub(super) fn into_records(self) -> Records {
+        Records(self.records.into())
+    }
+}
+
+impl Records {
+    /// Numbers the commands, from the number in `head` on. Copies them if an earlier attempt still
+    /// shares the buffer.
+    pub(super) fn number(&mut self, mut head: Head) {
+        let mut records = Vec::from(mem::take(&mut self.0));
+        let mut start = 0;
+        while start < records.len() {
+            let (entry, at) = record_at(&records, start);
+            records[at..][..Head::BYTES].copy_from_slice(&head.encode());
+            head.number += 1;
+            start = entry.end;
+        }
+        self.0 = records.into();
+    }
+
+    /// Returns the entries, which are views into the buffer.
+    pub(super) fn entries(&self) -> impl Iterator<Item = Bytes> {
+        let mut start = 0;
+        std::iter::from_fn(move || {
+            let (entry, _) = (start < self.0.len()).then(|| record_at(&self.0, start))?;
+            start = entry.end;
+            Some(self.0.slice(entry))
+        })
+    }
+}
+
+/// Returns the range of the entry in the record at `start`, and the position of its head.
+#[inline]
+fn record_at(records: &[u8], start: usize) -> (Range<usize>, usize) {
+    let [length @ .., label]: [u8; LENGTHS_BYTES] =
+        *records[start..].first_chunk().expect("a record begins here");
+    let entry = start + LENGTHS_BYTES;
+    (entry..entry + u32::from_le_bytes(length) as usize, entry + usize::from(label))
+}

@@ -1,0 +1,309 @@
+//! Takes the entries of a [`Remote`](super::Remote) to a replica, through one host after the other.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Mutex;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use kontiki_core::{NodeId, ReplicaId};
+use kontiki_driver::sessions::client::NoAnswer;
+use kontiki_driver::sessions::{Answer, Outcome};
+use kontiki_driver::transfer::time_on_slow_link;
+use kontiki_platform::Boxed;
+use tokio::time::{Instant, timeout_at};
+
+use super::RemoteCaller;
+use super::run::PackedRun;
+use super::serving::{Absence, Request};
+use crate::app::relay::Attempt;
+use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
+use crate::handle::sessions::{Route, Unanswered};
+use crate::host::question::Reply;
+use crate::sync::lock;
+
+type Results = Vec<Result<Answer, Unanswered>>;
+
+/// One attempt of a batch, on its way through the hosts.
+struct Journey<'a> {
+    caller: &'a RemoteCaller,
+    entries: Vec<Bytes>,
+    /// The time for which the entries may wait for others.
+    patience: Duration,
+    deadline: Instant,
+    /// The hosts whose answers are awaited.
+    asked: Mutex<Vec<NodeId>>,
+}
+
+/// The reasons why hosts have passed entries on.
+#[derive(Default)]
+struct Passes {
+    /// Set if a replica may take them later.
+    has_replica: bool,
+    /// The reason why a replica cannot serve.
+    unfit: Option<NotExecuted>,
+}
+
+impl Route for RemoteCaller {
+    fn now(&self) -> kontiki_core::Instant {
+        self.origin.now()
+    }
+
+    fn root_clock_ms(&self) -> Option<u64> {
+        self.origin.host().map(|host| host.root().clock_ms())
+    }
+
+    fn spawn(&self, task: Boxed<'static, ()>) {
+        self.origin.spawn(task);
+    }
+
+    fn propose(
+        &self,
+        entries: Vec<Bytes>,
+        patience: Duration,
+        deadline: Instant,
+    ) -> Boxed<'_, Results> {
+        let journey =
+            Journey { caller: self, entries, patience, deadline, asked: Mutex::default() };
+        Box::pin(async move { journey.run().await })
+    }
+
+    fn error_of(&self, failure: Unanswered) -> ExecuteError {
+        failure.into_error(|| NotExecuted::Unavailable)
+    }
+}
+
+impl Journey<'_> {
+    /// A host that is late may hang, or its group may just be slow. So the attempt keeps waiting for it,
+    /// and tries the other hosts meanwhile. The first answer counts.
+    async fn run(&self) -> Results {
+        let order = &self.caller.order;
+        // A second copy on the wire would slow the first one down.
+        let sending = time_on_slow_link(self.entries.iter().map(Bytes::len).sum());
+        let mut patience = lock(order).first_patience();
+        let mut rounds = Vec::new();
+        let mut is_unknown = false;
+        loop {
+            rounds.push(Box::pin(self.try_hosts()));
+            let next_at = Instant::now() + patience + sending;
+            while let Ok(mut results) = timeout_at(next_at, first_of(&mut rounds)).await {
+                if rounds.is_empty() || results.iter().any(Result::is_ok) {
+                    // Another round may have taken an entry that this one has not.
+                    if is_unknown || !rounds.is_empty() {
+                        let open = results
+                            .iter_mut()
+                            .filter(|result| !result.as_ref().is_ok_and(covers_copies));
+                        open.for_each(|result| *result = Err(NoAnswer::Unknown.into()));
+                    }
+                    return results;
+                }
+                let mut failures = results.iter().filter_map(|result| result.as_ref().err());
+                is_unknown |= failures.any(|failure| failure.kind == NoAnswer::Unknown);
+            }
+            if let Some(&host) = lock(&self.asked).last() {
+                self.caller.on_late(host);
+            }
+            patience = lock(order).patience();
+        }
+    }
+
+    /// Proposes the entries through one host after the other, until each has a result.
+    async fn try_hosts(&self) -> Results {
+        let Self { caller, entries, .. } = self;
+        let obstacle = caller.origin.has_stopped().then_some(NoAnswer::Stopped);
+        let at_once = |entry: &Bytes| {
+            let too_large = caller.origin.is_too_large(entry.len()).then_some(NoAnswer::TooLarge);
+            too_large.or(obstacle).map(|failure| Err(failure.into()))
+        };
+        let mut results: Vec<_> = entries.iter().map(at_once).collect();
+        let mut passes = Passes::default();
+        for host in caller.candidates().filter(|host| caller.origin.is_reachable(*host)) {
+            let open = entries.iter().zip(&results).filter(|(_, result)| result.is_none());
+            let open: Vec<_> = open.map(|(entry, _)| entry.clone()).collect();
+            if open.is_empty() {
+                break;
+            }
+            if lock(&self.asked).contains(&host) {
+                passes.has_replica = true;
+                continue;
+            }
+            lock(&self.asked).push(host);
+            let attempts = self.propose_at(host, open).await;
+            lock(&self.asked).retain(|other| *other != host);
+            for (result, attempt) in
+                results.iter_mut().filter(|result| result.is_none()).zip(attempts)
+            {
+                *result = attempt.and_then(|attempt| self.result_of(host, attempt, &mut passes));
+            }
+        }
+        if results.iter().any(|result| matches!(result, Some(Ok(_)))) {
+            caller.is_unavailable.store(false, Relaxed);
+        }
+        if results.iter().any(Option::is_none) {
+            let failure = Box::pin(self.failure_after(passes)).await;
+            results.iter_mut().for_each(|result| _ = result.get_or_insert(Err(failure.clone())));
+        }
+        results.into_iter().flatten().collect()
+    }
+
+    /// Returns the result of an entry, or `None` if the next host should try it.
+    fn result_of(
+        &self,
+        host: NodeId,
+        attempt: Attempt,
+        passes: &mut Passes,
+    ) -> Option<Result<Answer, Unanswered>> {
+        let group = self.caller.group;
+        Some(Err(match attempt {
+            Attempt::Answered(answer) => return Some(Ok(answer)),
+            Attempt::Failed(NoAnswer::Stopped | NoAnswer::NoLeader) => {
+                passes.has_replica = true;
+                return None;
+            }
+            Attempt::Diverged(reason) => {
+                passes.unfit = Some(NotExecuted::Diverged(format!("on host {host}, {reason}")));
+                return None;
+            }
+            Attempt::Down(reason) => {
+                let down = ReplicaDown::new(ReplicaId { group, member: host }, reason);
+                passes.unfit = Some(NotExecuted::ReplicaDown(down));
+                return None;
+            }
+            Attempt::Failed(NoAnswer::Overloaded) if self.caller.origin.host().is_none() => {
+                because(NoAnswer::Overloaded, Some(NotExecuted::Overloaded))
+            }
+            Attempt::Failed(failure) => failure.into(),
+            Attempt::Refused(reason) => refused(NotExecuted::Refused(reason)),
+            Attempt::OtherApp(app) => refused(NotExecuted::OtherApp { group, app }),
+            Attempt::Inactive { needed, active } => {
+                refused(NotExecuted::Inactive { needed, active })
+            }
+            Attempt::Unreadable { node, reason } => {
+                refused(NotExecuted::Unreadable { node, reason })
+            }
+        }))
+    }
+
+    /// Returns the failure of the entries that no host has taken.
+    async fn failure_after(&self, Passes { has_replica, unfit }: Passes) -> Unanswered {
+        let RemoteCaller { origin, group, .. } = self.caller;
+        let refusal = match unfit {
+            _ if has_replica => None,
+            None => origin.absence(*group, self.deadline).await.map(|absence| match absence {
+                Absence::NoGroup => NotExecuted::NoGroup(*group),
+                Absence::Lost => NotExecuted::Lost(*group),
+            }),
+            Some(_) if self.caller.candidates().all(|host| origin.is_reachable(host)) => unfit,
+            // A sound replica may come back. If none does, the call ends with this reason.
+            Some(_) => return because(NoAnswer::LeaderChanged, unfit),
+        };
+        if let Some(refusal) = refusal {
+            return refused(refusal);
+        }
+        let refusal = origin.refusal().map(NotExecuted::Refused);
+        // Either outcome ends the wait.
+        let _ = timeout_at(self.deadline, self.caller.wait_for_retry()).await;
+        because(NoAnswer::LeaderChanged, refusal) // A replica may be starting or moving, so retry.
+    }
+
+    /// Proposes entries through one host. The result of an entry is `None` if the host has no replica.
+    ///
+    /// The entries go one by one if the host has not taken them together: it may run an earlier release,
+    /// or have limits that only some of them exceed.
+    async fn propose_at(&self, host: NodeId, entries: Vec<Bytes>) -> Vec<Option<Attempt>> {
+        let RemoteCaller { origin, group, app, .. } = self.caller;
+        let mut attempts = Vec::new();
+        let mut is_proposed = false;
+        if entries.len() > 1 && !origin.is_too_large(entries.iter().map(Bytes::len).sum()) {
+            let run = PackedRun::new(&entries, self.patience);
+            match self.ask(host, Request::ProposeRun { group: *group, app: *app, run }).await {
+                Reply::Proposed(attempt, _) => return vec![Some(attempt); entries.len()],
+                Reply::ProposedRun(first, _) => {
+                    attempts.extend(first.into_iter().take(entries.len()).map(Some));
+                    is_proposed = true;
+                }
+                _ => {}
+            }
+        }
+        let rest = entries.into_iter().skip(attempts.len());
+        for attempt in join_all(rest.map(|entry| self.propose_one_at(host, entry))).await {
+            let is_known = !is_proposed
+                || matches!(&attempt, Some(Attempt::Answered(answer)) if covers_copies(answer));
+            attempts.push(if is_known {
+                attempt
+            } else {
+                Some(Attempt::Failed(NoAnswer::Unknown))
+            });
+        }
+        attempts
+    }
+
+    async fn propose_one_at(&self, host: NodeId, entry: Bytes) -> Option<Attempt> {
+        let RemoteCaller { group, app, .. } = *self.caller;
+        match self.ask(host, Request::Propose { group, app, entry }).await {
+            Reply::Proposed(attempt, _) => Some(attempt),
+            Reply::Busy => Some(Attempt::Failed(NoAnswer::Overloaded)),
+            Reply::Invalid(reason) => Some(Attempt::Refused(reason)),
+            _ => None,
+        }
+    }
+
+    /// Sends a proposal, and learns from its reply which host to try first.
+    async fn ask(&self, host: NodeId, request: Request) -> Reply {
+        let Self { caller, deadline, .. } = *self;
+        let failed = |failure| Reply::Proposed(Attempt::Failed(failure), None);
+        let Ok(_place) = caller.origin.take_place(host, caller.group, deadline).await else {
+            return failed(NoAnswer::Overloaded);
+        };
+        let reply = match timeout_at(deadline, caller.origin.ask(host, request)).await {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(_)) | Err(_) => failed(NoAnswer::Unknown),
+        };
+        let (attempts, leader) = match &reply {
+            Reply::Proposed(attempt, leader) => (std::slice::from_ref(attempt), *leader),
+            Reply::ProposedRun(attempts, leader) => (&attempts[..], *leader),
+            _ => return reply,
+        };
+        let is_failure = |attempt: &Attempt| {
+            matches!(attempt, Attempt::Failed(_) | Attempt::Diverged(_) | Attempt::Down(_))
+        };
+        if attempts.iter().all(is_failure) {
+            caller.try_last(host);
+        } else {
+            caller.on_answered(host, leader);
+        }
+        reply
+    }
+}
+
+/// Returns whether an answer holds for all copies of an entry. Another copy may have been executed before
+/// the session expired.
+fn covers_copies(answer: &Answer) -> bool {
+    answer.outcome != Outcome::Expired
+}
+
+/// Returns a failure that ends the command, with this reason.
+fn refused(refusal: NotExecuted) -> Unanswered {
+    because(NoAnswer::Stopped, Some(refusal))
+}
+
+fn because(kind: NoAnswer, refusal: Option<NotExecuted>) -> Unanswered {
+    Unanswered { kind, refusal: refusal.map(Box::new) }
+}
+
+/// Waits until one of the futures completes, and removes it.
+async fn first_of<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> F::Output {
+    poll_fn(|context| {
+        for at in 0..futures.len() {
+            if let Poll::Ready(output) = futures[at].as_mut().poll(context) {
+                drop(futures.remove(at));
+                return Poll::Ready(output);
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}

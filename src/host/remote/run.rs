@@ -1,0 +1,78 @@
+//! The entries of a batch on their way to a replica, and their results on the way back.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_driver::sessions::{Answer, Outcome, RESPONSES_MAX};
+use serde::{Deserialize, Serialize};
+
+use crate::app::relay::Attempt;
+
+/// The size of the responses in one reply, apart from its first one.
+const REPLY_BYTES_MAX: usize = 4 << 20;
+
+/// Entries in one buffer. It travels in bincode, so never change it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::host) struct PackedRun {
+    /// The time for which the entries may still wait for others.
+    patience_micros: u32,
+    lengths: Vec<u32>,
+    bytes: Bytes,
+}
+
+impl PackedRun {
+    pub(super) fn new(entries: &[Bytes], patience: Duration) -> Self {
+        Self {
+            patience_micros: patience.as_micros() as u32,
+            lengths: entries.iter().map(|entry| entry.len() as u32).collect(),
+            bytes: entries.concat().into(),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lengths.len()
+    }
+
+    /// Returns the entries and their patience. `None` if no session can have sent them.
+    pub(super) fn unpack(self) -> Option<(Vec<Bytes>, Duration)> {
+        let Self { patience_micros, lengths, mut bytes } = self;
+        let total: u64 = lengths.iter().copied().map(u64::from).sum();
+        if lengths.len() as u64 > RESPONSES_MAX || total != bytes.len() as u64 {
+            return None;
+        }
+        let entries = lengths.into_iter().map(|length| bytes.split_to(length as usize)).collect();
+        Some((entries, Duration::from_micros(patience_micros.into())))
+    }
+}
+
+/// Returns the first results, as many as one reply takes.
+pub(super) fn fitting(mut attempts: Vec<Attempt>) -> Vec<Attempt> {
+    let mut bytes = 0;
+    let fits = attempts.iter().skip(1).take_while(|attempt| {
+        if let Attempt::Answered(Answer { outcome: Outcome::Executed(response), .. }) = attempt {
+            bytes += response.len();
+        }
+        bytes <= REPLY_BYTES_MAX
+    });
+    let count = 1 + fits.count();
+    attempts.truncate(count);
+    attempts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_is_unpacked_only_if_its_lengths_fit_its_bytes_and_a_session() {
+        let entries = ["one", "", "three"].map(Bytes::from).to_vec();
+        let patience = Duration::from_micros(70);
+        let run = PackedRun::new(&entries, patience);
+        assert_eq!(run.clone().unpack(), Some((entries, patience)));
+        for lengths in
+            [vec![3, 4], vec![3, 6], vec![u32::MAX, 9], [vec![8], vec![0; 1024]].concat()]
+        {
+            assert_eq!(PackedRun { lengths, ..run.clone() }.unpack(), None);
+        }
+    }
+}
