@@ -135,7 +135,7 @@ impl Control {
 }
 
 impl Label {
-    pub(super) const BYTES: usize = 12;
+    pub(super) const BYTES: usize = crate::sessions::client::LABEL_BYTES;
 
     #[inline]
     pub(super) fn encode(self) -> [u8; Self::BYTES] {

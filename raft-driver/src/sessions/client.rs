@@ -25,6 +25,9 @@ use crate::RequestResult;
 use call::Stage;
 pub use call::{Call, Failure, Next};
 
+/// The length of the label with which an [`App`](crate::App) describes a command.
+pub const LABEL_BYTES: usize = 12;
+
 /// The session of one node, and its estimate of the replicated clock.
 ///
 /// Invariant: the numbers from the first one in flight up to `next` are at most [`RESPONSES_MAX`],
