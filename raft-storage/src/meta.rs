@@ -94,11 +94,11 @@ pub(crate) struct Meta {
 /// The records that the segments may contain. They decide the format of the meta file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Records {
-    /// Those of one group, with a record for each entry.
+    /// One record for each entry of a single group.
     Entries,
-    /// The same, and runs of commands.
+    /// Entries and runs of commands of a single group.
     Runs,
-    /// Those of a shared log.
+    /// The records of a shared log.
     Groups,
 }
 

@@ -17,9 +17,9 @@ use super::{Answer, Context, Key, Outcome, RESPONSES_MAX, Session, Sessions};
 
 /// The decision about a command.
 pub(crate) enum Admission<'a> {
-    /// It must not be executed.
+    /// The answer to a command that must not be executed.
     Answered(Answer),
-    /// It must be executed, and so must the following commands that the run includes.
+    /// A run of commands to execute, beginning with this one.
     New(Run<'a>),
 }
 

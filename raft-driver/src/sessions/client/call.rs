@@ -69,7 +69,7 @@ impl<F: Failure> Call<F> {
     /// Creates the call of a batch of commands.
     ///
     /// # Panics
-    /// There is no command, or there are more than [`RESPONSES_MAX`].
+    /// Panics if there is no command, or there are more than [`RESPONSES_MAX`].
     pub fn of_commands(commands: Commands) -> Self {
         assert!((1..=RESPONSES_MAX).contains(&(commands.len() as u64)), "the batch fits a session");
         Self {
@@ -96,7 +96,7 @@ impl<F: Failure> Call<F> {
     /// Returns the entries of the next attempt.
     ///
     /// # Panics
-    /// The attempt was not [prepared](super::Client::prepare).
+    /// Panics if the attempt was not [prepared](super::Client::prepare).
     pub fn entries(&self) -> Vec<Bytes> {
         match (&self.contents, self.stage) {
             (Contents::Entry(entry), _) => vec![entry.clone()],
