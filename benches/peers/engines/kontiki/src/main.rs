@@ -118,11 +118,11 @@ impl<const BATCH_MAX: usize, A> Clone for Executing<BATCH_MAX, A> {
 impl<const BATCH_MAX: usize, A: Counting> Member for Executing<BATCH_MAX, A> {
     const BATCH_MAX: usize = BATCH_MAX;
 
-    async fn write_many(&self, command: Bytes, count: usize) -> Result<(), Error> {
+    async fn write_many(&self, commands: &[Bytes]) -> Result<(), Error> {
         if BATCH_MAX == 1 {
-            return self.write(command).await;
+            return self.write(commands[0].clone()).await;
         }
-        let outcomes = self.0.execute_many(vec![command; count]).await;
+        let outcomes = self.0.execute_many(commands.to_vec()).await;
         Ok(outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?)
     }
 

@@ -204,17 +204,17 @@ impl Member for Node {
     const BATCH_MAX: usize = 256;
 
     async fn write(&self, command: Bytes) -> Result<(), Error> {
-        self.write_many(command, 1).await
+        self.write_many(&[command]).await
     }
 
-    async fn write_many(&self, command: Bytes, count: usize) -> Result<(), Error> {
+    async fn write_many(&self, commands: &[Bytes]) -> Result<(), Error> {
         let (caller, synced) = oneshot::channel();
         {
             let mut open = OPEN.lock().expect("not poisoned");
             if open.callers.is_empty() {
                 open.bytes.extend_from_slice(&HEADER);
             }
-            (0..count).for_each(|_| open.bytes.extend_from_slice(&command));
+            commands.iter().for_each(|command| open.bytes.extend_from_slice(command));
             open.callers.push(caller);
             OPENED[open.size().expect("not empty") as usize].notify_one();
         }

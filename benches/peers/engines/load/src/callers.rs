@@ -64,10 +64,9 @@ impl Load {
     }
 
     fn start<M: Member>(&self, runtime: &Runtime, members: &[M], tally: &Arc<Tally>) {
-        let caller = |number: usize, count| Caller {
+        let caller = |number: usize, count: usize| Caller {
             member: members[number % members.len()].clone(),
-            command: noise(number, self.bytes),
-            count,
+            commands: (number..number + count).map(|seed| noise(seed, self.bytes)).collect(),
             tally: Arc::clone(tally),
         };
         match self.pace {
@@ -86,9 +85,8 @@ impl Load {
 
 struct Caller<M> {
     member: M,
-    command: Bytes,
-    /// The number of commands in a call.
-    count: usize,
+    /// The commands of a call. They differ, because a log may store repeated bytes once.
+    commands: Vec<Bytes>,
     tally: Arc<Tally>,
 }
 
@@ -98,7 +96,7 @@ impl<M: Member> Caller<M> {
         let mut pause = PAUSE_MIN;
         while !self.tally.is_over.load(Relaxed) {
             if self.call(Instant::now()).await {
-                succeeded += self.count as u64;
+                succeeded += self.commands.len() as u64;
                 pause = PAUSE_MIN;
             } else {
                 tokio::time::sleep(pause).await;
@@ -129,17 +127,18 @@ impl<M: Member> Caller<M> {
 
     /// Makes one call, and returns whether it has succeeded.
     async fn call(&self, start: Instant) -> bool {
-        let Self { member, command, count, tally } = self;
-        let result = match command.is_empty() {
+        let Self { member, commands, tally } = self;
+        let count = commands.len() as u64;
+        let result = match commands[0].is_empty() {
             true => member.read().await.map(drop),
-            false => member.write_many(command.clone(), *count).await,
+            false => member.write_many(commands).await,
         };
         match &result {
             Ok(()) if tally.is_measuring.load(Relaxed) => {
-                tally.record(start.elapsed(), *count as u64)
+                tally.record(start.elapsed(), count)
             }
             Ok(()) => {}
-            Err(error) => tally.record_failure(error, *count as u64),
+            Err(error) => tally.record_failure(error, count),
         }
         result.is_ok()
     }

@@ -45,14 +45,10 @@ pub trait Member: Clone + Send + Sync + 'static {
     /// The most commands that a caller passes to [`write_many`](Self::write_many).
     const BATCH_MAX: usize = 1;
 
-    /// Replicates so many copies of a command, and returns once all are applied here.
-    fn write_many(
-        &self,
-        command: Bytes,
-        count: usize,
-    ) -> impl Future<Output = Result<(), Error>> + Send {
-        assert_eq!(count, 1, "a member with batches replaces this method");
-        self.write(command)
+    /// Replicates the commands, and returns once all are applied here.
+    fn write_many(&self, commands: &[Bytes]) -> impl Future<Output = Result<(), Error>> + Send {
+        assert_eq!(commands.len(), 1, "a member with batches replaces this method");
+        self.write(commands[0].clone())
     }
     /// Replicates a command, and returns once it is applied here.
     fn write(&self, command: Bytes) -> impl Future<Output = Result<(), Error>> + Send;
