@@ -23,8 +23,8 @@ pub struct Config {
     /// leader reject other candidates (thesis §4.2.3). Default on. When off, a leader without a
     /// quorum leads until it learns of a newer term, and its requests wait until then.
     pub check_quorum: bool,
-    /// The longest time for which a leader delays a new commit index, so that the next append can
-    /// carry it. This saves one message per peer and commit under load. A follower that forwarded a
+    /// The time after which a leader sends a new commit index by itself, unless an append has carried
+    /// it. This saves one message per peer and commit under load. A follower that forwarded a
     /// proposal is told of its commit without delay. Default zero: no delay.
     pub commit_notice_delay: Duration,
     /// Forward proposals to the leader instead of refusing them. Default on.

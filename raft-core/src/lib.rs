@@ -58,6 +58,7 @@ mod raft;
 mod reads;
 mod report;
 mod retention;
+pub mod run;
 mod saved;
 mod untracked;
 mod view;

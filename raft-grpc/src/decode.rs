@@ -1,13 +1,11 @@
 //! Decodes Raft messages. Invalid input returns an error that names the field; nothing panics.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
 use kontiki_core::{
-    Append, AppendReply, Entries, Entry, Envelope, Index, Instant, LogPosition, Membership,
-    MembershipDecodeError, Message, NodeId, Payload, RequestId, Requests, Round, Term,
+    Append, AppendReply, Envelope, Index, Instant, LogPosition, MembershipDecodeError, Message,
+    NodeId, RequestId, Requests, Round, Term,
 };
 
+use crate::entries::{self, APPEND, PROPOSE};
 use crate::proto::envelope::Message as Wire;
 use crate::{admin, proto, reason};
 
@@ -132,91 +130,8 @@ pub(crate) fn position(
 fn append(wire: proto::Append) -> Result<Append, DecodeError> {
     let previous = position("append.previous", wire.previous_term, wire.previous_index)?;
     let indexes = previous.index.0 + 1..;
-    let entries = entries(wire.runs, wire.payloads, indexes.map(Index), APPEND)?;
+    let entries = entries::decode(wire.runs, wire.payloads, indexes.map(Index), APPEND)?;
     Ok(Append { previous, entries, commit: index("append.commit", wire.commit)? })
-}
-
-/// The field names for errors in a list of entries.
-struct Names {
-    term: &'static str,
-    count: &'static str,
-    kind: &'static str,
-    payloads: &'static str,
-}
-
-const APPEND: Names = Names {
-    term: "append.runs.term",
-    count: "append.runs.count",
-    kind: "append.runs.kind",
-    payloads: "append.payloads",
-};
-
-const PROPOSE: Names = Names {
-    term: "propose.runs.term",
-    count: "propose.runs.count",
-    kind: "propose.runs.kind",
-    payloads: "propose.payloads",
-};
-
-/// Combines runs and payloads into entries with these indexes.
-fn entries(
-    runs: Vec<proto::Run>,
-    payloads: Vec<Bytes>,
-    mut indexes: impl Iterator<Item = Index>,
-    names: Names,
-) -> Result<Entries, DecodeError> {
-    let total = payloads.len();
-    // Nearly every message has only commands of one term, which are collected in place.
-    if let [run] = &runs[..]
-        && run.kind == proto::Kind::Command as i32
-        && run.count == total as u64
-        && total > 0
-    {
-        let term = term(names.term, run.term)?;
-        let entry = |bytes| Entry {
-            index: indexes.next().unwrap_or_default(),
-            term,
-            payload: Payload::Command(bytes),
-        };
-        return Ok(payloads.into_iter().map(entry).collect());
-    }
-    let mut payloads = payloads.into_iter();
-    let mut entry = |term, kind, bytes: Bytes| {
-        let payload = match kind {
-            proto::Kind::Command => Payload::Command(bytes),
-            proto::Kind::Membership => {
-                let membership = Membership::decode(&bytes)?;
-                Payload::Membership(Arc::new(membership))
-            }
-            proto::Kind::Empty if bytes.is_empty() => Payload::Empty,
-            proto::Kind::Empty => {
-                let rule = "an entry of kind EMPTY must not have a payload";
-                return Err(invalid(names.payloads, bytes.len() as u64, rule));
-            }
-        };
-        let index = indexes.next().unwrap_or_default();
-        Ok(Entry { index, term, payload })
-    };
-    let kind = |run: &proto::Run| {
-        let unknown = |_| invalid(names.kind, run.kind as u64, "from a newer protocol version");
-        proto::Kind::try_from(run.kind).map_err(unknown)
-    };
-
-    let mut all = Vec::with_capacity(total);
-    for run in &runs {
-        let (term, kind) = (term(names.term, run.term)?, kind(run)?);
-        if run.count == 0 || run.count > payloads.len() as u64 {
-            let rule = "the counts of the runs must be positive and add up to the payloads";
-            return Err(invalid(names.count, run.count, rule));
-        }
-        for bytes in payloads.by_ref().take(run.count as usize) {
-            all.push(entry(term, kind, bytes)?);
-        }
-    }
-    match payloads.len() {
-        0 => Ok(all.into()),
-        more => Err(invalid(names.payloads, more as u64, "more payloads than the runs count")),
-    }
 }
 
 fn append_reply(wire: proto::AppendReply) -> Result<AppendReply, DecodeError> {
@@ -235,7 +150,7 @@ fn append_reply(wire: proto::AppendReply) -> Result<AppendReply, DecodeError> {
 
 fn propose(wire: proto::Propose) -> Result<Message, DecodeError> {
     let no_index = std::iter::repeat(Index::ZERO);
-    let entries = entries(wire.runs, wire.payloads, no_index, PROPOSE)?;
+    let entries = entries::decode(wire.runs, wire.payloads, no_index, PROPOSE)?;
     let first = wire.first_request;
     let requests = requests("propose.first_request", first, entries.len() as u64)?;
     Ok(Message::Propose { session: wire.session, requests, entries })

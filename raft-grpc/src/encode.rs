@@ -1,23 +1,26 @@
 //! Encodes Raft messages.
 
-use kontiki_core::{
-    Append, AppendReply, Entries, Entry, Envelope, Index, LogPosition, Message, Payload, Refusal,
-};
+use kontiki_core::{Append, AppendReply, Envelope, Index, LogPosition, Message, Refusal};
 
+use crate::entries::{self, Packing};
 use crate::proto::envelope::Message as Wire;
 use crate::{admin, proto, reason};
 
 /// Encodes a batch of messages. The sender and the receiver are properties of the stream.
-pub(crate) fn batch(envelopes: impl ExactSizeIterator<Item = Envelope>) -> proto::Batch {
-    proto::Batch { envelopes: envelopes.map(envelope).collect(), ..Default::default() }
+pub(crate) fn batch(
+    envelopes: impl ExactSizeIterator<Item = Envelope>,
+    packing: Packing,
+) -> proto::Batch {
+    let envelopes = envelopes.map(|each| envelope(each, packing)).collect();
+    proto::Batch { envelopes, ..Default::default() }
 }
 
-pub(crate) fn envelope(envelope: Envelope) -> proto::Envelope {
-    let message = message(envelope.message);
+pub(crate) fn envelope(envelope: Envelope, packing: Packing) -> proto::Envelope {
+    let message = message(envelope.message, packing);
     proto::Envelope { group: 0, term: envelope.term.0, message: Some(message) }
 }
 
-fn message(message: Message) -> Wire {
+fn message(message: Message, packing: Packing) -> Wire {
     match message {
         Message::PreVote { last } => {
             Wire::PreVote(proto::PreVote { last_term: last.term.0, last_index: last.index.0 })
@@ -30,7 +33,7 @@ fn message(message: Message) -> Wire {
             Wire::Vote(proto::Vote { last_term, last_index, transfer })
         }
         Message::VoteReply { granted } => Wire::VoteReply(proto::VoteReply { granted }),
-        Message::Append(it) => Wire::Append(append(it)),
+        Message::Append(it) => Wire::Append(append(it, packing)),
         Message::AppendReply(it) => Wire::AppendReply(append_reply(it)),
         Message::Heartbeat { commit, round, sent_at } => Wire::Heartbeat(proto::Heartbeat {
             commit: commit.0,
@@ -46,12 +49,15 @@ fn message(message: Message) -> Wire {
         Message::ReadReply { read_id, index } => {
             Wire::ReadReply(proto::ReadReply { read_id: read_id.0, index: index.0 })
         }
-        Message::Propose { session, requests, entries } => Wire::Propose(proto::Propose {
-            session,
-            first_request: requests.first.0,
-            runs: runs(&entries),
-            payloads: payloads(&entries),
-        }),
+        Message::Propose { session, requests, entries } => {
+            let (runs, payloads) = entries::encode(&entries, packing);
+            Wire::Propose(proto::Propose {
+                session,
+                first_request: requests.first.0,
+                runs,
+                payloads,
+            })
+        }
         Message::ProposeReply { requests, outcome } => Wire::ProposeReply(proto::ProposeReply {
             first_request: requests.first.0,
             count: requests.count,
@@ -66,43 +72,16 @@ fn message(message: Message) -> Wire {
     }
 }
 
-fn append(Append { previous, entries, commit }: Append) -> proto::Append {
+fn append(Append { previous, entries, commit }: Append, packing: Packing) -> proto::Append {
     let LogPosition { term, index } = previous;
+    let (runs, payloads) = entries::encode(&entries, packing);
     proto::Append {
         previous_term: term.0,
         previous_index: index.0,
         commit: commit.0,
-        runs: runs(&entries),
-        payloads: payloads(&entries),
+        runs,
+        payloads,
     }
-}
-
-/// Groups consecutive entries with the same term and kind.
-fn runs(entries: &Entries) -> Vec<proto::Run> {
-    let alike = |a: &Entry, b: &Entry| a.term == b.term && kind(a) == kind(b);
-    let run = |of: &[Entry]| proto::Run {
-        term: of[0].term.0,
-        count: of.len() as u64,
-        kind: kind(&of[0]).into(),
-    };
-    entries.chunk_by(alike).map(run).collect()
-}
-
-fn kind(entry: &Entry) -> proto::Kind {
-    match entry.payload {
-        Payload::Empty => proto::Kind::Empty,
-        Payload::Command(_) => proto::Kind::Command,
-        Payload::Membership(_) => proto::Kind::Membership,
-    }
-}
-
-fn payloads(entries: &Entries) -> Vec<bytes::Bytes> {
-    let payload = |entry: &Entry| match &entry.payload {
-        Payload::Empty => bytes::Bytes::new(),
-        Payload::Command(bytes) => bytes.clone(),
-        Payload::Membership(membership) => membership.encode().into(),
-    };
-    entries.iter().map(payload).collect()
 }
 
 fn append_reply(reply: AppendReply) -> proto::AppendReply {

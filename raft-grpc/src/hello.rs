@@ -19,7 +19,7 @@ pub(crate) const ADMIN_REVISION: u32 = 1;
 pub(crate) const QUESTIONS_REVISION: u32 = 2;
 /// The first revision whose rejections show the disk of their sender.
 pub(crate) const KINSHIP_REVISION: u32 = 3;
-/// The first revision whose nodes read a log with runs of commands.
+/// The first revision whose nodes read runs of commands, in a message and in a log.
 pub(crate) const RUNS_REVISION: u32 = 4;
 const KEY: &str = "kontiki-hello-bin";
 

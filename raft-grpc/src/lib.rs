@@ -90,6 +90,7 @@ mod confirm;
 mod decode;
 mod discovery;
 mod encode;
+mod entries;
 mod event;
 mod failure;
 mod hello;

@@ -24,7 +24,7 @@ use tonic::{Request, Streaming};
 use crate::channel::{Channel, Expected};
 use crate::config::{Config, PATIENCE_MAX};
 use crate::failure::Failure;
-use crate::hello::StreamKind;
+use crate::hello::{RUNS_REVISION, StreamKind};
 use crate::liveness::Watchdog;
 use crate::peer::Peer;
 use crate::proto::{self, peer_client::PeerClient};
@@ -114,8 +114,12 @@ async fn open(
         return Err("connected, but the handshake timed out".to_owned().into());
     };
     let response = response?;
-    if shared.check_hello_reply(peer, response.metadata())?.is_host {
+    let hello = shared.check_hello_reply(peer, response.metadata())?;
+    if hello.is_host {
         peer.queues.of(lane).on_host_reached(session);
+    }
+    if hello.revision >= RUNS_REVISION {
+        peer.queues.of(lane).on_upgraded_reached(session);
     }
     Ok((response.into_inner(), channel))
 }

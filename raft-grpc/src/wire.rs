@@ -4,12 +4,13 @@ use bytes::Bytes;
 use kontiki_core::{Envelope, HostMessage, NodeId};
 use prost::Message as _;
 
+use crate::entries::Packing;
 use crate::hello::Hello;
 use crate::{DecodeError, decode, encode, host, proto, snapshot, split};
 
 /// Encodes `envelopes` as one gRPC message. The sender and the receiver are not included.
 pub fn encode(envelopes: &[Envelope]) -> Bytes {
-    encode::batch(envelopes.iter().cloned()).encode_to_vec().into()
+    encode::batch(envelopes.iter().cloned(), Packing::SmallCommands).encode_to_vec().into()
 }
 
 /// Decodes one gRPC message that was sent by `from` to `to`.
@@ -28,7 +29,7 @@ pub fn size_bytes(envelope: &Envelope) -> usize {
 
 /// Does the same as [`encode()`] for the messages of a host.
 pub fn encode_for_host(messages: &[HostMessage]) -> Bytes {
-    host::encoding::encode(messages.iter().cloned()).encode_to_vec().into()
+    host::encoding::encode(messages.iter().cloned(), Packing::SmallCommands).encode_to_vec().into()
 }
 
 /// Does the same as [`decode()`] for the messages of a host. Returns the notes first.

@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{Entry, HardState, LogPosition, NodeId, Payload, SnapshotMark, Write};
+use kontiki_core::{Entry, HardState, LogPosition, NodeId, Payload, SnapshotMark, Write, run};
 
 use crate::check::link;
 use crate::frame::{Commit, Frame, Kind, Promise, encode_mark, is_within_limit};
-use crate::run;
 use crate::sector::{Salt, Sectors};
 use crate::state::{State, Step};
 
@@ -97,7 +96,8 @@ impl Batch {
     /// Writes one frame with the first entries, and returns their number.
     fn entries(&mut self, entries: &[Entry], state: &mut State) -> usize {
         let may_be_run = self.may_have_runs && entries.len() > 1;
-        let count = if may_be_run { run::encode(entries, &mut self.run) } else { 0 };
+        let count =
+            if may_be_run { run::encode(commands_of_run(entries), &mut self.run) } else { 0 };
         if count < 2 {
             self.entry(&entries[0], state);
             return 1;
@@ -163,6 +163,17 @@ impl Batch {
     }
 }
 
+/// Returns the consecutive commands of one term with which `entries` begin.
+fn commands_of_run(entries: &[Entry]) -> impl Iterator<Item = &[u8]> {
+    let LogPosition { term, index } = entries[0].position();
+    entries.iter().zip(index.0..).map_while(move |(entry, index)| match &entry.payload {
+        Payload::Command(command) if entry.term == term && entry.index.0 == index => {
+            Some(&**command)
+        }
+        Payload::Command(_) | Payload::Empty | Payload::Membership(_) => None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -201,6 +212,20 @@ mod tests {
             stream_offset += (HEADER_BYTES + length) as u64;
         }
         assert_eq!(batch.steps().len(), lengths.len());
+    }
+
+    #[test]
+    fn a_run_ends_at_another_term_a_gap_and_another_kind() {
+        let changes: [fn(&mut Entry); 3] = [
+            |entry| entry.term = Term(2),
+            |entry| entry.index = Index(9),
+            |entry| entry.payload = Payload::Empty,
+        ];
+        for change in changes {
+            let mut entries = write(None, &[1, 2, 3, 4], 5).entries.to_vec();
+            change(&mut entries[2]);
+            assert!(commands_of_run(&entries).map(<[u8]>::len).eq([1, 2]));
+        }
     }
 
     #[test]

@@ -95,7 +95,7 @@
 //!   0        4         8         12     13     14      16      24     32
 //! ```
 //!
-//! One record can hold many consecutive commands, as a run: see `run.rs`. A log writes runs only after
+//! One record can hold many consecutive commands, as a run: see [`kontiki_core::run`]. A log writes runs only after
 //! [`on_members_upgraded`](kontiki_core::LogStore::on_members_upgraded). Its meta files then have
 //! format 4, which earlier releases refuse.
 //!
@@ -166,7 +166,6 @@ mod reader;
 mod recover;
 mod repair;
 mod replay;
-mod run;
 mod scrub;
 mod sector;
 mod segment;

@@ -53,7 +53,7 @@ pub(crate) const MAGIC: [u8; 8] = *b"KONTMETA";
 /// A format of the meta file. It has the layout of format 1, and is written only while the
 /// node must not take part in its group. Releases that would ignore that refuse the directory.
 const FORMAT_HELD_BACK: u32 = 2;
-/// The format of a log that may have [runs](crate::run). It is the newest format of the meta file.
+/// The format of a log that may have [runs](kontiki_core::run). It is the newest format of the meta file.
 pub(crate) const FORMAT_RUNS: u32 = 4;
 const MEMBERS_OFFSET: usize = 192;
 /// The maximum length of a meta file, enough for any realistic number of members.

@@ -23,7 +23,7 @@ pub(crate) struct SingleLog {
     next_state: State,
     pub(crate) map: Arc<Mutex<Map>>,
     batch: Batch,
-    /// Set if all members can read [runs](crate::run).
+    /// Set if all members can read [runs](kontiki_core::run).
     pub(crate) is_upgraded: bool,
 }
 
@@ -39,6 +39,10 @@ impl SingleLog {
         if self.is_upgraded && store.meta.records == Records::Entries {
             store.meta.records = Records::Runs;
             store.write_meta()?;
+            tracing::info!(
+                format = 4,
+                "the log has begun a new format, which earlier releases refuse"
+            );
         }
         self.batch.may_have_runs = store.meta.records == Records::Runs;
         self.batch.encode(writes, &mut self.next_state);

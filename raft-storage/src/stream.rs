@@ -3,11 +3,12 @@
 //! The data of all sectors forms one stream of frames. Stream offsets count only that data, file
 //! offsets also count the sector headers.
 
+use kontiki_core::run;
+
 use crate::check::Crc32c;
 use crate::disk::read_full;
 use crate::error::DiskError;
 use crate::frame::{Frame, FrameError, HEADER_BYTES, NUMBER_MAX};
-use crate::run;
 use crate::sector::{DATA_BYTES, HEAD_BYTES, SECTOR_BYTES, SectorState, first_record, state_of};
 use crate::segment::Segment;
 

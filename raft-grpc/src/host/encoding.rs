@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kontiki_core::{GroupId, HostMessage, NodeId};
 
 use crate::decode::{self, DecodeError, invalid};
+use crate::entries::Packing;
 use crate::proto::envelope::Message as Wire;
 use crate::{encode, proto, split};
 
@@ -26,7 +27,10 @@ pub(crate) fn size_bytes(message: &HostMessage) -> usize {
 }
 
 /// Encodes a batch of messages.
-pub(crate) fn encode(messages: impl IntoIterator<Item = HostMessage>) -> proto::Batch {
+pub(crate) fn encode(
+    messages: impl IntoIterator<Item = HostMessage>,
+    packing: Packing,
+) -> proto::Batch {
     let mut batch = proto::Batch::default();
     for message in messages {
         match message {
@@ -36,7 +40,7 @@ pub(crate) fn encode(messages: impl IntoIterator<Item = HostMessage>) -> proto::
                     fingerprint,
                     from_generation: envelope.from.generation().into(),
                     to_generation: envelope.to.generation().into(),
-                    envelope: Some(encode::envelope(envelope)),
+                    envelope: Some(encode::envelope(envelope, packing)),
                 });
             }
             HostMessage::Note { bytes, .. } => batch.notes.push(bytes),

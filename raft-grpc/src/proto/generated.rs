@@ -29,7 +29,7 @@ pub struct Hello {
     pub calls_back: bool,
     /// The revision of the protocol within its version. Revision 1 adds Admin, revision 2
     /// questions.proto, and revision 3 KeepAlive and the fields by which a group knows itself. Revision 4
-    /// says that the sender reads a log with runs of commands.
+    /// adds KIND_PACKED, and says that the sender reads a log with runs of commands.
     #[prost(uint32, tag = "10")]
     pub revision: u32,
     /// True if the sender is a host: it runs further groups beside the root group.
@@ -354,7 +354,7 @@ pub struct Append {
     #[prost(bytes = "bytes", repeated, tag = "5")]
     pub payloads: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
-/// Consecutive entries with the same term and kind.
+/// Consecutive payloads with the same term and kind.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Run {
     #[prost(uint64, tag = "1")]
@@ -433,7 +433,7 @@ pub struct ReadReply {
 pub struct Propose {
     #[prost(uint64, tag = "1")]
     pub first_request: u64,
-    /// One request per payload. Proposed entries have no term and no index yet.
+    /// One request per entry. Proposed entries have no term and no index yet.
     #[prost(message, repeated, tag = "2")]
     pub runs: ::prost::alloc::vec::Vec<Run>,
     #[prost(bytes = "bytes", repeated, tag = "3")]
@@ -838,6 +838,9 @@ pub enum Kind {
     Empty = 1,
     /// The payload is the membership that takes effect with this entry, encoded as in the log.
     Membership = 2,
+    /// The payload has several commands, each an entry, encoded as in the log. Sent only to nodes of
+    /// revision 4 or later.
+    Packed = 3,
 }
 impl Kind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -849,6 +852,7 @@ impl Kind {
             Self::Command => "KIND_COMMAND",
             Self::Empty => "KIND_EMPTY",
             Self::Membership => "KIND_MEMBERSHIP",
+            Self::Packed => "KIND_PACKED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -857,6 +861,7 @@ impl Kind {
             "KIND_COMMAND" => Some(Self::Command),
             "KIND_EMPTY" => Some(Self::Empty),
             "KIND_MEMBERSHIP" => Some(Self::Membership),
+            "KIND_PACKED" => Some(Self::Packed),
             _ => None,
         }
     }

@@ -34,7 +34,9 @@ fn payload() -> impl Strategy<Value = Payload> {
 
 fn append() -> impl Strategy<Value = Message> {
     let index = (number(), 0..1u64 << 55);
-    (index, vec((1..4u64, payload()), 0..12), number()).prop_map(|((term, at), all, commit)| {
+    // Mostly one term, so that some commands are packed.
+    let term = prop_oneof![9 => Just(1), 1 => 1..4u64];
+    (index, vec((term, payload()), 0..40), number()).prop_map(|((term, at), all, commit)| {
         let previous = LogPosition { term: Term(term), index: Index(at) };
         let entry =
             |(index, (term, payload))| Entry { index: Index(index), term: Term(term), payload };

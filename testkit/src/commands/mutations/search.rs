@@ -84,6 +84,7 @@ const BEGINNINGS: Paths = &[
 
 #[cfg(feature = "world")]
 const RUNS: Paths = &[
+    "raft-core/src/run.rs",
     "raft-driver/src/sessions",
     "raft-storage/src/reader.rs",
     "raft-storage/src/replay.rs",
@@ -92,7 +93,7 @@ const RUNS: Paths = &[
     "src/host/remote",
 ];
 
-const CORE: Code = Code { within: &[&["raft-core/"]], except: &[HOSTS] };
+const CORE: Code = Code { within: &[&["raft-core/"]], except: &[HOSTS, &["raft-core/src/run.rs"]] };
 const STORAGE: Code = Code { within: &[&["raft-storage/"]], except: &[HOSTS] };
 /// The simulator also runs state machines of the kit, which use the session table.
 const ALL: Code = Code {
