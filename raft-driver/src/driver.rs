@@ -92,6 +92,8 @@ pub struct Driver<W> {
     /// `None` unless the engine carries reports.
     exchanges: Option<Exchanges>,
     observed: Observed,
+    /// The time by which the timers of the core are late on a busy host.
+    pub(crate) timer_slack: Duration,
 }
 
 /// A request that the core has not ended yet.
@@ -146,6 +148,7 @@ impl<W> Driver<W> {
             snapshot_calls: SnapshotCalls::new(),
             is_membership_committed: false,
             exchanges: None,
+            timer_slack: Duration::ZERO,
             observed: Observed::default(),
         }
     }
@@ -379,7 +382,8 @@ impl<W> Driver<W> {
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let (pending, snapshots) = (self.pending.deadline(now), self.snapshot_deadline(now));
         let exchanges = self.exchanges.as_ref().and_then(Exchanges::deadline);
-        [self.raft.deadline(), pending, snapshots, exchanges].into_iter().flatten().min()
+        let raft = self.raft.deadline().map(|due| due + self.timer_slack);
+        [raft, pending, snapshots, exchanges].into_iter().flatten().min()
     }
 
     fn step(&mut self, now: Instant, event: Event, work: &mut Work<W>) {

@@ -21,6 +21,7 @@
 //! | When another host is live | `host/pulses.rs` |
 //! | When a replica falls asleep | `host/turn.rs`, and `raft/sleep.rs` of the core |
 //! | When a replica wakes | `host/waking.rs`, `host/claims.rs` |
+//! | How late the timers of a busy host are | `host/slack.rs` |
 //! | Which replicas give up their entries | `host/shedding.rs` |
 //! | Which snapshots are sent and received at once | `host/transfers.rs` |
 //! | The membership changes of a move | `host/placement.rs` |
@@ -34,6 +35,7 @@ pub mod placement;
 pub mod planner;
 mod pulses;
 mod shedding;
+mod slack;
 pub mod transfers;
 mod turn;
 mod waking;
@@ -54,6 +56,7 @@ pub use note::is_pulse;
 use note::{GroupNote, Note};
 use pulses::Pulses;
 use shedding::Shedding;
+use slack::Slack;
 use turn::Mail;
 use waking::Waking;
 
@@ -113,6 +116,7 @@ pub struct Host {
     ready: VecDeque<ReplicaId>,
     /// The number of turns since the last send.
     turns: usize,
+    slack: Slack,
     /// Contains the timer of each slot, and outdated ones.
     timers: BinaryHeap<Reverse<(Instant, GroupId)>>,
     changes: Vec<ReplicaChange>,
@@ -194,6 +198,7 @@ impl Host {
             shedding: Shedding::new(now),
             ready: VecDeque::new(),
             turns: 0,
+            slack: Slack::default(),
             timers: BinaryHeap::new(),
             changes: Vec::new(),
             sends: Vec::new(),
@@ -369,7 +374,7 @@ impl Host {
     /// A host whose log is stalled falls silent, so that all of its groups choose other leaders,
     /// even those that have not tried to write.
     pub fn take_sends(&mut self, now: Instant) -> Vec<HostMessage> {
-        self.turns = 0;
+        self.slack.on_sent(mem::take(&mut self.turns));
         let is_overdue = |it: &Unsynced| now.since(it.since) >= self.config.disk_stall_timeout;
         if self.is_root_stalled || self.unsynced.front().is_some_and(is_overdue) {
             self.sends.retain(|message| {

@@ -50,6 +50,7 @@ impl Host {
         driver: &mut Driver<W>,
         work: &mut Work<W>,
     ) {
+        driver.timer_slack = self.slack.of_timers(&self.config);
         let Some(slot) = self.slot(replica) else { return };
         slot.is_ready = false;
         let mail = mem::take(&mut slot.mail);
