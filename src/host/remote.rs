@@ -57,6 +57,8 @@ struct RemoteCaller {
     /// True if no host could take the last entry. Calls then retry one at a time.
     is_unavailable: AtomicBool,
     retrying: tokio::sync::Mutex<()>,
+    /// The time at which the group has last answered an entry.
+    answered_at: Mutex<Option<Instant>>,
 }
 
 impl<A> Remote<A> {
@@ -75,6 +77,7 @@ impl<A> Remote<A> {
             order,
             is_unavailable: AtomicBool::new(false),
             retrying: Default::default(),
+            answered_at: Mutex::default(),
         };
         let caller = Arc::new(caller);
         Self {
@@ -222,6 +225,16 @@ impl RemoteCaller {
     fn try_last(&self, host: NodeId) {
         let all = self.candidates().collect();
         lock(&self.order).on_failed(host, all);
+    }
+
+    /// Returns the reason why a call has waited behind others until it timed out.
+    fn delay(&self) -> NotExecuted {
+        let is_recent = |at: Instant| at.elapsed() < 2 * self.origin.election_timeout();
+        if lock(&self.answered_at).is_some_and(is_recent) {
+            NotExecuted::Overloaded
+        } else {
+            NotExecuted::Unavailable
+        }
     }
 
     /// Spaces the retries of all calls, until one of them succeeds.

@@ -72,7 +72,7 @@ impl Route for RemoteCaller {
     }
 
     fn error_of(&self, failure: Unanswered) -> ExecuteError {
-        failure.into_error(|| NotExecuted::Unavailable)
+        failure.into_error(|| self.delay())
     }
 }
 
@@ -141,6 +141,7 @@ impl Journey<'_> {
         }
         if results.iter().any(|result| matches!(result, Some(Ok(_)))) {
             caller.is_unavailable.store(false, Relaxed);
+            *lock(&caller.answered_at) = Some(Instant::now());
         }
         if results.iter().any(Option::is_none) {
             let failure = Box::pin(self.failure_after(passes)).await;
@@ -230,13 +231,7 @@ impl Journey<'_> {
         }
         let rest = entries.into_iter().skip(attempts.len());
         for attempt in join_all(rest.map(|entry| self.propose_one_at(host, entry))).await {
-            let is_known = !is_proposed
-                || matches!(&attempt, Some(Attempt::Answered(answer)) if covers_copies(answer));
-            attempts.push(if is_known {
-                attempt
-            } else {
-                Some(Attempt::Failed(NoAnswer::Unknown))
-            });
+            attempts.push(if is_proposed { Some(after_lost_result(attempt)) } else { attempt });
         }
         attempts
     }
@@ -285,6 +280,14 @@ fn covers_copies(answer: &Answer) -> bool {
     answer.outcome != Outcome::Expired
 }
 
+/// Returns the result of an entry whose first copy was proposed, but did not fit into the reply.
+fn after_lost_result(second: Option<Attempt>) -> Attempt {
+    match second {
+        Some(Attempt::Answered(answer)) if covers_copies(&answer) => Attempt::Answered(answer),
+        _ => Attempt::Failed(NoAnswer::Unknown),
+    }
+}
+
 /// Returns a failure that ends the command, with this reason.
 fn refused(refusal: NotExecuted) -> Unanswered {
     because(NoAnswer::Stopped, Some(refusal))
@@ -306,4 +309,24 @@ async fn first_of<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> F::Output {
         Poll::Pending
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Any other result would let the command run again in a new session, or count as not executed.
+    #[test]
+    fn only_a_response_settles_a_command_whose_first_result_is_lost() {
+        let answered = |outcome| Some(Attempt::Answered(Answer { clock_ms: 0, outcome }));
+        let executed = after_lost_result(answered(Outcome::Executed("done".into())));
+        assert!(matches!(
+            executed,
+            Attempt::Answered(Answer { outcome: Outcome::Executed(_), .. })
+        ));
+        for second in [answered(Outcome::Expired), Some(Attempt::Failed(NoAnswer::NoLeader)), None]
+        {
+            assert!(matches!(after_lost_result(second), Attempt::Failed(NoAnswer::Unknown)));
+        }
+    }
 }

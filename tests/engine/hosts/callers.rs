@@ -16,7 +16,7 @@ use super::{ALL, AT, AWAITED, Root, Texts, Watch, on_hosts, open, start_group};
 use crate::kit::{eventually, id};
 
 const GROUP: GroupId = GroupId(7);
-const OUTSIDE: u64 = 100;
+pub(super) const OUTSIDE: u64 = 100;
 
 pub(super) async fn connect(world: &World) -> Result<Caller, ConnectError> {
     world.machine(OUTSIDE).spawn(Caller::connect([world.machine(1).address()])).await.expect("runs")

@@ -1,9 +1,11 @@
 //! Batches of callers in other processes.
 
-use kontiki::{CallerLimits, ExecuteError, GroupId, Host, NotExecuted, Rejected};
+use std::time::Duration;
+
+use kontiki::{Caller, CallerLimits, ExecuteError, GroupId, Host, NotExecuted, Rejected};
 use kontiki_testkit::world::World;
 
-use super::callers::connect;
+use super::callers::{OUTSIDE, connect};
 use super::{ALL, Root, Texts, start_group};
 
 const GROUP: GroupId = GroupId(7);
@@ -64,6 +66,30 @@ fn the_limits_of_callers_count_the_commands_of_a_batch() {
         assert!((50..=80).contains(&executed), "{executed}");
         let refused = Err(NotExecuted::Overloaded.into());
         assert_eq!(outcomes.iter().filter(|outcome| **outcome == refused).count(), 200 - executed);
+    });
+}
+
+#[test]
+fn commands_that_wait_in_vain_say_whether_the_group_has_answered_others() {
+    World::run(0, async |world| {
+        let program = |builder: kontiki::Builder| {
+            builder.serve_callers(CallerLimits::default()).start(Texts::default())
+        };
+        world.start(1, program).await;
+        world.settle().await;
+        let caller =
+            Caller::builder([world.machine(1).address()]).call_timeout(Duration::from_millis(500));
+        let caller = world.machine(OUTSIDE).spawn(caller.connect()).await.expect("runs");
+        let remote = caller.expect("connects").root::<Texts>();
+        world.machine(1).delay_disk(Duration::from_millis(100));
+        let outcomes = remote.execute_many(texts(10_000)).await;
+        assert!(outcomes[0].is_ok());
+        assert_eq!(outcomes.last(), Some(&Err(NotExecuted::Overloaded.into())));
+
+        world.machine(1).kill();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let outcomes = remote.execute_many(texts(3000)).await;
+        assert_eq!(outcomes.last(), Some(&Err(NotExecuted::Unavailable.into())));
     });
 }
 
