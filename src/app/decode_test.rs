@@ -58,12 +58,12 @@ impl<A: App> Service<A> {
         command: &Prepared,
         starts: u64,
         deadline: Instant,
-    ) -> Result<(), NotExecuted> {
+    ) -> Result<(), Box<NotExecuted>> {
         if self.decode_tests.is_accepted(command, starts) {
             return Ok(());
         }
         let asking = Box::pin(timeout_at(deadline, self.ask_members(command, starts)));
-        asking.await.map_err(|_| self.session.delay())?
+        Ok(asking.await.map_err(|_| self.session.delay())??)
     }
 
     async fn ask_members(&self, command: &Prepared, starts: u64) -> Result<(), NotExecuted> {

@@ -30,7 +30,10 @@ impl<A: App> Node<A> {
         let group = service.serving(deadline).await?;
         let ticket = {
             let mut prepared = Prepared::default();
-            service.encode(command, &mut prepared, group, deadline).await?;
+            service
+                .encode(command, &mut prepared, &group, deadline)
+                .await
+                .map_err(|reason| *reason)?;
             service.session.batches.submit(prepared.encoded(), deadline)
         };
         let end = &ticket.ends().await[0];
@@ -93,10 +96,8 @@ impl<A: App> Service<A> {
             let count = commands.len().min(RESPONSES_MAX as usize);
             let mut refusals = Vec::with_capacity(count);
             for (following, command) in (0..count).rev().zip(&mut commands) {
-                let encoded = self.encode(command, &mut prepared, group, deadline).await;
-                refusals.push(
-                    encoded.map(|()| many.push(prepared.encoded(), following)).err().map(Box::new),
-                );
+                let encoded = self.encode(command, &mut prepared, &group, deadline).await;
+                refusals.push(encoded.map(|()| many.push(prepared.encoded(), following)).err());
             }
             let mut ends = many.ends().await;
             let has_diverged = self.has_diverged();
@@ -116,15 +117,16 @@ impl<A: App> Service<A> {
         outcomes
     }
 
-    /// Encodes a command, if the group has activated its version and the members can read it.
+    /// Encodes a command, if the group has activated its version and the members can read it. The error
+    /// is boxed, so that success is quick to pass on.
     #[inline]
     async fn encode(
         &self,
         command: A::Command,
         prepared: &mut Prepared,
-        group: Serving,
+        group: &Serving,
         deadline: Instant,
-    ) -> Result<(), NotExecuted> {
+    ) -> Result<(), Box<NotExecuted>> {
         let needed = A::version_of(&command);
         if !is_active(needed, group.active_version) {
             Box::pin(self.check_active(needed, deadline)).await?;
@@ -133,7 +135,7 @@ impl<A: App> Service<A> {
         drop(command); // Do not keep both while the call waits.
         if let Err(error) = decoded {
             tracing::warn!(%error, "rejected a command that cannot be decoded");
-            return Err(NotExecuted::Rejected(Rejected::Undecodable));
+            return Err(NotExecuted::Rejected(Rejected::Undecodable).into());
         }
         self.test_decoding(prepared, group.starts, deadline).await
     }

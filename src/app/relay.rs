@@ -198,7 +198,8 @@ impl<A: App> Service<A> {
         if !is_active(needed, group.active_version) {
             Box::pin(self.check_active(needed, deadline)).await?;
         }
-        self.test_decoding(&prepared, group.starts, deadline).await.map(|()| entry)
+        self.test_decoding(&prepared, group.starts, deadline).await.map_err(|reason| *reason)?;
+        Ok(entry)
     }
 
     /// Rejects a command that has panicked, because its caller may propose no control entry.

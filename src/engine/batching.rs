@@ -2,8 +2,8 @@
 //!
 //! A batch costs every node a sync or a message, however small it is. So while many callers are in
 //! flight, the next batch forms from what arrives. The callers that were just answered may join it: its
-//! owner yields to them until a turn brings no further request. It sleeps only for callers
-//! [across a network](Callers::Remote), which no yield brings back.
+//! owner yields to them until as many requests have arrived, or a turn brings none. It sleeps only for
+//! callers [across a network](Callers::Remote), which no yield brings back.
 //!
 //! A session follows this rule for its commands, and a replica for its reads and for the proposals of
 //! all sources. A batch takes the rest of its [`WAIT_MAX`] along, so it does not wait twice.
@@ -37,6 +37,8 @@ pub(crate) struct Batching {
     /// The time at which the next batch leaves at the latest.
     due_at: Instant,
     turn: Turn,
+    /// The number of answered requests whose callers may still call again.
+    away: usize,
     callers: Callers,
     /// The size that the next batch should reach, because answered callers are on their way back.
     expected: usize,
@@ -88,6 +90,7 @@ impl Batching {
             crowd: None,
             due_at: Instant(0),
             turn: Turn::default(),
+            away: 0,
         }
     }
 
@@ -98,7 +101,11 @@ impl Batching {
     }
 
     pub(crate) fn begin_turn(&mut self) {
-        self.turn = Turn { follows_yield: self.awaits_callers(), ..Turn::default() };
+        let follows_yield = self.awaits_callers();
+        self.turn = Turn { follows_yield, ..Turn::default() };
+        if !follows_yield {
+            self.away = 0;
+        }
     }
 
     /// Counts requests as part of the next batch. They must leave by `due_at`.
@@ -109,6 +116,7 @@ impl Batching {
         self.waiting.requests += size.requests;
         self.waiting.bytes += size.bytes;
         self.turn.has_arrivals = true;
+        self.away = self.away.saturating_sub(size.requests);
     }
 
     #[inline]
@@ -146,6 +154,7 @@ impl Batching {
             crowd.0.fetch_sub(requests, Relaxed);
         }
         self.turn.answered += requests;
+        self.away += requests;
         if self.callers == Callers::Remote && requests >= CROWD {
             self.expected = (self.waiting.requests + requests) * 3 / 4;
         }
@@ -154,7 +163,8 @@ impl Batching {
     /// Returns whether callers should run before the next turn. A lone caller needs no batch.
     pub(crate) fn awaits_callers(&self) -> bool {
         let Turn { follows_yield, has_arrivals, answered } = self.turn;
-        (answered > 0 && answered + self.waiting.requests > 1) || (follows_yield && has_arrivals)
+        let has_company = answered > 0 && answered + self.waiting.requests > 1;
+        self.away > 0 && (has_company || (follows_yield && has_arrivals))
     }
 
     /// Returns whether requests wait, but for no earlier batch. They need another turn at once.
@@ -226,6 +236,17 @@ mod tests {
             assert!(batching.is_due(START));
             assert_eq!(batching.waiting.requests, 1 + returning);
         }
+    }
+
+    #[test]
+    fn leaves_as_soon_as_all_answered_callers_are_back() {
+        let mut batching = behind(CROWD);
+        batching.on_answered(CROWD);
+        batching.begin_turn();
+        arrive(&mut batching, CROWD - 1);
+        assert!(!batching.is_due(START));
+        arrive(&mut batching, 1);
+        assert!(batching.is_due(START));
     }
 
     #[test]

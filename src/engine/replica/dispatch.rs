@@ -9,6 +9,7 @@ use super::Replica;
 use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
 use crate::peers::Peers;
+use crate::status::Status;
 use crate::sync::lock;
 
 impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
@@ -55,20 +56,20 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     pub(super) fn refresh_views(&mut self) {
         let views = &self.views;
         let mut status = lock(&views.status);
+        let Status { leadership, applied, .. } = *status;
+        let members = (status.members.index, Arc::as_ptr(&status.members.membership));
         status.refresh(self.driver.raft(), &self.transfers);
         // No later attempt would clear the failure of a snapshot that nothing needs any more.
         status
             .snapshot_failure
             .take_if(|_| !self.driver.needs_snapshot(self.facilities.clock.now()));
-        if *views.leadership.borrow() != status.leadership {
+        if leadership != status.leadership {
             views.leadership.send_replace(status.leadership);
         }
-        if views.members.borrow().index != status.members.index
-            || !Arc::ptr_eq(&views.members.borrow().membership, &status.members.membership)
-        {
+        if members != (status.members.index, Arc::as_ptr(&status.members.membership)) {
             views.members.send_replace(status.members.clone());
         }
-        if *views.applied.borrow() != status.applied {
+        if applied != status.applied {
             views.applied.send_replace(status.applied);
         }
     }

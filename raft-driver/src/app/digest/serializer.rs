@@ -48,7 +48,7 @@ impl<'a, 'w> Visitor<'a, 'w> {
     }
 
     /// Adds a scalar, which is empty if `value` is zero.
-    #[inline]
+    #[inline(always)]
     fn scalar(mut self, class: Scalar, kind: Kind, value: u64, bytes: usize) -> Visited {
         self.walk.summary.bytes += bytes as u64;
         let aspect = match (class, self.walk.rules) {
@@ -61,7 +61,7 @@ impl<'a, 'w> Visitor<'a, 'w> {
     }
 
     /// Adds a number of a type with this many bits, counted below zero if it has a sign.
-    #[inline]
+    #[inline(always)]
     fn number(self, class: Scalar, bits: i64, value: u64) -> Visited {
         self.walk.note_type(mix(class as u64, bits.cast_unsigned()));
         self.scalar(class, Kind::Number, value, bits.unsigned_abs() as usize / 8)
@@ -73,7 +73,7 @@ impl<'a, 'w> Visitor<'a, 'w> {
         self.number(Scalar::Float, bits, if value.is_nan() { u64::MAX } else { value.to_bits() })
     }
 
-    #[inline]
+    #[inline(always)]
     fn text(self, kind: Kind, value: &[u8]) -> Visited {
         let hash = if value.is_empty() { 0 } else { xxh3_64(value) };
         self.walk.note_type(mix(Scalar::Text as u64, kind as u64));

@@ -102,13 +102,23 @@ impl<'a> Walk<'a> {
 
     #[inline(always)]
     fn run<T: Serialize>(mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
-        self.summary.identity.whole = self.visit(&Place::root(self.rules, number), value)?;
+        self.summary.identity.whole = self.visit_inline(&Place::root(self.rules, number), value)?;
         Ok(self.summary)
     }
 
     /// Visits a part, and returns its hash as a whole.
     #[inline]
     pub(super) fn visit<T: Serialize + ?Sized>(
+        &mut self,
+        place: &Place<'_>,
+        value: &T,
+    ) -> Result<u64, CodecError> {
+        self.visit_inline(place, value)
+    }
+
+    // Without optimisation, each copy would take stack space at each level of a nested value.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn visit_inline<T: Serialize + ?Sized>(
         &mut self,
         place: &Place<'_>,
         value: &T,
