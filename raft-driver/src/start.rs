@@ -65,8 +65,13 @@ impl Start {
         preview(machine, reader, &saved);
         let applied = saved.applied;
         let base = saved.log.base().index;
-        let durable_state = DurableState::at_start(&saved, machine.durable(), snapshots)
-            .map_err(|reason| StartFailed::Snapshot { applied, base, reason })?;
+        // The shared log removes the files that it has not marked. Most of its groups never had one.
+        let durable_state = if kind == ReplicaKind::Hosted && saved.snapshot.index == Index::ZERO {
+            DurableState { file: None, durable: machine.durable() }
+        } else {
+            DurableState::at_start(&saved, machine.durable(), snapshots)
+                .map_err(|reason| StartFailed::Snapshot { applied, base, reason })?
+        };
         let raft = Raft::restore(config, saved, seed, now)?;
         let raft = match kind {
             ReplicaKind::Root => raft.with_knowledge(knowledge),

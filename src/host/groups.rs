@@ -31,6 +31,9 @@ use crate::sync::watch;
 const DRAIN_MAX: usize = 64;
 /// The bounds of the number of threads for the state machines, which is that of the cores.
 const THREADS: (usize, usize) = (2, 16);
+/// The maximum number of starts in the queue of those threads. The replicas that have started share
+/// that queue, and would otherwise apply nothing until the last one has.
+const STARTS_MAX: usize = 64;
 
 /// All that the groups of a host need, besides the facilities of the root.
 pub(crate) struct Setup {
@@ -65,6 +68,9 @@ pub(crate) struct HostGroups {
     running: BTreeMap<GroupId, Running>,
     /// The groups whose replica is starting or stopping on other threads.
     changing: BTreeMap<GroupId, Changing>,
+    /// The replicas among those that wait for a place among the starts, and the number of starts.
+    unstarted: VecDeque<Box<SavedReplica>>,
+    starts: usize,
     /// The callers that wait for a replica of a host that is not open yet.
     awaiting_admission: Vec<oneshot::Sender<Infallible>>,
     stopping: JoinSet<()>,
@@ -130,6 +136,8 @@ impl HostGroups {
             events: Mailbox::new(&root.bell, None),
             running: BTreeMap::new(),
             changing: BTreeMap::new(),
+            unstarted: VecDeque::new(),
+            starts: 0,
             awaiting_admission: Vec::new(),
             stopping: JoinSet::new(),
             persisted: 0,
@@ -213,7 +221,7 @@ impl HostGroups {
             match change {
                 ReplicaChange::Start(saved) => match self.changing.get_mut(&saved.id.group) {
                     Some(changing) => changing.next = Some(saved),
-                    None => self.start_replica(*saved),
+                    None => self.queue_start(saved),
                 },
                 ReplicaChange::Stop(id) => {
                     self.shared.on_replica_stopping(id.group, &StopReason::Removed);
@@ -224,12 +232,20 @@ impl HostGroups {
                 _ => {}
             }
         }
+        while let Some(saved) = self.unstarted.pop_front_if(|_| self.starts < STARTS_MAX) {
+            self.start_replica(*saved);
+        }
+    }
+
+    fn queue_start(&mut self, saved: Box<SavedReplica>) {
+        self.changing.insert(saved.id.group, Changing::default());
+        self.unstarted.push_back(saved);
     }
 
     /// Calls the factory on the pool, because it runs the application's code and reads the disk.
     fn start_replica(&mut self, saved: SavedReplica) {
         let id = saved.id;
-        self.changing.insert(id.group, Changing::default());
+        self.starts += 1;
         let launch = Launch {
             saved,
             config: self.host.config_of(id),
@@ -247,6 +263,7 @@ impl HostGroups {
     }
 
     fn on_started(&mut self, id: ReplicaId, started: Result<Launched, String>) {
+        self.starts -= 1;
         let is_removed = self.host.replica(id.group).is_none_or(|(present, _)| present != id);
         match started {
             Ok(Launched { hosted, running, stopped }) => {
@@ -311,7 +328,7 @@ events.send(Event::Stopped(id.group));
             return self.delete_files(id);
         }
         if let Some(saved) = self.changing.remove(&group).and_then(|changing| changing.next) {
-            self.start_replica(*saved);
+            self.queue_start(saved);
         }
     }
 

@@ -19,7 +19,9 @@ use super::{Host, ReplicaState, Slot};
 /// The number of replicas that wake in a tenth of a heartbeat interval.
 const WAKING_MAX: usize = 128;
 /// The number of woken replicas at which the queue waits.
-const ELECTING_MAX: usize = 256;
+const ELECTING_MAX: usize = 512;
+/// The longest wait for one of them, in heartbeat intervals. A busy group never sleeps.
+const PATIENCE: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct Waking {
@@ -95,7 +97,7 @@ impl Host {
         electing.retain(|(group, until)| {
             now < *until && self.slots.get(group).is_some_and(is_electing)
         });
-        let until = now.max(*voting_from) + 2 * self.config.heartbeat_interval;
+        let until = now.max(*voting_from) + PATIENCE * self.config.heartbeat_interval;
         for _ in 0..WAKING_MAX.min(ELECTING_MAX - electing.len()) {
             let Some(replica) = self.waking.queue.pop_front() else { break };
             if let Some(slot) = self.slot(replica) {
