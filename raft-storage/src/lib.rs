@@ -153,6 +153,7 @@ mod error;
 #[doc(hidden)]
 pub mod formats;
 mod frame;
+mod heap;
 mod inspect;
 mod log_end;
 mod map;

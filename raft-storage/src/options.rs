@@ -55,7 +55,7 @@ pub struct Options {
     /// The size of a full-grown segment in bytes. Default: 64 MiB.
     ///
     /// The first segment of a log has [`FIRST_SEGMENT_BYTES`](Self::FIRST_SEGMENT_BYTES), and each
-    /// new segment is at most four times as large as the previous one. A batch that does not fit
+    /// new segment is at most twice as large as the previous one. A batch that does not fit
     /// gets a larger segment.
     pub segment_bytes: u64,
     /// When the next segment is preallocated. Default: ahead of time, on a background thread.

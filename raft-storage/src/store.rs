@@ -9,6 +9,7 @@ use kontiki_core::LogPosition;
 
 use crate::disk::{Disk, DiskLock, write_full};
 use crate::error::DiskError;
+use crate::heap;
 use crate::meta::{Meta, SyncMark};
 use crate::meter::WriteMeter;
 use crate::preallocate::Preallocator;
@@ -17,8 +18,9 @@ use crate::segment::Segment;
 use crate::shared::GroupFiles;
 use crate::snapshots::Snapshots;
 
-/// The growth factor from one segment to the next, until segments reach their full size.
-const GROWTH: u64 = 4;
+/// The growth factor from one segment to the next, until segments reach their full size. A young log
+/// writes so many zeros for each byte of its batches.
+const GROWTH: u64 = 2;
 /// The steps in which a log with large batches leaves the page cache. The next writes then get memory
 /// that was just used, which takes a third of the CPU time. The core has the recent entries anyway.
 const CACHED_BYTES: u64 = 2 << 20;
@@ -66,6 +68,7 @@ impl Store {
             .map_err(|error| segment.error("write", offset, error))?;
         self.meter.on_written(bytes.len());
         self.preallocator.report_batch(bytes.len() as u64);
+        heap::on_batch(bytes.len());
         let began = Instant::now();
         segment.file.sync_data().map_err(|error| segment.error("sync", offset, error))?;
         self.meter.on_synced(began.elapsed());

@@ -29,12 +29,12 @@ impl Disk for RealDisk {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn DiskFile>> {
         let write = access == Access::ReadWrite;
         let file = os::open(path, OpenOptions::new().read(true).write(write))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile::new(file)))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = os::create(path, OpenOptions::new().read(true).write(true).truncate(true))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile::new(file)))
     }
 
     fn rename(&self, source: &Path, target: &Path) -> io::Result<()> {
@@ -107,32 +107,47 @@ fn check_vacant(dir: &Path) -> io::Result<()> {
 }
 
 #[derive(Debug)]
-struct RealFile(File);
+struct RealFile {
+    file: File,
+    /// Kept, because the log asks for its presence after each sync.
+    #[cfg(target_os = "linux")]
+    inode: std::sync::OnceLock<Option<os::Inode>>,
+}
+
+impl RealFile {
+    fn new(file: File) -> Self {
+        Self {
+            file,
+            #[cfg(target_os = "linux")]
+            inode: Default::default(),
+        }
+    }
+}
 
 impl DiskFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        os::read_at(&self.0, buffer, offset)
+        os::read_at(&self.file, buffer, offset)
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
-        os::write_at(&self.0, buffer, offset)
+        os::write_at(&self.file, buffer, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 
     #[cfg(target_os = "linux")]
     fn reserve(&self, len: u64) -> io::Result<()> {
-        Ok(rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, len)?)
+        Ok(rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len)?)
     }
 
     #[cfg(target_os = "linux")]
@@ -140,18 +155,20 @@ impl DiskFile for RealFile {
         // No length would mean the whole file.
         if let Some(len) = std::num::NonZeroU64::new(end) {
             // Ignore the error: the cache then keeps the bytes.
-            let _ = rustix::fs::fadvise(&self.0, 0, Some(len), rustix::fs::Advice::DontNeed);
+            let _ = rustix::fs::fadvise(&self.file, 0, Some(len), rustix::fs::Advice::DontNeed);
         }
     }
 
     fn is_at(&self, path: &Path) -> io::Result<bool> {
         #[cfg(target_os = "linux")]
-        if os::has_inode_of(&self.0, path) {
+        if let Some(own) = *self.inode.get_or_init(|| os::Inode::of(&self.file))
+            && os::Inode::at(path) == Some(own)
+        {
             return Ok(true);
         }
         match fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            found => Ok(os::is_same_file(&self.0.metadata()?, &found?)),
+            found => Ok(os::is_same_file(&self.file.metadata()?, &found?)),
         }
     }
 }

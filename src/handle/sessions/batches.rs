@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 
 use super::attempts::{Attempts, End, response_of};
 use super::route::Route;
-use crate::engine::batching::{Batching, Size, WAIT_MAX};
+use crate::engine::batching::{Batching, ENOUGH_BYTES, Size, WAIT_MAX};
 use crate::error::ExecuteError;
 use crate::sync::lock;
 
@@ -51,6 +51,8 @@ struct Gathering {
     open: Option<Batch>,
     batching: Batching,
     watcher: Watcher,
+    /// The size of the last batch, unless a single command has made it huge. The next is probably as large.
+    expected_bytes: usize,
     /// Closes when the callers of the batch that has ended last have all run. They may have called again.
     returning: Option<Gone>,
 }
@@ -109,8 +111,13 @@ pub(super) fn call_size(commands: &Commands) -> Size {
 
 impl Batches {
     pub(crate) fn new(route: Arc<dyn Route>, batching: Batching) -> Arc<Self> {
-        let gathering =
-            Gathering { open: None, batching, watcher: Watcher::Absent, returning: None };
+        let gathering = Gathering {
+            open: None,
+            batching,
+            watcher: Watcher::Absent,
+            expected_bytes: 0,
+            returning: None,
+        };
         let gathering = Mutex::new(gathering);
         Arc::new(Self { attempts: Attempts::new(route), gathering, released: Notify::new() })
     }
@@ -121,10 +128,10 @@ impl Batches {
         let is_displaced =
             gathering.open.as_ref().is_some_and(|open| !open.takes(commands, deadline));
         let displaced = if is_displaced { gathering.close() } else { None };
-        let Gathering { open, batching, .. } = &mut *gathering;
+        let Gathering { open, batching, expected_bytes, .. } = &mut *gathering;
         let open = open.get_or_insert_with(|| Batch::new(self.attempts.route.now(), deadline));
         batching.on_arrived(open.due_at, call_size(commands));
-        let ticket = open.add(commands, deadline);
+        let ticket = open.add(commands, deadline, *expected_bytes);
         let full = if batching.is_full() { gathering.close() } else { None };
         let needs_watcher = gathering.open.is_some() && gathering.watcher == Watcher::Absent;
         if needs_watcher {
@@ -251,6 +258,7 @@ impl Gathering {
 
     fn close(&mut self) -> Option<Batch> {
         let mut batch = self.open.take()?;
+        self.expected_bytes = batch.commands.size_bytes().min(2 * ENOUGH_BYTES);
         if self.batching.is_full() {
             batch.due_at = kontiki_core::Instant(0);
         }
@@ -273,8 +281,12 @@ impl Batch {
         distance < RETURN_MAX && len <= RESPONSES_MAX && !call_size(commands).is_enough()
     }
 
-    fn add(&mut self, commands: &mut Commands, deadline: Instant) -> Ticket {
+    fn add(&mut self, commands: &mut Commands, deadline: Instant, expected_bytes: usize) -> Ticket {
         let first = self.commands.len();
+        if first > 0 {
+            // Growing step by step would copy the batch once more.
+            self.commands.reserve(expected_bytes.saturating_sub(self.commands.size_bytes()));
+        }
         self.commands.append(commands);
         self.deadline = self.deadline.min(deadline);
         Ticket { ends: Arc::clone(&self.ends), positions: first..self.commands.len() }

@@ -67,15 +67,27 @@ pub(super) fn is_same_file(one: &fs::Metadata, other: &fs::Metadata) -> bool {
     (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
 
-/// Returns true if `path` is known to lead to the file. This does not ask for the file's times: Linux
-/// would then record the exact time of the next write, which makes that write slower by half.
+/// The device and the number of a file.
 #[cfg(target_os = "linux")]
-pub(super) fn has_inode_of(file: &File, path: &Path) -> bool {
-    use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, statx};
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Inode(u32, u32, u64);
 
-    let inode = |found: Statx| (found.stx_dev_major, found.stx_dev_minor, found.stx_ino);
-    let own = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO).map(inode);
-    own.is_ok() && own == statx(CWD, path, AtFlags::empty(), StatxFlags::INO).map(inode)
+#[cfg(target_os = "linux")]
+impl Inode {
+    pub(super) fn of(file: &File) -> Option<Self> {
+        Self::find(file, Path::new(""), rustix::fs::AtFlags::EMPTY_PATH)
+    }
+
+    pub(super) fn at(path: &Path) -> Option<Self> {
+        Self::find(rustix::fs::CWD, path, rustix::fs::AtFlags::empty())
+    }
+
+    /// Does not ask for the file's times: Linux would then record the exact time of the next write,
+    /// which makes that write slower by half.
+    fn find(base: impl std::os::fd::AsFd, path: &Path, flags: rustix::fs::AtFlags) -> Option<Self> {
+        let found = rustix::fs::statx(base, path, flags, rustix::fs::StatxFlags::INO).ok()?;
+        Some(Self(found.stx_dev_major, found.stx_dev_minor, found.stx_ino))
+    }
 }
 
 #[cfg(test)]
