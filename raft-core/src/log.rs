@@ -19,6 +19,8 @@ use crate::{Entries, Entry, Index, Instant, LogPosition, Term, TermRuns, Ticket}
 /// The size of the recent entries that stay in memory although nothing waits for them. A new leader
 /// sends them without reading storage.
 const UNNEEDED_BYTES_MAX: usize = 2 << 20;
+/// The same size on a host, whose busy replicas would otherwise crowd out the processor's cache.
+const UNNEEDED_BYTES_ON_HOST_MAX: usize = 16 << 10;
 /// The number of entries from which a chunk is passed on as it is, rather than copied into a larger one.
 const CHUNK_ENTRIES_MIN: usize = 128;
 
@@ -29,6 +31,7 @@ pub(crate) struct Log {
     terms: TermRuns,
     recent: VecDeque<Chunk>,
     recent_bytes: usize,
+    unneeded_bytes_max: usize,
     durable: Index,
     /// The writes in flight: the ticket, the last index that the write makes durable, and its
     /// start.
@@ -66,7 +69,13 @@ impl Log {
     pub(crate) fn restore(terms: TermRuns) -> Self {
         let durable = terms.last_index();
         let (recent, writing) = (VecDeque::new(), VecDeque::new());
-        Self { terms, recent, recent_bytes: 0, durable, writing }
+        let unneeded_bytes_max = UNNEEDED_BYTES_MAX;
+        Self { terms, recent, recent_bytes: 0, unneeded_bytes_max, durable, writing }
+    }
+
+    /// Keeps fewer unneeded entries from now on, because many logs share the memory.
+    pub(crate) fn share_memory(&mut self) {
+        self.unneeded_bytes_max = UNNEEDED_BYTES_ON_HOST_MAX;
     }
 
     /// Returns the position of the last entry, which elections compare (Raft §5.4.1).
@@ -294,7 +303,7 @@ impl Log {
     /// Removes most of the entries up to `last` from memory, because they are applied and replicated.
     /// New entries then get memory that is still in the processor's cache.
     pub(crate) fn evict_unneeded(&mut self, last: Index) {
-        self.evict_up_to(last.min(self.durable), UNNEEDED_BYTES_MAX);
+        self.evict_up_to(last.min(self.durable), self.unneeded_bytes_max);
     }
 
     fn evict_up_to(&mut self, last: Index, bytes_max: usize) {

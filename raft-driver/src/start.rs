@@ -75,7 +75,9 @@ impl Start {
         let raft = Raft::restore(config, saved, seed, now)?;
         let raft = match kind {
             ReplicaKind::Root => raft.with_knowledge(knowledge),
-            ReplicaKind::Hosted => raft.with_knowledge_on_host(knowledge).refusing_loss(),
+            ReplicaKind::Hosted => {
+                raft.with_knowledge_on_host(knowledge).refusing_loss().sharing_memory()
+            }
         };
         if let Some(contradiction) = raft.contradiction() {
             return Err(StartFailed::Contradiction(contradiction));

@@ -287,3 +287,19 @@ fn entries_that_nothing_waits_for_leave_the_memory_but_for_two_megabytes() {
         assert_eq!(log.recent_first(), Index(first));
     }
 }
+
+#[test]
+fn a_log_that_shares_its_memory_keeps_sixteen_kilobytes_of_them() {
+    let mut log = Log::restore(TermRuns::default());
+    log.share_memory();
+    for index in 1..=8 {
+        let payload = Payload::Command(alloc::vec![0; (8 << 10) - Entry::OVERHEAD_BYTES].into());
+        log.append(Entry { index: Index(index), term: Term(1), payload }.into());
+    }
+    log.on_write(Ticket(1), Instant(0));
+    log.on_persisted(Ticket(1));
+    for (unneeded, first) in [(2, 3), (8, 7)] {
+        log.evict_unneeded(Index(unneeded));
+        assert_eq!(log.recent_first(), Index(first));
+    }
+}

@@ -80,6 +80,14 @@ impl Raft {
         }
     }
 
+    /// Lets the node keep only a few of the entries that are applied and replicated, because it is one
+    /// of many in its process.
+    #[must_use]
+    pub fn sharing_memory(mut self) -> Self {
+        self.node.log.share_memory();
+        self
+    }
+
     /// Returns the size of the entries in memory.
     pub fn cached_bytes(&self) -> usize {
         self.node.log.recent_bytes()

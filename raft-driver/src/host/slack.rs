@@ -31,9 +31,33 @@ impl Slack {
 
 #[cfg(test)]
 mod tests {
-    use kontiki_core::NodeId;
+    use kontiki_core::{GroupId, Instant, Membership, NodeId, Raft, ReplicaId, Saved};
 
     use super::*;
+    use crate::host::{Host, HostLimits};
+    use crate::{Driver, DurableState, Settings, SnapshotPolicy, Work};
+
+    #[test]
+    fn a_turn_on_a_busy_host_delays_the_timer_of_the_core() {
+        let ids = [1, 2].map(|id| NodeId::new(id).expect("not zero"));
+        let (config, now) = (Config::new(ids[0]), Instant(0));
+        let saved = Saved::first_start(Membership::new(ids).expect("not empty"));
+        let raft = Raft::restore(config.clone(), saved, 7, now).expect("sound");
+        let settings = Settings {
+            election_timeout: config.election_timeout,
+            policy: SnapshotPolicy { entries: 1000, bytes: 1 << 20 },
+            durable_state: DurableState::default(),
+        };
+        let mut driver = Driver::<()>::new(raft, settings);
+        let punctual = driver.deadline(now).expect("it will campaign");
+
+        let mut host = Host::new(config, HostLimits::default(), 1, now);
+        host.turns = 256;
+        host.take_sends(now);
+        let replica = ReplicaId { group: GroupId(1), member: ids[0] };
+        host.begin_turn(now, replica, &mut driver, &mut Work::default());
+        assert_eq!(driver.deadline(now), Some(punctual + SLACK_MAX));
+    }
 
     #[test]
     fn only_a_busy_host_has_slack_and_heartbeats_limit_it() {

@@ -58,6 +58,7 @@ async fn a_node_can_be_rolled_back_until_the_last_one_is_upgraded() {
     load.wait_for_writes(300).await;
     cluster.assert_stored(&load.stop().await).await;
     assert_eq!(cluster.nodes[1].stop(), Some(0));
+    assert!(cluster.nodes[1].log().contains("the log has begun a new format"));
     cluster.nodes[1].start_with(command(&old));
     let has_refused = async || cluster.nodes[1].log().contains("has format 4").then_some(());
     until("the earlier release refuses the log", has_refused).await;

@@ -30,8 +30,8 @@ fn a_sleeping_voter_that_alone_can_win_is_elected() {
 }
 
 #[test]
-fn at_most_256_elections_are_open_at_once_and_the_others_follow() {
-    let groups = led_by_1(THREE, 300);
+fn at_most_512_elections_are_open_at_once_and_the_others_follow() {
+    let groups = led_by_1(THREE, 520);
     let mut hosts = asleep(simulation(), THREE, &groups);
     let begun = |hosts: &Hosts<Counter>| {
         groups.iter().filter(|group| hosts.leader_seen_by(**group, 2) != Some(1)).count()
@@ -45,10 +45,10 @@ fn at_most_256_elections_are_open_at_once_and_the_others_follow() {
         assert!(hosts.now() < secs(60), "the crash is noticed");
         hosts.run_for(millis(10));
     }
-    hosts.run_for(millis(150));
-    assert_eq!(begun(&hosts), 256);
+    hosts.run_for(millis(450));
+    assert_eq!(begun(&hosts), 512);
     hosts.run_for(millis(100));
-    assert_eq!(begun(&hosts), 300, "the queue waits for two heartbeat intervals");
+    assert_eq!(begun(&hosts), 520, "the queue waits for five heartbeat intervals");
 
     hosts.repair_disk(2);
     hosts.repair_disk(3);

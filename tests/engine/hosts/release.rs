@@ -3,6 +3,9 @@
 #[path = "../../releases/bank.rs"]
 #[expect(dead_code, reason = "its `main` runs in the old release")]
 mod bank;
+#[path = "../../releases/served.rs"]
+#[expect(dead_code, reason = "its `main` runs in the old release")]
+mod served;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -14,6 +17,7 @@ use kontiki::host::HostError;
 use kontiki::{Caller, CallerLimits, GroupId, Host, Placement};
 
 use self::bank::{Bank, Deposits};
+use self::served::Echo;
 use super::{Texts, start_group};
 use crate::kit::LIMIT;
 use crate::kit::site::Site;
@@ -57,11 +61,13 @@ impl Drop for Old {
     }
 }
 
-fn build_old_release(commit: &str) -> PathBuf {
+fn build_old_release(commit: &str, example: &str) -> PathBuf {
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/build");
     let built = Command::new(build).arg(commit).stderr(Stdio::inherit()).output().expect("runs");
     assert!(built.status.success(), "the old release cannot be built");
-    Path::new(String::from_utf8(built.stdout).expect("a path").trim()).join("examples/bank")
+    Path::new(String::from_utf8(built.stdout).expect("a path").trim())
+        .join("examples")
+        .join(example)
 }
 
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -80,7 +86,7 @@ async fn start(site: &Site, number: u64, call_timeout: Duration) -> Host<Bank> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "builds an earlier release"]
 async fn groups_wait_for_the_last_old_node_whose_release_then_refuses_their_directory() {
-    let (program, site, group) = (build_old_release("6570a09"), Site::new(3), GroupId(7));
+    let (program, site, group) = (build_old_release("6570a09", "bank"), Site::new(3), GroupId(7));
     let [mut first, second, mut third] =
         [1, 2, 3].map(|number| Old::start(&program, &site, number));
     first.ask("deposit Anna 1");
@@ -121,7 +127,7 @@ async fn groups_wait_for_the_last_old_node_whose_release_then_refuses_their_dire
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "builds an earlier release"]
 async fn placement_backups_and_callers_wait_for_the_last_node_of_the_previous_release() {
-    let program = build_old_release("33db866");
+    let program = build_old_release("33db866", "bank");
     let site = Site::new(2);
     let [first, mut second] = [1, 2].map(|number| Old::start(&program, &site, number));
     second.ask("deposit Anna 1");
@@ -156,4 +162,19 @@ async fn placement_backups_and_callers_wait_for_the_last_node_of_the_previous_re
     for host in [one, two] {
         host.shutdown().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds an earlier release"]
+async fn a_node_of_a_release_without_batches_executes_each_command_of_a_list_once() {
+    let site = Site::new(1);
+    let mut old = Old::start(&build_old_release("0e990a9", "served"), &site, 1);
+    assert_eq!(old.ask("count"), "0");
+    let caller = Caller::builder(&site.addresses).call_timeout(LIMIT).connect().await;
+    let outcomes = caller.expect("connects").root::<Echo>().execute_many(1..=1500).await;
+    let (commands, mut counts): (Vec<_>, Vec<_>) =
+        outcomes.into_iter().map(|outcome| outcome.expect("executed")).unzip();
+    counts.sort_unstable();
+    assert!(commands.into_iter().eq(1..=1500) && counts.into_iter().eq(1..=1500));
+    assert_eq!(old.ask("count"), "1500");
 }

@@ -1,10 +1,14 @@
 //! A restarted replica proposes nothing until it is needed, and still keeps the rules of its `App`.
 
 use std::cell::Cell;
-use std::sync::RwLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use kontiki::{ActivateError, App, Builder, Context, ExecuteError, GroupId, Host, NotExecuted};
+use kontiki::{
+    ActivateError, App, Builder, Context, ExecuteError, GroupId, Host, Index, NotExecuted,
+};
+use kontiki_testkit::world::compute;
 use serde::{Deserialize, Serialize};
 
 use super::{Root, found, is_at_rest, open, start, stop, until};
@@ -74,6 +78,33 @@ fn a_restart_adds_only_the_entries_of_elections_until_a_call_comes() {
         assert_eq!(node.read(|texts| texts.0.len()).await, Ok(1));
         assert!(node.status().last.0 >= after.last.0 + 2, "a check and a report came first");
         stop(hosts).await;
+    });
+}
+
+#[test]
+fn a_replica_replays_its_log_while_the_later_ones_start() {
+    const GROUPS: u64 = 300;
+    simulate(async {
+        let site = Site::new(1);
+        let host = start_as::<Sum<1, 1>>(site.founder(1)).await;
+        for group in 1..=GROUPS {
+            host.create(GroupId(group), [1], "").await.expect("created");
+        }
+        stop([host]).await;
+
+        let started = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&started);
+        let starting = site.founder(1).start_host(Root, move |group| {
+            counter.fetch_add(1, Relaxed);
+            compute(Duration::from_millis(5));
+            group.start(Sum::<1, 1>::default())
+        });
+        let host = starting.await.expect("starts");
+        let first = host.open::<Sum<1, 1>>(GROUP).await.expect("opens");
+        eventually("the log is replayed", || first.status().applied > Index::ZERO).await;
+        assert!(started.load(Relaxed) < GROUPS * 2 / 3, "{started:?} have started before");
+        eventually("all have started", || started.load(Relaxed) == GROUPS).await;
+        stop([host]).await;
     });
 }
 
