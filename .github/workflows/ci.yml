@@ -24,8 +24,10 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
       - run: rustup toolchain install stable --profile minimal --component clippy
-      - run: .ci/fresh
+      - run: sudo --preserve-env=CI,PATH,HOME .ci/fresh
 
   # The crates as their users get them, with the newest versions of all dependencies.
   packages:

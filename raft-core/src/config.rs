@@ -41,8 +41,9 @@ pub struct Config {
     pub uncommitted_bytes_max: usize,
     /// The maximum size of the payload of an entry. Default 8 MiB.
     pub entry_bytes_max: usize,
-    /// The size of the recent entries that are kept in memory. Beyond 2 MiB, entries are kept only until
-    /// they are applied, and on a leader until all peers have them. Default 32 MiB.
+    /// The size of the recent entries that are kept in memory. Beyond 2 MiB, or 16 KiB in the groups
+    /// of a host, entries are kept only until they are applied, and on a leader until all peers have them.
+    /// Default 32 MiB.
     pub recent_bytes_max: usize,
     /// The time for which entries stay in the log after they were written, even if a snapshot
     /// covers them. A follower that was away for a shorter time receives entries instead of a

@@ -22,7 +22,8 @@ use crate::snapshots::Snapshots;
 /// writes so many zeros for each byte of its batches.
 const GROWTH: u64 = 2;
 /// The steps in which a log with large batches leaves the page cache. The next writes then get memory
-/// that was just used, which takes a third of the CPU time. The core has the recent entries anyway.
+/// that was just used, which takes a third of the CPU time. The core has the entries that it expects
+/// to need.
 const CACHED_BYTES: u64 = 2 << 20;
 
 /// The open directory of a log.

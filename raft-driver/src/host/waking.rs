@@ -21,7 +21,7 @@ const WAKING_MAX: usize = 128;
 /// The number of woken replicas at which the queue waits.
 const ELECTING_MAX: usize = 512;
 /// The longest wait for one of them, in heartbeat intervals. A busy group never sleeps.
-const PATIENCE: u32 = 5;
+const PATIENCE: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Waking {

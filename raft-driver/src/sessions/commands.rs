@@ -15,6 +15,8 @@ use bytes::Bytes;
 use super::frame::Head;
 
 const LENGTHS_BYTES: usize = 5;
+/// The unused room that is not worth freeing.
+const SPARE_BYTES_MAX: usize = 256;
 
 /// Encoded commands that have no numbers yet.
 #[derive(Clone, Debug, Default)]
@@ -110,7 +112,11 @@ impl Commands {
         (&self.records[entry.start..head], &self.records[head + Head::BYTES..entry.end])
     }
 
-    pub(super) fn into_records(self) -> Records {
+    /// Frees most of the unused room, which the entries would keep and no limit would count.
+    pub(super) fn into_records(mut self) -> Records {
+        if self.records.capacity() > 2 * self.records.len() + SPARE_BYTES_MAX {
+            self.records.shrink_to_fit();
+        }
         Records(self.records.into())
     }
 }
@@ -148,4 +154,17 @@ fn record_at(records: &[u8], start: usize) -> (Range<usize>, usize) {
         *records[start..].first_chunk().expect("a record begins here");
     let entry = start + LENGTHS_BYTES;
     (entry..entry + u32::from_le_bytes(length) as usize, entry + usize::from(label))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_batch_does_not_keep_the_room_of_a_large_one() {
+        let mut commands = Commands::one(&[], b"small");
+        let size_bytes = commands.size_bytes();
+        commands.reserve(1 << 20);
+        assert_eq!(Vec::from(commands.into_records().0).capacity(), size_bytes);
+    }
 }

@@ -5,6 +5,7 @@
 //! Small keys and values share blocks, like the rows of a table. Readers must
 //! [`detach`](super::base::detach) those that they keep.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::{Bytes, BytesMut};
@@ -32,7 +33,7 @@ pub(super) struct Delta {
     older: Vec<u32>,
     newest: Vec<u32>,
     numbers: HashMap<Bytes, u32>,
-    ordered: BTreeMap<Bytes, u32>,
+    ordered: BTreeMap<OrderedKey, u32>,
     /// Keys have their own blocks, so that searches touch little memory.
     key_blocks: Blocks,
     value_blocks: Blocks,
@@ -81,7 +82,7 @@ impl Delta {
                 change.key = self.key_blocks.copy(&change.key);
                 let number = self.newest.len() as u32; // At most `slot`.
                 self.numbers.insert(change.key.clone(), number);
-                self.ordered.insert(change.key.clone(), number);
+                self.ordered.insert(OrderedKey::new(change.key.clone()), number);
                 self.newest.push(slot);
                 NONE
             }
@@ -154,6 +155,29 @@ impl Delta {
     }
 }
 
+/// A key with a copy of its first bytes, which decide most comparisons without a look at the key.
+/// It has the order of its bytes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct OrderedKey {
+    head: u128,
+    key: Bytes,
+}
+
+impl OrderedKey {
+    fn new(key: Bytes) -> Self {
+        let mut head = [0; 16];
+        let len = key.len().min(head.len());
+        head[..len].copy_from_slice(&key[..len]);
+        Self { head: u128::from_be_bytes(head), key }
+    }
+}
+
+impl Borrow<[u8]> for OrderedKey {
+    fn borrow(&self) -> &[u8] {
+        &self.key
+    }
+}
+
 /// Allocates small keys or values together. Holds the unused rest of each block.
 #[derive(Clone, Debug, Default)]
 struct Blocks {
@@ -218,6 +242,16 @@ mod tests {
         delta.push(Change { key: key.into(), at, previous, previous_bytes: 0, put });
         let change = delta.find(key.as_bytes(), at.main).cloned();
         change.and_then(|change| change.put).expect("it was put").value
+    }
+
+    #[test]
+    fn keys_have_the_order_of_their_bytes_whatever_their_heads_are() {
+        let keys = ["", "\0", "a", "a\0", "a\0b", "ab", "b", "sixteen bytes..."];
+        let keys = [&keys[..], &["sixteen bytes...\0", "sixteen bytes...a", "t"]].concat();
+        let mut ordered: Vec<_> =
+            keys.iter().rev().map(|key| OrderedKey::new((*key).into())).collect();
+        ordered.sort();
+        assert!(ordered.iter().map(|it| &it.key).eq(&keys));
     }
 
     #[test]

@@ -51,7 +51,7 @@ struct Gathering {
     open: Option<Batch>,
     batching: Batching,
     watcher: Watcher,
-    /// The size of the last batch, unless a single command has made it huge. The next is probably as large.
+    /// The size of the last batch, within a limit. The next is probably as large.
     expected_bytes: usize,
     /// Closes when the callers of the batch that has ended last have all run. They may have called again.
     returning: Option<Gone>,

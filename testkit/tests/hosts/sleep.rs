@@ -45,10 +45,10 @@ fn at_most_512_elections_are_open_at_once_and_the_others_follow() {
         assert!(hosts.now() < secs(60), "the crash is noticed");
         hosts.run_for(millis(10));
     }
-    hosts.run_for(millis(450));
+    hosts.run_for(millis(350));
     assert_eq!(begun(&hosts), 512);
     hosts.run_for(millis(100));
-    assert_eq!(begun(&hosts), 520, "the queue waits for five heartbeat intervals");
+    assert_eq!(begun(&hosts), 520, "the queue waits for four heartbeat intervals");
 
     hosts.repair_disk(2);
     hosts.repair_disk(3);
