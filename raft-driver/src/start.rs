@@ -65,7 +65,7 @@ impl Start {
         preview(machine, reader, &saved);
         let applied = saved.applied;
         let base = saved.log.base().index;
-        // The shared log removes the files that it has not marked. Most of its groups never had one.
+        // The shared log removes unmarked snapshots when it opens, so this replica has no file.
         let durable_state = if kind == ReplicaKind::Hosted && saved.snapshot.index == Index::ZERO {
             DurableState { file: None, durable: machine.durable() }
         } else {

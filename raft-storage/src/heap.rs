@@ -13,8 +13,7 @@ const LARGE_BYTES: usize = 128 << 10;
 /// Half of the free memory that each heap may then keep.
 const BLOCK_BYTES: usize = 4 << 20;
 
-/// Frees one larger block after the first large batch. Its pages are never touched, and other allocators
-/// are not affected.
+/// Frees one larger block after the first large batch. Its pages are never touched.
 pub(crate) fn on_batch(size_bytes: usize) {
     static FREED: Once = Once::new();
     if size_bytes >= LARGE_BYTES {

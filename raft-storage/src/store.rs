@@ -18,8 +18,8 @@ use crate::segment::Segment;
 use crate::shared::GroupFiles;
 use crate::snapshots::Snapshots;
 
-/// The growth factor from one segment to the next, until segments reach their full size. A young log
-/// writes so many zeros for each byte of its batches.
+/// The growth factor from one segment to the next, until segments reach their full size. Until then,
+/// the log writes this many bytes of zeros for each byte of a small batch.
 const GROWTH: u64 = 2;
 /// The steps in which a log with large batches leaves the page cache. The next writes then get memory
 /// that was just used, which takes a third of the CPU time. The core has the entries that it expects

@@ -68,8 +68,9 @@ pub(crate) struct HostGroups {
     running: BTreeMap<GroupId, Running>,
     /// The groups whose replica is starting or stopping on other threads.
     changing: BTreeMap<GroupId, Changing>,
-    /// The replicas among those that wait for a place among the starts, and the number of starts.
+    /// The replicas that wait for their start. Their groups are in `changing`.
     unstarted: VecDeque<Box<SavedReplica>>,
+    /// The number of starts that the pool has not completed.
     starts: usize,
     /// The callers that wait for a replica of a host that is not open yet.
     awaiting_admission: Vec<oneshot::Sender<Infallible>>,

@@ -155,8 +155,8 @@ impl Delta {
     }
 }
 
-/// A key with a copy of its first bytes, which decide most comparisons without a look at the key.
-/// It has the order of its bytes.
+/// A key that sorts like its bytes, with an inline copy of the first sixteen. Keys that differ there
+/// are compared without following a pointer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct OrderedKey {
     head: u128,
