@@ -117,8 +117,14 @@ impl Knowledge {
 }
 
 /// Writes the parts of an encoded [`Knowledge`] or [`PeerReport`](crate::PeerReport).
-#[derive(Default)]
 pub(crate) struct Writer(pub(crate) Vec<u8>);
+
+impl Default for Writer {
+    /// Leaves room for the report of a usual group.
+    fn default() -> Self {
+        Self(Vec::with_capacity(256))
+    }
+}
 
 impl Writer {
     pub(crate) fn number(&mut self, number: u64) {

@@ -73,6 +73,14 @@ impl Log {
         Self { terms, recent, recent_bytes: 0, unneeded_bytes_max, durable, writing }
     }
 
+    /// Keeps the last entries of a restored log in memory, unless they are not its last ones.
+    pub(crate) fn remember(&mut self, entries: Entries) {
+        if self.recent.is_empty() && entries.last().map(Entry::position) == Some(self.last()) {
+            self.recent_bytes = entries.size_bytes();
+            self.recent.push_back(Chunk::new(entries));
+        }
+    }
+
     /// Keeps fewer unneeded entries from now on, because many logs share the memory.
     pub(crate) fn share_memory(&mut self) {
         self.unneeded_bytes_max = UNNEEDED_BYTES_ON_HOST_MAX;

@@ -107,7 +107,7 @@ impl Encoding {
 
     /// Decodes a value that fills the rest of a stream. Bincode is limited to 4 GiB.
     pub(crate) fn read<T: DeserializeOwned>(self, from: &mut dyn Read) -> Result<T, CodecError> {
-        let mut from = BufReader::with_capacity(64 << 10, from);
+        let mut from = BufReader::new(from);
         let (value, is_at_end) = match self {
             Self::MessagePack => {
                 let mut unpacker = Unpacker::new(Source::Stream(from, Vec::new()));

@@ -49,6 +49,7 @@ use kontiki_core::{
     Config, Envelope, Founding, GroupChange, GroupId, GroupWrite, HostMessage, Instant, Membership,
     Message, NodeId, ReplicaId, Ticket,
 };
+use rustc_hash::FxHashMap;
 
 use claims::{Claim, Claims};
 pub use lifecycle::{CreateRefused, ReplicaChange};
@@ -106,7 +107,7 @@ pub struct Host {
     lacks_groups: bool,
     /// True while the host takes no replica, because it may leave the root.
     is_leaving: bool,
-    slots: BTreeMap<GroupId, Slot>,
+    slots: FxHashMap<GroupId, Slot>,
     /// The newest removed generation of each group.
     tombstones: BTreeMap<GroupId, u16>,
     pulses: Pulses,
@@ -143,6 +144,9 @@ struct Slot {
     /// True while the replica is in the queue of those that wake at a limited rate.
     is_waking: bool,
     mail: Vec<Mail>,
+    /// The time of the next turn, unless an input comes first.
+    due: Option<Instant>,
+    /// The slot's entry in `timers`. It may be earlier than `due`, so that most turns add no entry.
     timer: Option<Instant>,
     claim: Claim,
     /// The configuration in force, and the newest committed one.
@@ -190,7 +194,7 @@ impl Host {
             earlier_groups: BTreeSet::new(),
             lacks_groups: false,
             is_leaving: false,
-            slots: BTreeMap::new(),
+            slots: FxHashMap::default(),
             tombstones: BTreeMap::new(),
             pulses: Pulses::new(run, now),
             claims: Claims::default(),
@@ -232,9 +236,12 @@ impl Host {
 
     /// Returns all replicas, by ascending group.
     pub fn replicas(&self) -> impl Iterator<Item = (ReplicaId, ReplicaState)> + '_ {
-        self.slots
-            .iter()
+        let slots = self.slots.iter();
+        let mut replicas: Vec<_> = slots
             .map(|(&group, slot)| (ReplicaId { group, member: slot.member }, slot.state))
+            .collect();
+        replicas.sort_unstable_by_key(|(replica, _)| replica.group);
+        replicas.into_iter()
     }
 
     /// Returns the other hosts that are live.
@@ -353,6 +360,10 @@ impl Host {
             if let Some(slot) = self.slots.get_mut(&group).filter(|slot| slot.timer == Some(at)) {
                 slot.timer = None;
                 let replica = ReplicaId { group, member: slot.member };
+                if let Some(due) = slot.due.take().filter(|due| now < *due) {
+                    self.notify_at(replica, due);
+                    continue;
+                }
                 // A stopped replica has no turns, but its group may replace it.
                 if slot.state == ReplicaState::Stopped
                     && let Some(due) = self.ask_if_removed(now, replica)

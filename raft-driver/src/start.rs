@@ -4,11 +4,15 @@
 use std::time::Duration;
 
 use kontiki_core::{
-    Config, Contradiction, Index, Instant, Knowledge, LogReader, Raft, RestoreError, Saved,
-    SnapshotStore,
+    Config, Contradiction, Entries, Index, Instant, Knowledge, LogReader, Raft, RestoreError,
+    Saved, SnapshotStore,
 };
 
 use crate::{Driver, DurableState, Settings, SnapshotPolicy, StateMachine, preview};
+
+/// The size of the longest log that stays in memory from the start until it is applied. Each of the
+/// many replicas of a host may keep that much.
+const SHORT_LOG_BYTES: usize = 4 << 10;
 
 /// The place of a replica in its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +66,11 @@ impl Start {
     ) -> Result<Driver<W>, StartFailed> {
         let Self { kind, config, saved, knowledge, policy, call_timeout, seed } = self;
         let Config { election_timeout, heartbeat_interval, .. } = config;
-        preview(machine, reader, &saved);
+        let short_log = read_short_log(reader, &saved);
+        match &short_log {
+            Some(entries) => machine.preview(&mut entries.iter().cloned()),
+            None => preview(machine, reader, &saved),
+        }
         let applied = saved.applied;
         let base = saved.log.base().index;
         // The shared log removes unmarked snapshots when it opens, so this replica has no file.
@@ -73,6 +81,7 @@ impl Start {
                 .map_err(|reason| StartFailed::Snapshot { applied, base, reason })?
         };
         let raft = Raft::restore(config, saved, seed, now)?;
+        let raft = raft.with_recent_entries(short_log.unwrap_or_default());
         let raft = match kind {
             ReplicaKind::Root => raft.with_knowledge(knowledge),
             ReplicaKind::Hosted => {
@@ -87,4 +96,18 @@ impl Start {
         let driver = Driver::new(raft, Settings { election_timeout, policy, durable_state });
         Ok(driver.with_retry_timeout(retry_timeout).with_reports(heartbeat_interval))
     }
+}
+
+/// Returns the entries that the state machine lacks, if they are few and can be read.
+fn read_short_log(reader: &impl LogReader, saved: &Saved) -> Option<Entries> {
+    let first = saved.applied.max(saved.snapshot.index).next();
+    let last = saved.log.last_index();
+    if first > last {
+        return None;
+    }
+    let mut entries = Vec::new();
+    // Ignore the error: it is reported when the entry is applied.
+    reader.read(first, last, SHORT_LOG_BYTES, &mut entries).ok()?;
+    let entries = Entries::from(entries);
+    (entries.last()?.index == last && entries.size_bytes() <= SHORT_LOG_BYTES).then_some(entries)
 }

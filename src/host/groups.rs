@@ -1,7 +1,7 @@
 //! The engine's turn for all groups besides the root. The rules are in `kontiki_driver::host`; this
 //! module connects them to the log, the transport and the threads.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use kontiki_core::{
 use kontiki_driver::host::{Host, HostLimits, ReplicaChange, ReplicaState};
 use kontiki_platform::{JoinSet, Platform, Threads};
 use kontiki_storage::SavedGroups;
+use rustc_hash::FxHashMap;
 use tokio::sync::{mpsc, oneshot};
 
 use super::factory::{Factory, Hosted, Launch, Launched, span};
@@ -65,7 +66,7 @@ pub(crate) struct HostGroups {
     received: Vec<Vec<HostMessage>>,
     called: Vec<Call>,
     events: Arc<Mailbox<Event>>,
-    running: BTreeMap<GroupId, Running>,
+    running: FxHashMap<GroupId, Running>,
     /// The groups whose replica is starting or stopping on other threads.
     changing: BTreeMap<GroupId, Changing>,
     /// The replicas that wait for their start. Their groups are in `changing`.
@@ -135,7 +136,7 @@ impl HostGroups {
             received: Vec::new(),
             called: Vec::new(),
             events: Mailbox::new(&root.bell, None),
-            running: BTreeMap::new(),
+            running: FxHashMap::default(),
             changing: BTreeMap::new(),
             unstarted: VecDeque::new(),
             starts: 0,
@@ -427,7 +428,7 @@ impl Groups for HostGroups {
         reason: &StopReason,
         writes: &Writes,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        for group in self.running.keys().copied().collect::<Vec<_>>() {
+        for group in self.running.keys().copied().collect::<BTreeSet<_>>() {
             self.stop_replica(group, reason.clone());
         }
         self.flush(self.facilities.clock.now(), writes);

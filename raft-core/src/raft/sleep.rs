@@ -9,7 +9,7 @@
 
 use super::{EARLY_ELECTIONS_MAX, Raft, Role};
 use crate::node::Node;
-use crate::{Instant, NodeId};
+use crate::{Entries, Instant, NodeId};
 
 /// Sleep. The host in `kontiki-driver` calls these methods.
 impl Raft {
@@ -85,6 +85,14 @@ impl Raft {
     #[must_use]
     pub fn sharing_memory(mut self) -> Self {
         self.node.log.share_memory();
+        self
+    }
+
+    /// Gives a node that was just restored the last entries of its log, so that they need not be read
+    /// again.
+    #[must_use]
+    pub fn with_recent_entries(mut self, entries: Entries) -> Self {
+        self.node.log.remember(entries);
         self
     }
 

@@ -8,7 +8,6 @@ mod replay;
 mod saving;
 mod snapshots;
 
-use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
@@ -295,22 +294,20 @@ impl<A: App> Replica<A> {
 
     pub(super) fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
         let mut replay = Replay::default();
-        self.look_ahead(entries.inspect(|entry| replay.preview(entry)));
+        let controls = entries.filter_map(|entry| control_in(&entry));
+        self.look_ahead(controls.inspect(|(index, control)| replay.preview(*index, control)));
         self.replay = replay;
     }
 
     /// Notes the rejections and the reports among entries that are not applied yet.
-    fn look_ahead(&mut self, entries: impl Iterator<Item = impl Borrow<Entry>>) {
+    fn look_ahead(&mut self, controls: impl Iterator<Item = (Index, Control)>) {
         let mut reported = self.group.rejections.reported();
-        for entry in entries {
-            let Payload::Command(bytes) = &entry.borrow().payload else {
-                continue;
-            };
-            match Contents::control(bytes) {
-                Some(Control::Reject { index }) if index > reported.max(self.applied.0) => {
+        for (_, control) in controls {
+            match control {
+                Control::Reject { index } if index > reported.max(self.applied.0) => {
                     self.app.doomed.insert(Index(index));
                 }
-                Some(Control::Report { node, check, .. }) => {
+                Control::Report { node, check, .. } => {
                     let last = self.last_reported.entry(node).or_default();
                     *last = Index(check).max(*last);
                     reported = reported.max(check);
@@ -329,7 +326,7 @@ impl<A: App> Replica<A> {
         weight_max: usize,
     ) -> Result<usize, CodecError> {
         let before = (self.needs_check(), self.app.rejected, self.group.changed_at);
-        self.look_ahead(entries.iter());
+        self.look_ahead(entries.iter().filter_map(control_in));
         answers.reserve(entries.len());
         let mut done = 0;
         while done < entries.len() {
@@ -442,4 +439,9 @@ impl<A: App> Replica<A> {
             self.is_news = true;
         }
     }
+}
+
+fn control_in(entry: &Entry) -> Option<(Index, Control)> {
+    let Payload::Command(bytes) = &entry.payload else { return None };
+    Some((entry.index, Contents::control(bytes)?))
 }

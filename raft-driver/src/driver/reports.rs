@@ -11,6 +11,9 @@ use kontiki_core::{
 
 use super::{Driver, Work};
 
+/// The age, in intervals, up to which a round also serves a campaign.
+const SHARED_ROUND_INTERVALS: u32 = 3;
+
 /// A report to be sent. Pass each answer to [`Driver::on_answer`]. Failures need no handling,
 /// because the driver asks again.
 #[derive(Clone, Debug)]
@@ -29,6 +32,8 @@ pub struct Questions {
 pub(super) struct Exchanges {
     interval: Duration,
     round: u64,
+    /// The time of the round's first questions.
+    began_at: Option<Instant>,
     answered: Vec<NodeId>,
     has_leader: bool,
     /// The last node that sent a message to this restored node, whose own members may be outdated.
@@ -71,6 +76,7 @@ impl<W> Driver<W> {
         self.exchanges = Some(Exchanges {
             interval,
             round: 0,
+            began_at: None,
             answered: Vec::new(),
             has_leader: false,
             last_sender: None,
@@ -143,12 +149,16 @@ impl<W> Driver<W> {
     }
 
     /// Begins a round where a report can decide something: before this node votes or campaigns, and
-    /// when it leads. A follower that finds a leader gets that leader's report anyway.
+    /// when it leads. A follower that finds a leader gets that leader's report anyway. A campaign that
+    /// follows a start or the loss of a leader at once shares their round.
     pub(super) fn exchange_after(&mut self, now: Instant, change: &RoleChange) {
         let Some(exchanges) = &mut self.exchanges else { return };
         let had_leader = mem::replace(&mut exchanges.has_leader, change.leader.is_some());
         let has_lost_leader = had_leader && change.leader.is_none();
-        if has_lost_leader || matches!(change.role, RoleKind::PreCandidate | RoleKind::Leader) {
+        let is_recent = |at| now.since(at) < exchanges.interval * SHARED_ROUND_INTERVALS;
+        let campaigns =
+            change.role == RoleKind::PreCandidate && !exchanges.began_at.is_some_and(is_recent);
+        if has_lost_leader || campaigns || change.role == RoleKind::Leader {
             self.begin_exchanges(now);
         }
     }
@@ -156,6 +166,7 @@ impl<W> Driver<W> {
     pub(super) fn begin_exchanges(&mut self, now: Instant) {
         if let Some(exchanges) = &mut self.exchanges {
             exchanges.round += 1;
+            exchanges.began_at = None;
             exchanges.answered.clear();
             exchanges.ask_at = Some(now);
         }
@@ -173,6 +184,7 @@ impl<W> Driver<W> {
     pub(super) fn exchange(&mut self, now: Instant, work: &mut Work<W>) {
         let (Some(exchanges), raft) = (&mut self.exchanges, &mut self.raft) else { return };
         if exchanges.ask_at.is_some_and(|at| at <= now) {
+            exchanges.began_at.get_or_insert(now);
             let to: BTreeSet<_> = exchanges.unanswered(raft).collect();
             let continues = !to.is_empty() || raft.awaited_voters().is_some();
             exchanges.ask_at = continues.then_some(now + exchanges.interval);

@@ -354,6 +354,7 @@ impl Host {
             is_ready: false,
             is_waking: false,
             mail: Vec::new(),
+            due: None,
             timer: None,
             claim: Claim::NoLeader,
             membership: Arc::clone(&first),

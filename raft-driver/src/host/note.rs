@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum number of claims in one note. Each takes at most 18 bytes.
 pub(super) const CLAIMS_MAX: usize = 3000;
+/// The size of a note with the report of a usual group.
+const USUAL_BYTES: usize = 256;
 /// The memory that a decoded note may take.
 const DECODED_BYTES_MAX: usize = 4 * HostMessage::NOTE_BYTES_MAX;
 
@@ -88,8 +90,10 @@ pub fn is_pulse(message: &HostMessage) -> bool {
 
 impl Note {
     pub(super) fn encode(&self) -> Bytes {
-        let config = bincode::config::standard();
-        bincode::serde::encode_to_vec(self, config).expect("a note is plain data").into()
+        let mut bytes = Vec::with_capacity(USUAL_BYTES);
+        bincode::serde::encode_into_std_write(self, &mut bytes, bincode::config::standard())
+            .expect("a note is plain data");
+        bytes.into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {

@@ -53,13 +53,13 @@ impl Host {
         driver.timer_slack = self.slack.of_timers(&self.config);
         let Some(slot) = self.slot(replica) else { return };
         slot.is_ready = false;
-        let mail = mem::take(&mut slot.mail);
+        let mut mail = mem::take(&mut slot.mail);
         // A leader that is awake hears from its followers, or else it must step down.
         if slot.state == ReplicaState::Asleep || !matches!(slot.claim, Claim::Leads(..)) {
             driver.raft_mut().vouch(|member| self.pulses.heard_at(member));
         }
         self.unsynced_bytes -= mail.iter().map(Mail::size_bytes).sum::<usize>();
-        for mail in mail {
+        for mail in mail.drain(..) {
             let (leader, term) = (driver.raft().leader(), driver.raft().term());
             let input = match mail {
                 Mail::Envelope(envelope) => Some(Input::Receive(envelope)),
@@ -80,6 +80,9 @@ impl Host {
             if let Some(input) = input {
                 driver.handle(now, input, work);
             }
+        }
+        if let Some(slot) = self.slot(replica).filter(|slot| slot.mail.is_empty()) {
+            slot.mail = mail; // Keeps the buffer until the replica sleeps.
         }
     }
 
@@ -136,6 +139,9 @@ impl Host {
         let is_quiet = work.tasks.is_empty() && driver.is_quiet(is_live);
         slot.state = if is_quiet { ReplicaState::Asleep } else { ReplicaState::Awake };
         slot.misses_member = is_quiet && !slot.membership.members().iter().all(|it| is_live(it.id));
+        if is_quiet {
+            slot.mail.shrink_to_fit();
+        }
         self.cached_bytes -= slot.cached_bytes;
         if is_quiet || self.cached_bytes + driver.raft().cached_bytes() > self.limits.cached_bytes {
             driver.free_memory();
@@ -172,12 +178,13 @@ impl Host {
 
     /// Requests a turn by this time. Call it after [`end_turn`](Self::end_turn).
     pub fn notify_at(&mut self, replica: ReplicaId, due: Instant) {
-        self.set_timer(replica, Some(due));
+        let earlier = self.slot(replica).and_then(|slot| slot.due);
+        self.set_timer(replica, Some(earlier.map_or(due, |earlier| earlier.min(due))));
     }
 
-    /// Keeps an earlier timer, which causes at most an empty turn. Most turns then change nothing.
     fn set_timer(&mut self, replica: ReplicaId, due: Option<Instant>) {
         let Some(slot) = self.slot(replica) else { return };
+        slot.due = due;
         match due {
             Some(due) if slot.timer.is_none_or(|at| due < at) => {
                 slot.timer = Some(due);

@@ -70,6 +70,7 @@ impl Host {
                 concerned.push((group, is_leaderless.then_some(Mail::ExpectElection)));
             }
         }
+        concerned.sort_unstable_by_key(|(group, _)| *group);
         concerned.into_iter().for_each(|(group, mail)| self.wake(group, mail));
     }
 

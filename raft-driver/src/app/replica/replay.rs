@@ -3,10 +3,10 @@
 //! The check of a report is committed, but the report itself need not be. Its commit may wait for a peer
 //! that needs a snapshot of this replica, so the reports count before they are applied.
 
-use kontiki_core::{Entry, Index, Payload};
+use kontiki_core::Index;
 
 use crate::app::comparison::Comparison;
-use crate::app::entry::{Contents, Control, Digests};
+use crate::app::entry::{Control, Digests};
 
 /// The reports in the log at the start.
 #[derive(Debug, Default)]
@@ -25,13 +25,12 @@ struct Report {
 }
 
 impl Replay {
-    pub(super) fn preview(&mut self, entry: &Entry) {
-        if let Payload::Command(bytes) = &entry.payload
-            && let Some(Control::Report { check, digests, .. }) = Contents::control(bytes)
-        {
-            self.end = self.end.max(Index(check));
+    pub(super) fn preview(&mut self, index: Index, control: &Control) {
+        if let Control::Report { check, digests, .. } = control {
+            let check = Index(*check);
+            self.end = self.end.max(check);
             self.reports.retain(|report| report.index > self.end);
-            self.reports.push(Report { index: entry.index, check: Index(check), digests });
+            self.reports.push(Report { index, check, digests: digests.clone() });
         }
     }
 
