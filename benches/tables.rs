@@ -1,5 +1,5 @@
 //! A large state in tables, and many small ones, on three hosts in three processes. Needs Linux, and
-//! five times the size of the state in the temporary directory.
+//! four times the size of the state in the temporary directory.
 //!
 //! ```text
 //!   cargo bench --bench tables [-- --megabytes SIZE]      10,000 by default
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use kontiki::host::HostError;
 use kontiki::{App, Context, GroupId, Host, Node, Table, Tables};
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{interval, sleep};
 
 use process::{Failure, Process, Usage};
 
@@ -77,6 +77,7 @@ fn many_groups(dir: &Path) -> Result<(), Failure> {
 
 fn large_state(dir: &Path, rows: u64) -> Result<(), Failure> {
     let mut hosts = [Process::start(1, dir)?, Process::start(2, dir)?, Process::start(3, dir)?];
+    let bytes = (rows * ROW_BYTES) as f64;
     let peak = |host: &Process| host.usage().map(|it| it.peak_resident * 1024 / 1_000_000);
     for rows in [rows / 100, rows / 10, rows] {
         hosts[0].ask(&format!("fill {rows}"))?;
@@ -88,6 +89,8 @@ fn large_state(dir: &Path, rows: u64) -> Result<(), Failure> {
             writes / 4
         );
     }
+    let slowest = Duration::from_micros(hosts[0].ask("merge 60")?);
+    println!("beside 5,000 random writes per second, the slowest command takes {slowest:.1?}");
     println!("the peak of the memory so far: {} MB", peak(&hosts[0])?);
 
     for end in ["kill", "shutdown"] {
@@ -113,14 +116,17 @@ fn large_state(dir: &Path, rows: u64) -> Result<(), Failure> {
     println!("a plain copy takes {:.1?}", began.elapsed());
     drop(copy);
 
+    let written = |host: &Process| host.usage().map(|usage| usage.written);
+    let before = [written(&hosts[0])?, written(&hosts[1])?];
     let began = Instant::now();
     let slowest = Duration::from_micros(hosts[0].ask("begin-move")?);
+    assert_eq!(hosts[1].ask("count")?, rows);
     println!(
-        "the snapshot takes {:.1?}, and the slowest command meanwhile {slowest:.1?}",
+        "a new replica serves after {:.1?}, and the slowest command meanwhile takes {slowest:.1?}",
         began.elapsed()
     );
-    assert_eq!(hosts[1].ask("count")?, rows);
-    println!("a new replica serves after {:.1?}", began.elapsed());
+    let share = |host| Ok::<_, Failure>((written(&hosts[host])? - before[host]) as f64 / bytes);
+    println!("the old host writes {:.2} times the state, the new one {:.2}", share(0)?, share(1)?);
     println!(
         "the peaks of the memory: {} MB on the old host, {} MB on the new one",
         peak(&hosts[0])?,
@@ -138,6 +144,7 @@ async fn serve(id: u64, parent: u32, dir: &Path) -> Result<(), Failure> {
         ("groups", &[count]) => fill_groups(&host, count).await,
         ("fill", &[rows]) => fill(&host, rows).await,
         ("write", &[seconds]) => write(&host, Duration::from_secs(seconds)).await,
+        ("merge", &[seconds]) => merge(&host, Duration::from_secs(seconds)).await,
         ("count", []) => Ok(large(&host).await.1),
         ("begin-move", []) => begin_move(&host).await,
         ("shutdown", []) => Ok((host.shutdown().await == kontiki::StopReason::Shutdown).into()),
@@ -199,22 +206,45 @@ async fn write(host: &Host<Store>, time: Duration) -> Result<u64, Failure> {
     Ok(count)
 }
 
-/// Begins to move the large group, and writes 100 times per second until its snapshot is complete.
-/// Returns the microseconds of the slowest command.
+/// Writes enough to cause merges. Returns the microseconds of the slowest command.
+async fn merge(host: &Host<Store>, time: Duration) -> Result<u64, Failure> {
+    let (node, rows) = large(host).await;
+    let began = Instant::now();
+    slowest_write(&node, rows, 50, || began.elapsed() >= time).await
+}
+
+/// Begins to move the large group, and writes until the new replica has the state. Returns the
+/// microseconds of the slowest command.
 async fn begin_move(host: &Host<Store>) -> Result<u64, Failure> {
     let (node, rows) = large(host).await;
     node.execute(random_key(rows)).await?;
-    let before = node.snapshot().await?;
+    node.snapshot().await?;
     let host = host.clone();
     tokio::spawn(async move {
         while let Err(HostError::TimedOut(_)) = host.move_replica(LARGE, 1, 2).await {}
     });
+    let has_state = || {
+        let status = node.status();
+        node.fencing_token().is_none() || status.peers.iter().any(|peer| peer.matched.0 > 0)
+    };
+    slowest_write(&node, rows, 1, has_state).await
+}
+
+/// Writes `count` rows 100 times per second. Returns the microseconds of the slowest time.
+async fn slowest_write(
+    node: &Node<Store>,
+    rows: u64,
+    count: usize,
+    is_done: impl Fn() -> bool,
+) -> Result<u64, Failure> {
+    let mut ticks = interval(Duration::from_millis(10));
     let mut slowest = Duration::ZERO;
-    while node.status().snapshot == before {
+    while !is_done() {
         let began = Instant::now();
-        node.execute(random_key(rows)).await?;
+        let outcomes = node.execute_many((0..count).map(|_| random_key(rows))).await;
+        outcomes.into_iter().collect::<Result<(), _>>()?;
         slowest = slowest.max(began.elapsed());
-        sleep(Duration::from_millis(10)).await;
+        ticks.tick().await;
     }
     Ok(slowest.as_micros() as u64)
 }

@@ -30,7 +30,7 @@ use tracing::Instrument;
 use crate::error::{ExecuteError, NotExecuted, StartError, StopReason};
 use crate::handle::Handle;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-pub(crate) use executing::{Panicked, conclude};
+pub(crate) use executing::conclude;
 pub(crate) use home::{Home, OldEntries};
 pub use reading::Changes;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]

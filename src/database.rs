@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `file` | creates and opens the file, and sets it aside if it is damaged |
 //! | `loss` | starts a replica whose state is gone |
-//! | `btree` | keeps ordered rows in redb |
+//! | `btree` | keeps ordered rows in redb, and buffers scattered writes |
 //! | `pages` | verifies each page that redb reads |
 //!
 //! The rules of saving are in the driver's `tables/database.rs`.
@@ -41,7 +41,7 @@ const CHECK_PAUSE: Duration = Duration::from_secs(10);
 /// The size of a step of scrubbing and the pause after it, which limit it to 4 MiB per second.
 const SCRUB_BYTES: usize = 256 << 10;
 const SCRUB_PAUSE: Duration = Duration::from_millis(62);
-/// The pause after all rows were read.
+/// The pause after all pages were read.
 const SCRUB_ROUND_PAUSE: Duration = Duration::from_secs(3600);
 
 /// An open database. Dropping it closes the file, even if handles of its replicas live on.
@@ -104,12 +104,14 @@ impl OpenDatabase {
         &self.0.database
     }
 
-    /// Saves, deletes and scrubs rows. Returns when the file has failed, with the reason to stop.
+    /// Saves, merges, deletes and scrubs rows. Returns when the file has failed, with the reason to stop.
     pub(crate) fn maintain(&self) -> impl Future<Output = StopReason> + Send + use<> {
         let worker = self.0.clone();
         async move {
             let work = async {
-                tokio::join!(worker.save(), worker.collect(), worker.scrub(), worker.check())
+                let changing =
+                    async { tokio::join!(worker.save(), worker.merge(), worker.collect()) };
+                tokio::join!(changing, worker.scrub(), worker.check())
             };
             tokio::select! {
                 biased;
@@ -158,6 +160,14 @@ impl Worker {
         }
     }
 
+    async fn merge(&self) {
+        loop {
+            self.until(|| self.file.needs_merge()).await;
+            let file = Arc::clone(&self.file);
+            drop(spawn_blocking(move || file.merge()).await); // The file keeps the error.
+        }
+    }
+
     async fn collect(&self) {
         loop {
             self.until(|| self.database.has_garbage()).await;
@@ -177,19 +187,24 @@ impl Worker {
         }
     }
 
-    /// Reads all rows slowly and repeatedly, to find damage while other members still have them.
+    /// Reads all pages slowly and repeatedly, to find damage while other members still have the rows.
     async fn scrub(&self) {
         self.until(|| self.file.exists()).await;
+        // Only the rows lead to the pages that are in use.
+        self.in_steps(|file, position| read_from(&*file.view().ok()?, position).ok()?).await;
         loop {
-            let mut next = Some(Position::default());
-            while let Some(position) = next {
-                sleep(SCRUB_PAUSE).await;
-                let file = Arc::clone(&self.file);
-                // The file keeps the error.
-                let step = spawn_blocking(move || read_from(&*file.view().ok()?, position).ok()?);
-                next = step.await.ok().flatten();
-            }
+            self.in_steps(TableFile::scrub).await;
             sleep(SCRUB_ROUND_PAUSE).await;
+        }
+    }
+
+    /// Repeats a step of scrubbing until it returns no further position. The file keeps its error.
+    async fn in_steps<P: Default + Send + 'static>(&self, step: fn(&TableFile, P) -> Option<P>) {
+        let mut next = Some(P::default());
+        while let Some(position) = next {
+            sleep(SCRUB_PAUSE).await;
+            let file = Arc::clone(&self.file);
+            next = spawn_blocking(move || step(&file, position)).await.ok().flatten();
         }
     }
 }

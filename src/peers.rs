@@ -9,6 +9,7 @@ pub(crate) mod wire;
 
 use std::fmt;
 use std::future::ready;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -49,6 +50,21 @@ pub trait Peers: Transport {
         outgoing.end(None);
     }
 
+    /// Returns whether [`send_snapshot`](Self::send_snapshot) can send a
+    /// [stream](SnapshotSource::is_stream) to `peer`. A durable state then needs no snapshot file. `false`
+    /// by default.
+    fn takes_streams(&self, peer: NodeId) -> bool {
+        let _ = peer;
+        false
+    }
+
+    /// Counts bytes of a state that travel in questions, as for a repair, against the rate limit of
+    /// snapshots. The future waits until they may be sent. It is ready at once by default.
+    fn pace_snapshot(&self, bytes: usize) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let _ = bytes;
+        Box::pin(ready(()))
+    }
+
     /// Cancels all snapshot transfers.
     fn cancel_snapshots(&self) {}
 
@@ -81,6 +97,9 @@ pub(crate) trait HostPeers: Peers {
     /// Works like [`ask`](Peers::ask), but the question may wait without delaying others.
     fn ask_on_line(&self, host: NodeId, question: Bytes) -> Asking;
 
+    /// Returns the size of a chunk that suits the rate limit of snapshots, up to `bytes_max`.
+    fn snapshot_chunk_bytes(&self, bytes_max: usize) -> usize;
+
     /// Sends and removes the messages. Must not block.
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>);
 }
@@ -108,7 +127,16 @@ pub struct OutgoingSnapshot {
     ended: Option<Ended>,
 }
 
-type Ended = Box<dyn FnOnce(Option<LogPosition>) + Send>;
+type Ended = Box<dyn FnOnce(Sent) + Send>;
+
+/// The end of a transfer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Sent {
+    /// The last entry of the snapshot that the peer now has, or `None` if the transfer failed.
+    Ended(Option<LogPosition>),
+    /// The peer has refused a stream.
+    NeedsFile,
+}
 
 impl OutgoingSnapshot {
     /// Creates a transfer. `ended` is called once, with the last entry of the snapshot that the
@@ -119,25 +147,42 @@ impl OutgoingSnapshot {
         source: Arc<dyn SnapshotSource>,
         ended: impl FnOnce(Option<LogPosition>) + Send + 'static,
     ) -> Self {
+        Self::reporting(peer, term, source, |sent| match sent {
+            Sent::Ended(last) => ended(last),
+            Sent::NeedsFile => ended(None),
+        })
+    }
+
+    pub(crate) fn reporting(
+        peer: NodeId,
+        term: Term,
+        source: Arc<dyn SnapshotSource>,
+        ended: impl FnOnce(Sent) + Send + 'static,
+    ) -> Self {
         Self { peer, term, source, ended: Some(Box::new(ended)) }
     }
 
     /// Reports the end of the transfer. `last` is the last entry of the snapshot that the peer now
     /// has durably, or `None` if the transfer failed.
     pub fn end(mut self, last: Option<LogPosition>) {
-        self.tell(last);
+        self.tell(Sent::Ended(last));
     }
 
-    fn tell(&mut self, last: Option<LogPosition>) {
+    /// Reports that the peer has refused a [stream](SnapshotSource::is_stream). The node then sends a file.
+    pub fn need_file(mut self) {
+        self.tell(Sent::NeedsFile);
+    }
+
+    fn tell(&mut self, sent: Sent) {
         if let Some(ended) = self.ended.take() {
-            ended(last);
+            ended(sent);
         }
     }
 }
 
 impl Drop for OutgoingSnapshot {
     fn drop(&mut self) {
-        self.tell(None);
+        self.tell(Sent::Ended(None));
     }
 }
 

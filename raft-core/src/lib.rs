@@ -20,6 +20,7 @@
 //! | Membership changes (§6, thesis §4) | `leader/membership.rs`, `membership/change.rs` |
 //! | Leadership transfer (thesis §3.10) | `leader/transfer.rs` |
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
+//! | Offering, resuming and publishing a snapshot | `transfer.rs` |
 //! | A disk that went back in time | `raft/reports.rs` |
 //! | Sleep of idle groups | `raft/sleep.rs`, `leader/quiet.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
@@ -60,6 +61,8 @@ mod report;
 mod retention;
 pub mod run;
 mod saved;
+#[doc(hidden)]
+pub mod transfer;
 mod untracked;
 mod view;
 mod vote;

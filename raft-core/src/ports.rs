@@ -119,6 +119,18 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Returns an error if the disk fails.
     fn receive(&self, offer: &SnapshotOffer) -> Result<Box<dyn SnapshotSink>, SnapshotStoreError>;
 
+    /// Starts writing a [stream](SnapshotSource::is_stream) from a peer. Its sink stays open while the
+    /// transfer is resumed, and must delete its bytes if it is dropped before it is published.
+    ///
+    /// Returns `None` by default. The peer then writes a file, and sends that.
+    fn receive_stream(
+        &self,
+        snapshot: &Snapshot,
+    ) -> Option<Result<Box<dyn SnapshotSink>, SnapshotStoreError>> {
+        let _ = snapshot;
+        None
+    }
+
     /// Removes all snapshots older than `last` and all incomplete ones. Call this only once the
     /// log's mark of the snapshot at `last` is durable.
     ///
@@ -143,6 +155,18 @@ pub trait SnapshotSource: Send + Sync + 'static {
     /// # Errors
     /// Returns an error if the disk fails or the data is damaged.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, SnapshotStoreError>;
+
+    /// Returns whether the state is encoded while it is read. A stream is read in order, and ends with a
+    /// read of no bytes. Its length is that of the bytes read so far, and it has no checksum. A transport
+    /// gets a stream only if it asks for streams. `false` by default.
+    fn is_stream(&self) -> bool {
+        false
+    }
+
+    /// Tells a stream that the receiver has the bytes before `offset`. The later ones can be read again.
+    fn release(&self, offset: u64) {
+        let _ = offset;
+    }
 }
 
 /// A snapshot that is being written. If it is dropped before it is published, a received snapshot

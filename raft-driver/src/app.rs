@@ -163,6 +163,17 @@ pub enum Rejected {
     /// The state machine panicked on the command, or its response cannot be encoded.
     #[error("the command was rejected: the state machine panicked; see the log of a node")]
     Panicked,
+    /// The command has written a key beyond [`KEY_BYTES_MAX`](crate::tables::KEY_BYTES_MAX) to a table.
+    #[error("the command was rejected: a key for a table exceeds 4 KiB; use a shorter key")]
+    KeyTooLarge,
+    /// The command has written a value beyond [`VALUE_BYTES_MAX`](crate::tables::VALUE_BYTES_MAX).
+    #[error(
+        "the command was rejected: a value for a table exceeds 8 MiB; split it into several rows"
+    )]
+    ValueTooLarge,
+    /// The writes of the command exceed [`COMMAND_BYTES_MAX`](crate::tables::COMMAND_BYTES_MAX).
+    #[error("the command was rejected: it writes more than 64 MiB to its tables; split it")]
+    TooManyWrites,
 }
 
 #[cfg(test)]

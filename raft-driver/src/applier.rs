@@ -75,6 +75,15 @@ struct Replica<S> {
     machine: S,
     /// The last index whose effects are in the state.
     index: Index,
+    /// False during a change of the state, and after one has failed.
+    is_whole: bool,
+}
+
+impl<S> Replica<S> {
+    fn change<T, E>(&mut self, change: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
+        let was_whole = std::mem::take(&mut self.is_whole);
+        change(self).inspect(|_| self.is_whole = was_whole)
+    }
 }
 
 impl<S: StateMachine, L: LogReader> Applier<S, L> {
@@ -82,7 +91,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
     /// restores the state from `snapshots`.
     pub fn new(machine: S, reader: L, snapshots: Arc<dyn SnapshotStore>) -> Self {
         let index = machine.applied();
-        Self { replica: Mutex::new(Replica { machine, index }), reader, snapshots }
+        Self { replica: Mutex::new(Replica { machine, index, is_whole: true }), reader, snapshots }
     }
 
     /// Calls `look` with the state machine, between two tasks.
@@ -114,9 +123,12 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
             // A poisoned lock is harmless: the node stops after a panic.
             let mut replica = self.replica.lock().unwrap_or_else(PoisonError::into_inner);
             match task {
-                Task::Apply(batch) => self.apply(&mut replica, batch),
-                Task::Install(last) => self.install(&mut replica, last),
-                Task::Capture => Ok(TaskOutput::Captured(capture(&replica))),
+                Task::Apply(batch) => replica.change(|replica| self.apply(replica, batch)),
+                Task::Install(last) => replica.change(|replica| self.install(replica, last)),
+                Task::Capture if replica.is_whole => Ok(TaskOutput::Captured(capture(&replica))),
+                Task::Capture => {
+                    Ok(TaskOutput::Captured(Err("the state machine has failed".into())))
+                }
             }
         }));
         done.unwrap_or_else(|panic| Err(TaskError::Machine(describe(&*panic))))
@@ -232,7 +244,7 @@ impl<W, S: StateMachine> Feed<'_, W, S> {
         let Some(newest) = entries.last() else { return Ok(0) };
         let held = entries.partition_point(|entry| entry.index <= self.replica.index);
         let entries = &entries[held..];
-        let Replica { machine, index } = &mut *self.replica;
+        let Replica { machine, index, .. } = &mut *self.replica;
         if entries.is_empty() {
             return Ok(0);
         }

@@ -19,6 +19,7 @@ mod retry;
 mod sleep;
 mod snapshot_calls;
 mod snapshots;
+mod streams;
 mod work;
 
 use std::collections::VecDeque;
@@ -74,6 +75,8 @@ pub struct Driver<W> {
     applying: Index,
     /// The last index that may be passed to the apply thread.
     applicable: Index,
+    /// True while no entries are passed to the apply thread.
+    holds_entries: bool,
     batches: usize,
     replay: ReplayPace,
     installs: usize,
@@ -138,6 +141,7 @@ impl<W> Driver<W> {
             confirmed: VecDeque::new(),
             applying: applied,
             applicable: applied,
+            holds_entries: false,
             batches: 0,
             replay: ReplayPace::new(),
             installs: 0,
@@ -307,7 +311,7 @@ impl<W> Driver<W> {
                 Event::Timer // The core is not concerned.
             }
             Input::SnapshotReceived { from, term, snapshot } => {
-                self.snapshots.on_file(now, snapshot.last);
+                self.snapshots.on_received(now, snapshot.last);
                 Event::SnapshotReceived { from, term, snapshot }
             }
             Input::SnapshotDamaged => {
@@ -451,7 +455,7 @@ impl<W> Driver<W> {
             Effect::Install { last } => self.install(last, work),
             Effect::SendSnapshot { peer, term, at_least } => {
                 let wanted = SnapshotRequest { peer, term, at_least };
-                self.snapshots.on_wanted(wanted, self.raft.base(), &mut work.snapshots);
+                self.snapshots.on_wanted(now, wanted, self.raft.base(), &mut work.snapshots);
             }
             Effect::CancelSnapshots => self.snapshots.on_cancelled(&mut work.snapshots),
             Effect::Load { peer, first, last, bytes_max } => {
@@ -532,7 +536,8 @@ impl<W> Driver<W> {
             }
             self.install(last, work);
         }
-        while self.applying < self.applicable && self.batches < APPLY_BATCHES_MAX {
+        let batches_max = if self.holds_entries { 0 } else { APPLY_BATCHES_MAX };
+        while self.applying < self.applicable && self.batches < batches_max {
             let first = self.applying.next();
             let entries = self.raft.recent_entries(first, self.applicable, APPLY_BYTES_MAX);
             let last = match &entries {

@@ -70,7 +70,9 @@ pub trait StateMachine: Send + 'static {
 
     /// Returns the present state as bytes for [`restore`](Self::restore). Another thread reads them
     /// while more entries are applied, which must not change them. This method must return quickly,
-    /// however large the state is; reading the bytes may take long.
+    /// however large the state is; reading the bytes may take long. If the machine is
+    /// [durable](Self::durable), a peer waits for the bytes after the first MiB, and the transfer begins
+    /// again if none come for 30 seconds.
     ///
     /// # Errors
     /// The state cannot be read. No snapshot is taken; the engine tries again later.

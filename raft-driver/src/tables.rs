@@ -9,6 +9,7 @@
 //! | `rows` | the rows of one replica, and the undoing of a command |
 //! | `scan` | merges recent and stored rows |
 //! | `stream` | the rows in a snapshot |
+//! | `snapshots` | receives a snapshot into the database |
 //! | `database` | saves, loads and deletes the states of a process |
 //!
 //! Serde sees only the totals of the tables. They include a sum over all rows, so replicas compare
@@ -18,6 +19,7 @@ pub(crate) mod database;
 mod key;
 pub(crate) mod rows;
 mod scan;
+mod snapshots;
 pub(crate) mod stream;
 
 use std::collections::BTreeMap;
@@ -29,7 +31,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::app::encode_row;
+use crate::app::{Rejected, encode_row};
 use crate::codec::Encoding;
 pub use key::{AsKey, Key, KeyRange};
 use rows::{HASH_BYTES, Rows};
@@ -119,7 +121,7 @@ impl Tables {
     /// # Panics
     /// The value would not come back as it is, or the [key](KEY_BYTES_MAX), the
     /// [value](VALUE_BYTES_MAX) or the [command](COMMAND_BYTES_MAX) is too large. As with any panic,
-    /// the command is rejected and has no effect.
+    /// the command is rejected and has no effect. The caller's [`Rejected`] names the limit.
     pub fn insert<K: Key, V: Serialize + DeserializeOwned>(
         &mut self,
         table: Table<K, V>,
@@ -130,14 +132,14 @@ impl Tables {
         let key = key.after(self.prefix(table));
         let (mut row, hash) = encode_row(value, HASH_BYTES)
             .unwrap_or_else(|error| panic!("cannot store a value in the table `{name}`: {error}"));
-        for (part, bytes, max) in [
-            ("key", key.len() - 1 - name.len(), KEY_BYTES_MAX),
-            ("value", row.len() - HASH_BYTES, VALUE_BYTES_MAX),
+        for (part, bytes, max, limit) in [
+            ("key", key.len() - 1 - name.len(), KEY_BYTES_MAX, Rejected::KeyTooLarge),
+            ("value", row.len() - HASH_BYTES, VALUE_BYTES_MAX, Rejected::ValueTooLarge),
         ] {
-            assert!(
-                bytes <= max,
-                "a {part} for the table `{name}` has {bytes} bytes; use at most {max}"
-            );
+            if bytes > max {
+                self.rows().on_exceeded(limit);
+                panic!("a {part} for the table `{name}` has {bytes} bytes; use at most {max}");
+            }
         }
         row[..HASH_BYTES].copy_from_slice(&xxh3_64_with_seed(&key, hash).to_le_bytes());
         self.write(table, &key, Some(&row))

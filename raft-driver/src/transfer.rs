@@ -1,35 +1,24 @@
-//! The rules for moving a state in chunks, for the engine and the simulators. It is not a stable API.
+//! The parts with which the engine and the simulators move a state in chunks. It is not a stable API.
 //!
-//! ```text
-//!   Sender                     Receiver
-//!     │ offer ──────────────────▶ │  begins, or resumes after the bytes that it has
-//!     │ ◀──────────── received: n │
-//!     │ chunks from n on ───────▶ │  writes them; the last one publishes the snapshot
-//!     │ ◀──────────── received: m │
-//!     │ ◀────────────── delivered │
-//! ```
-//! After a loss, the sender repeats its offer. The [`Window`] decides the size and the number of the
-//! chunks in flight, also for a diverged replica that fetches a state.
+//! | part | job |
+//! |---|---|
+//! | [`Sender`], [`Receiver`] | offer, resume and publish a snapshot; they are in the core, for the transport |
+//! | [`Stream`] | reads a captured state once, and keeps the chunks in flight |
+//! | [`Window`] | decides the size and the number of the chunks in flight |
 
-mod receiver;
-mod sender;
+mod stream;
 mod window;
 
-pub use receiver::{Handled, Incident, Receiver};
-pub use sender::{Sender, Step};
+use std::time::Duration;
+
+pub use kontiki_core::transfer::{Extent, Handled, Incident, Receipt, Receiver, Sender, Step};
+pub use stream::{Stream, StreamSource};
 pub use window::{STALL_TIMEOUT, Window, time_on_slow_link};
 
-/// The receiver's answer to an offer or a chunk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Receipt {
-    /// The receiver has this many bytes, and needs a further chunk, which may be empty.
-    Received(u64),
-    /// The snapshot is durable.
-    Delivered,
-    /// The receiver cannot continue or publish the snapshot. Another offer may succeed.
-    Failed,
-    /// The receiver does not want the snapshot.
-    Refused,
-    /// The host of the receiver has no free place.
-    Busy,
+/// The time without progress for which the transfer of a hosted group, or that for a repair, is resumed.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Returns the checksum with which a chunk of a stream travels.
+pub fn checksum(chunk: &[u8]) -> u32 {
+    crc32c::crc32c(chunk)
 }

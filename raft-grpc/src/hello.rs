@@ -21,6 +21,8 @@ pub(crate) const QUESTIONS_REVISION: u32 = 2;
 pub(crate) const KINSHIP_REVISION: u32 = 3;
 /// The first revision whose nodes read runs of commands, in a message and in a log.
 pub(crate) const RUNS_REVISION: u32 = 4;
+/// The first revision that takes a snapshot as a stream.
+pub(crate) const STREAMS_REVISION: u32 = 4;
 const KEY: &str = "kontiki-hello-bin";
 
 /// The first message in each direction of a stream, sent as metadata.

@@ -1,19 +1,8 @@
-//! Snapshot transfers. Each uses its own stream and connection, so it does not delay messages.
+//! Carries the snapshot transfers of [`kontiki_core::transfer`], which has their rules. Each uses its own
+//! stream and connection, so it does not delay messages.
 //!
-//! ```text
-//!  sender                                         receiver
-//!    ── offer: term, transfer, last entry, length, checksum ──►  store.receive
-//!    ◄────────── received: 0, or the offset to resume at ──────  sink.offset
-//!    ── chunk at that offset, with its checksum ──────────────►  sink.write
-//!    ◄────────── received: offset of the next chunk ───────────
-//!      … a window of chunks in flight …
-//!    ◄────────── delivered ────────────────────────────────────  sink.publish: checked, durable
-//! ```
-//! After a broken connection, the sender repeats its offer and the receiver replies with the offset
-//! to resume at. If the snapshot cannot be published, for example because its checksum is wrong,
-//! the sender starts a new transfer. The receiver handles one transfer at a time and rejects offers
-//! of an older term than it has seen, so the snapshots of an old and a new leader never mix. All
-//! disk access runs on blocking threads.
+//! Every chunk travels with its checksum, and several are in flight. After a broken connection, the sender
+//! connects again and repeats its offer. All disk access runs on blocking threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -74,7 +63,7 @@ impl Progress {
         TransferStats {
             last: self.last,
             bytes,
-            bytes_total: self.bytes_total,
+            bytes_total: self.bytes_total.max(bytes),
             bytes_per_second: (here as f64 / seconds) as u64,
         }
     }

@@ -72,7 +72,7 @@ pub struct TransferStats {
     pub last: LogPosition,
     /// The number of bytes that have arrived.
     pub bytes: u64,
-    /// The size of the snapshot in bytes.
+    /// The size of the snapshot in bytes. For a stream, it equals `bytes`.
     pub bytes_total: u64,
     /// The average rate since the transfer was started or resumed.
     pub bytes_per_second: u64,

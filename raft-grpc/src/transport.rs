@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use crate::accept::Connections;
 use crate::address;
 use crate::config::{Config, ConfigError, Identity};
-use crate::hello::{ADMIN_REVISION, RUNS_REVISION};
+use crate::hello::{ADMIN_REVISION, RUNS_REVISION, STREAMS_REVISION};
 use crate::host::HostInbound;
 use crate::kinship::Standing;
 use crate::link;
@@ -187,6 +187,18 @@ impl GrpcTransport {
         snapshot::send(&self.shared, peer, term, source)
     }
 
+    /// Returns the size of a chunk that the [rate limit](Config::snapshot_bytes_per_second) lets pass in a
+    /// fraction of a second, up to `bytes_max`.
+    pub fn snapshot_chunk_bytes(&self, bytes_max: usize) -> usize {
+        self.shared.rate_limit.chunk_bytes(bytes_max)
+    }
+
+    /// Counts bytes of a state that travel in questions against the rate limit of snapshots. The future
+    /// waits until they may be sent.
+    pub fn pace_snapshot(&self, bytes: usize) -> impl Future<Output = ()> + Send + use<> {
+        self.shared.rate_limit.acquire(bytes as u64)
+    }
+
     /// Cancels all outgoing transfers.
     pub fn cancel_snapshots(&self) {
         for peer in self.shared.peers().by_id.values() {
@@ -261,6 +273,11 @@ impl GrpcTransport {
     /// Returns whether the peer is connected, and runs a release that reads the newest format of the log.
     pub fn is_upgraded(&self, peer: NodeId) -> bool {
         self.shared.peer(peer).is_some_and(|peer| peer.has_revision(RUNS_REVISION))
+    }
+
+    /// Returns whether the peer takes a snapshot as a stream, as far as its last handshake tells.
+    pub fn takes_streams(&self, peer: NodeId) -> bool {
+        self.shared.peer(peer).is_some_and(|peer| !peer.is_older_than(STREAMS_REVISION))
     }
 
     /// Returns the validity of the certificates and revocation lists that are in use.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use kontiki_core::Membership;
 
-use crate::disk::{Access, Disk, DiskLock, list_or_empty, read_full};
+use crate::disk::{Access, Disk, DiskLock, list_or_empty, read_stored};
 use crate::error::{CreateError, DiskError, OpenError};
 use crate::map::Map;
 use crate::meta::{Copies, Meta, NAMES, Records, SyncMark};
@@ -193,7 +193,7 @@ pub(crate) fn holds_batches(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskErr
         };
         loop {
             let failed = |error| DiskError::new("read", &path, offset, error);
-            let read = read_full(&*file, &mut chunk, offset).map_err(failed)?;
+            let read = read_stored(&*file, &mut chunk, offset).map_err(failed)?;
             if !chunk[..read].chunks(SECTOR_BYTES).all(is_zero) {
                 return Ok(true);
             }

@@ -13,8 +13,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 mod real;
+mod unreadable;
 
 pub use real::RealDisk;
+pub(crate) use unreadable::has_unreadable_page;
+pub use unreadable::{OnDevice, read_stored};
 
 /// A file system.
 pub trait Disk: Debug + Send + Sync + 'static {
@@ -53,6 +56,11 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Reads into `buffer` from `offset`. Returns the number of bytes read, which is zero at the
     /// end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Works like [`read_at`](Self::read_at), but bypasses the cache of the operating system where that is
+    /// possible, so that it meets the damage on the device. The default uses the cache.
+    fn read_from_device(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.read_at(buffer, offset)
+    }
     /// Writes from `buffer` at `offset`. Returns the number of bytes written.
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize>;
     /// Makes the written data and the file length durable.

@@ -184,7 +184,7 @@ pub use backup::{Archive, ArchiveWriter, copy_snapshot};
 pub use backup::{Backup, BackupError, BackupWriter, Restore};
 pub use disk::{Access, Disk, DiskFile, DiskLock, RealDisk};
 #[doc(hidden)]
-pub use disk::{list_or_empty, read_full, write_full};
+pub use disk::{OnDevice, list_or_empty, read_full, read_stored, write_full};
 pub use error::{
     CreateError, Damage, DiskError, OpenError, OptionsError, RecoverError, SnapshotError, WalError,
 };

@@ -42,7 +42,7 @@ use kontiki_core::{
 
 use crate::Identity;
 use crate::check::crc;
-use crate::disk::{Access, Disk, DiskFile, read_full, write_full};
+use crate::disk::{Access, Disk, DiskFile, has_unreadable_page, read_stored, write_full};
 use crate::error::DiskError;
 use crate::frame::{NUMBER_MAX, Promise, u32_at, u64_at};
 use crate::preamble::{self, Preamble};
@@ -214,10 +214,19 @@ impl Meta {
                 }
                 Err(other) => return Err(error("open")(other)),
             };
-            if file.len().map_err(error("open"))? != bytes.len() as u64 {
-                file.set_len(bytes.len() as u64).map_err(error("resize"))?;
+            let overwrite = || {
+                if file.len().map_err(error("open"))? != bytes.len() as u64 {
+                    file.set_len(bytes.len() as u64).map_err(error("resize"))?;
+                }
+                write_full(&*file, &bytes, 0).map_err(error("write"))
+            };
+            match overwrite() {
+                // The system reads a page before it changes a part of it.
+                Err(_) if has_unreadable_page(&*file) => {
+                    file.set_len(0).map_err(error("resize")).and_then(|()| overwrite())?;
+                }
+                written => written?,
             }
-            write_full(&*file, &bytes, 0).map_err(error("write"))?;
             file.sync_data().map_err(error("sync"))?;
         }
         if made {
@@ -319,7 +328,7 @@ impl Repair {
 fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     let file = disk.open(path, Access::Read)?;
     let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
-    let read = read_full(&*file as &dyn DiskFile, &mut bytes, 0)?;
+    let read = read_stored(&*file as &dyn DiskFile, &mut bytes, 0)?;
     bytes.truncate(read);
     Ok(bytes)
 }

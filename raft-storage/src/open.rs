@@ -417,9 +417,12 @@ fn zero_torn_tail(last: &ReplayedSegment, tail: &Tail) -> Result<Option<String>,
     )))
 }
 
-/// Splits a range of sectors into chunks, each given as byte offset and length.
+/// Splits a range of sectors into chunks, each given as byte offset and length. Two chunks never share a
+/// page, because only a write of the whole page replaces a bad sector.
 pub(crate) fn chunks(first_sector: u64, end_sector: u64) -> impl Iterator<Item = (u64, usize)> {
     let (start, end) = (first_sector * SECTOR_BYTES as u64, end_sector * SECTOR_BYTES as u64);
-    let starts = (start..end).step_by(CHUNK_BYTES as usize);
-    starts.map(move |offset| (offset, CHUNK_BYTES.min(end - offset) as usize))
+    let end_of = move |offset: u64| (offset + 1).next_multiple_of(CHUNK_BYTES).min(end);
+    let starts = std::iter::successors(Some(start), move |offset| Some(end_of(*offset)));
+    let starts = starts.take_while(move |offset| *offset < end);
+    starts.map(move |offset| (offset, (end_of(offset) - offset) as usize))
 }

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use kontiki_core::{Entries, HardState, Index, LogPosition, RepairTarget, SnapshotMark};
 use kontiki_core::{SnapshotSource, TermRuns, Ticket, Write};
 
-use crate::disk::{Access, Disk, read_full, write_full};
+use crate::disk::{Access, Disk, read_stored, write_full};
 use crate::error::{Damage, DiskError, OpenError, SnapshotError, WalError};
 use crate::log_end::{self, LogEnd};
 use crate::meta::{Meta, Repair, RepairKind, SyncMark};
@@ -246,7 +246,7 @@ fn truncate_segment(
         let copy = disk.create(&dir.join(COPY_NAME)).map_err(error("copy", 0))?;
         for (offset, length) in chunks(0, sectors) {
             chunk.resize(length, 0);
-            let read = read_full(&*file, &mut chunk, offset).map_err(error("read", offset))?;
+            let read = read_stored(&*file, &mut chunk, offset).map_err(error("read", offset))?;
             write_full(&*copy, &chunk[..read], offset).map_err(error("copy", offset))?;
         }
         copy.sync_data().map_err(error("copy", 0))?;
@@ -255,7 +255,7 @@ fn truncate_segment(
     }
     for (offset, length) in chunks(end, sectors) {
         chunk.resize(length, 0);
-        let read = read_full(&*file, &mut chunk, offset).map_err(error("read", offset))?;
+        let read = read_stored(&*file, &mut chunk, offset).map_err(error("read", offset))?;
         if !chunk[..read].chunks(SECTOR_BYTES).all(is_zero) {
             chunk.fill(0);
             write_full(&*file, &chunk[..read], offset).map_err(error("zero", offset))?;

@@ -1,5 +1,6 @@
 //! Verifies old segments and the newest snapshot in small steps, so that damage is found while
-//! other members still have the data.
+//! other members still have the data. It reads the device, because the cache of the operating system may
+//! hide damage until the next reboot.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -7,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use kontiki_core::{LogPosition, ReplicaId};
 
-use crate::disk::read_full;
+use crate::disk::{OnDevice, read_stored};
 use crate::error::{Damage, SnapshotError, WalError};
 use crate::map::Map;
 use crate::reader::lock;
@@ -90,7 +91,9 @@ impl Scrubber {
                     None => return Ok(Scrubbed::All),
                 },
                 Work::Segment { segment, sector, is_past_end } => {
-                    self.segment(segment, sector, is_past_end)?
+                    let scrubbed = self.segment(Arc::clone(&segment), sector, is_past_end);
+                    // The next start must meet the damage too, or it would not repair it.
+                    scrubbed.inspect_err(|_| segment.file.uncache(segment.bytes()))?
                 }
                 Work::Groups(mut round) => {
                     let read = round.step(&mut self.chunk, &mut self.damaged);
@@ -150,7 +153,7 @@ impl Scrubber {
         }
         let offset = sector * SECTOR_BYTES as u64;
         self.chunk.resize(CHUNK_BYTES.min((segment.bytes() - offset) as usize), 0);
-        let read = read_full(&*segment.file, &mut self.chunk, offset)
+        let read = read_stored(&OnDevice(&*segment.file), &mut self.chunk, offset)
             .map_err(|error| segment.error("read", offset, error))?;
         if read < self.chunk.len() {
             return Err(damage(segment.path.clone(), offset, "the segment is too short"));
@@ -176,7 +179,7 @@ impl Scrubber {
     }
 
     fn header(&self, segment: &Segment) -> Result<(), WalError> {
-        match Header::read(&*segment.file) {
+        match Header::read(&OnDevice(&*segment.file)) {
             Ok((header, _)) if header.number == segment.number => Ok(()),
             Err(HeaderError::Disk(error)) => Err(segment.error("read", 0, error).into()),
             Err(HeaderError::Newer(_)) if segments::has_header(segment, self.files.identity())? => {
@@ -193,7 +196,7 @@ impl Scrubber {
         if block >= source.blocks() {
             return Ok(0);
         }
-        source.read_block(block, &mut self.chunk)?;
+        source.scrub_block(block, &mut self.chunk)?;
         self.work = Work::Snapshot { source, block: block + 1 };
         Ok(self.chunk.len() as u64)
     }

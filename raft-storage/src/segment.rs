@@ -27,7 +27,7 @@ use kontiki_core::NodeId;
 
 use crate::Identity;
 use crate::check::crc;
-use crate::disk::{Disk, DiskFile, read_full, write_full};
+use crate::disk::{Disk, DiskFile, read_stored, write_full};
 use crate::error::DiskError;
 use crate::frame::{NUMBER_MAX, u32_at, u64_at};
 use crate::preamble::{self, Preamble};
@@ -113,7 +113,7 @@ impl Header {
     /// Reads the header of a file. Returns it with its length in sectors.
     pub(crate) fn read(file: &dyn DiskFile) -> Result<(Self, u64), HeaderError> {
         let mut bytes = vec![0; SECTOR_BYTES];
-        let read = read_full(file, &mut bytes, 0).map_err(HeaderError::Disk)?;
+        let read = read_stored(file, &mut bytes, 0).map_err(HeaderError::Disk)?;
         match preamble::read(&bytes[..read], MAGIC) {
             Preamble::Known => {}
             Preamble::Newer(format) => return Err(HeaderError::Newer(format)),
@@ -127,7 +127,7 @@ impl Header {
         // The file size limits how much memory a damaged length can allocate.
         let rest = file.len().map_err(HeaderError::Disk)?;
         bytes.resize(length.min(usize::try_from(rest).unwrap_or(length)), 0);
-        let read = read_full(file, &mut bytes, 0).map_err(HeaderError::Disk)?;
+        let read = read_stored(file, &mut bytes, 0).map_err(HeaderError::Disk)?;
         let header = (read == length).then(|| Self::decode(&bytes)).flatten();
         header.map(|header| (header, u64::from(sectors))).ok_or(HeaderError::Bad)
     }

@@ -212,6 +212,13 @@ impl SnapshotStore for Snapshots {
         Ok(Box::new(Sink::receiving(Arc::clone(&self.place), path, offer, turn)?))
     }
 
+    fn receive_stream(
+        &self,
+        snapshot: &Snapshot,
+    ) -> Option<Result<Box<dyn SnapshotSink>, StoreError>> {
+        Some(self.build(snapshot))
+    }
+
     fn retain(&self, last: LogPosition) -> Result<(), StoreError> {
         Ok(self.place.remove(|name| match name {
             Name::Whole(other) => other.index < last.index,

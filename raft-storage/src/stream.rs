@@ -6,7 +6,7 @@
 use kontiki_core::run;
 
 use crate::check::Crc32c;
-use crate::disk::read_full;
+use crate::disk::read_stored;
 use crate::error::DiskError;
 use crate::frame::{Frame, FrameError, HEADER_BYTES, NUMBER_MAX};
 use crate::sector::{DATA_BYTES, HEAD_BYTES, SECTOR_BYTES, SectorState, first_record, state_of};
@@ -232,7 +232,7 @@ impl<'a> Stream<'a> {
             self.chunk_sectors = (self.chunk_sectors * 2).min(CHUNK_SECTORS_MAX);
             self.chunk.resize(count as usize * SECTOR_BYTES, 0);
             let offset = sector * SECTOR_BYTES as u64;
-            let read = read_full(&*self.segment.file, &mut self.chunk, offset)
+            let read = read_stored(&*self.segment.file, &mut self.chunk, offset)
                 .map_err(|error| self.segment.error("read", offset, error))?;
             (self.first, self.end) = (sector, sector + (read / SECTOR_BYTES) as u64);
             self.checked = None;

@@ -38,7 +38,7 @@ use net::{limits, listener};
 use node::backend::Backend;
 use node::bootstrap::Origin;
 use node::replica::Replica;
-use node::{corruption, data_dir, readiness};
+use node::{corruption, data_dir, readiness, rebuild};
 use observe::audit::AuditFile;
 use observe::service_manager::ServiceManager;
 use observe::trace::TraceFile;
@@ -184,7 +184,11 @@ async fn run_once(
     drain(&mut pages, CLIENTS_END_MAX).await;
     drop(api_tasks);
     drop((trace, audit_file)); // Completes the files.
-    match (reader.failure(), outcome, reason) {
+    let failure = match reader.failure() {
+        Some(error) => Some(rebuild::examine(&api.config, error).await),
+        None => None,
+    };
+    match (failure, outcome, reason) {
         (Some(error), Err(_), _) if error.is_damage() => Ok(Ended::Damaged(error)),
         (Some(error), ..) => Err(failed(error)),
         (None, Ok(()), StopReason::Shutdown) => Ok(Ended::Requested),

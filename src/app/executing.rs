@@ -149,7 +149,10 @@ impl<A: App> Service<A> {
     }
 
     async fn reject(&self, panicked: Panicked, deadline: Instant) -> ExecuteError {
-        Panicked::error(self.propose(&panicked.rejection(), deadline).await == Ok(true))
+        if self.propose(&panicked.rejection(), deadline).await != Ok(true) {
+            return ExecuteError::Unknown;
+        }
+        NotExecuted::Rejected(self.look(|replica| replica.cause_of_panic(panicked.0)).await).into()
     }
 }
 
@@ -157,21 +160,12 @@ impl<A: App> Service<A> {
 pub(crate) type Concluded<A> = Result<Result<<A as App>::Response, ExecuteError>, Panicked>;
 
 /// A command that has panicked at this index. Its caller may hear of that once the rejection is final.
-pub(crate) struct Panicked(Index);
+pub(crate) struct Panicked(pub(crate) Index);
 
 impl Panicked {
     /// Returns the entry that makes the rejection final.
     pub(crate) fn rejection(&self) -> Control {
         Control::Reject { index: self.0.0 }
-    }
-
-    /// Returns the error for the caller, depending on whether that entry has taken effect.
-    pub(crate) fn error(is_final: bool) -> ExecuteError {
-        if is_final {
-            NotExecuted::Rejected(Rejected::Panicked).into()
-        } else {
-            ExecuteError::Unknown
-        }
     }
 }
 

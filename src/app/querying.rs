@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use kontiki_core::Index;
+use kontiki_driver::codec::encode;
 use kontiki_driver::protocol::{AnyQuery, Replica};
 use kontiki_driver::{App, View};
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,9 @@ use crate::error::ReadError;
 
 /// The longest time for which one attempt waits for a change.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The name of the query for the reason why a command has panicked. Every replica answers it, for the
+/// index of its [stale](Consistency::Stale) read.
+pub(crate) const CAUSE_OF_PANIC: &str = "\0cause of panic";
 
 /// One attempt at a query.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -86,6 +90,10 @@ impl<A: App> Service<A> {
     ) -> Queried {
         if !sender.accepts(app, AppId::of::<A>()) {
             return Queried::OtherApp(type_name::<A>().to_owned());
+        }
+        if let (CAUSE_OF_PANIC, Consistency::Stale { at_least }) = (&*call.name, call.consistency) {
+            let cause = self.look(|replica| replica.cause_of_panic(at_least)).await;
+            return Queried::Answered(encode(&cause).expect("it is plain data"));
         }
         let mut named = A::QUERIES.iter().filter(|it| it.name() == call.name);
         let (Some(query), None) = (named.next(), named.next()) else {

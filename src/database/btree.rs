@@ -1,33 +1,64 @@
-//! Keeps the rows of all spaces in one table of redb. A key begins with its space, as u64, big-endian.
+//! Keeps the rows of all spaces in redb. A key begins with its space, as u64, big-endian.
+//!
+//! A write to a B-tree rewrites a whole page. So scattered writes are buffered in sorted *runs*, and reach
+//! the *base* once they are dense enough to share its pages:
+//!
+//! ```text
+//!   a save ──scattered rows──▶ run ──6 of them──▶ run ──6──▶ run ──6──▶ run
+//!     │                         └─────────────────┴──────────┴──────────┴──▶ sweep, in the order of the keys
+//!     └──dense or large rows──────────────────────────────────────────────▶ base
+//! ```
+//! A read takes the newest run that has its key, and otherwise the base. Whatever enters the base leaves
+//! all runs in the same transaction. So every transaction leaves the same rows readable, and a merge needs
+//! no recovery.
+//!
+//! | module | job |
+//! |---|---|
+//! | `runs` | names the runs, and stores their filters |
+//! | `filter` | tells that a run lacks a key |
+//! | `view` | reads the runs and the base as one table |
+//! | `edit` | changes them in one transaction |
+//! | `save` | decides which rows are buffered |
+//! | `merge` | decides the next slice of merging |
 
-use std::ops::{Bound, Range};
+mod edit;
+mod filter;
+mod merge;
+mod runs;
+mod save;
+mod view;
+
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
 use kontiki_driver::describe;
-use kontiki_driver::protocol::{Blob, Change, Direction, StoreView, StoredRows};
+use kontiki_driver::protocol::{Change, StoreView};
 use kontiki_storage::DiskFile;
-use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable, Table, TableDefinition};
+use redb::{Database, ReadableDatabase, TableDefinition};
 
 use super::Fault;
 use super::file::Health;
-use super::pages::Pages;
+use super::pages::{Backend, Pages};
+use edit::Edit;
+use merge::Merges;
+use view::View;
 
 type Raw = &'static [u8];
+/// A key with its row. An empty row is a *tombstone*: it hides the older rows of its key.
+type Row<'a> = (&'a [u8], &'a [u8]);
+type Result<T, E = redb::Error> = std::result::Result<T, E>;
 
-const ROWS: TableDefinition<'_, Raw, Raw> = TableDefinition::new("rows");
+const BASE: TableDefinition<'_, Raw, Raw> = TableDefinition::new("rows");
 const SPACE_BYTES: usize = 8;
 /// The memory for pages, besides the cache of the operating system.
 const CACHE_BYTES: usize = 48 << 20;
 
 pub(super) struct Btree {
+    /// The rows after the last change.
+    view: Arc<View>,
+    merges: Merges,
     database: Database,
-    health: Arc<Health>,
-}
-
-struct View {
-    rows: ReadOnlyTable<Raw, Raw>,
-    health: Arc<Health>,
+    pages: Arc<Pages>,
 }
 
 impl Btree {
@@ -36,7 +67,7 @@ impl Btree {
         owner: u64,
         health: &Arc<Health>,
     ) -> Result<Self, Fault> {
-        Self::on(Pages::open(file, owner, Arc::clone(health))?, health)
+        Self::on(Pages::open(file, owner)?, health, |_| Ok(()))
     }
 
     pub(super) fn create(
@@ -44,118 +75,96 @@ impl Btree {
         owner: u64,
         health: &Arc<Health>,
     ) -> Result<Self, Fault> {
-        let btree = Self::on(Pages::create(file, owner, Arc::clone(health)), health)?;
-        btree.change(|_| Ok(())).map(|()| btree)
-    }
-
-    pub(super) fn view(&self) -> Result<Arc<dyn StoreView>, Fault> {
-        let rows = checked(|| Ok(self.database.begin_read()?.open_table(ROWS)?))?;
-        Ok(Arc::new(View { rows, health: Arc::clone(&self.health) }))
-    }
-
-    pub(super) fn write(&self, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), Fault> {
-        self.change(|rows| {
-            for (space, key, row) in changes {
-                match row {
-                    Some(row) => rows.insert(&key_in(space, key)[..], row)?,
-                    None => rows.remove(&key_in(space, key)[..])?,
-                };
-            }
-            Ok(())
+        Self::on(Pages::create(file, owner), health, |database| {
+            let edit = Edit::begin(database, Vec::new())?;
+            edit.base()?;
+            edit.commit().map(drop)
         })
     }
 
-    pub(super) fn append(&self, space: u64, new: &[(&[u8], &[u8])]) -> Result<(), Fault> {
-        self.change(|rows| {
-            let mut end = rows.lower_bound_mut(Bound::Included(&key_in(space + 1, &[])[..]))?;
-            for (key, row) in new {
-                end.insert_before(&key_in(space, key)[..], row)?;
-            }
-            Ok(end.close()?)
-        })
+    pub(super) fn view(&self) -> Arc<dyn StoreView> {
+        Arc::clone(&self.view) as Arc<dyn StoreView>
     }
 
-    pub(super) fn clear(&self, space: u64, mut bytes: usize) -> Result<bool, Fault> {
+    /// Writes the changes in one transaction. Merges first if the merges in the background are far behind.
+    pub(super) fn write(
+        &mut self,
+        changes: &mut dyn Iterator<Item = Change<'_>>,
+    ) -> Result<(), Fault> {
+        while checked(|| merge::is_overdue(&self.view))? && self.merge()? {}
+        self.change(|edit, view| save::save(edit, view, changes))
+    }
+
+    pub(super) fn append(&mut self, space: u64, rows: &[Row<'_>]) -> Result<(), Fault> {
+        self.change(|edit, _| edit.append_to_space(space, rows))
+    }
+
+    pub(super) fn clear(&mut self, space: u64, bytes: usize) -> Result<bool, Fault> {
         let [start, end] = [space, space + 1].map(u64::to_be_bytes);
-        self.change(|rows| {
-            let mut removed = rows.extract_if(&start[..]..&end[..], |_, _| true)?;
-            while bytes > 0
-                && let Some((key, row)) = removed.next().transpose()?
-            {
-                bytes = bytes.saturating_sub(key.value().len() + row.value().len());
-            }
-            removed.close()?;
-            Ok(bytes > 0)
+        self.change(|edit, view| {
+            let (keys, is_all) = view.first_keys(&start[..]..&end[..], bytes)?;
+            edit.remove_everywhere(&keys).map(|()| is_all)
         })
     }
 
-    fn on(pages: Pages, health: &Arc<Health>) -> Result<Self, Fault> {
-        let open =
-            || Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(pages)?);
-        Ok(Self { database: checked(open)?, health: Arc::clone(health) })
+    /// Does one slice of merging. Returns false if none is due.
+    pub(super) fn merge(&mut self) -> Result<bool, Fault> {
+        let Some(slice) = checked(|| self.merges.next_slice(&self.view))? else { return Ok(false) };
+        self.change(|edit, _| slice.apply(edit)).map(|()| true)
+    }
+
+    /// Verifies some pages from `first` on. Returns the page at which to continue, unless that is the end.
+    pub(super) fn scrub(&self, first: u64) -> Result<Option<u64>, Fault> {
+        self.pages.scrub(first)
+    }
+
+    fn on(
+        pages: Pages,
+        health: &Arc<Health>,
+        prepare: impl FnOnce(&Database) -> Result<()>,
+    ) -> Result<Self, Fault> {
+        let pages = Arc::new(pages);
+        let backend = Backend { pages: Arc::clone(&pages), health: Arc::clone(health) };
+        checked(|| {
+            let database =
+                Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(backend)?;
+            prepare(&database)?;
+            let transaction = database.begin_read()?;
+            let runs = runs::load(&transaction)?;
+            let view =
+                Arc::new(View::open(&transaction, runs, Arc::default(), Arc::clone(health))?);
+            Ok(Self { view, merges: Merges::default(), database, pages })
+        })
+        .inspect(|btree| btree.view.request_merge())
     }
 
     fn change<T>(
-        &self,
-        change: impl FnOnce(&mut Table<'_, Raw, Raw>) -> Result<T, redb::Error>,
+        &mut self,
+        change: impl FnOnce(&mut Edit, &View) -> Result<T>,
     ) -> Result<T, Fault> {
         checked(|| {
-            let mut transaction = self.database.begin_write()?;
-            transaction.set_quick_repair(true); // Otherwise a start after a crash reads the whole file.
-            let result = change(&mut transaction.open_table(ROWS)?)?;
-            transaction.commit()?;
+            let mut edit = Edit::begin(&self.database, self.view.runs().cloned().collect())?;
+            let result = change(&mut edit, &self.view)?;
+            let runs = edit.commit()?;
+            self.view = Arc::new(self.view.successor(&self.database.begin_read()?, runs)?);
+            self.view.request_merge();
             Ok(result)
         })
     }
 }
 
-impl StoreView for View {
-    fn get(&self, space: u64, key: &[u8]) -> Result<Option<Blob>, String> {
-        read(&self.health, || {
-            Ok(self.rows.get(&key_in(space, key)[..])?.map(|row| row.value().into()))
-        })
-    }
-
-    fn range(
-        &self,
-        space: u64,
-        keys: Range<&[u8]>,
-        direction: Direction,
-    ) -> Result<StoredRows, String> {
-        let [start, end] = [keys.start, keys.end].map(|key| key_in(space, key));
-        let mut rows = read(&self.health, || Ok(self.rows.range_owned(&start[..]..&end[..])?))?;
-        let mut step = move || {
-            let next = match direction {
-                Direction::Ascending => rows.next(),
-                Direction::Descending => rows.next_back(),
-            };
-            Ok(next
-                .transpose()?
-                .map(|(key, row)| (key.value()[SPACE_BYTES..].into(), row.value().into())))
-        };
-        let health = Arc::clone(&self.health);
-        Ok(Box::new(std::iter::from_fn(move || read(&health, &mut step).transpose())))
-    }
-
-    fn space_from(&self, first: u64) -> Result<Option<u64>, String> {
-        read(&self.health, || {
-            let next = self.rows.range(&first.to_be_bytes()[..]..)?.next().transpose()?;
-            Ok(next.and_then(|(key, _)| key.value().first_chunk().copied()).map(u64::from_be_bytes))
-        })
-    }
+/// Returns whether a row fills its own pages.
+fn is_large((key, row): Row<'_>) -> bool {
+    key.len() + row.len() >= 2 << 10
 }
 
 fn key_in(space: u64, key: &[u8]) -> Vec<u8> {
     [&space.to_be_bytes(), key].concat()
 }
 
-fn read<T>(health: &Health, call: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, String> {
-    checked(call).map_err(|fault| health.fail(fault))
-}
-
 /// Calls redb, which panics at some contents that it does not expect. Such a panic must not pass for
 /// one of a command.
-fn checked<T>(call: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, Fault> {
+fn checked<T>(call: impl FnOnce() -> Result<T>) -> Result<T, Fault> {
     match panic::catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(result)) => Ok(result),
         Ok(Err(redb::Error::Corrupted(reason))) => Err(Fault::Damaged(reason)),
@@ -163,3 +172,6 @@ fn checked<T>(call: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, Fault>
         Err(panic) => Err(Fault::Damaged(describe(&*panic))),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -23,19 +23,27 @@ impl Btree {
         Self::open(file, owner, health)
     }
 
-    pub(super) fn view(&self) -> Result<Arc<dyn StoreView>, Fault> {
+    pub(super) fn view(&self) -> Arc<dyn StoreView> {
         match *self {}
     }
 
-    pub(super) fn write(&self, _: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), Fault> {
+    pub(super) fn write(&mut self, _: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), Fault> {
         match *self {}
     }
 
-    pub(super) fn append(&self, _: u64, _: &[(&[u8], &[u8])]) -> Result<(), Fault> {
+    pub(super) fn append(&mut self, _: u64, _: &[(&[u8], &[u8])]) -> Result<(), Fault> {
         match *self {}
     }
 
-    pub(super) fn clear(&self, _: u64, _: usize) -> Result<bool, Fault> {
+    pub(super) fn clear(&mut self, _: u64, _: usize) -> Result<bool, Fault> {
+        match *self {}
+    }
+
+    pub(super) fn merge(&mut self) -> Result<bool, Fault> {
+        match *self {}
+    }
+
+    pub(super) fn scrub(&self, _: u64) -> Result<Option<u64>, Fault> {
         match *self {}
     }
 }

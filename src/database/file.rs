@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::{io, iter};
 
@@ -32,12 +33,13 @@ struct Open {
     _lock: Box<dyn DiskLock>,
 }
 
-/// The first fault of a file.
+/// The first fault of a file, and its need for work in the background.
 #[derive(Debug)]
 pub(super) struct Health {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     fault: OnceLock<Fault>,
+    needs_merge: AtomicBool,
     news: Arc<Notify>,
 }
 
@@ -69,6 +71,23 @@ impl TableFile {
         self.health.fault.get()
     }
 
+    /// Returns whether a merge may be due.
+    pub(super) fn needs_merge(&self) -> bool {
+        self.health.needs_merge.load(Relaxed)
+    }
+
+    /// Does one slice of merging, if one is due.
+    pub(super) fn merge(&self) -> Result<bool, String> {
+        self.health.needs_merge.store(false, Relaxed);
+        self.change(Btree::merge)
+    }
+
+    /// Verifies some pages on the device. Returns the page at which to continue, unless that is the end.
+    pub(super) fn scrub(&self, first: u64) -> Option<u64> {
+        let scrubbed = lock(&self.open).as_ref()?.btree.scrub(first);
+        scrubbed.map_err(|fault| self.health.fail(fault)).ok()?
+    }
+
     /// Closes the file after the change in progress. Each change leaves it ready for a quick start, so
     /// redb need not write anything more.
     pub(super) fn close(&self) {
@@ -85,7 +104,7 @@ impl TableFile {
         file.sync_data()?;
         self.health.sync_dir()?;
         let btree = Btree::open(Arc::clone(&file), self.owner, &self.health)?;
-        *lock(&self.view) = Some(btree.view()?);
+        *lock(&self.view) = Some(btree.view());
         *lock(&self.file) = Some(file);
         *lock(&self.open) = Some(Open { btree, _lock });
         Ok(())
@@ -120,7 +139,7 @@ impl TableFile {
         self.health.disk.lock(&self.health.path.with_added_extension("lock"))?.ok_or(Fault::Locked)
     }
 
-    fn change<T>(&self, change: impl FnOnce(&Btree) -> Result<T, Fault>) -> Result<T, String> {
+    fn change<T>(&self, change: impl FnOnce(&mut Btree) -> Result<T, Fault>) -> Result<T, String> {
         let mut open = lock(&self.open);
         self.health.check()?;
         let attempt = || {
@@ -130,8 +149,7 @@ impl TableFile {
             };
             let result = change(btree)?;
             self.check_name()?;
-            let view = btree.view()?;
-            let _earlier = lock(&self.view).replace(view);
+            let _earlier = lock(&self.view).replace(btree.view());
             self.health.news.notify_waiters();
             Ok(result)
         };
@@ -166,7 +184,13 @@ impl Store for TableFile {
 
 impl Health {
     pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, news: Arc<Notify>) -> Arc<Self> {
-        Arc::new(Self { disk, path, fault: OnceLock::new(), news })
+        Arc::new(Self { disk, path, fault: OnceLock::new(), needs_merge: false.into(), news })
+    }
+
+    #[cfg_attr(not(feature = "tables"), allow(dead_code))]
+    pub(super) fn request_merge(&self) {
+        self.needs_merge.store(true, Relaxed);
+        self.news.notify_waiters();
     }
 
     /// Records a fault unless there is one. Returns the message of the first one.

@@ -280,12 +280,51 @@ fn recorded_formats_open_and_equal_what_is_written_today() {
     assert_eq!((today.rows(), totals(&today)), expected);
 }
 
+/// Writes two thousand rows, and then scatters writes until the file has runs of two sizes.
+fn scatter(bench: &Bench) -> Model {
+    let mut model = Model::new();
+    for (save, step) in [1, 29, 29, 29, 29, 29, 29, 29].into_iter().enumerate() {
+        for number in (save as i16..2000).step_by(step) {
+            let key = (String::new(), number);
+            let value = (save == 0 || number % 3 != 0).then(|| format!("{save:.<60}"));
+            let written = bench.machine.view().edit(|Plain(tables)| match &value {
+                Some(value) => tables.insert(ROWS, &key, value),
+                None => tables.remove(ROWS, &key),
+            });
+            assert_eq!(written.expect("written"), model.remove(&key));
+            model.extend(value.map(|value| (key, value)));
+        }
+        bench.save().expect("saved");
+        bench.open.0.file.merge().expect("merged");
+    }
+    model
+}
+
+/// `KONTIKI_RECORD=FILE` writes such a file.
+#[test]
+fn a_recorded_file_with_runs_opens() {
+    let disk = disk_with(None);
+    let model = scatter(&Bench::open(&disk).expect("opened"));
+    if let Some(path) = std::env::var_os("KONTIKI_RECORD") {
+        let file = kontiki_storage::RealDisk.create(path.as_ref()).expect("created");
+        let bytes = file_on(&disk).expect("created");
+        return kontiki_storage::write_full(&*file, &bytes, 0).expect("written");
+    }
+    let file = include_bytes!("../../tests/formats/tables-2.db");
+    assert!(file.windows(7).any(|name| name == b"run-0-6"));
+    let recorded = Bench::open(&disk_with(Some(file))).expect("opened");
+    for (key, value) in &model {
+        assert_eq!(recorded.read(|tables| tables.get(ROWS, key)).flatten().as_ref(), Some(value));
+    }
+    assert_eq!(recorded.rows(), Some(model));
+}
+
 #[test]
 fn a_newer_or_locked_file_is_refused_and_that_of_another_log_is_not_used() {
     let open =
         |disk: &SimDisk, owner| OpenDatabase::open(Arc::new(disk.clone()), FILE.into(), owner);
     let mut newer = FORMAT_1.to_vec();
-    newer[488] = 2;
+    newer[488] = 3;
     let check = crc_fast::crc32_iscsi(&newer[..508]);
     newer[508..512].copy_from_slice(&check.to_le_bytes());
     let disk = disk_with(Some(&newer));

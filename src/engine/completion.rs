@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{
-    Entries, LogPosition, NodeId, PeerReport, Snapshot, SnapshotSource, Term, Ticket,
-};
-use kontiki_driver::{TaskError, TaskOutput};
+use kontiki_core::{Entries, NodeId, PeerReport, Snapshot, SnapshotSource, Term, Ticket};
+use kontiki_driver::{Captured, TaskError, TaskOutput};
 
 use crate::engine::mailbox::Mailbox;
 use crate::engine::places::Place;
-use crate::peers::{IncomingReport, Notice};
+use crate::peers::{IncomingReport, Notice, Sent};
 use crate::status::transfers::TransferId;
 
 /// The result of an operation that the driver requested. There is one for each request, and the
@@ -27,17 +25,11 @@ pub(crate) enum Completion<A> {
         result: Result<(), String>,
     },
     Opened {
-        transfer: TransferId,
-        peer: NodeId,
-        term: Term,
-        source: Opened,
+        outgoing: Outgoing,
+        opened: Result<Opened, String>,
         place: Option<Place>,
     },
-    SnapshotSent {
-        transfer: TransferId,
-        peer: NodeId,
-        last: Option<LogPosition>,
-    },
+    SnapshotSent(Outgoing, Sent),
     Answer {
         round: u64,
         report: PeerReport,
@@ -56,8 +48,19 @@ pub(crate) enum Completion<A> {
     LossAccepted,
 }
 
-/// The newest snapshot, or the reason why it cannot be sent.
-pub(crate) type Opened = Result<Arc<dyn SnapshotSource>, String>;
+/// A transfer to a peer, and the term in which this replica leads.
+#[derive(Clone, Copy)]
+pub(crate) struct Outgoing {
+    pub(crate) transfer: TransferId,
+    pub(crate) peer: NodeId,
+    pub(crate) term: Term,
+}
+
+/// The snapshot for a peer.
+pub(crate) enum Opened {
+    File(Arc<dyn SnapshotSource>),
+    State(Captured),
+}
 
 /// The mailbox for completions. It drops those that arrive after its replica has stopped.
 pub(crate) type Completions<A> = Arc<Mailbox<Completion<A>>>;

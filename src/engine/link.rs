@@ -107,6 +107,9 @@ pub(crate) enum Request<R> {
     Snapshot(SnapshotCaller),
     SnapshotFile(SnapshotCaller),
     ReleaseLog(Index),
+    /// Passes no further entries to the state machine. The answer is the last one that it was given.
+    HoldEntries(oneshot::Sender<Index>),
+    ReleaseEntries,
     /// The state machine has become durable up to this index, or has failed, between two tasks.
     Saved(Result<Index, String>),
     /// Transfers the leadership, and stops with this reason.
@@ -228,6 +231,12 @@ impl<R: Send + 'static> Link<R> {
     /// Lets the next snapshot remove the entries up to `index`, although they are recent.
     pub(crate) async fn release_log(&self, index: Index) {
         self.send(Request::ReleaseLog(index)).await;
+    }
+
+    /// Leaves further entries in the log until [`Request::ReleaseEntries`]. Returns the last entry that
+    /// the state machine will have applied, unless the node stops.
+    pub(crate) async fn hold_entries(&self) -> Option<Index> {
+        self.ask(Request::HoldEntries, deadline(Duration::MAX)).await.ok()
     }
 
     /// Waits for room, and sends a request. Returns false if the node has stopped.

@@ -10,6 +10,7 @@ mod forwarded;
 mod requests;
 mod snapshots;
 mod start;
+mod streams;
 mod tasks;
 
 use std::convert::Infallible;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Index, Instant, ReplicaId, SavedReplica};
+use kontiki_core::{GroupId, Index, Instant, ReplicaId, SavedReplica, SnapshotStore};
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::host::{self, ReplicaState};
 use kontiki_driver::protocol::{Image, Use};
@@ -173,7 +173,8 @@ impl Group {
 "the state machine in {} lacks commands that the log no longer has; put its files back, \
                  restore a backup, or create the file {REBUILD} there to get the state of other voters", dir.display())));
         }
-        let (handle, complete) = launch.create(machine, self.1)?;
+        let snapshots = launch.shared.files.snapshots(launch.saved.id);
+        let (handle, complete) = launch.create(machine, snapshots, self.1)?;
         let node = MachineNode::<M>::new(handle, reader);
         Ok(Started(Outcome::Launched(Box::new(complete(Box::new(node))))))
     }
@@ -230,7 +231,11 @@ impl Launch {
                 Loss { data_dir, member: id.member, members, index: saved.snapshot.index }
                     .rebuild(&view)?;
             }
-            let (handle, complete) = self.create(machine, options)?;
+            let mut snapshots = shared.files.snapshots(id);
+            if view.look(|replica| replica.has_tables()) {
+                snapshots = shared.states.database.snapshots(id, snapshots);
+            }
+            let (handle, complete) = self.create(machine, snapshots, options)?;
             completion = Some(complete);
             Ok(handle)
         })?;
@@ -246,6 +251,7 @@ impl Launch {
     fn create<S: StateMachine<Response = Answer>>(
         self,
         machine: S,
+        snapshots: Arc<dyn SnapshotStore>,
         options: Options,
     ) -> Result<(Handle<Answer>, Complete), StartError> {
         let Self { saved, config, facilities, shared } = self;
@@ -256,7 +262,7 @@ impl Launch {
             saved,
             knowledge,
             reader: shared.files.reader(id),
-            snapshots: shared.files.snapshots(id),
+            snapshots,
             transport: Arc::new(GroupPeers::new(&shared, id, &founding)),
             machine,
             hosted: Some(id),

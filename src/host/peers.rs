@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kontiki_core::{Envelope, Founding, GroupId, NodeId, ReplicaId, Transport};
-use kontiki_driver::transfer::Sender;
+use kontiki_driver::transfer::{PATIENCE, Sender};
+use kontiki_platform::Boxed;
 use tokio::sync::oneshot;
 
 use super::question::{Address, Question, Reply};
@@ -52,7 +53,8 @@ impl Peers for GroupPeers {
         let (running, cancelled) = oneshot::channel();
         lock(&self.transfers).insert(outgoing.peer.host(), running);
         let source = Arc::clone(&outgoing.source);
-        let sender = Sender::new(self.member, outgoing.term, kontiki_platform::random(), source);
+        let sender =
+            Sender::new(self.member, outgoing.term, kontiki_platform::random(), source, PATIENCE);
         kontiki_platform::spawn(async move {
             let sent = tokio::select! {
                 biased;
@@ -65,6 +67,15 @@ impl Peers for GroupPeers {
             let last = outgoing.source.snapshot().last;
             outgoing.end(sent.ok().map(|()| last));
         });
+    }
+
+    fn takes_streams(&self, peer: NodeId) -> bool {
+        let transport = self.shared.transport().upgrade();
+        transport.is_some_and(|transport| transport.takes_streams(peer.host()))
+    }
+
+    fn pace_snapshot(&self, bytes: usize) -> Boxed<'static, ()> {
+        self.shared.pace(bytes)
     }
 
     fn cancel_snapshots(&self) {

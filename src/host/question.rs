@@ -12,6 +12,7 @@ use futures_util::TryFutureExt;
 use kontiki_core::{ChangeSet, Founding, GroupId, NodeId, ReplicaId};
 use kontiki_driver::codec::{decode, encode};
 use kontiki_driver::host::planner::Survey;
+use kontiki_driver::transfer::{Extent, checksum};
 use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 
@@ -86,6 +87,18 @@ pub(super) enum Question {
     Placement(Freshness),
     /// A step of the backup with this random id.
     Backup(u64, BackupStep),
+    /// The pipelined offer of a stream. [`Reply::Done`] says that its snapshot is durable.
+    StreamOffer {
+        address: Address,
+        offer: Offer,
+    },
+    /// A chunk of a stream, with its CRC-32C.
+    StreamChunk {
+        transfer: u64,
+        offset: u64,
+        check: u32,
+        bytes: Bytes,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -148,6 +161,14 @@ pub(super) struct Address {
 impl Shared {
     pub(super) fn is_reachable(&self, host: NodeId) -> bool {
         host == self.id || self.transport().upgrade().is_some_and(|it| it.is_reachable(host))
+    }
+
+    /// Counts bytes against the rate limit of snapshots. The future waits until they may be sent.
+    pub(super) fn pace(&self, bytes: usize) -> Boxed<'static, ()> {
+        match self.transport().upgrade() {
+            Some(transport) => transport.pace_snapshot(bytes),
+            None => Box::pin(std::future::ready(())),
+        }
     }
 
     /// Asks a host, which may be this one. Has no timeout.
@@ -230,9 +251,18 @@ impl Shared {
                 }
                 Question::Offer { address, offer }
                 | Question::PipelinedOffer { address, offer } => {
-                    self.receiving.on_offer(member(address)?, address.from, offer).await?
+                    let replica = member(address)?;
+                    self.receiving.on_offer(replica, address.from, offer, Extent::File).await?
                 }
-                Question::Chunk { transfer, offset, bytes } => {
+                Question::StreamOffer { address, offer } => {
+                    let replica = member(address)?;
+                    self.receiving.on_offer(replica, address.from, offer, Extent::Stream).await?
+                }
+                Question::StreamChunk { check, bytes, .. } if checksum(&bytes) != check => {
+                    return Err("a chunk has a wrong checksum".to_owned());
+                }
+                Question::Chunk { transfer, offset, bytes }
+                | Question::StreamChunk { transfer, offset, bytes, .. } => {
                     self.receiving.on_chunk(from, transfer, offset, bytes).await?
                 }
                 Question::Replicas => departure::own_replicas(self).await,

@@ -1,14 +1,16 @@
 //! Passes the offers and chunks of other hosts to the [`Receiver`] of each replica, as far as this
 //! host has [places](transfers) for them.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use kontiki_core::{Index, LogPosition, Membership, NodeId, Snapshot, SnapshotOffer, Term};
 use kontiki_driver::host::transfers;
-use kontiki_driver::transfer::{Handled, Incident, Receipt, Receiver};
+use kontiki_driver::transfer::{Extent, Handled, Incident, PATIENCE, Receipt, Receiver};
 use kontiki_platform::spawn_blocking;
 use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
 
 use super::question::Reply;
 use super::shared::Running;
@@ -39,6 +41,7 @@ pub(super) struct Receiving {
 struct Incoming {
     replica: Arc<Running>,
     offer: Arc<SnapshotOffer>,
+    extent: Extent,
     sequence: Sequence,
 }
 
@@ -63,6 +66,7 @@ impl Receiving {
         replica: Arc<Running>,
         from: NodeId,
         offer: Offer,
+        extent: Extent,
     ) -> Result<Reply, String> {
         let Offer { transfer, term, last, membership, membership_index, len_bytes, check } = offer;
         let membership = Membership::decode(&membership).map_err(|error| error.to_string())?;
@@ -72,18 +76,26 @@ impl Receiving {
         let snapshot = Snapshot { last, membership: Arc::new(membership), membership_index };
         let offer = Arc::new(SnapshotOffer { from, term, transfer, snapshot, len_bytes, check });
         let group = replica.id.group;
-        let incoming = Arc::new(Incoming { replica, offer, sequence: Sequence::default() });
+        let incoming = Arc::new(Incoming { replica, offer, extent, sequence: Sequence::default() });
         let now = self.clock.now();
         let admitted = lock(&self.places).admit(now, group, &incoming.offer, Arc::clone(&incoming));
         let Some(replaced) = admitted else { return Ok(Reply::Busy) };
+        if extent == Extent::Stream {
+            let replica = Arc::downgrade(&incoming.replica);
+            kontiki_platform::spawn(expire(replica, Arc::clone(&incoming.offer)));
+        }
         let accepted = spawn_blocking(move || {
-            replaced.iter().for_each(|old| lock(&old.replica.receiver).close(&old.offer));
-            incoming.handle(|it| it.on_offer(&incoming.offer, &*incoming.replica.link.snapshots))
+            let Incoming { replica, offer, .. } = &*incoming;
+            for old in replaced.iter().filter(|old| old.offer != *offer) {
+                lock(&old.replica.receiver).interrupt(&old.offer);
+            }
+            incoming.handle(|receiver| receiver.on_offer(offer, extent, &*replica.link.snapshots))
         });
         let accepted = accepted.await.map_err(|error| error.to_string()).flatten();
+        if !matches!(accepted, Ok(Reply::Received(_))) {
+            lock(&self.places).release(from.host(), transfer);
+        }
         accepted
-            .map(Reply::Received)
-            .inspect_err(|_| lock(&self.places).release(from.host(), transfer))
     }
 
     pub(super) async fn on_chunk(
@@ -100,22 +112,29 @@ impl Receiving {
         let turn = find()?.sequence.turn_of(offset);
         turn.await;
         let incoming = find()?;
-        let SnapshotOffer { from, len_bytes, .. } = *incoming.offer;
+        let from = incoming.offer.from;
+        let len_bytes = (incoming.extent == Extent::File).then_some(incoming.offer.len_bytes);
         let written = spawn_blocking(move || {
             incoming.handle(|it| it.on_chunk(from, transfer, offset, &bytes))
         });
         let received = written.await.map_err(|error| error.to_string()).flatten();
-        if !received.as_ref().is_ok_and(|bytes| *bytes < len_bytes) {
+        let is_incomplete = |bytes| len_bytes.is_none_or(|len| bytes < len);
+        if !matches!(received, Ok(Reply::Received(bytes)) if is_incomplete(bytes)) {
             lock(&self.places).release(host, transfer);
         }
-        received.map(Reply::Received)
+        received
     }
 }
 
 impl Incoming {
-    /// Calls the receiver, which blocks. Returns the number of bytes that it has afterwards.
-    fn handle(&self, step: impl FnOnce(&mut Receiver) -> Handled) -> Result<u64, String> {
+    /// Calls the receiver, which blocks.
+    fn handle(&self, step: impl FnOnce(&mut Receiver) -> Handled) -> Result<Reply, String> {
         let mut receiver = lock(&self.replica.receiver);
+        // The replica may have been removed, and nothing would delete its new state.
+        if self.replica.link.stopped().now_or_never().is_some() {
+            receiver.abandon(&self.offer);
+            return Err(Incident::Ended.to_string());
+        }
         let Handled { receipt, published, incident } = step(&mut receiver);
         if let Some((term, snapshot)) = published {
             let notice = Notice::SnapshotReceived { from: self.offer.from, term, snapshot };
@@ -123,13 +142,32 @@ impl Incoming {
         }
         let received = match receipt {
             Some(Receipt::Received(bytes)) => bytes,
+            Some(Receipt::Delivered) if self.extent == Extent::Stream => return Ok(Reply::Done),
             Some(Receipt::Delivered) => self.offer.len_bytes,
             _ => {
-                receiver.close(&self.offer);
+                receiver.interrupt(&self.offer);
                 return Err(incident.unwrap_or(Incident::Ended).to_string());
             }
         };
         self.sequence.advance_to(received);
-        Ok(received)
+        Ok(Reply::Received(received))
+    }
+}
+
+/// Deletes the bytes of a stream once its sender has given up.
+async fn expire(replica: Weak<Running>, offer: Arc<SnapshotOffer>) -> Option<()> {
+    let mut seen = None;
+    loop {
+        sleep(PATIENCE).await;
+        let replica = replica.upgrade()?;
+        let offer = Arc::clone(&offer);
+        let checking = spawn_blocking(move || {
+            let mut receiver = lock(&replica.receiver);
+            if receiver.received(&offer) == seen {
+                receiver.abandon(&offer);
+            }
+            receiver.received(&offer)
+        });
+        seen = Some(checking.await.ok()??);
     }
 }

@@ -23,8 +23,8 @@ use kontiki_driver::sessions::{Outcome, RESPONSES_MAX};
 use kontiki_driver::{App, Rejected};
 use tokio::time::Instant;
 
+use crate::app::conclude;
 use crate::app::identity::AppId;
-use crate::app::{Panicked, conclude};
 use crate::engine::batching::Batching;
 use crate::engine::config::Callers;
 use crate::error::{ExecuteError, NotExecuted};
@@ -195,7 +195,11 @@ impl<A: App> Remote<A> {
         let is_final = matches!(self.caller.origin, Origin::Outside(_))
             || self.batches.propose(panicked.rejection().encode(), deadline).await
                 == Ok(Outcome::Ticked);
-        Err(Panicked::error(is_final))
+        if !is_final {
+            return Err(ExecuteError::Unknown);
+        }
+        let cause = Box::pin(self.caller.cause_of_panic(panicked.0, deadline)).await;
+        Err(NotExecuted::Rejected(cause.unwrap_or(Rejected::Panicked)).into())
     }
 }
 

@@ -46,7 +46,6 @@ pub(crate) struct Shared {
     pub(super) cluster: u64,
     pub(super) id: NodeId,
     pub(super) election_timeout: Duration,
-    pub(super) snapshot_bytes_per_second: Option<u64>,
     transport: Weak<dyn HostPeers>,
     pub(super) files: GroupFiles,
     pub(super) states: StateFiles,
@@ -56,8 +55,6 @@ pub(crate) struct Shared {
     /// The replicas that have started, and the errors of those that could not.
     replicas: Mutex<BTreeMap<GroupId, Result<Arc<Running>, String>>>,
     pub(super) receiving: Receiving,
-    /// Held while a chunk of a snapshot waits for the rate limit.
-    pub(super) pacing: tokio::sync::Mutex<()>,
     pub(super) calling: CallPlaces,
     /// Held during a search for awaited members, so that only one waits for silent hosts.
     pub(super) searching: tokio::sync::Mutex<()>,
@@ -97,7 +94,6 @@ impl Shared {
         cluster: u64,
         id: NodeId,
         election_timeout: Duration,
-        snapshot_bytes_per_second: Option<u64>,
         transport: Weak<dyn HostPeers>,
         files: GroupFiles,
         states: StateFiles,
@@ -108,7 +104,6 @@ impl Shared {
             cluster,
             id,
             election_timeout,
-            snapshot_bytes_per_second,
             transport,
             files,
             states,
@@ -116,7 +111,6 @@ impl Shared {
             calls,
             replicas: Mutex::default(),
             receiving: Receiving::default(),
-            pacing: tokio::sync::Mutex::default(),
             calling: CallPlaces::default(),
             searching: tokio::sync::Mutex::default(),
             controller: OnceLock::new(),

@@ -52,6 +52,12 @@ impl StateFiles {
         Ok(Self { disk, data_dir: data_dir.to_owned(), database, on_removed, machines })
     }
 
+    /// Lets a replica continue from the state that it had received into the database when it stopped.
+    pub(crate) fn resume(&self, replica: &SavedReplica) {
+        // Ignore the error: the file keeps it, and stops the host.
+        let _ = self.database.resume(replica.id, replica.saved.snapshot.index);
+    }
+
     /// Returns whether only a snapshot can have the state from which a replica's log continues.
     pub(crate) fn needs_snapshot(&self, replica: &SavedReplica) -> bool {
         self.database.saved_index(replica.id) < replica.saved.log.base().index

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{Index, Membership, NodeId};
-use kontiki_grpc::{Identity, QuestionError};
+use kontiki_grpc::{Identity, QuestionError, SnapshotSendError};
+use kontiki_platform::Boxed;
 
 use super::{Answerer, AskError, Asking, OutgoingSnapshot, Peers};
 
@@ -39,12 +40,23 @@ impl Peers for kontiki_grpc::GrpcTransport {
         let (peer, source) = (outgoing.peer, Arc::clone(&outgoing.source));
         let sending = Self::send_snapshot(self, peer, outgoing.term, source);
         kontiki_platform::spawn(async move {
-            let sent = sending.await;
-            if let Err(error) = &sent {
-                tracing::warn!(%peer, %error, "a snapshot transfer failed");
+            match sending.await {
+                Ok(last) => outgoing.end(Some(last)),
+                Err(SnapshotSendError::NeedsFile) => outgoing.need_file(),
+                Err(error) => {
+                    tracing::warn!(%peer, %error, "a snapshot transfer failed");
+                    outgoing.end(None);
+                }
             }
-            outgoing.end(sent.ok());
         });
+    }
+
+    fn takes_streams(&self, peer: NodeId) -> bool {
+        Self::takes_streams(self, peer)
+    }
+
+    fn pace_snapshot(&self, bytes: usize) -> Boxed<'static, ()> {
+        Box::pin(Self::pace_snapshot(self, bytes))
     }
 
     fn cancel_snapshots(&self) {
@@ -71,6 +83,10 @@ impl super::HostPeers for kontiki_grpc::GrpcTransport {
 
     fn ask_on_line(&self, host: NodeId, question: Bytes) -> Asking {
         asking(host, Self::ask_on_line(self, host, question))
+    }
+
+    fn snapshot_chunk_bytes(&self, bytes_max: usize) -> usize {
+        Self::snapshot_chunk_bytes(self, bytes_max)
     }
 
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>) {

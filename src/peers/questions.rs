@@ -220,6 +220,15 @@ impl Questions {
         decode(peer, &self.send(peer, Question::ForReplica(question)).await?)
     }
 
+    /// Waits until the rate limit of snapshots allows an answer of this size.
+    pub(crate) async fn pace_snapshot(&self, bytes: usize) {
+        if let Some(pause) =
+            self.transport.upgrade().map(|transport| transport.pace_snapshot(bytes))
+        {
+            pause.await;
+        }
+    }
+
     pub(crate) async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {
         if question.len() > QUESTION_BYTES_MAX {
             return Err(AskError::TooLarge);

@@ -13,42 +13,48 @@ use tokio::time::{Instant, timeout};
 
 use crate::sync::watch;
 
+/// The error of a question without an answer.
+pub(crate) const STALLED: &str = "the peer does not answer";
+
 /// The questions of one transfer.
 pub(crate) trait Chunks: Send {
     type Answer: Send + 'static;
-    type End;
+    type End: Send;
 
     /// Returns the question for the chunk at `offset`, or `None` after the last one.
     fn ask(
         &mut self,
         offset: u64,
         bytes_max: usize,
-    ) -> impl Future<Output = Result<Option<Asked<Self::Answer>>, String>> + Send;
+    ) -> impl Future<Output = Result<Option<Asked<Self::Answer>>, Self::End>> + Send;
 
-    /// Takes the answers in the order of the chunks, until it returns the end of the transfer.
-    fn on_answer(&mut self, answer: Self::Answer)
-    -> impl Future<Output = Option<Self::End>> + Send;
+    /// Takes the answers in the order of the chunks, until it returns an end. It must return one for an
+    /// error, which is that of the connection.
+    fn on_answer(
+        &mut self,
+        answer: Result<Self::Answer, String>,
+    ) -> impl Future<Output = Option<Self::End>> + Send;
 }
 
 /// The question for one chunk.
 pub(crate) struct Asked<T> {
     pub(crate) bytes: usize,
     /// Sends the question, and waits without a timeout.
-    pub(crate) answer: Boxed<'static, T>,
+    pub(crate) answer: Boxed<'static, Result<T, String>>,
 }
 
-/// Asks once for each chunk from `offset` on. Fails if a chunk cannot be read, or the peer stalls.
-pub(crate) async fn run<C: Chunks>(
-    mut chunks: C,
-    mut window: Window,
-    mut offset: u64,
-) -> Result<C::End, String> {
+/// Asks once for each chunk from `offset` on, until the transfer ends or must be resumed.
+pub(crate) async fn run<C: Chunks>(chunks: &mut C, mut window: Window, mut offset: u64) -> C::End {
     // Tasks measure the time of an answer, also while this loop waits for the disk.
     let mut tasks = JoinSet::new();
     let mut in_flight = VecDeque::new();
     loop {
         while let Some(bytes_max) = window.room() {
-            let Some(Asked { bytes, answer }) = chunks.ask(offset, bytes_max).await? else { break };
+            let Asked { bytes, answer } = match chunks.ask(offset, bytes_max).await {
+                Ok(Some(asked)) => asked,
+                Ok(None) => break,
+                Err(end) => return end,
+            };
             window.on_sent(bytes);
             offset += bytes as u64;
             let (done, answered) = oneshot::channel();
@@ -56,13 +62,19 @@ pub(crate) async fn run<C: Chunks>(
             tasks.spawn(async move { drop(done.send((answer.await, sent_at.elapsed()))) });
             in_flight.push_back(answered);
         }
-        let oldest = in_flight.pop_front().ok_or("the peer expects more than all chunks")?;
-        let answered = timeout(window.patience(), oldest).await.ok().and_then(Result::ok);
-        let (answer, took) = answered.ok_or("the peer does not answer")?;
-        window.on_answered(took);
+        let answer = match in_flight.pop_front() {
+            None => Err("the peer expects more than all chunks".to_owned()),
+            Some(oldest) => match timeout(window.patience(), oldest).await {
+                Ok(Ok((answer, took))) => {
+                    window.on_answered(took);
+                    answer
+                }
+                _ => Err(STALLED.to_owned()),
+            },
+        };
         while tasks.try_join_next().is_some() {}
         if let Some(end) = chunks.on_answer(answer).await {
-            return Ok(end);
+            return end;
         }
     }
 }

@@ -25,7 +25,8 @@ pub(crate) enum ReplicaQuestion {
     /// error.
     DecodeTest(Bytes),
     /// Begins a snapshot that has reached this index, for a diverged replica. The answer is its index, and the
-    /// number of concurrent `FetchChunk`s as a `u8` if the replica knows those.
+    /// number of concurrent `FetchChunk`s as a `u8` if the replica knows those, and then a further
+    /// byte if it knows `FetchCheckedChunk`.
     BeginFetch(Index),
     /// Asks for the part of that snapshot at this offset. An empty part is the end.
     FetchPart(u64),
@@ -34,6 +35,9 @@ pub(crate) enum ReplicaQuestion {
     Version,
     /// Asks for this many bytes of the snapshot of `BeginFetch`. A shorter chunk is the last.
     FetchChunk { offset: u64, bytes: u32 },
+    /// Works like `FetchChunk`, but may be repeated, and the chunk is followed by its CRC-32C. A question
+    /// for no bytes ends the transfer.
+    FetchCheckedChunk { offset: u64, bytes: u32 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +86,9 @@ impl ReplicaQuestion {
             Self::FetchChunk { offset, bytes } => {
                 tagged(4, &[&offset.to_le_bytes()[..], &bytes.to_le_bytes()].concat())
             }
+            Self::FetchCheckedChunk { offset, bytes } => {
+                tagged(5, &[&offset.to_le_bytes()[..], &bytes.to_le_bytes()].concat())
+            }
         }
     }
 
@@ -93,6 +100,10 @@ impl ReplicaQuestion {
             2 => Self::FetchPart(number(&bytes)?),
             3 => Self::Version,
             4 => Self::FetchChunk {
+                offset: bytes.try_get_u64_le().ok()?,
+                bytes: bytes.try_get_u32_le().ok()?,
+            },
+            5 => Self::FetchCheckedChunk {
                 offset: bytes.try_get_u64_le().ok()?,
                 bytes: bytes.try_get_u32_le().ok()?,
             },

@@ -55,11 +55,14 @@ impl Opened {
         let open =
             OpenDatabase::open(disk, self.dir.join(FILE_NAME), incarnation).map_err(report)?;
         let root = ReplicaId { group: GroupId::ROOT, member: node_id };
+        let resumed = open.database().resume(root, self.recovered.snapshot.index);
+        resumed.map_err(storage_error).map_err(report)?;
         let loaded = machine.view().load(open.database(), root, Use::Replica);
         loaded.map_err(|error| Kind::State.error(error))?;
         self.database = Some(open);
+        self.has_tables = machine.view().look(Replica::has_tables);
 
-        if machine.view().look(Replica::has_tables) && self.is_state_lost(machine.applied())? {
+        if self.has_tables && self.is_state_lost(machine.applied())? {
             let members = self.recovered.memberships.last().map(|(_, it)| &**it);
             let index = self.recovered.snapshot.index;
             Loss { data_dir: &self.dir, member: node_id, members, index }
@@ -118,6 +121,7 @@ impl Opened {
 pub(super) fn usable_groups(log: &mut Wal, files: &StateFiles) -> SavedGroups {
     let mut groups = log.saved_groups();
     for replica in &mut groups.replicas {
+        files.resume(replica);
         let has_snapshot = files.needs_snapshot(replica) && !lacks_snapshot(&log.groups(), replica);
         if !has_snapshot && !files.begin_rebuild(replica) {
             continue;

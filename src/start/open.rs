@@ -123,6 +123,7 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
         log,
         recovered,
         database: None,
+        has_tables: false,
     })
 }
 

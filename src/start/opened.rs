@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kontiki_core::{Incarnation, LogStore, SnapshotStore};
+use kontiki_core::{GroupId, Incarnation, LogStore, ReplicaId, SnapshotStore};
 use kontiki_driver::StateMachine;
 use kontiki_grpc::operator::Access;
 use kontiki_grpc::{ClusterId, HostInbound, Identity, Inbound};
@@ -70,6 +70,7 @@ pub struct Opened {
     pub(super) recovered: Recovered,
     /// Set for an `App`.
     pub(super) database: Option<OpenDatabase>,
+    pub(super) has_tables: bool,
 }
 
 impl Opened {
@@ -172,6 +173,14 @@ impl Opened {
         Ok((root, shared.expect("a host was requested")))
     }
 
+    fn root_snapshots(&self) -> Arc<dyn SnapshotStore> {
+        let root = ReplicaId { group: GroupId::ROOT, member: self.recovered.identity.node_id };
+        match self.database.as_ref().filter(|_| self.has_tables) {
+            Some(open) => open.database().snapshots(root, self.snapshots()),
+            None => self.snapshots(),
+        }
+    }
+
     fn access(&self) -> Access {
         if self.has_open_admin { Access::Anyone } else { Access::Certified }
     }
@@ -204,12 +213,11 @@ impl Opened {
             )));
         }
         let opened = self.with_snapshot_for(machine.applied(), machine.durable())?;
-        let snapshots = snapshots.unwrap_or_else(|| opened.snapshots());
+        let snapshots = snapshots.unwrap_or_else(|| opened.root_snapshots());
         let Self { config, incarnation, network, mut log, recovered, database, .. } = opened;
         let raft = &config.raft;
         let cluster = ClusterId(recovered.identity.cluster_id);
         let identity = Identity { cluster, node: raft.id, incarnation };
-        let limit = network.settings.snapshot_bytes_per_second;
         let pause = raft.election_timeout;
 
         let (control, urgent) = mpsc::channel(CONTROL_MESSAGES_MAX);
@@ -229,7 +237,6 @@ impl Opened {
                 cluster.0,
                 raft.id,
                 raft.election_timeout,
-                limit,
                 transport,
                 log.groups(),
                 files,

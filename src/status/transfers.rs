@@ -15,7 +15,8 @@ pub(crate) type TransferId = u64;
 pub struct SnapshotProgress {
     /// The number of bytes that were handed to the transport.
     pub sent_bytes: u64,
-    /// The size of the snapshot in bytes.
+    /// The size of the snapshot in bytes. A durable state is sent while it is read, so its size is that
+    /// of the bytes read so far.
     pub len_bytes: u64,
 }
 
@@ -112,5 +113,13 @@ impl SnapshotSource for Watched {
         let read = read.inspect_err(|error| _ = self.failure.set(error.to_string()))?;
         self.sent_bytes.store(offset + read as u64, Ordering::Relaxed);
         Ok(read)
+    }
+
+    fn is_stream(&self) -> bool {
+        self.source.is_stream()
+    }
+
+    fn release(&self, offset: u64) {
+        self.source.release(offset);
     }
 }

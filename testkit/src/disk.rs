@@ -8,7 +8,7 @@
 //! The disk can store a copy of itself before each modifying operation. A test can then cut the
 //! power at every point of a single run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,6 +23,9 @@ pub use image::{Image, Outcomes};
 
 use fault::Faults;
 use image::InodeId;
+
+/// The unit in which the cache reads the device.
+const PAGE_BYTES: u64 = 4096;
 
 /// A simulated disk. Clones share the contents.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +49,8 @@ struct State {
     off_after: Option<u64>,
     /// Syncs report success without any effect.
     lies: bool,
+    /// The bytes that cannot be read from the device, and whether the cache still has each.
+    unreadable: BTreeMap<(InodeId, u64), bool>,
 }
 
 impl SimDisk {
@@ -72,7 +77,9 @@ impl SimDisk {
     pub fn power_cut(&self, seed: u64) -> Self {
         let mut state = self.lock();
         state.off = true;
-        state.successor(state.image.after_power_cut(seed))
+        let disk = state.successor(state.image.after_power_cut(seed));
+        disk.lock().unreadable.values_mut().for_each(|is_cached| *is_cached = false);
+        disk
     }
 
     /// Schedules a power cut after this many modifying operations. Later operations fail;
@@ -146,6 +153,17 @@ impl SimDisk {
         self.lock().image.corrupt(path, offset, change);
     }
 
+    /// Lets reads of this byte's page fail with `EIO`, as at a bad sector, until all of it is written
+    /// again. The cache hides that until the next power cut, except from reads of the device itself.
+    ///
+    /// # Panics
+    /// The file does not exist.
+    pub fn make_unreadable(&self, path: &Path, offset: u64) {
+        let mut state = self.lock();
+        let inode = state.image.inode(path).expect("the file exists");
+        state.unreadable.insert((inode, offset), true);
+    }
+
     /// Returns all files with their visible contents.
     pub fn files(&self) -> Vec<(PathBuf, Vec<u8>)> {
         self.lock().image.files()
@@ -207,6 +225,7 @@ impl State {
     fn successor(&self, image: Image) -> SimDisk {
         let disk = SimDisk::from_image(image);
         disk.lock().lies = self.lies;
+        disk.lock().unreadable = self.unreadable.clone();
         disk
     }
 
@@ -277,19 +296,52 @@ struct SimFile {
     inode: InodeId,
 }
 
-impl DiskFile for SimFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+impl SimFile {
+    /// Reads, unless `fails` holds for whether an unreadable byte in the range is cached.
+    fn read(&self, buffer: &mut [u8], offset: u64, fails: fn(bool) -> bool) -> io::Result<usize> {
         let (state, fault) = self.disk.begin(Operation::Read)?;
         let most = fault.map_or(buffer.len(), |fault| fault.shortened(buffer.len()));
+        let end = (offset + most as u64).next_multiple_of(PAGE_BYTES);
+        let range = (self.inode, offset - offset % PAGE_BYTES)..(self.inode, end);
+        if state.unreadable.range(range).any(|(_, is_cached)| fails(*is_cached)) {
+            return Err(io::Error::from_raw_os_error(Fault::IO));
+        }
         Ok(state.image.read(self.inode, &mut buffer[..most], offset))
+    }
+}
+
+impl DiskFile for SimFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.read(buffer, offset, |is_cached| !is_cached)
+    }
+
+    fn read_from_device(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.read(buffer, offset, |_| true)
+    }
+
+    fn uncache(&self, end: u64) {
+        let mut state = self.disk.lock();
+        let unreadable = state.unreadable.range_mut((self.inode, 0)..(self.inode, end));
+        unreadable.for_each(|(_, is_cached)| *is_cached = false);
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         let (mut state, fault) = self.disk.begin(Operation::Write)?;
         let most = fault.map_or(buffer.len(), |fault| fault.shortened(buffer.len()));
         let end = offset + most as u64;
+        // The system reads a page before it changes a part of it.
+        let partial = [offset, end].into_iter().filter(|edge| edge % PAGE_BYTES != 0);
+        for page in partial.map(|edge| edge - edge % PAGE_BYTES) {
+            let bytes = (self.inode, page)..(self.inode, page + PAGE_BYTES);
+            if state.unreadable.range(bytes).any(|(_, is_cached)| !is_cached) {
+                return Err(io::Error::from_raw_os_error(Fault::IO));
+            }
+        }
         state.make_room(end.saturating_sub(state.image.len(self.inode)))?;
         state.image.write(self.inode, &buffer[..most], offset);
+        state
+            .unreadable
+            .retain(|(inode, at), _| *inode != self.inode || !(offset..end).contains(at));
         Ok(most)
     }
 
@@ -317,6 +369,7 @@ impl DiskFile for SimFile {
         let (mut state, _) = self.disk.begin(Operation::SetLen)?;
         state.make_room(len.saturating_sub(state.image.len(self.inode)))?;
         state.image.set_len(self.inode, len);
+        state.unreadable.retain(|(inode, at), _| *inode != self.inode || *at < len);
         Ok(())
     }
 

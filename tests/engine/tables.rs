@@ -11,7 +11,7 @@ use kontiki::machine::Runner;
 use kontiki::tables::{Import, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kontiki::{App, Builder, Context, GroupId, Host, Node, NotExecuted, Rejected, Table, Tables};
 use kontiki_testkit::world::{Cluster, World};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::sleep;
 
 const SUMS: Table<u64, u64> = Table::new("sums");
@@ -22,14 +22,23 @@ const SHARD: GroupId = GroupId(7);
 
 thread_local! {
     static GLITCH: Cell<u64> = const { Cell::new(0) };
+    static CAN_ENCODE: Cell<bool> = const { Cell::new(true) };
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Sums(Tables);
+struct Sums(#[serde(serialize_with = "encode")] Tables);
+
+fn encode<S: Serializer>(tables: &Tables, serializer: S) -> Result<S::Ok, S::Error> {
+    match CAN_ENCODE.get() {
+        true => tables.serialize(serializer),
+        false => Err(serde::ser::Error::custom("as requested")),
+    }
+}
 
 #[derive(Serialize, Deserialize)]
 enum Command {
     Add(u64, u64),
+    Remove(u64),
     AddAndPanic,
     Texts { count: u8, key_bytes: usize, bytes: usize },
     HashMap,
@@ -46,6 +55,7 @@ impl App for Sums {
                 let sum = self.0.get(SUMS, key).unwrap_or(0) + amount + GLITCH.take();
                 self.0.insert(SUMS, key, &sum);
             }
+            Command::Remove(key) => _ = self.0.remove(SUMS, key),
             Command::AddAndPanic => {
                 (1..4).for_each(|key| _ = self.0.insert(SUMS, key, &1000));
                 self.0.remove(SUMS, 2);
@@ -113,17 +123,15 @@ fn a_rejected_command_leaves_no_row_also_after_the_rows_before_it_were_saved() {
         add(&node, 1, 5).await;
         compact(&node).await;
         add(&node, 2, 6).await;
-        for command in [
-            Command::AddAndPanic,
-            Command::Reset,
-            Command::Texts { count: 1, key_bytes: KEY_BYTES_MAX, bytes: 0 },
-            Command::Texts { count: 1, key_bytes: 1, bytes: VALUE_BYTES_MAX },
-            Command::Texts { count: 64, key_bytes: 1, bytes: 1 << 20 },
+        let texts = |count, key_bytes, bytes| Command::Texts { count, key_bytes, bytes };
+        for (command, reason) in [
+            (texts(1, KEY_BYTES_MAX, 0), Rejected::KeyTooLarge),
+            (Command::AddAndPanic, Rejected::Panicked),
+            (Command::Reset, Rejected::Panicked),
+            (texts(1, 1, VALUE_BYTES_MAX), Rejected::ValueTooLarge),
+            (texts(64, 1, 1 << 20), Rejected::TooManyWrites),
         ] {
-            assert_eq!(
-                node.execute(command).await,
-                Err(NotExecuted::Rejected(Rejected::Panicked).into())
-            );
+            assert_eq!(node.execute(command).await, Err(NotExecuted::Rejected(reason).into()));
             assert_eq!(sums(&node).await, [(1, 5), (2, 6)]);
         }
         world.machine(1).stop().await;
@@ -131,6 +139,18 @@ fn a_rejected_command_leaves_no_row_also_after_the_rows_before_it_were_saved() {
         let node = nodes.get(1).await;
         assert_eq!(sums(&node).await, [(1, 5), (2, 6)]);
         assert_eq!(node.read(|it| it.0.range(TEXTS, ..).count()).await, Ok(0));
+    });
+}
+
+#[test]
+fn a_caller_on_another_host_learns_which_limit_its_command_exceeds() {
+    run(async |world| {
+        let host = hosts(&world, 2).await.get(1).await;
+        host.create(SHARD, [2], "").await.expect("created");
+        let command = Command::Texts { count: 1, key_bytes: KEY_BYTES_MAX, bytes: 0 };
+        let error = host.remote::<Sums>(SHARD, []).execute(command).await.expect_err("rejected");
+        assert_eq!(error, NotExecuted::Rejected(Rejected::KeyTooLarge).into());
+        assert!(error.to_string().contains("a key for a table exceeds 4 KiB"), "{error}");
     });
 }
 

@@ -28,7 +28,6 @@ use crate::codec::CodecError;
 use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
 use execute::Executor;
 use founding::{First, FirstState};
-use repair::Backlog;
 use replay::Replay;
 
 /// The most due timers that the engine fires at once.
@@ -60,7 +59,6 @@ pub struct Replica<A> {
     /// is not compared at other checks before them, so that a replay takes few digests.
     last_reported: BTreeMap<u64, Index>,
     replay: Replay,
-    backlog: Backlog,
     /// The index up to which a fetched state already has the effects of the entries.
     fetched: Index,
     /// The entry that has founded the group, if this run has applied it.
@@ -204,6 +202,7 @@ impl<A: App> Replica<A> {
                 doomed: BTreeSet::new(),
                 complete_shapes: BTreeSet::new(),
                 rejected: 0,
+                exceeded: BTreeMap::new(),
             },
             sessions: Sessions::default(),
             group: Group::unfounded(),
@@ -214,7 +213,6 @@ impl<A: App> Replica<A> {
             copies: VecDeque::new(),
             last_reported: BTreeMap::new(),
             replay: Replay::default(),
-            backlog: Backlog::default(),
             fetched: Index::ZERO,
             founded_at: Index::ZERO,
             host: None,
@@ -336,7 +334,6 @@ impl<A: App> Replica<A> {
                 break;
             }
         }
-        self.backlog.extend(&entries[..done]);
         self.replay.on_applied(self.applied);
         self.is_news |= before != (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.note_timers();

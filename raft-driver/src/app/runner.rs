@@ -9,7 +9,6 @@ use std::time::Duration;
 use kontiki_core::{Entry, Index};
 
 use super::App;
-use super::image::Image;
 use super::replica::Replica;
 use crate::codec::CodecError;
 use crate::machine::StateMachine;
@@ -208,7 +207,6 @@ impl<A: App> StateMachine for Runner<A> {
     }
 
     fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), CodecError> {
-        let image = Image::read_with_rows(state, self.view.look(Replica::incoming))?;
-        self.view.advance(|replica| replica.restore(applied, image))
+        self.view.restore(applied, state)
     }
 }

@@ -191,3 +191,12 @@ fn a_missing_snapshot_is_an_error() {
         reason.starts_with("the snapshot at index 9 is missing, and the newest ends at index 5")
     );
 }
+
+#[test]
+fn the_state_is_not_captured_after_a_change_has_failed() {
+    let applier = applier(OneFile(5, 5));
+    let capture = || applier.perform(Task::<u64>::Capture);
+    assert!(matches!(capture(), Ok(TaskOutput::Captured(Ok(_)))));
+    assert!(applier.perform(install(9)).is_err());
+    assert!(matches!(capture(), Ok(TaskOutput::Captured(Err(_)))));
+}

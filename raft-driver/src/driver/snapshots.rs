@@ -7,13 +7,15 @@
 //!       └──────── built, or failed ─────── Building   (a separate thread)
 //! ```
 //!
-//! For a durable state machine, the log is compacted without a snapshot file. A file is built only
-//! when a peer or a backup needs it, and removed when no peer has needed it for a while.
+//! For a durable state machine, the log is compacted without a snapshot file, and a peer gets the state as
+//! a stream. A file is built only for a backup or for a peer that takes no stream, and is removed when no
+//! peer has needed it for a while.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::time::Duration;
 
+use kontiki_core::transfer::Extent;
 use kontiki_core::{
     Index, Instant, LogPosition, NodeId, Raft, Saved, Snapshot, SnapshotSource, SnapshotStore,
     Term, Ticket, Write,
@@ -119,7 +121,10 @@ pub(crate) struct Snapshots {
     retry_at: Option<Instant>,
     /// The peers that wait for a file, and the term of their requests.
     wanted: BTreeMap<NodeId, Term>,
-    sending: BTreeSet<NodeId>,
+    sending: BTreeMap<NodeId, Extent>,
+    has_streams: bool,
+    /// True if the newest file was received. A durable state machine may have taken it without its bytes.
+    is_received: bool,
     idle_since: Instant,
     /// Snapshots whose record in the log is not durable yet, and the oldest file to keep
     /// afterwards.
@@ -154,7 +159,9 @@ impl Snapshots {
             stage: Stage::Idle,
             retry_at: None,
             wanted: BTreeMap::new(),
-            sending: BTreeSet::new(),
+            sending: BTreeMap::new(),
+            has_streams: false,
+            is_received: false,
             idle_since: Instant(0),
             marks: VecDeque::new(),
         }
@@ -254,24 +261,36 @@ impl Snapshots {
         self.stage = Stage::Idle;
         self.on_file(now, snapshot.last);
         for (peer, term) in std::mem::take(&mut self.wanted) {
-            self.send(peer, term, jobs);
+            self.send(peer, term, Extent::File, jobs);
         }
     }
 
     /// Handles a file that could not be built. Building is retried later.
     pub(crate) fn on_build_failed(&mut self, now: Instant) {
         self.stage = Stage::Idle;
-        self.retry_at = Some(now + RETRY_AFTER);
+        self.pause(now);
         self.is_overdue = true;
         self.is_file_requested = false; // Its callers are told of the failure.
     }
 
+    /// Delays the next attempt at a snapshot.
+    pub(crate) fn pause(&mut self, now: Instant) {
+        self.retry_at = Some(now + RETRY_AFTER);
+    }
+
     /// Handles a new file whose last entry is `last`.
-    pub(crate) fn on_file(&mut self, now: Instant, last: LogPosition) {
-        if self.durable_state.file.is_none_or(|file| file.index < last.index) {
+    fn on_file(&mut self, now: Instant, last: LogPosition) {
+        if self.durable_state.file.is_none_or(|file| file.index <= last.index) {
             self.durable_state.file = Some(last);
+            self.is_received = false;
         }
         self.idle_since = now;
+    }
+
+    /// Handles the snapshot of a peer, whose last entry is `last`.
+    pub(crate) fn on_received(&mut self, now: Instant, last: LogPosition) {
+        self.on_file(now, last);
+        self.is_received |= self.durable_state.file == Some(last);
     }
 
     /// Handles a damaged file. It is replaced by a new one, or removed if the state machine is
@@ -284,8 +303,31 @@ impl Snapshots {
         }
     }
 
-    /// Handles a peer that needs a snapshot. The newest file is sent if the log continues from it.
+    pub(crate) fn allow_streams(&mut self) {
+        self.has_streams = true;
+    }
+
+    pub(crate) fn is_stream(&self, peer: NodeId) -> bool {
+        self.sending.get(&peer) == Some(&Extent::Stream)
+    }
+
+    /// Handles a peer that needs a snapshot.
     pub(crate) fn on_wanted(
+        &mut self,
+        now: Instant,
+        wanted: SnapshotRequest,
+        base: LogPosition,
+        jobs: &mut Jobs,
+    ) {
+        if self.sends_streams() && !self.has_failed(now) {
+            self.send(wanted.peer, wanted.term, Extent::Stream, jobs);
+        } else {
+            self.on_file_wanted(wanted, base, jobs);
+        }
+    }
+
+    /// Sends the newest file if the log continues from it, and lets the peer wait for another otherwise.
+    pub(crate) fn on_file_wanted(
         &mut self,
         wanted: SnapshotRequest,
         base: LogPosition,
@@ -293,15 +335,21 @@ impl Snapshots {
     ) {
         let SnapshotRequest { peer, term, at_least } = wanted;
         let fits = |file: LogPosition| file.index >= at_least.index && file.index >= base.index;
-        if self.durable_state.file.is_some_and(fits) {
-            self.send(peer, term, jobs);
+        let has_bytes = !(self.is_received && self.sends_streams());
+        if self.durable_state.file.is_some_and(fits) && has_bytes {
+            self.send(peer, term, Extent::File, jobs);
         } else {
+            self.sending.remove(&peer);
             self.wanted.insert(peer, term);
         }
     }
 
-    fn send(&mut self, peer: NodeId, term: Term, jobs: &mut Jobs) {
-        self.sending.insert(peer);
+    fn sends_streams(&self) -> bool {
+        self.has_streams && self.durable_state.durable.is_some()
+    }
+
+    fn send(&mut self, peer: NodeId, term: Term, extent: Extent, jobs: &mut Jobs) {
+        self.sending.insert(peer, extent);
         jobs.push(SnapshotJob::Send { peer, term });
     }
 

@@ -536,11 +536,25 @@ fn reports_are_sent_when_a_leader_is_lost_before_a_campaign_and_by_a_new_leader(
     scene.driver.handle(scene.now, Input::PeerGone(id(3)), &mut scene.work);
     assert_eq!(asks(&mut scene), all, "before it votes");
     scene.wait(Duration::from_millis(100));
-    assert_eq!(asks(&mut scene), all, "with the pre-vote");
+    assert_eq!(asks(&mut scene), None, "the pre-vote shares that round");
     scene.hear(2, 2, Message::PreVoteReply { asked: Term(2), granted: true });
     assert_eq!((scene.driver.raft().role(), asks(&mut scene)), (RoleKind::Candidate, None));
     scene.hear(2, 3, Message::VoteReply { granted: true });
     assert_eq!((scene.driver.raft().role(), asks(&mut scene)), (RoleKind::Leader, all));
+}
+
+#[test]
+fn a_campaign_long_after_the_last_round_of_reports_begins_another() {
+    let mut scene = Scene::new();
+    scene.driver = scene.driver.with_reports(Duration::from_millis(1));
+    let round = |scene: &mut Scene| scene.driver.take_questions().expect("asked").round;
+    scene.wait(Duration::ZERO);
+    scene.driver.handle(scene.now, Input::PeerGone(id(2)), &mut scene.work);
+    scene.wait(Duration::from_millis(5));
+    let before = round(&mut scene);
+    scene.wait(Duration::from_secs(3));
+    assert_eq!(scene.driver.raft().role(), RoleKind::PreCandidate);
+    assert!(round(&mut scene) > before);
 }
 
 #[test]

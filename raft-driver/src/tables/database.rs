@@ -7,18 +7,21 @@
 //! The engine calls [`save`](Database::save) and [`collect`](Database::collect) on other threads.
 
 mod head;
+mod received;
 mod store;
 
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::{iter, mem};
 
 use kontiki_core::{GroupId, Index, NodeId, ReplicaId};
 
 use super::rows::{Base, Contents, Frozen};
-use head::{HEADS, Head, key_of, replica_of};
+use head::{HEADS, Head, is_received, key_of, replica_of};
+pub(crate) use received::Received;
+use received::Records;
 pub(crate) use store::{ALL_KEYS, Space, SpaceView};
 pub use store::{Change, Direction, Store, StoreView, StoredRows};
 
@@ -50,6 +53,7 @@ struct Shared {
 struct State {
     /// Each replica that uses the store, with its head once it has one.
     heads: BTreeMap<(GroupId, NodeId), Option<Saved>>,
+    received: Records,
     unsaved: BTreeMap<ReplicaId, Unsaved>,
     /// The weight of the writes since the last saving began.
     weight: usize,
@@ -113,6 +117,8 @@ struct Prepared {
     rows: Frozen,
     key: Vec<u8>,
     head: Vec<u8>,
+    /// The keys of the received states that the head replaces.
+    replaced: Vec<Vec<u8>>,
 }
 
 impl Database {
@@ -133,10 +139,15 @@ impl Database {
         let mut state = State::default();
         for record in view.range(HEADS, ALL_KEYS, Direction::Ascending)? {
             let (key, row) = record?;
-            let ReplicaId { group, member } = replica_of(&key)?;
+            let id = replica_of(&key)?;
             let (head, _) = Head::decode(&row)?;
             let held = spaces.remove(&head.space).unwrap_or_else(|| space(head.space));
-            state.heads.insert((group, member), Some((head.index, held)));
+            let own = state.heads.entry((id.group, id.member)).or_default();
+            if is_received(&key) {
+                state.received.found.entry(id).or_default().push((head.index, held));
+            } else {
+                *own = Some((head.index, held));
+            }
             next = next.max(head.space + 1);
         }
         Ok(Self {
@@ -185,7 +196,9 @@ impl Database {
         let written = self.shared.store.write(&mut prepared.iter().flat_map(Prepared::changes));
         for Prepared { id, replica, index, rows, .. } in prepared {
             if written.is_ok() {
-                lock(&self.state).heads.insert((id.group, id.member), Some((index, rows.space)));
+                let mut state = lock(&self.state);
+                state.heads.insert((id.group, id.member), Some((index, rows.space)));
+                state.received.forget_up_to(id, index);
             }
             replica.on_saved(written.clone().map(|()| index));
         }
@@ -198,7 +211,7 @@ impl Database {
     pub fn remove(&self, id: ReplicaId) -> Result<(), String> {
         let _writer = lock(&self.writer);
         let _unsaved = lock(&self.state).unsaved.remove(&id);
-        self.shared.store.write(&mut iter::once((HEADS, &key_of(id)[..], None)))?;
+        self.write_without_received(id, Index(u64::MAX), Some((HEADS, &key_of(id)[..], None)))?;
         lock(&self.state).heads.remove(&(id.group, id.member));
         Ok(())
     }
@@ -293,6 +306,7 @@ impl Database {
                         rows,
                         key: key_of(id),
                         head,
+                        replaced: lock(&self.state).received.keys_up_to(id, index),
                     });
                 }
                 Err(error) => tracing::warn!(group = %id.group, %error, "cannot save the state"),
@@ -320,7 +334,8 @@ impl Prepared {
     fn changes(&self) -> impl Iterator<Item = Change<'_>> {
         let Frozen { space, writes, .. } = &self.rows;
         let rows = writes.iter().map(|(key, row)| (space.number, &key[..], row.as_deref()));
-        rows.chain([(HEADS, &self.key[..], Some(&self.head[..]))])
+        let replaced = self.replaced.iter().map(|key| (HEADS, &key[..], None));
+        rows.chain([(HEADS, &self.key[..], Some(&self.head[..]))]).chain(replaced)
     }
 }
 

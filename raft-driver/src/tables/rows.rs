@@ -14,6 +14,7 @@ use std::{mem, panic};
 use super::COMMAND_BYTES_MAX;
 use super::database::{Space, SpaceView};
 use super::scan::Scan;
+use crate::app::Rejected;
 use crate::codec::CodecError;
 
 pub(super) const HASH_BYTES: usize = 8;
@@ -39,6 +40,8 @@ struct State {
     undo: Option<Undo>,
     /// The weight of the work that the database has not heard of.
     unreported: usize,
+    /// The limit at which the present command has panicked.
+    exceeded: Option<Rejected>,
 }
 
 /// All rows of a state.
@@ -99,8 +102,13 @@ impl Rows {
         let key = Blob::from(key);
         let weight = WRITE_WEIGHT + key.len() + row.map_or(0, <[u8]>::len);
         let state = &mut *self.state();
-        if let Some(undo) = &mut state.undo {
-            undo.add(&key, old.clone(), weight);
+        if let Some(undo) = &mut state.undo
+            && !undo.add(&key, old.clone(), weight)
+        {
+            state.exceeded = Some(Rejected::TooManyWrites);
+            panic!(
+                "the command writes more than {COMMAND_BYTES_MAX} bytes to its tables; split it"
+            );
         }
         state.unreported += weight;
         old.iter().for_each(|old| state.contents.size.subtract(&key, old));
@@ -150,7 +158,9 @@ impl Rows {
 
     /// Begins the count for [`COMMAND_BYTES_MAX`] anew. Returns the weight since the savepoint.
     pub(crate) fn end_command(&self) -> usize {
-        self.state().undo.as_mut().map_or(0, |undo| {
+        let mut state = self.state();
+        state.exceeded = None; // The command has caught its own panic.
+        state.undo.as_mut().map_or(0, |undo| {
             undo.weight += mem::take(&mut undo.weight_of_command);
             undo.weight
         })
@@ -206,6 +216,15 @@ impl Rows {
         self.failure.get_or_init(|| reason);
     }
 
+    pub(super) fn on_exceeded(&self, limit: Rejected) {
+        self.state().exceeded = Some(limit);
+    }
+
+    /// Returns the limit that has caused the last panic, if one has.
+    pub(crate) fn take_exceeded(&self) -> Option<Rejected> {
+        self.state().exceeded.take()
+    }
+
     /// Leaves the application's code. The failure stays, even if that code catches this.
     pub(super) fn unwind(&self, reason: String) -> ! {
         tracing::error!(reason, "the tables have failed");
@@ -242,13 +261,11 @@ impl Base {
 }
 
 impl Undo {
-    fn add(&mut self, key: &Blob, old: Option<Blob>, weight: usize) {
+    /// Returns false if the command exceeds its limit.
+    fn add(&mut self, key: &Blob, old: Option<Blob>, weight: usize) -> bool {
         self.weight_of_command += weight + old.as_deref().map_or(0, <[u8]>::len);
-        assert!(
-            self.weight_of_command <= COMMAND_BYTES_MAX,
-            "the command writes more than {COMMAND_BYTES_MAX} bytes to its tables; split it"
-        );
         self.old_rows.push((Arc::clone(key), old));
+        self.weight_of_command <= COMMAND_BYTES_MAX
     }
 }
 

@@ -119,7 +119,7 @@ pub mod refused {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotPart {
-    #[prost(oneof = "snapshot_part::Part", tags = "1, 2")]
+    #[prost(oneof = "snapshot_part::Part", tags = "1, 2, 3")]
     pub part: ::core::option::Option<snapshot_part::Part>,
 }
 /// Nested message and enum types in `SnapshotPart`.
@@ -130,6 +130,10 @@ pub mod snapshot_part {
         Offer(super::SnapshotOffer),
         #[prost(message, tag = "2")]
         Chunk(super::SnapshotChunk),
+        /// The offer of a state that is encoded while it is sent. It has no length and no checksum, and an
+        /// empty chunk ends the state.
+        #[prost(message, tag = "3")]
+        StreamOffer(super::SnapshotOffer),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -169,7 +173,7 @@ pub struct SnapshotChunk {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotReceipt {
-    #[prost(oneof = "snapshot_receipt::State", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "snapshot_receipt::State", tags = "1, 2, 3, 4, 5")]
     pub state: ::core::option::Option<snapshot_receipt::State>,
 }
 /// Nested message and enum types in `SnapshotReceipt`.
@@ -188,10 +192,15 @@ pub mod snapshot_receipt {
         /// All bytes arrived, but the snapshot could not be published. The sender starts a new transfer.
         #[prost(string, tag = "4")]
         PublishFailed(::prost::alloc::string::String),
+        /// The receiver takes no `stream_offer`.
+        #[prost(message, tag = "5")]
+        NeedsFile(super::NeedsFile),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Delivered {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NeedsFile {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IntroduceRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use kontiki_core::SnapshotSource;
+use kontiki_core::transfer::Sender;
 use tokio::sync::{Notify, mpsc};
 
 use super::{CHUNKS_IN_FLIGHT, Progress, blocking, check};
@@ -13,7 +13,7 @@ use crate::shared::Shared;
 
 pub(super) struct Chunks {
     pub(super) shared: Arc<Shared>,
-    pub(super) source: Arc<dyn SnapshotSource>,
+    pub(super) sender: Sender,
     pub(super) progress: Arc<Progress>,
 }
 
@@ -29,36 +29,24 @@ impl Chunks {
         let chunk_bytes = rate_limit.chunk_bytes(config.snapshot_chunk_bytes);
         let received = || self.progress.bytes.load(Relaxed);
         let mut offset = received();
-        while offset < self.progress.bytes_total
+        while self.sender.len_bytes().is_none_or(|len| offset < len)
             && let Ok(place) = parts.reserve().await
         {
             while offset >= received() + CHUNKS_IN_FLIGHT * chunk_bytes as u64 {
                 has_advanced.notified().await;
             }
-            let bytes = self.read(offset, chunk_bytes).await?;
+            let sender = self.sender.clone();
+            let read = blocking(move || sender.read(offset, chunk_bytes)).await;
+            let bytes = read.map_err(|status| status.message().to_owned())??;
             let size = bytes.len() as u64;
             rate_limit.acquire(size).await;
-            let chunk = proto::SnapshotChunk { offset, check: check(&bytes), bytes: bytes.into() };
+            let chunk = proto::SnapshotChunk { offset, check: check(&bytes), bytes };
             place.send(proto::SnapshotPart { part: Some(Part::Chunk(chunk)) });
+            if size == 0 {
+                break;
+            }
             offset += size;
         }
         std::future::pending().await
-    }
-
-    /// Reads a chunk of at least one byte.
-    async fn read(&self, offset: u64, bytes_max: usize) -> Result<Vec<u8>, String> {
-        let rest = self.progress.bytes_total - offset;
-        let size = usize::try_from(rest).map_or(bytes_max, |rest| rest.min(bytes_max));
-        let source = Arc::clone(&self.source);
-        let read = move || {
-            let mut bytes = vec![0; size];
-            let count = source.read_at(offset, &mut bytes).map_err(|error| error.to_string())?;
-            if count == 0 {
-                return Err(format!("it ends at byte {offset}, {rest} bytes too early"));
-            }
-            bytes.truncate(count);
-            Ok(bytes)
-        };
-        blocking(read).await.map_err(|status| status.message().to_owned())?
     }
 }

@@ -1,10 +1,12 @@
-//! Receives snapshots: one transfer at a time, from the leader with the newest term.
+//! Passes the offers and chunks of a connection to the [`Receiver`], and its answers back.
 
+use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use kontiki_core::{NodeId, SnapshotOffer, SnapshotSink, SnapshotStore, Term};
-use tokio::sync::{mpsc, oneshot};
+use kontiki_core::transfer::{Extent, Handled, Incident, Receipt, Receiver};
+use kontiki_core::{NodeId, SnapshotOffer, SnapshotStore};
+use tokio::sync::{OwnedMutexGuard, mpsc};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -24,90 +26,43 @@ const REASON_BYTES_MAX: usize = 512;
 
 type Receipts = mpsc::Sender<Result<proto::SnapshotReceipt, Status>>;
 
-/// The current transfer and the last one that was delivered.
+/// The receiver of this node, and the connection that it serves.
 #[derive(Debug, Default)]
 pub(crate) struct Incoming {
-    slot: Mutex<Slot>,
-    /// Locked while a transfer has a sink. The next transfer waits until the sink is dropped.
-    sink: tokio::sync::Mutex<()>,
+    /// Locked while the disk works.
+    slot: Arc<tokio::sync::Mutex<Slot>>,
+    current: Mutex<Option<Current>>,
 }
 
 #[derive(Debug, Default)]
 struct Slot {
-    current: Option<Current>,
-    /// The transfer that was last delivered.
-    delivered: Option<TransferId>,
+    receiver: Receiver,
+    /// The number of the last connection whose offer was accepted. Others have no effect.
+    connection: u64,
 }
 
-/// Invariant: `id.term` is the newest term in which a snapshot was offered.
 #[derive(Debug)]
 struct Current {
-    id: TransferId,
-    /// Ends the stream when dropped.
-    end: oneshot::Sender<()>,
-    progress: Arc<Progress>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct TransferId {
-    term: Term,
     from: NodeId,
-    transfer: u64,
-}
-
-/// The response to an offer.
-enum OfferOutcome {
-    /// The transfer may begin. The receiver resolves when the transfer must end.
-    Begin(oneshot::Receiver<()>, Arc<Progress>),
-    /// The snapshot was received before. Only the receipt was lost.
-    Delivered,
-    /// A leader of this newer term has offered a snapshot.
-    Outdated(Term),
-    /// Another node has offered a snapshot as leader of the same term.
-    SecondLeader,
+    /// Ends the connection when dropped.
+    _end: mpsc::Sender<Infallible>,
+    progress: Weak<Progress>,
 }
 
 impl Incoming {
-    fn offer(&self, offer: &SnapshotOffer) -> OfferOutcome {
-        let SnapshotOffer { from, term, transfer, .. } = *offer;
-        let id = TransferId { term, from, transfer };
-        let mut slot = self.lock();
-        match &slot.current {
-            Some(current) if current.id.term > term => {
-                return OfferOutcome::Outdated(current.id.term);
-            }
-            Some(current) if current.id.term == term && current.id.from != from => {
-                return OfferOutcome::SecondLeader;
-            }
-            _ => {} // The offer replaces an older transfer, or one by the same leader.
-        }
-        if slot.delivered == Some(id) {
-            return OfferOutcome::Delivered;
-        }
-        let (end, ended) = oneshot::channel();
-        let progress = Progress::new(offer.snapshot.last, offer.len_bytes);
-        slot.current = Some(Current { id, end, progress: Arc::clone(&progress) });
-        OfferOutcome::Begin(ended, progress)
-    }
-
-    fn on_delivered(&self, offer: &SnapshotOffer) {
-        let SnapshotOffer { from, term, transfer, .. } = *offer;
-        self.lock().delivered = Some(TransferId { term, from, transfer });
-    }
-
     /// Ends the current transfer, because this node stops.
     pub(crate) fn end(&self) {
-        self.lock().current = None;
+        *self.current() = None;
     }
 
     pub(crate) fn stats(&self) -> Option<(NodeId, TransferStats)> {
-        let slot = self.lock();
-        let current = slot.current.as_ref().filter(|it| !it.end.is_closed());
-        current.map(|it| (it.id.from, it.progress.stats()))
+        let current = self.current();
+        let current = current.as_ref()?;
+        Some((current.from, current.progress.upgrade()?.stats()))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Slot> {
-        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+    fn current(&self) -> MutexGuard<'_, Option<Current>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -122,107 +77,108 @@ pub(crate) fn receive(
         return Err(Status::unimplemented("this node does not accept snapshots"));
     };
     let (receipts, stream) = mpsc::channel(RECEIPTS_MAX);
-    let receiver = Receiver { shared, store, events: inbound.events.clone(), parts, receipts };
+    let events = inbound.events.clone();
+    let connection = Connection { shared, store, events, parts, receipts, transfer: None };
     // A separate task completes the current write even if the connection is lost.
-    kontiki_platform::spawn(receiver.run(from));
+    kontiki_platform::spawn(connection.run(from));
     Ok(ReceiverStream::new(stream))
 }
 
-struct Receiver {
+struct Connection {
     shared: Arc<Shared>,
     store: Arc<dyn SnapshotStore>,
     events: mpsc::Sender<PeerEvent>,
     parts: Streaming<proto::SnapshotPart>,
     receipts: Receipts,
+    /// Set once the offer is accepted.
+    transfer: Option<Transfer>,
 }
 
-impl Receiver {
+struct Transfer {
+    offer: Arc<SnapshotOffer>,
+    connection: u64,
+    /// Closes when another connection replaces this one, or the node stops.
+    ended: mpsc::Receiver<Infallible>,
+}
+
+impl Connection {
     async fn run(mut self, from: NodeId) {
         if let Err(status) = self.receive(from).await {
             tracing::debug!(%from, %status, "snapshot not received");
-            let _ = self.receipts.send(Err(status)).await; // Ignore the error: the stream ended.
+            let max_wait = self.shared.config.handshake_timeout;
+            // Ignore the error: the stream ended.
+            let _ = self.receipts.send_timeout(Err(status), max_wait).await;
+        }
+        if let Some(transfer) = self.transfer.take() {
+            let shared = Arc::clone(&self.shared);
+            drop(self);
+            transfer.await_sender(&shared).await;
         }
     }
 
     async fn receive(&mut self, from: NodeId) -> Result<(), Status> {
-        let offer = self.read_offer(from).await?;
-        let shared = Arc::clone(&self.shared);
-        let (mut ended, progress) = match shared.incoming.offer(&offer) {
-            OfferOutcome::Begin(ended, progress) => (ended, progress),
-            OfferOutcome::Delivered => {
-                return self.send_receipt(State::Delivered(proto::Delivered {})).await;
+        let (offer, extent) = self.read_offer(from).await?;
+        let progress = Progress::new(offer.snapshot.last, offer.len_bytes);
+        let mut state = self.on_offer(&offer, extent, &progress).await?;
+        while let State::Received(bytes) = state {
+            progress.bytes.store(bytes, Relaxed);
+            self.send_receipt(state).await?;
+            let chunk = self.next_chunk(extent).await?;
+            let end = chunk.offset.saturating_add(chunk.bytes.len() as u64);
+            state = self.on_chunk(chunk).await?;
+            if !matches!(state, State::Received(_)) {
+                self.send_receipt(State::Received(end)).await?;
             }
-            OfferOutcome::Outdated(term) => {
-                return self.send_receipt(State::Outdated(term.0)).await;
-            }
-            OfferOutcome::SecondLeader => {
-                return Err(Status::failed_precondition("another node is the leader of this term"));
-            }
-        };
-        let _turn = tokio::select! {
-            biased;
-            _ = &mut ended => return Err(replaced()),
-            turn = shared.incoming.sink.lock() => turn,
-        };
-        self.receive_chunks(&offer, &progress, &mut ended).await
+        }
+        self.send_receipt(state).await
     }
 
-    async fn read_offer(&mut self, from: NodeId) -> Result<SnapshotOffer, Status> {
+    async fn read_offer(&mut self, from: NodeId) -> Result<(Arc<SnapshotOffer>, Extent), Status> {
         let max_wait = self.shared.config.handshake_timeout * PATIENCE_MAX;
         let late = |_| Status::deadline_exceeded("no offer received in time");
-        match timeout(max_wait, self.parts.message()).await.map_err(late)??.and_then(|it| it.part) {
-            Some(Part::Offer(offer)) => Ok(decode_offer(&offer, from)?),
-            Some(Part::Chunk(_)) | None => Err(Status::invalid_argument("expected an offer first")),
-        }
-    }
-}
-
-impl Receiver {
-    async fn receive_chunks(
-        &mut self,
-        offer: &SnapshotOffer,
-        progress: &Progress,
-        ended: &mut oneshot::Receiver<()>,
-    ) -> Result<(), Status> {
-        let (store, offered) = (Arc::clone(&self.store), offer.clone());
-        let mut sink = blocking(move || store.receive(&offered)).await?.map_err(disk)?;
-        let mut have = sink.offset();
-        progress.resume(have);
-        self.send_receipt(State::Received(have)).await?;
-        while have < offer.len_bytes {
-            // Stop only between two writes, so that the next transfer does not use the disk at the
-            // same time.
-            let chunk = tokio::select! {
-                biased;
-                _ = &mut *ended => return Err(replaced()),
-                chunk = self.next_chunk() => chunk?,
-            };
-            let end = chunk.offset.saturating_add(chunk.bytes.len() as u64);
-            if end > have {
-                check_offset(&chunk, have, offer)?;
-                sink = write(sink, chunk.bytes).await?;
-                have = end;
-                progress.bytes.store(have, Relaxed);
+        let first = timeout(max_wait, self.parts.message()).await.map_err(late)??;
+        let (offer, extent) = match first.and_then(|first| first.part) {
+            Some(Part::Offer(offer)) => (offer, Extent::File),
+            Some(Part::StreamOffer(offer)) => (offer, Extent::Stream),
+            Some(Part::Chunk(_)) | None => {
+                return Err(Status::invalid_argument("expected an offer first"));
             }
-            self.send_receipt(State::Received(have)).await?;
-        }
-        match blocking(move || sink.publish()).await? {
-            Ok(()) => self.on_published(offer).await,
-            Err(error) => {
-                let mut reason = error.to_string();
-                tracing::warn!(from = %offer.from, reason, "snapshot not published");
-                reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
-                self.send_receipt(State::PublishFailed(reason)).await
-            }
-        }
-    }
-
-    async fn next_chunk(&mut self) -> Result<proto::SnapshotChunk, Status> {
-        let Some(part) = self.parts.message().await? else {
-            return Err(Status::cancelled("the sender closed the stream"));
         };
-        match part.part {
-            Some(Part::Chunk(chunk)) if chunk.bytes.is_empty() => {
+        Ok((Arc::new(decode_offer(&offer, from)?), extent))
+    }
+
+    async fn on_offer(
+        &mut self,
+        offer: &Arc<SnapshotOffer>,
+        extent: Extent,
+        progress: &Arc<Progress>,
+    ) -> Result<State, Status> {
+        let slot = Arc::clone(&self.shared.incoming.slot).lock_owned().await;
+        let store = Arc::clone(&self.store);
+        let offered = Arc::clone(offer);
+        let step = move |receiver: &mut Receiver| receiver.on_offer(&offered, extent, &*store);
+        let (mut slot, handled) = call(slot, step).await?;
+        if let Some(Receipt::Received(bytes)) = handled.receipt {
+            progress.resume(bytes);
+            slot.connection += 1;
+            let (_end, ended) = mpsc::channel(1);
+            let progress = Arc::downgrade(progress);
+            *self.shared.incoming.current() = Some(Current { from: offer.from, _end, progress });
+            let offer = Arc::clone(offer);
+            self.transfer = Some(Transfer { offer, connection: slot.connection, ended });
+        }
+        answer(&self.events, offer, slot, handled).await
+    }
+
+    async fn next_chunk(&mut self, extent: Extent) -> Result<proto::SnapshotChunk, Status> {
+        let transfer = self.transfer.as_mut().expect("the offer was accepted");
+        let part = tokio::select! {
+            biased;
+            _ = transfer.ended.recv() => return Err(replaced()),
+            part = self.parts.message() => part?,
+        };
+        match part.ok_or_else(|| Status::cancelled("the sender closed the stream"))?.part {
+            Some(Part::Chunk(chunk)) if chunk.bytes.is_empty() && extent == Extent::File => {
                 Err(Status::invalid_argument("the chunk is empty"))
             }
             Some(Part::Chunk(chunk)) if check(&chunk.bytes) != chunk.check => {
@@ -230,57 +186,101 @@ impl Receiver {
                 Err(Status::data_loss(format!("the chunk at offset {at} has a wrong checksum")))
             }
             Some(Part::Chunk(chunk)) => Ok(chunk),
-            Some(Part::Offer(_)) | None => Err(Status::invalid_argument("expected a chunk")),
+            _ => Err(Status::invalid_argument("expected a chunk")),
         }
     }
 
-    /// Reports the snapshot to the engine before the sender, which relies on the delivery.
-    async fn on_published(&mut self, offer: &SnapshotOffer) -> Result<(), Status> {
-        let (from, term, snapshot) = (offer.from, offer.term, offer.snapshot.clone());
-        tracing::info!(%from, last = ?snapshot.last, "snapshot received");
-        let event = PeerEvent::SnapshotReceived { from, term, snapshot };
-        let reported = self.events.send(event).await;
-        reported.map_err(|_| Status::unavailable("the node has stopped"))?;
-        self.shared.incoming.on_delivered(offer);
-        self.send_receipt(State::Delivered(proto::Delivered {})).await
+    async fn on_chunk(&mut self, chunk: proto::SnapshotChunk) -> Result<State, Status> {
+        let transfer = self.transfer.as_ref().expect("the offer was accepted");
+        let SnapshotOffer { from, transfer: number, .. } = *transfer.offer;
+        let slot = transfer.lock(&self.shared).await.ok_or_else(replaced)?;
+        let step = move |receiver: &mut Receiver| {
+            receiver.on_chunk(from, number, chunk.offset, &chunk.bytes)
+        };
+        let (slot, handled) = call(slot, step).await?;
+        answer(&self.events, &transfer.offer, slot, handled).await
     }
 
-    async fn send_receipt(&self, state: State) -> Result<(), Status> {
+    async fn send_receipt(&mut self, state: State) -> Result<(), Status> {
         let receipt = proto::SnapshotReceipt { state: Some(state) };
-        // A sender that does not read receipts must not block the next transfer.
+        // A sender that does not read receipts must not keep its transfer open.
         let max_wait = self.shared.config.handshake_timeout;
         let sent = self.receipts.send_timeout(Ok(receipt), max_wait).await;
         sent.map_err(|_| Status::cancelled("the sender does not read receipts"))
     }
 }
 
-/// Checks that the chunk begins at offset `have` and does not exceed the snapshot.
-fn check_offset(
-    chunk: &proto::SnapshotChunk,
-    have: u64,
+impl Transfer {
+    /// Returns the slot, unless another connection has taken it.
+    async fn lock(&self, shared: &Shared) -> Option<OwnedMutexGuard<Slot>> {
+        let slot = Arc::clone(&shared.incoming.slot).lock_owned().await;
+        (slot.connection == self.connection).then_some(slot)
+    }
+
+    /// Keeps an incomplete stream for as long as its sender may resume it.
+    async fn await_sender(mut self, shared: &Shared) -> Option<()> {
+        let offer = Arc::clone(&self.offer);
+        let interrupt = move |receiver: &mut Receiver| {
+            receiver.interrupt(&offer);
+            receiver.received(&offer)
+        };
+        call(self.lock(shared).await?, interrupt).await.ok()?.1?;
+        // Either outcome ends the wait.
+        let _ = timeout(shared.config.snapshot_stall_timeout, self.ended.recv()).await;
+        let slot = self.lock(shared).await?;
+        call(slot, move |receiver| receiver.abandon(&self.offer)).await.ok().map(drop)
+    }
+}
+
+/// Calls the receiver on a blocking thread.
+async fn call<T: Send + 'static>(
+    mut slot: OwnedMutexGuard<Slot>,
+    step: impl FnOnce(&mut Receiver) -> T + Send + 'static,
+) -> Result<(OwnedMutexGuard<Slot>, T), Status> {
+    blocking(move || {
+        let result = step(&mut slot.receiver);
+        (slot, result)
+    })
+    .await
+}
+
+/// Returns the receipt. Reports a new snapshot to the engine first, because the sender relies on that.
+async fn answer(
+    events: &mpsc::Sender<PeerEvent>,
     offer: &SnapshotOffer,
-) -> Result<(), Status> {
-    let (offset, size) = (chunk.offset, chunk.bytes.len() as u64);
-    if offset != have {
-        return Err(Status::aborted(format!("expected the chunk at offset {have}, got {offset}")));
+    slot: OwnedMutexGuard<Slot>,
+    Handled { receipt, published, incident }: Handled,
+) -> Result<State, Status> {
+    let from = offer.from;
+    if let Some((term, snapshot)) = published {
+        tracing::info!(%from, last = ?snapshot.last, "snapshot received");
+        let reported = events.send(PeerEvent::SnapshotReceived { from, term, snapshot }).await;
+        reported.map_err(|_| Status::unavailable("the node has stopped"))?;
     }
-    if size > offer.len_bytes - have {
-        return Err(Status::invalid_argument("the chunks exceed the offered length"));
+    match (receipt, incident.unwrap_or(Incident::Ended)) {
+        (Some(Receipt::Received(bytes)), _) => Ok(State::Received(bytes)),
+        (Some(Receipt::Delivered), _) => Ok(State::Delivered(proto::Delivered {})),
+        (Some(Receipt::Failed), incident) => {
+            let mut reason = incident.to_string();
+            tracing::warn!(%from, reason, "snapshot not published");
+            reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+            Ok(State::PublishFailed(reason))
+        }
+        (_, Incident::NewerLeader(term)) => Ok(State::Outdated(term.0)),
+        (_, Incident::NeedsFile) => Ok(State::NeedsFile(proto::NeedsFile {})),
+        (_, Incident::DuplicateChunk) => {
+            slot.receiver.received(offer).map(State::Received).ok_or_else(replaced)
+        }
+        (_, Incident::Storage(error)) => {
+            tracing::error!(%error, "cannot store snapshot");
+            Err(Status::internal(format!("the receiver cannot store the snapshot: {error}")))
+        }
+        (_, second @ Incident::SecondLeader) => {
+            Err(Status::failed_precondition(second.to_string()))
+        }
+        (_, excess @ Incident::ExcessChunk) => Err(Status::invalid_argument(excess.to_string())),
+        (_, other) => Err(Status::aborted(other.to_string())),
     }
-    Ok(())
-}
-
-async fn write(
-    mut sink: Box<dyn SnapshotSink>,
-    bytes: bytes::Bytes,
-) -> Result<Box<dyn SnapshotSink>, Status> {
-    let written = blocking(move || sink.write(&bytes).map(|()| sink)).await?;
-    written.map_err(disk)
-}
-
-fn disk(error: Box<dyn std::error::Error + Send + Sync>) -> Status {
-    tracing::error!(%error, "cannot store snapshot");
-    Status::internal(format!("the receiver cannot store the snapshot: {error}"))
 }
 
 fn replaced() -> Status {

@@ -1,4 +1,5 @@
-//! Sends snapshots: one transfer to each peer, retried until it succeeds or fails for good.
+//! Connects the [`Sender`] of a snapshot to its peer, again after each failure. There is one transfer to
+//! each peer.
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::Relaxed;
@@ -6,9 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use http::Uri;
-use kontiki_core::{LogPosition, NodeId, SnapshotOffer, SnapshotSource, Term};
+use kontiki_core::transfer::{Extent, Receipt, Sender, Step};
+use kontiki_core::{LogPosition, NodeId, SnapshotSource, Term};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming};
 
@@ -25,9 +27,6 @@ use crate::proto::{self, snapshot_part::Part, snapshot_receipt::State};
 use crate::refusal::Refused;
 use crate::shared::Shared;
 use crate::stats::TransferStats;
-
-/// How often a snapshot is sent before a failure to publish it is final.
-const PUBLISH_ATTEMPTS_MAX: u32 = 3;
 
 /// The reason why a snapshot was not delivered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,7 +55,7 @@ pub enum SnapshotSendError {
     /// The local snapshot cannot be read. Take a new one.
     #[error("cannot read the snapshot: {0}")]
     Source(String),
-    /// The peer received the snapshot several times, but could not publish it.
+    /// The peer received a stream, or a file several times, but could not publish it.
     #[error("the peer cannot publish the snapshot: {0}")]
     PublishFailed(String),
     /// The transfer made no progress for
@@ -68,6 +67,9 @@ pub enum SnapshotSendError {
         /// The last error.
         last_error: String,
     },
+    /// The peer takes no [stream](SnapshotSource::is_stream). Send it a file.
+    #[error("the peer takes only snapshot files")]
+    NeedsFile,
 }
 
 /// A snapshot transfer. Resolves at its end, with the last position of the delivered snapshot.
@@ -132,20 +134,15 @@ pub(crate) fn send(
         let _ = done.send(Err(SnapshotSendError::NotAPeer(to))); // Cannot fail: `result` is open.
         return SnapshotSending(result);
     };
-    let offer = SnapshotOffer {
-        from: shared.identity.node,
-        term,
-        transfer: kontiki_platform::random(),
-        snapshot: source.snapshot().clone(),
-        len_bytes: source.len_bytes(),
-        check: source.check(),
-    };
-    let last = offer.snapshot.last;
-    let progress = Progress::new(last, offer.len_bytes);
+    let patience = shared.config.snapshot_stall_timeout;
+    let sender =
+        Sender::new(shared.identity.node, term, kontiki_platform::random(), source, patience);
+    let last = sender.offer().snapshot.last;
+    let progress = Progress::new(last, sender.offer().len_bytes);
     let mut stopped = peer.outgoing_transfer.begin(Arc::clone(&progress));
-    let (shared, last_progress) = (Arc::clone(shared), Instant::now());
+    let shared = Arc::clone(shared);
     let runtime = shared.runtime.clone();
-    let mut transfer = Transfer { shared, peer, source, offer, progress, last_progress };
+    let mut transfer = Transfer { shared, peer, sender, progress, began: Instant::now() };
     runtime.spawn(async move {
         let ended = tokio::select! {
             biased;
@@ -165,11 +162,9 @@ pub(crate) fn send(
 struct Transfer {
     shared: Arc<Shared>,
     peer: Arc<Peer>,
-    source: Arc<dyn SnapshotSource>,
-    offer: SnapshotOffer,
+    sender: Sender,
     progress: Arc<Progress>,
-    /// The time of the last progress.
-    last_progress: Instant,
+    began: Instant,
 }
 
 /// The reason why one attempt has ended.
@@ -191,9 +186,9 @@ impl<T: Into<Failure>> From<T> for AttemptError {
 impl Transfer {
     async fn run(&mut self) -> Result<(), SnapshotSendError> {
         let mut backoff = Backoff::new(&self.shared.config);
-        let mut publish_failures = 0;
         loop {
-            let (mut last_error, progress_before) = (String::new(), self.last_progress);
+            let mut last_error = String::new();
+            let deadline_before = self.sender.deadline();
             for address in self.peer.addresses() {
                 match self.attempt(&address).await {
                     Ok(()) => return Ok(()),
@@ -202,30 +197,32 @@ impl Transfer {
                         last_error = check_retryable(failure)?
                     }
                     Err(AttemptError::PublishFailed(reason)) => {
-                        publish_failures += 1;
-                        if publish_failures == PUBLISH_ATTEMPTS_MAX {
+                        let is_stream = self.sender.extent() == Extent::Stream;
+                        if is_stream || self.on_receipt(Receipt::Failed) != Step::Offer {
                             return Err(SnapshotSendError::PublishFailed(reason));
                         }
-                        // With the same id, the receiver would resume the failed transfer.
-                        self.offer.transfer = kontiki_platform::random();
+                        self.sender.renumber(kontiki_platform::random());
                         last_error = reason;
                     }
                 }
             }
-            if Instant::now() >= self.deadline() {
-                let bytes = self.progress.bytes.load(Relaxed);
-                return Err(SnapshotSendError::NoProgress { bytes, last_error });
+            if self.sender.on_loss(self.began.elapsed()) != Step::Offer {
+                return Err(self.no_progress(last_error));
             }
             tracing::debug!(peer = %self.peer.id, last_error, "snapshot transfer interrupted");
-            if self.last_progress > progress_before {
+            if self.sender.deadline() > deadline_before {
                 backoff.reset();
             }
             sleep(backoff.pause()).await;
         }
     }
 
-    fn deadline(&self) -> Instant {
-        self.last_progress + self.shared.config.snapshot_stall_timeout
+    fn on_receipt(&mut self, receipt: Receipt) -> Step {
+        self.sender.on_receipt(self.began.elapsed(), receipt)
+    }
+
+    fn no_progress(&self, last_error: String) -> SnapshotSendError {
+        SnapshotSendError::NoProgress { bytes: self.progress.bytes.load(Relaxed), last_error }
     }
 
     /// Connects and sends the bytes that the receiver does not have yet.
@@ -246,7 +243,11 @@ impl Transfer {
             handshake.await.map_err(|_| "connected, but the handshake timed out".to_owned())??;
         self.shared.check_hello_reply(&self.peer, response.metadata())?;
 
-        let part = Part::Offer(encode_offer(&self.offer));
+        let offer = encode_offer(self.sender.offer());
+        let part = match self.sender.extent() {
+            Extent::File => Part::Offer(offer),
+            Extent::Stream => Part::StreamOffer(offer),
+        };
         let offer = proto::SnapshotPart { part: Some(part) };
         let _ = parts.send(offer).await; // Ignore the error: the receipts contain the reason.
         self.send_chunks(&parts, response.into_inner()).await
@@ -257,20 +258,19 @@ impl Transfer {
         parts: &mpsc::Sender<proto::SnapshotPart>,
         mut receipts: Streaming<proto::SnapshotReceipt>,
     ) -> Result<(), AttemptError> {
-        let len = self.offer.len_bytes;
-        let Some(mut received) = self.receipt(&mut receipts, len).await? else { return Ok(()) };
+        let Some(mut received) = self.receipt(&mut receipts).await? else { return Ok(()) };
         self.progress.resume(received);
         let has_advanced = Notify::new();
         let chunks = Chunks {
             shared: Arc::clone(&self.shared),
-            source: Arc::clone(&self.source),
+            sender: self.sender.clone(),
             progress: Arc::clone(&self.progress),
         };
         let mut sending = pin!(chunks.send(parts, &has_advanced));
         loop {
             let receipt = tokio::select! {
                 biased;
-                receipt = self.receipt(&mut receipts, len) => receipt?,
+                receipt = self.receipt(&mut receipts) => receipt?,
                 Err(reason) = &mut sending => {
                     return Err(AttemptError::Permanent(SnapshotSendError::Source(reason)));
                 }
@@ -278,36 +278,39 @@ impl Transfer {
             let Some(now) = receipt else { return Ok(()) };
             if now > received {
                 received = now;
-                self.last_progress = Instant::now();
                 self.progress.bytes.store(received, Relaxed);
                 has_advanced.notify_one();
             }
         }
     }
 
-    /// Reads the next receipt. Returns the number of bytes that the receiver has, at most `len`,
-    /// or `None` once the whole snapshot is durable.
+    /// Reads the next receipt. Returns the number of bytes that the receiver has, or `None` once the whole
+    /// snapshot is durable.
     async fn receipt(
         &mut self,
         receipts: &mut Streaming<proto::SnapshotReceipt>,
-        len: u64,
     ) -> Result<Option<u64>, AttemptError> {
-        let Ok(receipt) = timeout_at(self.deadline(), receipts.message()).await else {
+        let patience = self.sender.deadline().saturating_sub(self.began.elapsed());
+        let Ok(receipt) = timeout(patience, receipts.message()).await else {
             return Err("the receiver does not respond".to_owned().into());
         };
         match receipt?.map(|receipt| receipt.state) {
-            Some(Some(State::Received(bytes))) if bytes <= len => Ok(Some(bytes)),
-            Some(Some(State::Delivered(proto::Delivered {}))) => {
-                self.progress.bytes.store(self.offer.len_bytes, Relaxed);
-                Ok(None)
+            Some(Some(State::Received(bytes))) => match self.on_receipt(Receipt::Received(bytes)) {
+                Step::Continue(offset) => Ok(Some(offset)),
+                _ => {
+                    let reason = "the receiver has lost the beginning of the state".to_owned();
+                    Err(AttemptError::Permanent(self.no_progress(reason)))
+                }
+            },
+            Some(Some(State::Delivered(proto::Delivered {}))) => Ok(None),
+            Some(Some(State::NeedsFile(proto::NeedsFile {}))) => {
+                Err(AttemptError::Permanent(SnapshotSendError::NeedsFile))
             }
             Some(Some(State::Outdated(term))) => {
                 Err(AttemptError::Permanent(SnapshotSendError::Outdated(Term(term))))
             }
             Some(Some(State::PublishFailed(reason))) => Err(AttemptError::PublishFailed(reason)),
-            Some(Some(State::Received(_)) | None) => {
-                Err("the receiver sent an invalid receipt".to_owned().into())
-            }
+            Some(None) => Err("the receiver sent an invalid receipt".to_owned().into()),
             None => Err("the receiver closed the stream".to_owned().into()),
         }
     }

@@ -20,18 +20,21 @@ impl RateLimit {
 
     /// Reduces the chunk size to about an eighth of a second's bytes, so that a low limit sends
     /// small chunks steadily instead of large ones rarely.
-    pub(super) fn chunk_bytes(&self, bytes_max: usize) -> usize {
+    pub(crate) fn chunk_bytes(&self, bytes_max: usize) -> usize {
         match self.bytes_per_second {
             Some(rate) => bytes_max.min(usize::try_from(rate / 8).unwrap_or(usize::MAX).max(1024)),
             None => bytes_max,
         }
     }
 
-    /// Waits until `bytes` may be sent.
-    pub(super) async fn acquire(&self, bytes: u64) {
-        let Some(rate) = self.bytes_per_second else { return };
-        let start = self.reserve(bytes, rate, Instant::now());
-        sleep_until(start).await;
+    /// Counts `bytes`. The future waits until they may be sent.
+    pub(crate) fn acquire(&self, bytes: u64) -> impl Future<Output = ()> + use<> {
+        let start = self.bytes_per_second.map(|rate| self.reserve(bytes, rate, Instant::now()));
+        async move {
+            if let Some(start) = start {
+                sleep_until(start).await;
+            }
+        }
     }
 
     fn reserve(&self, bytes: u64, rate: u64, now: Instant) -> Instant {

@@ -129,6 +129,11 @@ impl DiskFile for RealFile {
         os::read_at(&self.file, buffer, offset)
     }
 
+    #[cfg(target_os = "linux")]
+    fn read_from_device(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        os::read_from_device(&self.file, buffer, offset)
+    }
+
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         os::write_at(&self.file, buffer, offset)
     }
@@ -207,6 +212,21 @@ mod tests {
         writer.sync_data().expect("synced");
         assert_eq!(content(&*reader), b"ab\0cd");
         assert_eq!(reader.read_at(&mut [0], 9).expect("read"), 0);
+    }
+
+    #[test]
+    fn any_range_is_read_from_the_device() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = RealDisk.create(&dir.path().join("file")).expect("created");
+        let bytes: Vec<u8> = (0..10_000_u32).map(|at| (at % 251) as u8).collect();
+        file.write_at(&bytes, 0).expect("written");
+        for range in [0..4096, 5..9, 4000..8500, 9990..10_000] {
+            let mut read = vec![0; range.len()];
+            let count = file.read_from_device(&mut read, range.start as u64).expect("read");
+            assert_eq!(read[..count], bytes[range]);
+        }
+        assert_eq!(file.read_from_device(&mut [0; 30], 9990).expect("read"), 10);
+        assert_eq!(file.read_from_device(&mut [0; 30], 10_001).expect("read"), 0);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use kontiki_core::{GroupId, LogPosition};
 use super::FORMAT_SHARED;
 use super::catalog::Catalog;
 use crate::check::crc;
-use crate::disk::{Access, Disk, read_full, write_full};
+use crate::disk::{Access, Disk, read_stored, write_full};
 use crate::error::{Damage, DiskError, OpenError};
 use crate::frame::{NUMBER_MAX, u64_at};
 use crate::preamble::{self, PREAMBLE_BYTES, Preamble};
@@ -111,7 +111,7 @@ pub(super) fn read(
 fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     let file = disk.open(path, Access::Read)?;
     let mut bytes = vec![0; file.len()? as usize];
-    let read = read_full(&*file, &mut bytes, 0)?;
+    let read = read_stored(&*file, &mut bytes, 0)?;
     bytes.truncate(read);
     Ok(bytes)
 }

@@ -56,7 +56,7 @@ impl SnapshotRound {
                 Ok(OPEN_BYTES)
             }
             Some((source, block)) if block < source.blocks() => {
-                source.read_block(block, chunk)?;
+                source.scrub_block(block, chunk)?;
                 self.open = Some((source, block + 1));
                 Ok(chunk.len() as u64)
             }

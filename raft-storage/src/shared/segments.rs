@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 
 use super::FORMAT_SHARED;
-use crate::disk::{Access, Disk, read_full};
+use crate::disk::{Access, Disk, OnDevice, read_stored};
 use crate::error::{DiskError, OpenError};
 use crate::frame::NUMBER_MAX;
 use crate::options::Identity;
@@ -53,7 +53,7 @@ pub(super) fn open(
         opened => opened.map_err(failed)?,
     };
     let mut bytes = [0; SECTOR_BYTES];
-    read_full(&*file, &mut bytes, 0).map_err(failed)?;
+    read_stored(&*file, &mut bytes, 0).map_err(failed)?;
     if let Preamble::Newer(found) = preamble::read(&bytes, MAGIC)
         && found > FORMAT_SHARED
     {
@@ -68,7 +68,7 @@ pub(super) fn open(
 pub(crate) fn has_header(segment: &Segment, identity: Identity) -> Result<bool, DiskError> {
     let failed = |error| segment.error("read", 0, error);
     let mut bytes = [0; SECTOR_BYTES];
-    read_full(&*segment.file, &mut bytes, 0).map_err(failed)?;
+    read_stored(&OnDevice(&*segment.file), &mut bytes, 0).map_err(failed)?;
     let length = segment.file.len().map_err(failed)?;
     Ok(bytes == header(identity, segment.number, length))
 }

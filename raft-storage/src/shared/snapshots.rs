@@ -57,6 +57,13 @@ impl SnapshotStore for GroupSnapshots {
         self.writable()?.receive(offer)
     }
 
+    fn receive_stream(
+        &self,
+        snapshot: &Snapshot,
+    ) -> Option<Result<Box<dyn SnapshotSink>, SnapshotStoreError>> {
+        Some(self.build(snapshot))
+    }
+
     fn retain(&self, last: LogPosition) -> Result<(), SnapshotStoreError> {
         let retained = self.files.snapshots_of(self.replica).retain(last);
         // The log may be deleting the same files.

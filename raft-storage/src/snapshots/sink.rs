@@ -11,7 +11,7 @@ use super::format::{
 use super::source::read_header;
 use super::{Directory, StoreError};
 use crate::check::Crc32c;
-use crate::disk::{Access, DiskFile, read_full, write_full};
+use crate::disk::{Access, DiskFile, read_stored, write_full};
 use crate::error::{DiskError, SnapshotError};
 
 /// The number of bytes written between syncs. A sync of the log on the same disk waits for them.
@@ -151,7 +151,7 @@ impl Sink {
             && (self.blocks + 1) * BLOCK_DATA_BYTES as u64 <= len_bytes
         {
             let offset = self.end();
-            let read = read_full(&*self.file, &mut bytes, offset)
+            let read = read_stored(&*self.file, &mut bytes, offset)
                 .map_err(|error| self.error("read", offset, error))?;
             if read != BLOCK_BYTES || !is_sound(&bytes, self.salt, self.blocks) {
                 break;

@@ -11,7 +11,7 @@ use super::format::{
     blocks_bytes, is_sound, salt_of,
 };
 use crate::check::Crc32c;
-use crate::disk::{Access, Disk, DiskFile, RealDisk, read_full};
+use crate::disk::{Access, Disk, DiskFile, OnDevice, RealDisk, read_stored};
 use crate::error::{Damage, DiskError, SnapshotError};
 use crate::preamble::FORMAT;
 use crate::sector::SECTOR_BYTES;
@@ -64,11 +64,7 @@ impl SnapshotFile {
             .checked_sub(TRAILER_BYTES as u64)
             .filter(|end| *end >= start)
             .ok_or_else(|| damage(length, "the file is too short"))?;
-        let mut trailer = [0; TRAILER_BYTES];
-        let read = read_full(&*file, &mut trailer, end)
-            .map_err(|error| DiskError::new("read", path, end, error))?;
-        let trailer = Trailer::decode(&trailer).filter(|_| read == TRAILER_BYTES);
-        let trailer = trailer.ok_or_else(|| damage(end, "the trailer is corrupt"))?;
+        let trailer = read_trailer(&*file, path, header.snapshot.last, end)?;
         if trailer.len_bytes > length || start + blocks_bytes(trailer.len_bytes) != end {
             return Err(damage(end, "the file length does not match the trailer"));
         }
@@ -115,13 +111,43 @@ impl SnapshotFile {
         Ok(())
     }
 
+    /// Verifies a block on the device, with the header and the trailer if it is next to them. After damage,
+    /// other readers do not get the cached bytes either.
+    pub(crate) fn scrub_block(
+        &self,
+        number: u64,
+        bytes: &mut Vec<u8>,
+    ) -> Result<(), SnapshotError> {
+        let device = OnDevice(&*self.file);
+        let mut scrub = || {
+            if number == 0 {
+                read_header(&device, &self.path)?;
+            }
+            if number + 1 == self.blocks() {
+                let end = self.start + blocks_bytes(self.trailer.len_bytes);
+                read_trailer(&device, &self.path, self.header.snapshot.last, end)?;
+            }
+            self.read_block_of(&device, number, bytes)
+        };
+        scrub().inspect_err(|_| self.file.uncache(i64::MAX as u64))
+    }
+
     /// Reads a block, including its header, and verifies it.
-    pub(crate) fn read_block(&self, number: u64, bytes: &mut Vec<u8>) -> Result<(), SnapshotError> {
+    fn read_block(&self, number: u64, bytes: &mut Vec<u8>) -> Result<(), SnapshotError> {
+        self.read_block_of(&*self.file, number, bytes)
+    }
+
+    fn read_block_of(
+        &self,
+        file: &dyn DiskFile,
+        number: u64,
+        bytes: &mut Vec<u8>,
+    ) -> Result<(), SnapshotError> {
         let offset = self.start + number * BLOCK_BYTES as u64;
         let data = self.trailer.len_bytes - number * BLOCK_DATA_BYTES as u64;
         let length = (data as usize).min(BLOCK_DATA_BYTES) + BLOCK_HEAD_BYTES;
         bytes.resize(length, 0);
-        let read = read_full(&*self.file, bytes, offset)
+        let read = read_stored(file, bytes, offset)
             .map_err(|error| DiskError::new("read", &self.path, offset, error))?;
         if read != length || !is_sound(bytes, self.salt, number) {
             let reason = "the block is not what was written";
@@ -176,7 +202,7 @@ pub(super) fn read_header(
         let length = file.len().map_err(failed)?;
         // The file size limits how much memory a damaged length can allocate.
         let mut bytes = vec![0; wanted.min(usize::try_from(length).unwrap_or(wanted))];
-        let read = read_full(file, &mut bytes, 0).map_err(failed)?;
+        let read = read_stored(file, &mut bytes, 0).map_err(failed)?;
         match Header::decode(&bytes[..read]) {
             Ok(header) => return Ok((header, bytes)),
             Err(HeaderError::Longer(length)) if length > wanted && read == wanted => {
@@ -191,6 +217,19 @@ pub(super) fn read_header(
             }
         }
     }
+}
+
+fn read_trailer(
+    file: &dyn DiskFile,
+    path: &Path,
+    last: LogPosition,
+    offset: u64,
+) -> Result<Trailer, SnapshotError> {
+    let mut trailer = [0; TRAILER_BYTES];
+    let read = read_stored(file, &mut trailer, offset)
+        .map_err(|error| DiskError::new("read", path, offset, error))?;
+    let trailer = Trailer::decode(&trailer).filter(|_| read == TRAILER_BYTES);
+    trailer.ok_or_else(|| damage(path, last, offset, "the trailer is corrupt"))
 }
 
 fn damage(path: &Path, intact: LogPosition, offset: u64, reason: &str) -> SnapshotError {

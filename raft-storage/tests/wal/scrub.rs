@@ -1,10 +1,10 @@
 //! The scrubber, which searches for corruption in the background.
 
 use kontiki_core::{Index, LogStore};
-use kontiki_storage::{Scrubbed, Scrubber, Wal, WalError};
+use kontiki_storage::{Scrubbed, Scrubber, SnapshotError, Wal, WalError};
 use kontiki_testkit::disk::SimDisk;
 
-use crate::model::{at, command, create, dir, entries, mark, persist, voters};
+use crate::model::{at, command, create, dir, entries, mark, persist, try_open, voters};
 
 /// Creates a log with several full segments and a snapshot.
 fn log() -> (SimDisk, Wal) {
@@ -94,4 +94,34 @@ fn tolerates_the_removal_of_files() {
     }
     assert!(disk.files().iter().all(|(path, _)| !path.starts_with(dir().join("0000000000000001"))));
     pass(&mut scrubber, 700).expect("nothing is damaged");
+}
+
+#[test]
+fn finds_a_bad_sector_behind_the_cache_and_the_next_start_repairs_the_log() {
+    for (extension, offset) in [("wal", 0), ("wal", 1200), ("snap", 0), ("snap", 520)] {
+        let (disk, wal) = log();
+        let files = disk.files().into_iter().map(|(path, _)| path);
+        let path = files.filter(|path| path.extension().is_some_and(|end| end == extension)).min();
+        let path = path.expect("such a file");
+        disk.make_unreadable(&path, offset);
+        let found = pass(&mut wal.scrubber(), 4096).expect_err("it is damaged");
+        assert!(
+            matches!(found, WalError::Corrupt(_) | WalError::Snapshot(SnapshotError::Damaged(_))),
+            "{path:?} at {offset}: {found:?}"
+        );
+        drop(wal);
+        let (wal, recovered) = try_open(&disk).expect("it is repaired");
+        assert!(!recovered.repairs.is_empty(), "{path:?} at {offset}");
+        pass(&mut wal.scrubber(), 4096).expect("nothing is damaged any more");
+    }
+}
+
+#[test]
+fn a_start_replaces_a_meta_file_with_a_bad_sector() {
+    let (disk, wal) = log();
+    disk.make_unreadable(&dir().join("meta.1"), 100);
+    drop(wal);
+    let disk = disk.power_cut(1);
+    assert_eq!(try_open(&disk).expect("it is repaired").1.repairs, ["meta.1 is damaged"]);
+    assert_eq!(try_open(&disk).expect("it is intact").1.repairs, [""; 0]);
 }

@@ -194,13 +194,13 @@ pub(super) fn member_table(inspected: &InspectResponse) -> Table {
 
 /// Formats how much of a needed snapshot has been sent.
 fn snapshot_progress(progress: &Progress) -> String {
+    let signed = |bytes: u64| size(bytes.try_into().unwrap_or(i64::MAX));
     match (progress.needs_snapshot, progress.snapshot_len_bytes) {
         (false, _) => String::new(),
         (true, 0) => "needed".to_owned(),
-        (true, len) => {
-            let signed = |bytes: u64| size(bytes.try_into().unwrap_or(i64::MAX));
-            format!("{} of {}", signed(progress.snapshot_sent_bytes), signed(len))
-        }
+        // The length of a stream is unknown.
+        (true, len) if len <= progress.snapshot_sent_bytes => format!("{} sent", signed(len)),
+        (true, len) => format!("{} of {}", signed(progress.snapshot_sent_bytes), signed(len)),
     }
 }
 

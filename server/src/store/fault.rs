@@ -1,11 +1,14 @@
 //! Errors that name a file of the store, and tell damage from a failure of the disk.
 //!
-//! Damage is permanent: a file is missing, or its content is wrong. After any other failure, the
-//! files are intact.
+//! Damage is permanent: a file is missing, its content is wrong, or the disk cannot read it. After any
+//! other failure, the files are intact.
 
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use rustix::io::Errno;
 
 use super::error::StoreError;
 
@@ -33,6 +36,28 @@ impl StoreError {
     pub(super) fn is_lack_of_space(&self) -> bool {
         let Self::Tables(error) = self else { return false };
         matches!(fault_in(error), Some(Fault::Disk { error, .. }) if is_full(error))
+    }
+
+    /// Turns an `EIO` into damage if a file can be opened but not read, as at a bad sector, or at a wrong
+    /// checksum in btrfs or ZFS. `verify` reads all files, and so finds that one.
+    pub(crate) fn examine(self, verify: impl FnOnce() -> Result<(), Self>) -> Self {
+        let is_unreadable = |path: &&Path| {
+            let read = File::open(path).map(|mut file| io::copy(&mut file, &mut io::sink()));
+            matches!(read, Ok(Err(error)) if is_eio(&error))
+        };
+        let found = self.path_with_eio().and_then(|_| verify().err());
+        match found.as_ref().and_then(Self::path_with_eio).filter(is_unreadable) {
+            Some(path) => Self::damaged(path, "the disk cannot read it"),
+            None => self,
+        }
+    }
+
+    fn path_with_eio(&self) -> Option<&Path> {
+        let Self::Tables(error) = self else { return None };
+        match fault_in(error)? {
+            Fault::Disk { path, error } if is_eio(error) => Some(path),
+            Fault::Disk { .. } | Fault::Damaged { .. } => None,
+        }
     }
 
     /// Returns the error for a damaged file or directory.
@@ -92,6 +117,10 @@ fn advice(error: &io::Error) -> &'static str {
         false if matches!(error.raw_os_error(), Some(23 | 24)) => "raise the limit (ulimit -n)",
         false => "check its disk and its permissions",
     }
+}
+
+fn is_eio(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO)
 }
 
 fn is_full(error: &io::Error) -> bool {

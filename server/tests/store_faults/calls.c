@@ -6,6 +6,7 @@
 //   FAULT_COUNT  how many calls fail from there on
 //   FAULT_ERRNO  their error, or 0 to kill the process
 //   FAULT_THREAD if set, only calls of threads whose name contains this text are counted
+//   FAULT_CALL   if set, only calls with this name are counted
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <dlfcn.h>
@@ -25,7 +26,7 @@
 
 enum space { KEEPS_SPACE, NEEDS_SPACE };
 
-static const char *dir, *thread;
+static const char *dir, *thread, *only;
 static long first, count;
 static int error, trace = -1;
 static atomic_long calls;
@@ -42,11 +43,13 @@ __attribute__((constructor)) static void start(void) {
     count = number("FAULT_COUNT");
     error = number("FAULT_ERRNO");
     thread = getenv("FAULT_THREAD");
+    only = getenv("FAULT_CALL");
     dir = getenv("FAULT_DIR");
 }
 
 static int fails(const char *name, const char *path, enum space space) {
     if (!dir || strncmp(path, dir, strlen(dir)) != 0) return 0;
+    if (only && strcmp(name, only) != 0) return 0;
     char text[PATH_MAX + 32] = "";
     if (thread && (prctl(PR_GET_NAME, text) != 0 || !strstr(text, thread))) return 0;
     if (trace >= 0) syscall(SYS_write, trace, text, snprintf(text, sizeof text, "%s %s\n", name, path));

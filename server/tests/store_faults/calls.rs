@@ -31,6 +31,8 @@ pub(crate) struct Fault {
     pub(crate) error: Option<Errno>,
     /// If set, only the calls of threads with this text in their name count.
     pub(crate) thread: Option<&'static str>,
+    /// If set, only the calls with this name count.
+    pub(crate) call: Option<&'static str>,
 }
 
 impl Fault {
@@ -39,7 +41,7 @@ impl Fault {
         let error = [None, Some(Errno::IO), Some(Errno::NOSPC)][random.random_range(0..3)];
         let calls = if error == Some(Errno::NOSPC) { trace.needing_space() } else { trace.0.len() };
         let count = [1, 1, 3, u32::MAX][random.random_range(0..4)];
-        Self { at: random.random_range(1..=calls), count, error, thread: None }
+        Self { at: random.random_range(1..=calls), count, error, ..Self::default() }
     }
 
     /// Injects the fault into the calls of `command` on `dir` and below it.
@@ -48,6 +50,7 @@ impl Fault {
         command.env("FAULT_AT", self.at.to_string()).env("FAULT_COUNT", self.count.to_string());
         command.env("FAULT_ERRNO", self.error.map_or(0, Errno::raw_os_error).to_string());
         command.envs(self.thread.map(|thread| ("FAULT_THREAD", thread)));
+        command.envs(self.call.map(|call| ("FAULT_CALL", call)));
     }
 }
 

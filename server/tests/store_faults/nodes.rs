@@ -196,13 +196,28 @@ fn a_member_keeps_its_store_after_errors_of_the_disk() {
     let dir = directory();
     let ([mut node, _second, _third], data) = cluster(dir.path(), &SHORT_LOG);
     let tables = node.dir.join("store/keyspaces/1/tables");
-    let fault = Fault { at: 1, count: u32::MAX, error: Some(Errno::IO), thread: None };
+    let fault = Fault { at: 1, count: u32::MAX, error: Some(Errno::IO), ..Fault::default() };
     node.start_with(|child| fault.inject(child, &tables));
     assert_eq!(node.retry(Node::read), Ok(None));
     check_message(&node.last_lines(1), &tables.display().to_string()).expect("the file is named");
     node.start();
     assert_eq!(node.retry(Node::read), Ok(Some(data)));
     assert!(!node.dir.join("store.damaged").exists());
+}
+
+#[test]
+fn a_member_rebuilds_a_store_that_the_disk_cannot_read() {
+    let dir = directory();
+    let ([mut node, _second, _third], data) = cluster(dir.path(), &SHORT_LOG);
+    let tables = node.dir.join("store/keyspaces/1/tables");
+    let error = Some(Errno::IO);
+    let fault = Fault { at: 1, count: u32::MAX, error, thread: None, call: Some("read") };
+    node.start_with(|child| fault.inject(child, &tables));
+    poll(|| node.log().contains("the disk cannot read it").then_some(()))
+        .unwrap_or_else(|| panic!("{}", node.log()));
+    assert!(node.dir.join("store.damaged").exists());
+    node.start();
+    assert_eq!(node.retry(Node::read), Ok(Some(data)));
 }
 
 #[test]
@@ -214,7 +229,8 @@ fn a_failed_merge_stops_the_node() {
     node.retry(|node| node.put("key", "value")).expect("no fault");
     node.stop();
     let disk = node.dir.clone();
-    let fault = Fault { at: 1, count: 1, error: Some(Errno::NOSPC), thread: Some("merger") };
+    let fault =
+        Fault { at: 1, count: 1, error: Some(Errno::NOSPC), thread: Some("merger"), call: None };
     node.start_with(|child| fault.inject(child, &disk));
     // Each compaction causes a flush.
     let mut revision = 2;

@@ -61,7 +61,7 @@ fn a_restore_that_failed_once_survives_restarts() {
     for at in (1..6).map(|sixth| calls * sixth / 6) {
         bench.clear();
         before.write(&bench.store);
-        let fault = Fault { at, count: 1, error: Some(Errno::NOSPC), thread: None };
+        let fault = Fault { at, count: 1, error: Some(Errno::NOSPC), ..Fault::default() };
         let end = RESTORES[0] + 1;
         bench.run(end, |child| fault.inject(child, &bench.disk)).expect("right");
         for _ in 0..2 {

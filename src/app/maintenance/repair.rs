@@ -8,17 +8,20 @@ use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::App;
 use kontiki_driver::protocol::{Image, Incoming, Remedy, Standing};
-use kontiki_driver::transfer::Window;
-use tokio::time::{Instant, timeout};
+use kontiki_driver::transfer::{PATIENCE, Window, checksum};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::source::granted;
 use crate::app::service::{Facts, Service};
+use crate::engine::link::Request;
 use crate::peers::QUESTION_BYTES_MAX;
 use crate::peers::transfer::{self, Asked, Chunks};
 use crate::peers::wire::ReplicaQuestion;
 
 /// The pause after no member has sent its state.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The pause before a transfer is resumed.
+const RESUME_AFTER: Duration = Duration::from_millis(250);
 /// The least time between two repairs. A replica that diverges again has a cause that persists, and
 /// would give wrong answers after every repair.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
@@ -57,8 +60,15 @@ impl<A: App> Service<A> {
     async fn fetch_from_any(&self) -> bool {
         let _place = self.link.fetching.acquire().await;
         for member in self.peers() {
+            if remedy_of(&self.facts.borrow()).is_none() {
+                break;
+            }
             let peer = self.home.process_of(member);
-            match self.fetch(member).await {
+            // The fetched state must have all entries that this replica applies, so it applies no more.
+            let Some(at_least) = self.link.hold_entries().await else { break };
+            let fetched = self.fetch(member, at_least).await;
+            self.link.send(Request::ReleaseEntries).await;
+            match fetched {
                 Ok(()) => {
                     tracing::warn!(%peer, "replaced the state of this node by that of a peer");
                     self.publish().await;
@@ -67,17 +77,19 @@ impl<A: App> Service<A> {
                 Err(reason) => tracing::debug!(%peer, reason, "cannot fetch the state"),
             }
         }
-        // Ignore the error: the runtime is shutting down.
-        let _ = self.blocking(|view| view.change(|replica| replica.cancel_repair())).await;
         false
     }
 
-    async fn fetch(&self, peer: NodeId) -> Result<(), String> {
-        let at_least = self.blocking(|view| view.change(|replica| replica.begin_repair())).await?;
+    async fn fetch(&self, peer: NodeId, at_least: Index) -> Result<(), String> {
         let begin = ReplicaQuestion::BeginFetch(at_least);
-        let mut begun = granted(self.link.questions.ask_replica(peer, &begin).await)?;
+        let begun = self.link.questions.ask_replica(peer, &begin).await;
+        let mut begun = granted(begun.map_err(|error| error.to_string())?)?;
         let index = begun.try_get_u64_le().map_err(|it| it.to_string())?;
-        let chunks_max = begun.try_get_u8().ok();
+        let (protocol, chunks_max) = match begun[..] {
+            [] => (Protocol::Parts, 1),
+            [chunks_max] => (Protocol::Chunks, chunks_max),
+            [chunks_max, ..] => (Protocol::CheckedChunks, chunks_max),
+        };
         let (sender, parts) = mpsc::sync_channel(2);
         let decode = move || Image::read(&mut Parts { parts, current: Bytes::new() });
         let decoder = kontiki_platform::spawn_pipe_thread("kontiki-decode", decode);
@@ -88,19 +100,35 @@ impl<A: App> Service<A> {
             service: self,
             peer,
             decoder: sender,
-            knows_chunks: chunks_max.is_some(),
+            protocol,
             received: 0,
+            advanced_at: Instant::now(),
         };
-        let window = Window::new(chunks_max.map_or(1, usize::from));
         // A snapshot that is cut short cannot be decoded, so only the decoder decides.
-        let downloaded = transfer::run(fetch, window, 0).await.flatten();
+        let downloaded = tokio::select! {
+            biased;
+            downloaded = fetch.download(chunks_max.into()) => downloaded,
+            () = self.until(|facts| remedy_of(facts).is_none().then_some(())) => {
+                return Err("the leader's snapshot has repaired this replica meanwhile".to_owned());
+            }
+        };
         let install = self.blocking(move |view| {
             let image = decoder.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
             let image = image.with_rows(rows.map(Incoming::finish).unwrap_or_default())?;
-            view.advance(|replica| Ok(replica.finish_repair(Index(index), image)))?
+            view.advance(|replica| Ok(replica.repair(Index(index), image)))?
         });
         install.await?.map_err(|error| downloaded.err().unwrap_or_else(|| error.to_string()))
     }
+}
+
+/// The questions that the release of a peer knows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    /// The peer sends one part at a time, and chooses its size.
+    Parts,
+    Chunks,
+    /// The transfer can be resumed.
+    CheckedChunks,
 }
 
 /// Passes the chunks of a peer's state to the decoder.
@@ -110,38 +138,80 @@ struct Fetch<'a, A> {
     decoder: mpsc::SyncSender<Bytes>,
     /// Takes the rows out of the chunks. `None` while it does so, and after an error.
     rows: &'a mut Option<Incoming>,
-    /// False for a peer of an earlier release, which sends one part at a time, and chooses its size.
-    knows_chunks: bool,
+    protocol: Protocol,
     received: u64,
+    advanced_at: Instant,
+}
+
+/// The end of one attempt at a transfer.
+enum End {
+    Ended(Result<(), String>),
+    /// The chunks in flight are lost.
+    Interrupted(String),
+}
+
+impl<A: App> Fetch<'_, A> {
+    async fn download(mut self, chunks_max: usize) -> Result<(), String> {
+        let can_resume = self.protocol == Protocol::CheckedChunks;
+        let result = loop {
+            let offset = self.received;
+            match transfer::run(&mut self, Window::new(chunks_max), offset).await {
+                End::Interrupted(_) if can_resume && self.advanced_at.elapsed() < PATIENCE => {
+                    sleep(RESUME_AFTER).await;
+                }
+                End::Interrupted(reason) => return Err(reason),
+                End::Ended(result) => break result,
+            }
+        };
+        if can_resume {
+            let end = ReplicaQuestion::FetchCheckedChunk { offset: self.received, bytes: 0 };
+            let link = self.service.link.clone();
+            let peer = self.peer;
+            // Ignore the answer: the peer also drops its state after a while.
+            kontiki_platform::spawn(
+                async move { drop(link.questions.ask_replica(peer, &end).await) },
+            );
+        }
+        result
+    }
 }
 
 impl<A: App> Chunks for Fetch<'_, A> {
-    /// A chunk, and whether it is the last.
+    /// A chunk and whether it is the last, or the peer's refusal.
     type Answer = Result<(Bytes, bool), String>;
-    type End = Result<(), String>;
+    type End = End;
 
-    async fn ask(
-        &mut self,
-        offset: u64,
-        bytes: usize,
-    ) -> Result<Option<Asked<Self::Answer>>, String> {
-        let (question, sizes) = match self.knows_chunks {
-            true => (ReplicaQuestion::FetchChunk { offset, bytes: bytes as u32 }, bytes..=bytes),
-            false => (ReplicaQuestion::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
+    async fn ask(&mut self, offset: u64, len: usize) -> Result<Option<Asked<Self::Answer>>, End> {
+        let Self { protocol, peer, .. } = *self;
+        let bytes = len as u32;
+        let (question, sizes) = match protocol {
+            Protocol::Parts => (ReplicaQuestion::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
+            Protocol::Chunks => (ReplicaQuestion::FetchChunk { offset, bytes }, len..=len),
+            Protocol::CheckedChunks => {
+                (ReplicaQuestion::FetchCheckedChunk { offset, bytes }, len..=len)
+            }
         };
         let link = self.service.link.clone();
-        let peer = self.peer;
         let bytes = *sizes.end();
         let answer = Box::pin(async move {
-            let chunk = granted(link.questions.ask_replica_without_timeout(peer, &question).await)?;
+            let answer = link.questions.ask_replica_without_timeout(peer, &question).await;
+            let chunk = match granted(answer.map_err(|error| error.to_string())?) {
+                Ok(chunk) if protocol == Protocol::CheckedChunks => verified(chunk)?,
+                Ok(chunk) => chunk,
+                Err(refusal) => return Ok(Err(refusal)),
+            };
             let is_last = !sizes.contains(&chunk.len());
-            Ok((chunk, is_last))
+            Ok(Ok((chunk, is_last)))
         });
         Ok(Some(Asked { bytes, answer }))
     }
 
-    async fn on_answer(&mut self, answer: Self::Answer) -> Option<Self::End> {
-        let Ok((chunk, is_last)) = answer else { return Some(answer.map(drop)) };
+    async fn on_answer(&mut self, answer: Result<Self::Answer, String>) -> Option<End> {
+        let (chunk, is_last) = match answer {
+            Ok(Ok(chunk)) => chunk,
+            Ok(Err(refusal)) => return Some(End::Ended(Err(refusal))),
+            Err(reason) => return Some(End::Interrupted(reason)),
+        };
         self.received += chunk.len() as u64;
         let decoder = self.decoder.clone();
         let mut rows = self.rows.take()?;
@@ -157,7 +227,18 @@ impl<A: App> Chunks for Fetch<'_, A> {
             Ok(rows)
         });
         let passed = passed.await.flatten().map(|rows| *self.rows = Some(rows));
-        (is_last || passed.is_err()).then_some(passed)
+        self.advanced_at = Instant::now();
+        (is_last || passed.is_err()).then_some(End::Ended(passed))
+    }
+}
+
+/// Returns a chunk without the checksum at its end.
+fn verified(answer: Bytes) -> Result<Bytes, String> {
+    match answer.split_last_chunk() {
+        Some((chunk, check)) if checksum(chunk) == u32::from_le_bytes(*check) => {
+            Ok(answer.slice(..chunk.len()))
+        }
+        _ => Err("a chunk has a wrong checksum".to_owned()),
     }
 }
 

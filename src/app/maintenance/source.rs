@@ -5,20 +5,18 @@
 //!              1 │ the reason for a refusal
 //! ```
 
-use std::io::{self, Read};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::App;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::transfer::{STALL_TIMEOUT, Window};
+use kontiki_driver::transfer::{PATIENCE, STALL_TIMEOUT, Stream, Window, checksum};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::app::service::Service;
 use crate::engine::reads::Consistency;
-use crate::peers::AskError;
 use crate::peers::transfer::Sequence;
 use crate::peers::wire::ReplicaQuestion;
 use crate::sync::lock;
@@ -29,6 +27,8 @@ const ENDED: &str = "the transfer has ended";
 
 /// The size of a part for a replica of an earlier release, which must get it within its call timeout.
 const PART_BYTES: usize = 256 << 10;
+/// The most bytes before a chunk that the other replica may still lack.
+const IN_FLIGHT_BYTES: u64 = (Window::CHUNKS_MAX * Window::CHUNK_BYTES_MAX) as u64;
 
 /// The one snapshot that this replica is sending.
 #[derive(Default)]
@@ -40,14 +40,13 @@ pub(super) struct Source {
 struct Transfer {
     to: NodeId,
     sequence: Sequence,
-    /// `None` while it is being taken or read.
-    snapshot: Option<Box<dyn Read + Send>>,
+    /// `None` while it is being taken.
+    stream: Option<Arc<Stream>>,
     expires_at: Instant,
 }
 
 /// Returns the contents of an answer, or the reason why there are none.
-pub(super) fn granted(answer: Result<Bytes, AskError>) -> Result<Bytes, String> {
-    let mut answer = answer.map_err(|error| error.to_string())?;
+pub(super) fn granted(mut answer: Bytes) -> Result<Bytes, String> {
     match answer.try_get_u8() {
         Ok(GRANTED) => Ok(answer),
         _ => Err(String::from_utf8_lossy(&answer).into_owned()),
@@ -69,6 +68,17 @@ impl Source {
             Some(ReplicaQuestion::FetchChunk { offset, bytes }) => {
                 let bytes = Window::CHUNK_BYTES_MAX.min(bytes as usize);
                 self.read(service, from, offset, bytes).await.inspect(|it| end_below(bytes, it))
+            }
+            Some(ReplicaQuestion::FetchCheckedChunk { bytes: 0, .. }) => {
+                drop(lock(&self.transfer).take_if(|transfer| transfer.to == from));
+                Ok(Vec::new())
+            }
+            Some(ReplicaQuestion::FetchCheckedChunk { offset, bytes }) => {
+                let bytes = Window::CHUNK_BYTES_MAX.min(bytes as usize);
+                self.read(service, from, offset, bytes).await.map(|mut chunk| {
+                    chunk.extend(checksum(&chunk).to_le_bytes());
+                    chunk
+                })
             }
             Some(ReplicaQuestion::FetchPart(offset)) => {
                 self.read(service, from, offset, PART_BYTES).await.inspect(|it| end_below(1, it))
@@ -108,7 +118,7 @@ impl Source {
                 *place = Some(Box::new(Transfer {
                     to,
                     sequence: Sequence::default(),
-                    snapshot: None,
+                    stream: None,
                     expires_at,
                 }))
             }
@@ -120,8 +130,15 @@ impl Source {
             *lock(&self.transfer) = None;
             error.to_string()
         })?;
-        self.put_back(to, 0, 0, snapshot)?;
-        Ok([&index.0.to_le_bytes()[..], &[Window::CHUNKS_MAX as u8]].concat())
+        self.with(to, |transfer| {
+            transfer.expires_at = Instant::now() + PATIENCE;
+            // Another question of that member may have taken another snapshot meanwhile.
+            transfer
+                .stream
+                .is_none()
+                .then(|| transfer.stream = Some(Arc::new(Stream::new(snapshot))))
+        })?;
+        Ok([&index.0.to_le_bytes()[..], &[Window::CHUNKS_MAX as u8, 1]].concat())
     }
 
     async fn read<A: App>(
@@ -131,33 +148,31 @@ impl Source {
         offset: u64,
         bytes: usize,
     ) -> Result<Vec<u8>, String> {
-        self.with(to, |it| Some(it.sequence.turn_of(offset)))?.await;
-        let mut snapshot =
-            self.with(to, |it| it.snapshot.take_if(|_| it.sequence.offset() == offset))?;
+        let find = |transfer: &mut Transfer| {
+            Some((transfer.stream.clone()?, transfer.sequence.turn_of(offset)))
+        };
+        let (stream, turn) = self.with(to, find)?;
+        let opened = Arc::downgrade(&stream);
+        drop(stream);
+        turn.await;
+        let stream = opened.upgrade().ok_or(ENDED)?;
         let read = service.blocking(move |_| {
-            let mut chunk = Vec::new();
-            snapshot.by_ref().take(bytes as u64).read_to_end(&mut chunk)?;
-            Ok::<_, io::Error>((chunk, snapshot))
+            let mut chunk = vec![0; bytes];
+            let count = stream.read_at(offset, &mut chunk)?;
+            stream.release(offset.saturating_sub(IN_FLIGHT_BYTES));
+            chunk.truncate(count);
+            Ok::<_, String>(chunk)
         });
-        let (chunk, snapshot) = read.await?.map_err(|error| error.to_string())?;
-        self.put_back(to, offset, chunk.len(), snapshot).map(|()| chunk)
-    }
-
-    /// Keeps the snapshot after `bytes` were read at `offset`, unless another transfer has begun.
-    fn put_back(
-        &self,
-        to: NodeId,
-        offset: u64,
-        bytes: usize,
-        snapshot: Box<dyn Read + Send>,
-    ) -> Result<(), String> {
-        self.with(to, |it| {
-            (it.snapshot.is_none() && it.sequence.offset() == offset).then(|| {
-                it.snapshot = Some(snapshot);
-                it.expires_at = Instant::now() + Window::patience_after(bytes);
-                it.sequence.advance_to(offset + bytes as u64);
-            })
-        })
+        let chunk = read.await??;
+        self.with(to, |transfer| {
+            transfer.stream.as_ref().filter(|stream| Arc::as_ptr(stream) == opened.as_ptr())?;
+            transfer.expires_at = Instant::now() + Window::patience_after(bytes).max(PATIENCE);
+            let end = offset + chunk.len() as u64;
+            transfer.sequence.advance_to(end.max(transfer.sequence.offset()));
+            Some(())
+        })?;
+        service.link.questions.pace_snapshot(chunk.len()).await;
+        Ok(chunk)
     }
 
     /// Calls `step` with the transfer to this member. Fails if there is none, or if `step` refuses.

@@ -46,8 +46,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 self.status().snapshot_failure = Some(reason);
                 Input::Built(Err(BuildFailed))
             }
-            Completion::Opened { transfer, peer, term, source, place } => {
-                self.on_opened(now, (transfer, peer, term), source, place);
+            Completion::Opened { outgoing, opened, place } => {
+                self.on_opened(now, outgoing, opened, place);
                 return None;
             }
             Completion::Notice(notice) => return self.on_notice(now, notice),
@@ -63,14 +63,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 self.driver.accept_loss(now, &mut self.work);
                 return None;
             }
-            Completion::SnapshotSent { transfer, peer, last } => {
-                if let Some(reason) = self.transfers.read_failure(peer, transfer) {
-                    self.on_unreadable(now, (transfer, peer), &reason);
-                }
-                if !self.transfers.end(peer, transfer) {
-                    return None; // A newer transfer has replaced it.
-                }
-                Input::SnapshotSent { peer, last }
+            Completion::SnapshotSent(outgoing, sent) => {
+                self.on_sent(now, outgoing, sent);
+                return None;
             }
             Completion::StorageFailed(reason) => {
                 return Some(self.fail(now, StopReason::Storage(reason)));

@@ -33,6 +33,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 Request::Saved(Err(reason)) => {
                     self.completions().send(Completion::Task(Err(TaskError::Machine(reason))));
                 }
+                Request::ReleaseEntries => self.driver.release_entries(&mut self.work),
                 request if is_shutting_down => self.reject(request, RequestResult::Stopped),
                 Request::Propose(_) if !self.has_room => {
                     self.reject(request, RequestResult::Refused(Refusal::Overloaded));
@@ -56,6 +57,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 }
                 Request::Saved(Ok(index)) => self.driver.on_durable(now, index, &mut self.work),
                 Request::ReleaseLog(index) => self.driver.release_log(index),
+                // Ignore the error: the repair ends only with the replica.
+                Request::HoldEntries(caller) => _ = caller.send(self.driver.hold_entries()),
                 Request::Transfer(to, it) => {
                     let (request, caller) =
                         (AdminRequest::Transfer(to), Caller::TransferLeadership(it));
@@ -123,7 +126,11 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
             Request::Change(_, it) => Caller::ChangeMembership(it),
             Request::Transfer(_, it) => Caller::TransferLeadership(it),
             Request::Snapshot(it) | Request::SnapshotFile(it) => Caller::Snapshot(it),
-            Request::ReleaseLog(_) | Request::Saved(_) | Request::Shutdown(_) => Caller::Node,
+            Request::ReleaseLog(_)
+            | Request::HoldEntries(_)
+            | Request::ReleaseEntries
+            | Request::Saved(_)
+            | Request::Shutdown(_) => Caller::Node,
         };
         caller.end(result, &mut self.runs, clock);
     }

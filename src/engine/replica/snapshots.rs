@@ -3,14 +3,13 @@
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
-use kontiki_core::{Instant, LogReader, NodeId, SnapshotStore, Term};
+use kontiki_core::{Instant, LogReader, NodeId, SnapshotSource, SnapshotStore, Term};
 use kontiki_driver::{Captured, Input, SnapshotJob, StateMachine, build_snapshot, describe};
 
 use super::Replica;
-use crate::engine::completion::{Completion, Opened};
+use crate::engine::completion::{Completion, Opened, Outgoing};
 use crate::engine::places::Place;
-use crate::peers::{OutgoingSnapshot, Peers};
-use crate::status::transfers::TransferId;
+use crate::peers::{OutgoingSnapshot, Peers, Sent};
 
 impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     pub(super) fn build(&mut self, now: Instant, captured: Result<Captured, String>) {
@@ -36,6 +35,9 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         for job in std::mem::take(&mut self.work.snapshots) {
             let store = Arc::clone(&self.snapshots);
             match job {
+                SnapshotJob::Send { peer, term } if self.driver.is_stream(peer) => {
+                    self.begin_stream(peer, term);
+                }
                 SnapshotJob::Send { peer, term } => self.open_newest(store, peer, term),
                 SnapshotJob::Cancel => {
                     self.transfers.cancel();
@@ -50,11 +52,22 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         }
     }
 
-    /// Waits for a place among the transfers before it opens the file, so that waiting takes no
-    /// descriptor.
     fn open_newest(&mut self, store: Arc<dyn SnapshotStore>, peer: NodeId, term: Term) {
         let transfer = self.transfers.begin(peer, self.driver.snapshot_file());
-        let place = self.facilities.places.as_ref().map(|places| places.request(peer.host()));
+        self.open_in_place(Outgoing { transfer, peer, term }, move || {
+            let newest = store.newest().map_err(|error| error.to_string())?;
+            newest.map(Opened::File).ok_or_else(|| "no snapshot exists".into())
+        });
+    }
+
+    /// Waits for a place among the transfers before it calls `open`, so that waiting takes no descriptor.
+    pub(super) fn open_in_place(
+        &self,
+        outgoing: Outgoing,
+        open: impl FnOnce() -> Result<Opened, String> + Send + 'static,
+    ) {
+        let host = outgoing.peer.host();
+        let place = self.facilities.places.as_ref().map(|places| places.request(host));
         let blocking = self.facilities.blocking.clone();
         let completions = Arc::clone(&self.worker.completions);
         kontiki_platform::spawn(async move {
@@ -63,54 +76,69 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 None => None,
             };
             blocking.spawn(move || {
-                let newest = store.newest().map_err(|error| error.to_string());
-                let source = newest.and_then(|it| it.ok_or_else(|| "no snapshot exists".into()));
-                completions.send(Completion::Opened { transfer, peer, term, source, place });
+                completions.send(Completion::Opened { outgoing, opened: open(), place });
             });
         });
     }
 
-    /// Takes another snapshot, because sending this one would fail again and again. A file that this
-    /// replica has removed or replaced since the transfer began is not damaged.
-    pub(super) fn on_unreadable(
+    pub(super) fn on_opened(
         &mut self,
         now: Instant,
-        (transfer, peer): (TransferId, NodeId),
-        reason: &str,
+        outgoing: Outgoing,
+        opened: Result<Opened, String>,
+        place: Option<Place>,
     ) {
-        let file = self.transfers.file(peer, transfer);
+        let Outgoing { transfer, peer, term } = outgoing;
+        let source = opened.and_then(|opened| match opened {
+            Opened::File(source) => Ok(source),
+            Opened::State(captured) => Ok(self.stream_of(captured)? as Arc<dyn SnapshotSource>),
+        });
+        match source {
+            Ok(source) => {
+                let Some(source) = self.transfers.watch(peer, transfer, source) else { return };
+                let completions = Arc::clone(&self.worker.completions);
+                let ended = move |sent| {
+                    drop(place);
+                    completions.send(Completion::SnapshotSent(outgoing, sent));
+                };
+                self.transport
+                    .send_snapshot(OutgoingSnapshot::reporting(peer, term, source, ended));
+            }
+            Err(reason) => {
+                self.on_unreadable(now, outgoing, &reason);
+                self.on_sent(now, outgoing, Sent::Ended(None));
+            }
+        }
+    }
+
+    pub(super) fn on_sent(&mut self, now: Instant, outgoing: Outgoing, sent: Sent) {
+        let Outgoing { transfer, peer, term } = outgoing;
+        if let Some(reason) = self.transfers.read_failure(peer, transfer) {
+            self.on_unreadable(now, outgoing, &reason);
+        }
+        if !self.transfers.end(peer, transfer) {
+            return; // A newer transfer has replaced it.
+        }
+        match sent {
+            Sent::Ended(last) => {
+                self.driver.handle(now, Input::SnapshotSent { peer, last }, &mut self.work);
+            }
+            Sent::NeedsFile => self.driver.send_file(now, peer, term, &mut self.work),
+        }
+    }
+
+    /// Takes another snapshot, because sending this one would fail again and again. A file that this
+    /// replica has removed or replaced since the transfer began is not damaged.
+    fn on_unreadable(&mut self, now: Instant, outgoing: Outgoing, reason: &str) {
+        if self.driver.is_stream(outgoing.peer) {
+            return self.on_stream_failed(now, reason);
+        }
+        let file = self.transfers.file(outgoing.peer, outgoing.transfer);
         if file.is_none() || file != self.driver.snapshot_file() {
             return;
         }
         tracing::error!(reason, "cannot read the snapshot for a peer; taking another one");
         self.status().snapshot_failure = Some(format!("the snapshot cannot be read: {reason}"));
         self.driver.handle(now, Input::SnapshotDamaged, &mut self.work);
-    }
-
-    pub(super) fn on_opened(
-        &mut self,
-        now: Instant,
-        (transfer, peer, term): (TransferId, NodeId, Term),
-        source: Opened,
-        place: Option<Place>,
-    ) {
-        match source {
-            Ok(source) => {
-                let Some(source) = self.transfers.watch(peer, transfer, source) else { return };
-                let completions = Arc::clone(&self.worker.completions);
-                let ended = move |last| {
-                    drop(place);
-                    completions.send(Completion::SnapshotSent { transfer, peer, last });
-                };
-                self.transport.send_snapshot(OutgoingSnapshot::new(peer, term, source, ended));
-            }
-            Err(reason) => {
-                self.on_unreadable(now, (transfer, peer), &reason);
-                if self.transfers.end(peer, transfer) {
-                    let input = Input::SnapshotSent { peer, last: None };
-                    self.driver.handle(now, input, &mut self.work);
-                }
-            }
-        }
     }
 }

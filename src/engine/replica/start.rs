@@ -142,6 +142,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         };
         let driver =
             start.restore(clock.now(), &mut machine, &reader, &*snapshots).map_err(start_error)?;
+        let driver = driver.with_streams();
         let raft = driver.raft();
         transport.on_membership_changed(raft.membership());
 

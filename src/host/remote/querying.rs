@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki_core::{GroupId, NodeId};
-use kontiki_driver::codec::CodecError;
+use kontiki_core::{GroupId, Index, NodeId};
+use kontiki_driver::codec::{CodecError, decode};
 use kontiki_driver::protocol::{AnyQuery, decode_value, encode_value};
-use kontiki_driver::{App, Query};
+use kontiki_driver::{App, Query, Rejected};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Absence, Remote, RemoteCaller, Request};
-use crate::app::querying::{Queried, QueryCall, WAIT_MAX};
+use crate::app::querying::{CAUSE_OF_PANIC, Queried, QueryCall, WAIT_MAX};
 use crate::engine::reads::Consistency;
 use crate::error::{error_from, lost, no_group};
 use crate::host::question::Reply;
@@ -104,6 +104,22 @@ impl<A: App> Remote<A> {
 }
 
 impl RemoteCaller {
+    /// Asks the replica that has last answered why the command at this index has panicked.
+    pub(super) async fn cause_of_panic(&self, index: Index, deadline: Instant) -> Option<Rejected> {
+        let call = QueryCall {
+            name: CAUSE_OF_PANIC.to_owned(),
+            argument: Bytes::new(),
+            consistency: Consistency::Stale { at_least: index },
+            patience: Duration::ZERO,
+        };
+        let host = self.candidates().next()?;
+        let request = Request::Query { group: self.group, app: self.app, call };
+        match timeout_at(deadline, self.origin.ask(host, request)).await.ok()?.ok()? {
+            Reply::Queried(Queried::Answered(cause), _) => decode(&cause).ok(),
+            _ => None,
+        }
+    }
+
     /// Returns `None` if a replica has waited in vain.
     async fn query(
         &self,

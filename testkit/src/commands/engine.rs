@@ -19,6 +19,7 @@
 //! | Hosts that place their groups, and a caller outside | `engine/placed.rs` |
 //! | Restores and other beginnings, with stale settings and empty disks | `engine/beginnings.rs` |
 //! | Batches whose runs are cut by faults | `engine/runs.rs` |
+//! | Merges and transfers of large tables | `engine/tables.rs` |
 //! | The repairs after an episode, and the checks | `engine/runbook.rs` |
 
 pub(super) mod beginnings;
@@ -32,6 +33,7 @@ mod runbook;
 pub(super) mod runs;
 mod service;
 mod site;
+pub(super) mod tables;
 mod traces;
 mod traffic;
 
@@ -67,6 +69,9 @@ pub(crate) struct Arguments {
     /// Run batches of commands, which new leaders, snapshots and power failures cut.
     #[arg(long, conflicts_with_all = ["placement", "beginnings", "histories"])]
     runs: bool,
+    /// Run large tables, whose merges and transfers meet power failures and broken connections.
+    #[arg(long, conflicts_with_all = ["placement", "beginnings", "runs", "histories"])]
+    tables: bool,
     /// Run each seed twice, and fail if the runs differ.
     #[arg(long)]
     twice: bool,
@@ -111,6 +116,7 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
             search(arguments, beginnings::run_seed, " --beginnings")
         }
         Arguments { runs: true, .. } => search(arguments, runs::run_seed, " --runs"),
+        Arguments { tables: true, .. } => search(arguments, tables::run_seed, " --tables"),
         _ => search(arguments, run_seed, ""),
     }
 }

@@ -1,16 +1,20 @@
-//! Carries the [transfers of the driver](kontiki_driver::transfer) in packets, one at a time, over a
+//! Carries the [transfers of the core](kontiki_driver::transfer) in packets, one at a time, over a
 //! network that may lose any of them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{LogPosition, NodeId, SnapshotOffer, SnapshotSource, SnapshotStore, Term};
-use kontiki_driver::transfer::{Handled, Incident, Receipt, Receiver, Sender, Step};
+use kontiki_driver::transfer::{Extent, Handled, Incident, Receipt, Receiver, Sender, Step};
 
+use super::dispatch::ACK_TIMEOUT;
 use super::marks::Mark;
 
 /// The size of a chunk, in bytes.
 const CHUNK_BYTES: usize = 40_000;
+/// The number of timeouts without progress that ends a transfer.
+const TIMEOUTS_MAX: u32 = 9;
 
 /// A message of a snapshot transfer.
 #[derive(Clone, Debug)]
@@ -33,6 +37,8 @@ pub(super) enum PacketBody {
 pub(super) struct Outgoing {
     pub(super) transfer: u64,
     sender: Sender,
+    /// The sum of the timeouts, which is the sender's clock.
+    waited: Duration,
     /// The number of acknowledgements. A timeout that was set before the last one is ignored.
     pub(super) heard: u64,
 }
@@ -52,7 +58,8 @@ impl Outgoing {
         transfer: u64,
         source: Arc<dyn SnapshotSource>,
     ) -> Self {
-        Self { transfer, sender: Sender::new(from, term, transfer, source), heard: 0 }
+        let sender = Sender::new(from, term, transfer, source, ACK_TIMEOUT * TIMEOUTS_MAX);
+        Self { transfer, sender, waited: Duration::ZERO, heard: 0 }
     }
 
     pub(super) fn offer(&self) -> PacketBody {
@@ -64,12 +71,13 @@ impl Outgoing {
             return Next::Nothing;
         }
         self.heard += 1;
-        let step = self.sender.on_receipt(receipt);
+        let step = self.sender.on_receipt(self.waited, receipt);
         self.perform(step)
     }
 
     pub(super) fn on_ack_timeout(&mut self) -> Next {
-        let step = self.sender.on_loss();
+        self.waited += ACK_TIMEOUT;
+        let step = self.sender.on_loss(self.waited);
         self.perform(step)
     }
 
@@ -98,7 +106,7 @@ impl Packet {
 
     pub(super) fn deliver(&self, receiver: &mut Receiver, store: &dyn SnapshotStore) -> Handled {
         match &self.body {
-            PacketBody::Offer(offer) => receiver.on_offer(offer, store),
+            PacketBody::Offer(offer) => receiver.on_offer(offer, Extent::File, store),
             PacketBody::Chunk { transfer, offset, bytes } => {
                 receiver.on_chunk(self.from, *transfer, *offset, bytes)
             }

@@ -29,3 +29,8 @@ fn seeds_of_beginnings_pass_and_repeat_exactly() {
 fn seeds_of_cut_runs_pass_and_repeat_exactly() {
     assert_passes_twice("2", &["--runs"]);
 }
+
+#[test]
+fn large_tables_survive_their_merges_and_transfers_and_their_seeds_repeat() {
+    assert_passes_twice("1", &["--tables"]);
+}

@@ -151,6 +151,27 @@ fn damage_that_no_call_meets_is_found_and_repaired() {
 }
 
 #[test]
+fn a_bad_sector_is_found_behind_the_cache_and_repaired() {
+    run(async |world| {
+        let nodes = nodes(&world, 3).await;
+        let machine = &world.machine(1);
+        let texts = Command::Texts { count: 20, key_bytes: 1, bytes: 3000 };
+        nodes.get(1).await.execute(texts).await.expect("executed");
+        let bytes = advance(machine, &nodes.running()).await;
+        let row = bytes.windows(6).position(|it| it == b"texts\x09").expect("stored");
+        machine.disk().make_unreadable(Path::new(FILE), row as u64);
+        machine.kill();
+        world.heal().await;
+        sleep(3 * SECOND).await;
+        let end = machine.end().expect("it has stopped").to_string();
+        assert!(end.contains("/raft/tables.db is damaged"), "{end}");
+
+        world.settle().await;
+        assert_eq!(nodes.get(1).await.read(|it| it.0.range(TEXTS, ..).count()).await, Ok(20));
+    });
+}
+
+#[test]
 fn a_full_disk_stops_the_node_and_loses_nothing() {
     run(async |world| {
         let nodes = nodes(&world, 1).await;

@@ -1,7 +1,6 @@
-//! A replica with tables keeps a snapshot file only for its peers, and reports only real failures.
+//! A replica with tables sends its state without a file, and reports only real failures.
 
 use kontiki::membership::Change;
-use kontiki_testkit::disk::{Fault, Operation};
 
 use super::*;
 use crate::kit::{eventually, id};
@@ -46,7 +45,35 @@ async fn remove_host_three(leader: &Node<Sums>) {
 }
 
 #[test]
-fn a_file_that_is_removed_while_its_transfer_waits_is_no_failure() {
+fn a_state_without_rows_survives_a_power_cut_right_after_its_transfer() {
+    run(async |world| {
+        let nodes = nodes(&world, 3).await;
+        let leader = nodes.get(1).await.leader().await.expect("elected").get();
+        let follower = world.machine(1 + leader % 3);
+        let leader = nodes.get(leader).await;
+        sums(&nodes.get(follower.id()).await).await;
+        follower.kill();
+        add(&leader, 1, 1).await;
+        leader.execute(Command::Remove(1)).await.expect("executed");
+        sleep(3 * SECOND).await;
+        compact(&leader).await;
+        for pause in [Duration::ZERO, 3 * SECOND] {
+            follower.start().await.expect("starts");
+            let node = nodes.get(follower.id()).await;
+            eventually("it has the state", || node.status().applied >= leader.status().base).await;
+            sleep(pause).await;
+            follower.cut_power();
+        }
+        world.network().isolate(follower.id());
+        follower.start().await.expect("starts");
+        let status = nodes.get(follower.id()).await.status();
+        assert!(status.applied >= leader.status().base);
+        assert_eq!(status.app.expect("an app").divergence, None);
+    });
+}
+
+#[test]
+fn a_transfer_that_is_no_longer_needed_while_it_waits_is_no_failure() {
     run(async |world| {
         let leaders = begin_transfers(&world).await;
         let waiting = leaders.iter().find(|leader| !is_sending(leader)).expect("one at a time");
@@ -63,10 +90,11 @@ fn a_file_that_is_removed_while_its_transfer_waits_is_no_failure() {
 fn a_failure_is_cleared_when_no_peer_needs_the_snapshot_any_more() {
     run(async |world| {
         let leaders = begin_transfers(&world).await;
-        world.machine(1).disk().inject(Operation::Read, 1, Fault::Error(Fault::IO));
+        CAN_ENCODE.set(false);
         let has_failed = |leader: &&Node<Sums>| leader.status().snapshot_failure.is_some();
         eventually("a snapshot fails", || leaders.iter().any(|leader| has_failed(&leader))).await;
         let failed = leaders.iter().find(has_failed).expect("it has just failed");
+        CAN_ENCODE.set(true);
         world.machine(3).kill();
         remove_host_three(failed).await;
         sleep(10 * SECOND).await;

@@ -1,6 +1,6 @@
 //! Executes a command or a timer, or rejects it and leaves the state unchanged.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
@@ -22,6 +22,8 @@ use crate::tables::rows::Rows;
 
 /// The most shapes of commands that are remembered as complete. Others are checked each time.
 const SHAPES_MAX: usize = 1024;
+/// The most rejected commands whose exceeded limit is remembered.
+const EXCEEDED_MAX: usize = 4096;
 
 /// The state of the app, and the records of its execution.
 pub(super) struct Executor<A> {
@@ -39,6 +41,9 @@ pub(super) struct Executor<A> {
     /// The versions and shapes of commands that this release decodes without a loss.
     pub(super) complete_shapes: BTreeSet<(u32, u32)>,
     pub(super) rejected: u64,
+    /// The newest commands that have exceeded a limit of the tables. Their replicated response only says
+    /// that they have panicked, as in every release.
+    pub(super) exceeded: BTreeMap<Index, Rejected>,
 }
 
 impl<A: App> Executor<A> {
@@ -171,6 +176,7 @@ impl<A: App> Executor<A> {
                 Err(panic) => {
                     let reason = describe(&*panic);
                     tracing::error!(%index, reason, "a command panicked; rebuilding the state");
+                    self.note_exceeded(index);
                     self.responses.take_if(|_| is_responding);
                     self.state = self.savepoint.rebuild()?;
                 }
@@ -184,6 +190,14 @@ impl<A: App> Executor<A> {
         self.changed_at = context.index;
         self.savepoint.add(step, context, command);
         self.savepoint.renew(&self.state, self.state_bytes);
+    }
+
+    fn note_exceeded(&mut self, index: Index) {
+        let limit = self.rows.as_deref().and_then(Rows::take_exceeded);
+        self.exceeded.extend(limit.map(|limit| (index, limit)));
+        if self.exceeded.len() > EXCEEDED_MAX {
+            self.exceeded.pop_first();
+        }
     }
 
     fn reject(&mut self, group: &mut Group, index: Index) {

@@ -18,7 +18,7 @@ use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
 use crate::app::image::Image;
 use crate::app::runner::Host;
-use crate::app::{App, View};
+use crate::app::{App, Rejected, View};
 use crate::codec::CodecError;
 use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};
 use crate::tables::rows::{Contents, Rows};
@@ -104,6 +104,11 @@ impl<A> Replica<A> {
         })
     }
 
+    /// Returns the reason why the command at this index has panicked, as far as this replica knows it.
+    pub fn cause_of_panic(&self, index: Index) -> Rejected {
+        self.app.exceeded.get(&index).copied().unwrap_or(Rejected::Panicked)
+    }
+
     /// Lets go of the rows of a replica that was removed, although its handles may live on.
     pub fn release_rows(&mut self) {
         if let Some(rows) = &self.app.rows {
@@ -139,6 +144,29 @@ impl<A: App> View<A> {
                 ));
             }
             replica.restore(index, Image::read(&mut &image[..])?.with_rows(rows)?)
+        })
+    }
+
+    /// Replaces the state by the snapshot at `applied`. Reads `bytes` only if the database has not
+    /// received that snapshot.
+    pub(in crate::app) fn restore(
+        &self,
+        applied: Index,
+        bytes: &mut dyn Read,
+    ) -> Result<(), CodecError> {
+        let received = self.look(|replica| {
+            let home = replica.home.as_ref()?;
+            Some((home.database.received_at(home.id, applied)?, home.durable.clone()))
+        });
+        let Some((received, durable)) = received else {
+            let image = Image::read_with_rows(bytes, self.look(Replica::incoming))?;
+            return self.advance(|replica| replica.restore(applied, image));
+        };
+        let image = Image::read(&mut &received.image[..])?.with_rows(received.rows())?;
+        self.advance(|replica| {
+            // No file has this state, so the database must keep it even without rows.
+            durable.index().get_or_insert(Index::ZERO);
+            replica.restore(applied, image)
         })
     }
 

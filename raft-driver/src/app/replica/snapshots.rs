@@ -6,7 +6,6 @@ use std::sync::Arc;
 use kontiki_core::Index;
 
 use super::Replica;
-use super::repair::Backlog;
 use crate::app::App;
 use crate::app::comparison::Standing;
 use crate::app::digest::Survey;
@@ -75,7 +74,6 @@ impl<A: App> Replica<A> {
         self.group = group;
         self.applied = applied;
         self.fetched = Index::ZERO;
-        self.backlog = Backlog::default();
         self.founding = None;
         self.app.responses = None; // It would lack the responses that the snapshot covers.
         self.copies.clear();

@@ -157,26 +157,24 @@ fn a_release_that_changes_the_past_on_all_nodes_is_noticed() {
 }
 
 #[test]
-fn a_repair_catches_up_whether_the_snapshot_is_behind_or_ahead() {
-    for is_ahead in [false, true] {
-        let (mut log, [mut wrong, mut right, _]) = group([Code::Adds(1), Code::Usual, Code::Usual]);
-        log.command::<Sum>(Op::Add(1));
-        wrong.follow(&log);
-        wrong.0.view().change(|replica| replica.begin_repair());
-        log.command::<Sum>(Op::Add(10));
-        right.follow(&log);
-        let (index, bytes) = right.snapshot().expect("sound");
-        log.command::<Sum>(Op::Add(100));
-        if !is_ahead {
-            wrong.follow(&log);
-        }
+fn a_repair_skips_the_entries_that_its_state_has_and_takes_no_older_state() {
+    let (mut log, [mut wrong, mut right, _]) = group([Code::Adds(1), Code::Usual, Code::Usual]);
+    let repair = |node: &Node<Sum>, (index, bytes): (_, Vec<u8>)| {
         let image = Image::read(&mut Cursor::new(bytes)).expect("decodable");
-        wrong.0.view().change(|replica| replica.finish_repair(index, image)).expect("repaired");
-        assert_eq!(wrong.snapshot().is_err(), is_ahead, "a snapshot must match its index");
-        log.command::<Sum>(Op::Add(1000));
-        wrong.follow(&log);
-        assert_eq!(wrong.state(|it| it.sum), 1111, "ahead: {is_ahead}");
-    }
+        node.0.view().change(|replica| replica.repair(index, image))
+    };
+    let older = right.snapshot().expect("sound");
+    log.command::<Sum>(Op::Add(1));
+    wrong.follow(&log);
+    repair(&wrong, older).expect_err("it lacks an applied entry");
+
+    log.command::<Sum>(Op::Add(10));
+    right.follow(&log);
+    log.command::<Sum>(Op::Add(100));
+    repair(&wrong, right.snapshot().expect("sound")).expect("repaired");
+    assert!(wrong.snapshot().is_err(), "a snapshot must match its index");
+    wrong.follow(&log);
+    assert_eq!(wrong.state(|it| it.sum), 111);
 }
 
 #[test]

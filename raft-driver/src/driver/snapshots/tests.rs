@@ -75,10 +75,10 @@ fn a_durable_state_machine_needs_a_file_only_for_peers() {
     assert_eq!(snapshots.due(NOW, Index(151)), Some(Due::Compact(Index(120))));
     assert_eq!(snapshots.due(NOW, Index(151)), None, "once");
 
-    snapshots.on_wanted(wanted(2, 110), at(110), &mut jobs);
+    snapshots.on_wanted(NOW, wanted(2, 110), at(110), &mut jobs);
     assert_eq!(snapshots.due(NOW, Index(151)), Some(Due::Capture));
     snapshots.on_captured();
-    snapshots.on_wanted(wanted(3, 110), at(110), &mut jobs);
+    snapshots.on_wanted(NOW, wanted(3, 110), at(110), &mut jobs);
     assert_eq!((snapshots.due(NOW, Index(151)), &jobs[..]), (None, &[][..]), "one at a time");
     snapshots.on_built(NOW, &snapshot(151), &mut jobs);
     let send = |peer| SnapshotJob::Send { peer: id(peer), term: Term(1) };
@@ -86,10 +86,10 @@ fn a_durable_state_machine_needs_a_file_only_for_peers() {
 
     // The same file is sent to other peers while the log continues from it.
     jobs.clear();
-    snapshots.on_wanted(wanted(4, 110), at(151), &mut jobs);
+    snapshots.on_wanted(NOW, wanted(4, 110), at(151), &mut jobs);
     assert_eq!(jobs, [send(4)]);
     jobs.clear();
-    snapshots.on_wanted(wanted(4, 110), at(152), &mut jobs);
+    snapshots.on_wanted(NOW, wanted(4, 110), at(152), &mut jobs);
     assert_eq!(jobs, [], "the log begins after the file");
     assert_eq!(snapshots.due(NOW, Index(160)), Some(Due::Capture));
 }
@@ -97,7 +97,7 @@ fn a_durable_state_machine_needs_a_file_only_for_peers() {
 #[test]
 fn an_unused_file_is_removed() {
     let (mut snapshots, mut jobs) = (surviving(), Jobs::new());
-    snapshots.on_wanted(wanted(2, 0), at(0), &mut jobs);
+    snapshots.on_wanted(NOW, wanted(2, 0), at(0), &mut jobs);
     assert_eq!(snapshots.due(NOW, Index(10)), Some(Due::Capture));
     snapshots.on_captured();
     snapshots.on_built(NOW, &snapshot(10), &mut jobs);
@@ -132,7 +132,7 @@ fn building_is_retried_after_a_pause() {
 #[test]
 fn a_peer_is_dropped_while_no_file_can_be_built_and_the_log_is_truncated() {
     let (mut snapshots, mut jobs) = (surviving(), Jobs::new());
-    snapshots.on_wanted(wanted(2, 0), at(0), &mut jobs);
+    snapshots.on_wanted(NOW, wanted(2, 0), at(0), &mut jobs);
     assert_eq!(snapshots.pop_undeliverable(NOW), None, "a file may be built for it");
     assert_eq!(snapshots.due(NOW, Index(10)), Some(Due::Capture));
     snapshots.on_build_failed(NOW);
@@ -143,7 +143,7 @@ fn a_peer_is_dropped_while_no_file_can_be_built_and_the_log_is_truncated() {
     assert_eq!(snapshots.due(NOW, Index(11)), None);
 
     let later = NOW + RETRY_AFTER;
-    snapshots.on_wanted(wanted(2, 0), at(0), &mut jobs);
+    snapshots.on_wanted(NOW, wanted(2, 0), at(0), &mut jobs);
     assert_eq!(snapshots.pop_undeliverable(later), None, "building is retried");
     assert_eq!(snapshots.due(later, Index(11)), Some(Due::Capture));
 }
@@ -151,7 +151,7 @@ fn a_peer_is_dropped_while_no_file_can_be_built_and_the_log_is_truncated() {
 #[test]
 fn old_files_are_removed_once_the_new_snapshot_is_recorded_durably() {
     let (mut snapshots, mut jobs) = (in_memory(), Jobs::new());
-    snapshots.on_file(NOW, at(100));
+    snapshots.on_received(NOW, at(100));
     snapshots.on_write(&mark(7, 90, 100));
     snapshots.on_persisted(Ticket(6), &mut jobs);
     assert_eq!(jobs, []);
@@ -160,7 +160,7 @@ fn old_files_are_removed_once_the_new_snapshot_is_recorded_durably() {
 
     // For a durable state machine, the older file is kept for peers.
     let (mut snapshots, mut jobs) = (surviving(), Jobs::new());
-    snapshots.on_file(NOW, at(100));
+    snapshots.on_received(NOW, at(100));
     snapshots.on_write(&mark(7, 95, 150));
     snapshots.on_persisted(Ticket(7), &mut jobs);
     assert_eq!(jobs, [SnapshotJob::Retain(at(95))]);
@@ -170,13 +170,13 @@ fn old_files_are_removed_once_the_new_snapshot_is_recorded_durably() {
 #[test]
 fn a_damaged_file_is_replaced_or_removed() {
     let (mut snapshots, mut jobs) = (in_memory(), Jobs::new());
-    snapshots.on_file(NOW, at(100));
+    snapshots.on_received(NOW, at(100));
     snapshots.on_damaged(&mut jobs);
     assert_eq!(snapshots.due(NOW, Index(100)), Some(Due::Capture), "immediately");
     assert_eq!(jobs, []);
 
     let (mut snapshots, mut jobs) = (surviving(), Jobs::new());
-    snapshots.on_file(NOW, at(100));
+    snapshots.on_received(NOW, at(100));
     snapshots.on_damaged(&mut jobs);
     assert_eq!(jobs, [SnapshotJob::Retain(at(101))]);
     assert_eq!(snapshots.due(NOW, Index(50)), None);
@@ -185,11 +185,11 @@ fn a_damaged_file_is_replaced_or_removed() {
 #[test]
 fn transfers_are_cancelled_when_leadership_is_lost() {
     let (mut snapshots, mut jobs) = (in_memory(), Jobs::new());
-    snapshots.on_file(NOW, at(100));
+    snapshots.on_received(NOW, at(100));
     snapshots.on_cancelled(&mut jobs);
     assert_eq!(jobs, [], "no transfer was in progress");
-    snapshots.on_wanted(wanted(2, 100), at(90), &mut jobs);
-    snapshots.on_wanted(wanted(3, 200), at(90), &mut jobs);
+    snapshots.on_wanted(NOW, wanted(2, 100), at(90), &mut jobs);
+    snapshots.on_wanted(NOW, wanted(3, 200), at(90), &mut jobs);
     snapshots.on_cancelled(&mut jobs);
     assert_eq!(jobs.last(), Some(&SnapshotJob::Cancel));
     assert_eq!(snapshots.due(NOW, Index(50)), None, "no peer is waiting");

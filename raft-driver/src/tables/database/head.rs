@@ -1,7 +1,7 @@
 //! The record that names the saved state of a replica. All numbers are u64 and big-endian.
 //!
 //! ```text
-//!   key:   00 │ group │ member
+//!   key:   00 │ group │ member                       or, for a received state:   01 │ group │ member │ index
 //!   row:   applied index │ space │ sum of the rows │ their size │ the image of the state in memory
 //! ```
 
@@ -12,6 +12,7 @@ use crate::tables::rows::Size;
 
 /// The space of the heads.
 pub(super) const HEADS: u64 = 0;
+const RECEIVED: u8 = 1;
 const MALFORMED: &str = "the file of the tables has a malformed head; replace this node";
 
 #[derive(Clone, Copy)]
@@ -37,6 +38,14 @@ impl Head {
 
 pub(super) fn key_of(replica: ReplicaId) -> Vec<u8> {
     [&[0][..], &replica.group.0.to_be_bytes(), &replica.member.get().to_be_bytes()].concat()
+}
+
+pub(super) fn key_of_received(replica: ReplicaId, index: Index) -> Vec<u8> {
+    [&[RECEIVED][..], &key_of(replica)[1..], &index.0.to_be_bytes()].concat()
+}
+
+pub(super) fn is_received(key: &[u8]) -> bool {
+    key.first() == Some(&RECEIVED)
 }
 
 pub(super) fn replica_of(key: &[u8]) -> Result<ReplicaId, String> {

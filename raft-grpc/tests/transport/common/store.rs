@@ -37,12 +37,20 @@ pub struct Source {
     pub ends_at: u64,
     /// The highest offset that has been read.
     pub read: Arc<AtomicU64>,
+    pub is_stream: bool,
 }
 
 impl Source {
     pub fn new(last: u64, len_bytes: u64) -> Self {
         let read = Arc::default();
-        Self { snapshot: snapshot(last), len_bytes, check: 77, ends_at: len_bytes, read }
+        Self {
+            snapshot: snapshot(last),
+            len_bytes,
+            check: 77,
+            ends_at: len_bytes,
+            read,
+            is_stream: false,
+        }
     }
 }
 
@@ -66,6 +74,10 @@ impl SnapshotSource for Source {
         }
         self.read.fetch_max(offset + count as u64, Relaxed);
         Ok(count)
+    }
+
+    fn is_stream(&self) -> bool {
+        self.is_stream
     }
 }
 

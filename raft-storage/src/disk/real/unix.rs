@@ -38,6 +38,39 @@ pub(super) fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result
     file.read_at(buffer, offset)
 }
 
+/// Reads with `O_DIRECT`. Where the file system lacks that, the range leaves the cache before it is read.
+#[cfg(target_os = "linux")]
+pub(super) fn read_from_device(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    use std::os::fd::AsRawFd;
+    /// Direct reads need addresses, offsets and lengths that are multiples of the device's sectors.
+    const ALIGNMENT: usize = 4096;
+
+    let skipped = (offset % ALIGNMENT as u64) as usize;
+    let start = offset - skipped as u64;
+    let len = (skipped + buffer.len()).next_multiple_of(ALIGNMENT);
+    let mut memory = vec![0; len + ALIGNMENT];
+    let padding = memory.as_ptr().align_offset(ALIGNMENT);
+    let aligned = &mut memory[padding..][..len];
+    // The flag would affect all users of the descriptor, so this opens the file again.
+    let direct = OpenOptions::new()
+        .read(true)
+        .custom_flags(rustix::fs::OFlags::DIRECT.bits() as i32)
+        .open(format!("/proc/self/fd/{}", file.as_raw_fd()));
+    let count = match direct.map(|direct| direct.read_at(aligned, start)) {
+        Ok(Ok(count)) => count,
+        Ok(Err(error)) if error.kind() != io::ErrorKind::InvalidInput => return Err(error),
+        Ok(Err(_)) | Err(_) => {
+            let len = std::num::NonZeroU64::new(len as u64);
+            // Ignore the error: the cache then answers.
+            let _ = rustix::fs::fadvise(file, start, len, rustix::fs::Advice::DontNeed);
+            file.read_at(aligned, start)?
+        }
+    };
+    let count = count.saturating_sub(skipped).min(buffer.len());
+    buffer[..count].copy_from_slice(&aligned[skipped..][..count]);
+    Ok(count)
+}
+
 pub(super) fn write_at(file: &File, buffer: &[u8], offset: u64) -> io::Result<usize> {
     file.write_at(buffer, offset)
 }

@@ -76,7 +76,7 @@ impl StateMachine for Machine {
     }
 
     fn snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError> {
-        self.transfers.capture()
+        self.store.snapshot()
     }
 
     fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), StoreError> {

@@ -51,6 +51,13 @@ pub(crate) struct Storage {
     pub(crate) is_rebuilding: bool,
 }
 
+/// Finds out whether the error that has stopped the store comes from a file that is unreadable.
+pub(crate) async fn examine(config: &ServeConfig, error: StoreError) -> StoreError {
+    let path = store_dir(config);
+    let examining = tokio::task::spawn_blocking(move || error.examine(|| store::verify(&path)));
+    examining.await.unwrap_or_else(|_| StoreError::panicked("verifying the store"))
+}
+
 /// Opens the store in `path`. `damage` is the error with which it has failed in this process.
 /// Blocks while files are verified, and while it waits for other members until `stopped` closes.
 pub(crate) fn open(
@@ -74,7 +81,8 @@ pub(crate) fn open(
         None if store::is_missing_or_empty(path).map_err(refuse)? => Ok(None),
         None => {
             let snapshot = opened.recovered().snapshot.index;
-            Store::open_at(path, &Options::default(), snapshot).map(Some)
+            let found = Store::open_at(path, &Options::default(), snapshot);
+            found.map(Some).map_err(|error| error.examine(|| store::verify(path)))
         }
     };
     let found = match found {

@@ -1,4 +1,4 @@
-//! Snapshots between members: sent from a view, and received into tables.
+//! Snapshots between members, which are received into tables.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -69,49 +69,40 @@ fn receive(
     sink.publish()
 }
 
-fn assert_sends(transfers: &Transfers, offer: &SnapshotOffer, bytes: &[u8]) {
+fn assert_has(transfers: &Transfers, offer: &SnapshotOffer) {
     let source = transfers.newest().expect("it opens").expect("a snapshot");
     assert_eq!(*source.snapshot(), offer.snapshot);
-    assert_eq!((source.len_bytes(), source.check()), (offer.len_bytes, offer.check));
-    // In order, a little back, on, far back, ahead, and to the end.
-    for eighths in [0, 1, 2, 3, 4, 5, 4, 6, 0, 3, 7] {
-        let offset = eighths * bytes.len() / 8;
-        let mut chunk = vec![0; bytes.len() / 8 + 8];
-        let count = source.read_at(offset as u64, &mut chunk).expect("the store works");
-        assert!(count > 0 && chunk[..count] == bytes[offset..offset + count], "at {offset}");
-    }
-    assert_eq!(source.read_at(offer.len_bytes, &mut [0]).expect("the store works"), 0);
 }
 
 #[test]
-fn a_view_is_durable_and_is_sent_as_it_was_captured() {
-    let mut leader = Fixture::new(lazy());
-    for key in ["x", "y", "z"] {
-        leader.put(key, &(0..150_000).map(|number| format!("{number}{key}")).collect::<String>());
-    }
-    let (transfers, (offer, bytes)) = (transfers(&mut leader), offer(&mut leader));
-    let state = transfers.capture().expect("the store works");
-    leader.put("x", "later");
-    let mut sink = transfers.build(&offer.snapshot).expect("it was captured");
-    sink.write(&read(state)).expect("it is only measured");
-    assert_eq!(leader.store().durable_applied(), Index::ZERO);
-    sink.publish().expect("the store works");
-    assert!(leader.store().durable_applied() >= offer.snapshot.last.index);
-    assert_sends(&transfers, &offer, &bytes);
-
-    transfers.retain(offer.snapshot.last).expect("no files");
-    assert!(transfers.newest().expect("it opens").is_some());
-    let after = LogPosition { index: offer.snapshot.last.index.next(), term: Term(1) };
-    transfers.retain(after).expect("no files");
+fn a_stream_is_received_into_tables_unless_it_is_incomplete() {
+    let (mut leader, _) = sample();
+    let (offer, bytes) = offer(&mut leader);
+    let mut member = Fixture::new(lazy());
+    let transfers = transfers(&mut member);
+    let begin = |bytes| {
+        let sink = transfers.receive_stream(&offer.snapshot).expect("it takes streams");
+        let mut sink = sink.expect("the store works");
+        sink.write(bytes).expect("written");
+        sink
+    };
+    drop(begin(&bytes[..500]));
+    wait_for_three_tables(member.directory.path());
+    begin(&bytes[..bytes.len() - 1]).publish().expect_err("its end is missing");
     assert!(transfers.newest().expect("it opens").is_none());
+
+    begin(&bytes).publish().expect("a valid snapshot");
+    let index = offer.snapshot.last.index;
+    transfers.restore(member.store(), index, &mut std::io::empty()).expect("the store works");
+    assert_eq!(hash(&member), hash(&leader));
 }
 
 #[test]
 fn received_tables_are_adopted_without_reading_the_snapshot_again() {
     let (mut leader, _) = sample();
     let (offer, bytes) = offer(&mut leader);
-    // A member sends a snapshot on under the checksum that it was offered with, so these bytes must
-    // be the same in every release.
+    // An earlier release sends a snapshot on under the checksum that it was offered with, so these bytes
+    // must never change.
     assert_eq!((offer.len_bytes, offer.check), (2284, 1_539_528_209));
     let mut member = Fixture::new(lazy());
     member.put("a", "mine");
@@ -121,7 +112,7 @@ fn received_tables_are_adopted_without_reading_the_snapshot_again() {
     let index = offer.snapshot.last.index;
     transfers.restore(member.store(), index, &mut std::io::empty()).expect("the store works");
     assert_eq!((member.store().durable_applied(), hash(&member)), (index, hash(&leader)));
-    assert_sends(&transfers, &offer, &bytes);
+    assert_has(&transfers, &offer);
 
     transfers.retain(LogPosition { index: index.next(), term: Term(1) }).expect("no files");
     drop(transfers);
@@ -190,7 +181,7 @@ fn only_the_same_transfer_resumes_and_unused_tables_are_deleted() {
     let other = SnapshotOffer { transfer: 99, ..offer.clone() };
     assert_eq!([&other, &offer, &offer].map(begin), [0, 0, 500]);
     receive(&transfers, &offer, &bytes).expect("a valid snapshot");
-    assert_sends(&transfers, &offer, &bytes);
+    assert_has(&transfers, &offer);
     begin(&other);
     let after = LogPosition { index: offer.snapshot.last.index.next(), term: Term(1) };
     transfers.retain(after).expect("no files");

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
 use std::thread::JoinHandle;
 
-use kontiki::kontiki_core::{SnapshotOffer, SnapshotSink, SnapshotStoreError};
+use kontiki::kontiki_core::{Snapshot, SnapshotOffer, SnapshotSink, SnapshotStoreError};
 
 use super::super::base::Base;
 use super::super::error::{SnapshotError, StoreError};
 use super::super::flusher::Shared;
 use super::super::snapshot::load_beside;
-use super::super::state::State;
-use super::{Complete, Kept, Sum, Transfers, lock};
+use super::{Complete, Received, Sum, Transfers, lock};
 
 /// The most chunks that wait for the loader, so that the transfer continues while it syncs.
 const CHUNKS_MAX: usize = 16;
@@ -21,7 +20,9 @@ const FAILED: &str = "the transfer has failed before";
 
 /// A snapshot that is being received. Dropping it deletes its tables.
 pub(super) struct Transfer {
-    pub offer: SnapshotOffer,
+    pub snapshot: Snapshot,
+    /// The offer of a file. A stream has none.
+    pub offer: Option<SnapshotOffer>,
     received: Sum,
     /// Dropped first, which ends the loader.
     chunks: SyncSender<Vec<u8>>,
@@ -34,11 +35,12 @@ struct Loader(Option<JoinHandle<Result<Base, StoreError>>>);
 impl Transfer {
     pub fn start(
         shared: &Shared,
-        offer: &SnapshotOffer,
+        snapshot: &Snapshot,
+        offer: Option<&SnapshotOffer>,
         flush_bytes: usize,
     ) -> Result<Self, StoreError> {
         let current = shared.checked()?.base.tables.clone();
-        let applied = offer.snapshot.last.index;
+        let applied = snapshot.last.index;
         let (chunks, waiting) = mpsc::sync_channel(CHUNKS_MAX);
         let load = move || {
             let mut chunks = Chunks { waiting, chunk: Cursor::default() };
@@ -51,12 +53,13 @@ impl Transfer {
         };
         let thread = std::thread::Builder::new().name("kv-loader".into()).spawn(load);
         let loader = Loader(Some(thread.map_err(|error| StoreError::Thread(Arc::new(error)))?));
-        Ok(Self { offer: offer.clone(), received: Sum::default(), chunks, loader })
+        let snapshot = snapshot.clone();
+        Ok(Self { snapshot, offer: offer.cloned(), received: Sum::default(), chunks, loader })
     }
 
     fn write(mut self, bytes: &[u8]) -> Result<Self, SnapshotStoreError> {
         self.received.add(bytes);
-        if self.received.len_bytes > self.offer.len_bytes {
+        if self.offer.as_ref().is_some_and(|offer| self.received.len_bytes > offer.len_bytes) {
             return Err("the snapshot is longer than offered".into());
         }
         if self.chunks.send(bytes.to_vec()).is_err() {
@@ -68,13 +71,15 @@ impl Transfer {
 
     /// Waits until the tables are complete and durable.
     fn finish(self) -> Result<Complete, SnapshotStoreError> {
-        if self.received != (Sum { len_bytes: self.offer.len_bytes, check: self.offer.check }) {
+        let Self { snapshot, offer, received: sum, chunks, loader } = self;
+        drop(chunks);
+        if offer.is_some_and(|offer| sum != Sum { len_bytes: offer.len_bytes, check: offer.check })
+        {
             return Err("the length or the checksum of the snapshot differs from its offer".into());
         }
-        let Self { offer, received, chunks, loader } = self;
-        drop(chunks);
-        let view = Arc::new(State::of_tables(loader.join()?));
-        Ok(Complete { snapshot: offer.snapshot, view, sum: received })
+        let tables = loader.join()?.tables.clone();
+        tables.set_retired(false);
+        Ok(Complete { received: Received { snapshot, sum }, spare: Some(tables) })
     }
 }
 
@@ -109,15 +114,14 @@ impl SnapshotSink for Receiver {
 
     fn publish(mut self: Box<Self>) -> Result<(), SnapshotStoreError> {
         let complete = self.transfer.take().ok_or(FAILED)?.finish()?;
-        complete.view.base.tables.set_retired(false);
-        self.transfers.keep(Kept { complete, is_spare: true });
+        self.transfers.keep(complete);
         Ok(())
     }
 }
 
 impl Drop for Receiver {
     fn drop(&mut self) {
-        if let Some(transfer) = self.transfer.take() {
+        if let Some(transfer) = self.transfer.take_if(|transfer| transfer.offer.is_some()) {
             *lock(&self.transfers.0.interrupted) = Some(transfer);
         }
     }

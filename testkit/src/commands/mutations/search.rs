@@ -93,7 +93,21 @@ const RUNS: Paths = &[
     "src/host/remote",
 ];
 
-const CORE: Code = Code { within: &[&["raft-core/"]], except: &[HOSTS, &["raft-core/src/run.rs"]] };
+#[cfg(feature = "world")]
+const STREAMS: Paths = &[
+    "raft-core/src/transfer/",
+    "raft-driver/src/app/replica/repair.rs",
+    "raft-driver/src/driver/streams.rs",
+    "raft-driver/src/transfer/",
+    "src/app/maintenance/repair.rs",
+    "src/engine/replica/streams.rs",
+    "src/host/receiving.rs",
+];
+
+const CORE: Code = Code {
+    within: &[&["raft-core/"]],
+    except: &[HOSTS, &["raft-core/src/run.rs", "raft-core/src/transfer/"]],
+};
 const STORAGE: Code = Code { within: &[&["raft-storage/"]], except: &[HOSTS] };
 /// The simulator also runs state machines of the kit, which use the session table.
 const ALL: Code = Code {
@@ -111,6 +125,7 @@ const WORLD: Code = Code {
             "raft-core/src/leader.rs",
             "raft-core/src/leader/transfer.rs",
             "raft-core/src/node.rs",
+            "raft-core/src/transfer/",
             "raft-driver/src/driver/reports.rs",
             "raft-driver/src/transfer/",
             "raft-storage/src/store.rs",
@@ -132,6 +147,8 @@ const SEARCHERS: &[Searcher] = &[
     Searcher { name: "model", how: How::States, code: CORE, most: u64::MAX },
     #[cfg(feature = "world")]
     seeds("runs", runs, Code { within: &[RUNS], except: &[] }, 300),
+    #[cfg(feature = "world")]
+    seeds("tables", tables, Code { within: &[TABLES, STREAMS], except: &[] }, 60),
     #[cfg(feature = "world")]
     seeds("beginnings", beginnings, Code { within: &[BEGINNINGS], except: &[] }, 300),
     #[cfg(feature = "world")]
@@ -203,6 +220,12 @@ fn beginnings(seed: u64) {
 #[cfg(feature = "world")]
 fn runs(seed: u64) {
     let run = crate::commands::engine::runs::run_seed(seed);
+    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
+}
+
+#[cfg(feature = "world")]
+fn tables(seed: u64) {
+    let run = crate::commands::engine::tables::run_seed(seed);
     run.unwrap_or_else(|failure| panic!("{}", failure.reason));
 }
 

@@ -1,0 +1,48 @@
+//! The sender and the receiver of a snapshot, for the transport, the hosts and the simulators. They only
+//! carry the messages. This is not a stable API.
+//!
+//! ```text
+//!   Sender                     Receiver
+//!     │ offer ──────────────────▶ │  begins, or resumes after the bytes that it has
+//!     │ ◀──────────── received: n │
+//!     │ chunks from n on ───────▶ │  writes them; the last one publishes the snapshot
+//!     │ ◀──────────── received: m │
+//!     │ ◀────────────── delivered │
+//! ```
+//! After a loss, the sender repeats its offer.
+//!
+//! The offer of a file states its length and its checksum. A [stream](Extent::Stream) has neither: each
+//! of its chunks travels with a checksum, and an empty chunk ends it.
+
+mod receiver;
+mod sender;
+
+pub use receiver::{Handled, Incident, Receiver};
+pub use sender::{Sender, Step};
+
+/// The way in which a receiver knows the end of a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    /// The offer has the length and the checksum.
+    File,
+    /// The sender encodes its state while it sends, and can repeat only the chunks in flight.
+    Stream,
+}
+
+/// The receiver's answer to an offer or a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Receipt {
+    /// The receiver has this many bytes, and needs a further chunk, which may be empty.
+    Received(u64),
+    /// The snapshot is durable.
+    Delivered,
+    /// The receiver cannot continue or publish the snapshot. Another offer may succeed.
+    Failed,
+    /// The receiver does not want the snapshot.
+    Refused,
+    /// The host of the receiver has no free place.
+    Busy,
+}
+
+#[cfg(test)]
+mod tests;

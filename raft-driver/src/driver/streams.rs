@@ -1,0 +1,48 @@
+//! Lets an engine send a durable state without a snapshot file, and replace a state under load.
+
+use kontiki_core::{Index, Instant, NodeId, Term};
+
+use super::snapshots::SnapshotRequest;
+use super::{Driver, Work};
+
+/// The calls of the engine, which are not a stable API.
+#[doc(hidden)]
+impl<W> Driver<W> {
+    /// Lets [`SnapshotJob::Send`](super::SnapshotJob::Send) ask for a stream where no file is needed.
+    #[must_use]
+    pub fn with_streams(mut self) -> Self {
+        self.snapshots.allow_streams();
+        self
+    }
+
+    /// Returns whether the last job for this peer is to capture the state and send it as a stream.
+    pub fn is_stream(&self, peer: NodeId) -> bool {
+        self.snapshots.is_stream(peer)
+    }
+
+    /// Replaces the stream for a peer that takes none by a file.
+    pub fn send_file(&mut self, now: Instant, peer: NodeId, term: Term, work: &mut Work<W>) {
+        let base = self.raft.base();
+        let wanted = SnapshotRequest { peer, term, at_least: base };
+        self.snapshots.on_file_wanted(wanted, base, &mut work.snapshots);
+        self.follow_up(now, work);
+    }
+
+    /// Handles a state that could not be captured or read. The next attempt follows a pause.
+    pub fn on_stream_failed(&mut self, now: Instant) {
+        self.snapshots.pause(now);
+    }
+
+    /// Passes no further entries to the state machine, so that they wait in the log. Returns the last one
+    /// that was passed.
+    pub fn hold_entries(&mut self) -> Index {
+        self.holds_entries = true;
+        self.applying
+    }
+
+    /// Ends [`hold_entries`](Self::hold_entries).
+    pub fn release_entries(&mut self, work: &mut Work<W>) {
+        self.holds_entries = false;
+        self.dispatch(work);
+    }
+}

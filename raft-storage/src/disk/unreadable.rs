@@ -1,0 +1,79 @@
+//! Presents bytes that the disk cannot read as the damage that they are.
+//!
+//! A bad sector fails with `EIO`, and so does a wrong checksum in btrfs or ZFS. Every format has checksums
+//! of its own, and a repair for bytes that fail them. So an unreadable page is read as such bytes.
+
+use std::io;
+
+use super::{DiskFile, read_full};
+
+/// The unit in which a file system fails to read.
+const PAGE_BYTES: u64 = 4096;
+/// Zeros would pass for a sector that was never written.
+const FILLING: u8 = 0xa5;
+
+/// Reads like [`read_full`], but fills the pages that are unreadable with bytes that fail their checksum.
+///
+/// # Errors
+/// The disk has failed in another way, or only once.
+pub fn read_stored(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    let error = match read_full(file, buffer, offset) {
+        Err(error) if is_unreadable(&error) => error,
+        read => return read,
+    };
+    let len = file.len()?.saturating_sub(offset).min(buffer.len() as u64) as usize;
+    let mut has_damage = false;
+    let mut done = 0;
+    while done < len {
+        let at = offset + done as u64;
+        let end = len.min(done + (PAGE_BYTES - at % PAGE_BYTES) as usize);
+        match read_full(file, &mut buffer[done..end], at) {
+            Err(error) if is_unreadable(&error) => {
+                tracing::error!(offset = at, %error, "the disk cannot read a page; it counts as damaged");
+                buffer[done..end].fill(FILLING);
+                has_damage = true;
+            }
+            read => drop(read?),
+        }
+        done = end;
+    }
+    if has_damage { Ok(len) } else { Err(error) }
+}
+
+/// Reads all of a small file, and returns whether the disk fails at that.
+pub(crate) fn has_unreadable_page(file: &dyn DiskFile) -> bool {
+    let read = file.len().map(|len| read_full(file, &mut vec![0; len as usize], 0));
+    matches!(read, Ok(Err(error)) if is_unreadable(&error))
+}
+
+fn is_unreadable(error: &io::Error) -> bool {
+    /// `EIO`, or `ERROR_CRC` on Windows.
+    const CODE: i32 = if cfg!(windows) { 23 } else { 5 };
+    error.raw_os_error() == Some(CODE)
+}
+
+/// A file whose reads [bypass the cache](DiskFile::read_from_device) of the operating system.
+#[derive(Debug)]
+pub struct OnDevice<'a>(pub &'a dyn DiskFile);
+
+impl DiskFile for OnDevice<'_> {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.0.read_from_device(buffer, offset)
+    }
+
+    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
+        self.0.write_at(buffer, offset)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+}

@@ -1,0 +1,130 @@
+//! Decides the next slice of merging. A slice moves the rows of a range of keys out of some runs, either
+//! into their parent or into the base.
+//!
+//! The *sweep* into the base goes round and round through the keys. It advances while the runs are large, so
+//! the keys just ahead of it have gathered twice the average number of rows.
+
+use std::ops::Range;
+
+use redb::ReadableTableMetadata;
+
+use super::Result;
+use super::edit::Edit;
+use super::runs::{self, FANOUT, Run, RunId, SAVES_MAX};
+use super::view::{END, Merged, Stored, View, after};
+
+/// The sweep advances while the runs have more than one row for this many in the base.
+const SWEEP_RATIO: u64 = 5;
+/// The ratio and the number of runs at which saves wait for merges.
+const OVERDUE_RATIO: u64 = 3;
+const RUNS_MAX: usize = 32;
+/// The age, in saves, at which a run is swept even if it is small.
+const AGE_MAX: u64 = FANOUT * SAVES_MAX;
+/// The bounds of a slice, which is otherwise a part of the base.
+const SLICE_BYTES_MAX: usize = 4 << 20;
+const SLICE_ROWS: (u64, u64) = (64, 16 << 10);
+const SLICES_PER_BASE: u64 = 32;
+/// The rows in a slice of a sweep of small runs, where each row rewrites a page of its own.
+const SPARSE_SLICE_ROWS: u64 = 1 << 10;
+
+#[derive(Default)]
+pub(super) struct Merges {
+    /// The key at which the sweep continues.
+    swept: Vec<u8>,
+}
+
+/// The newest rows that some runs have in a range of keys.
+pub(super) struct Slice {
+    /// The run that gets the rows of its children. `None` for the base, which gets those of all runs.
+    parent: Option<RunId>,
+    keys: Range<Vec<u8>>,
+    rows: Vec<Stored>,
+}
+
+/// Returns whether the runs have reached their limits.
+pub(super) fn is_overdue(view: &View) -> Result<bool> {
+    Ok(view.runs().len() >= RUNS_MAX || exceeds(view, OVERDUE_RATIO)?)
+}
+
+impl Merges {
+    pub(super) fn next_slice(&mut self, view: &View) -> Result<Option<Slice>> {
+        if let Some(parent) = complete_parent(view)
+            && !exceeds(view, OVERDUE_RATIO)?
+        {
+            return Slice::read(view, Some(parent), &[]..END);
+        }
+        if !is_overdue(view)?
+            && let Some(keys) = view.take_tombstones()
+            && let Some(slice) = Slice::read(view, None, &keys.start[..]..&keys.end[..])?
+        {
+            return Ok(Some(slice));
+        }
+        let age = |oldest: &Run| runs::next_save(view.runs()) - oldest.id.first;
+        if !exceeds(view, SWEEP_RATIO)? && view.runs().map(age).all(|age| age <= AGE_MAX) {
+            return Ok(None);
+        }
+        let slice = match Slice::read(view, None, &self.swept[..]..END)? {
+            None => Slice::read(view, None, &[]..END)?,
+            slice => slice,
+        };
+        Ok(slice.inspect(|slice| self.swept.clone_from(&slice.keys.end)))
+    }
+}
+
+impl Slice {
+    /// Reads the first rows of a range, unless it has none.
+    fn read(view: &View, parent: Option<RunId>, keys: Range<&[u8]>) -> Result<Option<Self>> {
+        let merged = view.merged_runs(keys, |run| is_source(run, parent))?;
+        let rows = first_rows(merged, rows_max(view, parent)?)?;
+        let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else {
+            return Ok(None);
+        };
+        let keys = first.value().to_vec()..after(last.value());
+        Ok(Some(Self { parent, keys, rows }))
+    }
+
+    pub(super) fn apply(self, edit: &mut Edit) -> Result<()> {
+        let rows: Vec<_> = self.rows.iter().map(|(key, row)| (key.value(), row.value())).collect();
+        edit.remove_from_runs(&self.keys, |run| is_source(run, self.parent))?;
+        match self.parent {
+            Some(parent) => edit.append_to_run(parent, &rows),
+            None => edit.write_to_base(&rows),
+        }
+    }
+}
+
+/// Returns the smallest run whose saves have all happened, and whose children still have rows. Its children
+/// therefore get no further rows.
+fn complete_parent(view: &View) -> Option<RunId> {
+    let parents = view.runs().filter_map(|run| run.id.parent());
+    let complete = parents.filter(|parent| parent.end() <= runs::next_save(view.runs()));
+    complete.min_by_key(|parent| (parent.saves, parent.first))
+}
+
+fn is_source(run: &Run, parent: Option<RunId>) -> bool {
+    parent.is_none() || run.id.parent() == parent
+}
+
+fn exceeds(view: &View, ratio: u64) -> Result<bool> {
+    Ok(view.rows_in_runs()? * ratio > view.base.len()?)
+}
+
+fn rows_max(view: &View, parent: Option<RunId>) -> Result<u64> {
+    let is_sparse = parent.is_none() && !exceeds(view, 4 * SWEEP_RATIO)?;
+    let limit = if is_sparse { SPARSE_SLICE_ROWS } else { SLICE_ROWS.1 };
+    Ok((view.base.len()? / SLICES_PER_BASE).clamp(SLICE_ROWS.0, limit))
+}
+
+fn first_rows(merged: Merged, rows_max: u64) -> Result<Vec<Stored>> {
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    for next in merged.take(rows_max as usize) {
+        let (key, row) = next?;
+        bytes += key.value().len() + row.value().len();
+        rows.push((key, row));
+        if bytes >= SLICE_BYTES_MAX {
+            break;
+        }
+    }
+    Ok(rows)
+}

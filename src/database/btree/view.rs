@@ -1,0 +1,284 @@
+//! The runs and the base at one moment, read as one table.
+
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use kontiki_driver::protocol::{Blob, Direction, StoreView, StoredRows};
+use redb::{
+    OwnedAccessGuard, OwnedRange, ReadOnlyTable, ReadTransaction, ReadableTable,
+    ReadableTableMetadata, TableDefinition,
+};
+
+use super::filter::KeyHash;
+use super::runs::Run;
+use super::{BASE, Raw, Result, SPACE_BYTES, checked, is_large, key_in};
+use crate::database::file::Health;
+use crate::sync::lock;
+
+/// The number of consecutive tombstones at which a scan asks for their removal.
+const TOMBSTONES_MAX: usize = 16;
+/// Follows every key, because no space has the highest number.
+pub(super) const END: &[u8] = &[0xff; SPACE_BYTES];
+
+type Table = ReadOnlyTable<Raw, Raw>;
+/// A key and its row, in the pages of redb.
+pub(super) type Stored = (OwnedAccessGuard<Raw>, OwnedAccessGuard<Raw>);
+
+pub(super) struct View {
+    /// The newest first.
+    runs: Vec<(Run, Table)>,
+    pub(super) base: Table,
+    findings: Arc<Findings>,
+    health: Arc<Health>,
+}
+
+/// The findings of reads that concern the next change. All views of a file share them.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The last keys at which a scan has passed many tombstones.
+    tombstones: Mutex<Option<Range<Vec<u8>>>>,
+    has_large_row: AtomicBool,
+}
+
+/// The rows of several tables, with the newest row of each key. Includes tombstones.
+pub(super) struct Merged(BinaryHeap<Source>);
+
+/// The next row of one table. The greatest source has the next key, in its newest table.
+struct Source {
+    next: Stored,
+    rest: OwnedRange<Raw, Raw>,
+    age: usize,
+    direction: Direction,
+}
+
+impl View {
+    pub(super) fn open(
+        transaction: &ReadTransaction,
+        runs: Vec<Run>,
+        findings: Arc<Findings>,
+        health: Arc<Health>,
+    ) -> Result<Self> {
+        let open = |run: Run| {
+            let table = transaction.open_table(TableDefinition::new(&run.id.table_name()))?;
+            Ok((run, table))
+        };
+        let runs = runs.into_iter().map(open).collect::<Result<_>>()?;
+        Ok(Self { runs, base: transaction.open_table(BASE)?, findings, health })
+    }
+
+    pub(super) fn successor(&self, transaction: &ReadTransaction, runs: Vec<Run>) -> Result<Self> {
+        Self::open(transaction, runs, Arc::clone(&self.findings), Arc::clone(&self.health))
+    }
+
+    /// Returns the runs, the newest first.
+    pub(super) fn runs(&self) -> impl ExactSizeIterator<Item = &Run> {
+        self.runs.iter().map(|(run, _)| run)
+    }
+
+    pub(super) fn rows_in_runs(&self) -> Result<u64> {
+        self.runs.iter().map(|(_, table)| Ok(table.len()?)).sum()
+    }
+
+    /// Lets the task in the background look for a merge that is due.
+    pub(super) fn request_merge(&self) {
+        if !self.runs.is_empty() {
+            self.health.request_merge();
+        }
+    }
+
+    pub(super) fn take_tombstones(&self) -> Option<Range<Vec<u8>>> {
+        lock(&self.findings.tombstones).take()
+    }
+
+    /// Returns whether a large row was looked up since the last call.
+    pub(super) fn take_large_row(&self) -> bool {
+        self.findings.has_large_row.swap(false, Relaxed)
+    }
+
+    /// Reads a range of the runs that `is_chosen` selects, in ascending order.
+    pub(super) fn merged_runs(
+        &self,
+        keys: Range<&[u8]>,
+        is_chosen: impl Fn(&Run) -> bool,
+    ) -> Result<Merged> {
+        let runs = self.runs.iter().filter(|(run, _)| is_chosen(run) && run.overlaps(&keys));
+        Merged::new(runs.map(|(_, table)| table), &keys, Direction::Ascending)
+    }
+
+    /// Returns the beginning of a range that has rows of about this size, and whether it has all of them.
+    pub(super) fn first_keys(
+        &self,
+        keys: Range<&[u8]>,
+        mut bytes: usize,
+    ) -> Result<(Range<Vec<u8>>, bool)> {
+        for next in self.merged(&keys, Direction::Ascending)? {
+            let (key, row) = next?;
+            if bytes == 0 {
+                return Ok((keys.start.to_vec()..key.value().to_vec(), false));
+            }
+            bytes = bytes.saturating_sub(key.value().len() + row.value().len());
+        }
+        Ok((keys.start.to_vec()..keys.end.to_vec(), true))
+    }
+
+    fn merged(&self, keys: &Range<&[u8]>, direction: Direction) -> Result<Merged> {
+        let runs = self.runs.iter().filter(|(run, _)| run.overlaps(keys));
+        Merged::new(runs.map(|(_, table)| table).chain([&self.base]), keys, direction)
+    }
+
+    fn find(&self, key: &[u8]) -> Result<Option<Blob>> {
+        let hash = KeyHash::of(key);
+        let runs = self.runs.iter().filter(|(run, _)| run.may_have(key, hash));
+        for table in runs.map(|(_, table)| table).chain([&self.base]) {
+            if let Some(row) = table.get(key)? {
+                if is_large((key, row.value())) {
+                    self.findings.has_large_row.store(true, Relaxed);
+                }
+                return Ok(Some(row.value()).filter(|row| !row.is_empty()).map(Blob::from));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl StoreView for View {
+    fn get(&self, space: u64, key: &[u8]) -> Result<Option<Blob>, String> {
+        read(&self.health, || self.find(&key_in(space, key)))
+    }
+
+    fn range(
+        &self,
+        space: u64,
+        keys: Range<&[u8]>,
+        direction: Direction,
+    ) -> Result<StoredRows, String> {
+        let [start, end] = [keys.start, keys.end].map(|key| key_in(space, key));
+        let mut rows = read(&self.health, || self.merged(&(&start[..]..&end[..]), direction))?;
+        let findings = Arc::clone(&self.findings);
+        let health = Arc::clone(&self.health);
+        Ok(Box::new(std::iter::from_fn(move || {
+            let report = |keys| {
+                *lock(&findings.tombstones) = Some(keys);
+                health.request_merge();
+            };
+            read(&health, || rows.next_live(report)).transpose()
+        })))
+    }
+
+    fn space_from(&self, first: u64) -> Result<Option<u64>, String> {
+        read(&self.health, || {
+            let mut rows = self.merged(&(&first.to_be_bytes()[..]..END), Direction::Ascending)?;
+            let next = rows.next().transpose()?;
+            Ok(next.and_then(|(key, _)| key.value().first_chunk().copied()).map(u64::from_be_bytes))
+        })
+    }
+}
+
+impl Merged {
+    /// `tables` begins with the newest.
+    fn new<'a>(
+        tables: impl Iterator<Item = &'a Table>,
+        keys: &Range<&[u8]>,
+        direction: Direction,
+    ) -> Result<Self> {
+        let mut sources = Vec::new();
+        for (age, table) in tables.enumerate() {
+            let mut rest = table.range_owned(keys.start..keys.end)?;
+            if let Some(next) = step(&mut rest, direction)? {
+                sources.push(Source { next, rest, age, direction });
+            }
+        }
+        Ok(Self(sources.into()))
+    }
+
+    /// Returns the next row that is no tombstone. Reports the keys of many tombstones before it.
+    fn next_live(&mut self, report: impl FnOnce(Range<Vec<u8>>)) -> Result<Option<(Blob, Blob)>> {
+        let mut passed = 0;
+        let mut ends = [None, None];
+        let live = loop {
+            match self.next().transpose()? {
+                Some((key, row)) if row.value().is_empty() => {
+                    ends[usize::from(passed > 0)] = Some(key);
+                    passed += 1;
+                }
+                live => break live,
+            }
+        };
+        if let (TOMBSTONES_MAX.., [Some(first), Some(last)]) = (passed, &ends) {
+            let [first, last] = [first.value(), last.value()];
+            report(first.min(last).to_vec()..after(first.max(last)));
+        }
+        Ok(live.map(|(key, row)| (key.value()[SPACE_BYTES..].into(), row.value().into())))
+    }
+
+    fn pop(&mut self) -> Result<Option<Stored>> {
+        let Some(mut source) = self.0.peek_mut() else { return Ok(None) };
+        let direction = source.direction;
+        Ok(Some(match step(&mut source.rest, direction)? {
+            Some(next) => std::mem::replace(&mut source.next, next),
+            None => PeekMut::pop(source).next,
+        }))
+    }
+
+    fn pop_newest(&mut self) -> Result<Option<Stored>> {
+        let Some(newest) = self.pop()? else { return Ok(None) };
+        while self.0.peek().is_some_and(|older| older.next.0.value() == newest.0.value()) {
+            self.pop()?;
+        }
+        Ok(Some(newest))
+    }
+}
+
+impl Iterator for Merged {
+    type Item = Result<Stored>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.pop_newest().transpose()
+    }
+}
+
+impl Ord for Source {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let by_key = self.next.0.value().cmp(other.next.0.value());
+        let by_key = match self.direction {
+            Direction::Ascending => by_key.reverse(),
+            Direction::Descending => by_key,
+        };
+        by_key.then(other.age.cmp(&self.age))
+    }
+}
+
+impl PartialOrd for Source {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Source {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Source {}
+
+/// Returns the least key that follows `key`.
+pub(super) fn after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+fn step(rows: &mut OwnedRange<Raw, Raw>, direction: Direction) -> Result<Option<Stored>> {
+    let next = match direction {
+        Direction::Ascending => rows.next(),
+        Direction::Descending => rows.next_back(),
+    };
+    Ok(next.transpose()?)
+}
+
+fn read<T>(health: &Health, call: impl FnOnce() -> Result<T>) -> Result<T, String> {
+    checked(call).map_err(|fault| health.fail(fault))
+}
