@@ -50,8 +50,9 @@ type Result<T, E = redb::Error> = std::result::Result<T, E>;
 
 const BASE: TableDefinition<'_, Raw, Raw> = TableDefinition::new("rows");
 const SPACE_BYTES: usize = 8;
-/// The memory for pages, besides the cache of the operating system.
-const CACHE_BYTES: usize = 48 << 20;
+/// The memory for pages, besides the cache of the operating system. The heap of each thread that has
+/// filled it may keep as much.
+const CACHE_BYTES: usize = 32 << 20;
 
 pub(super) struct Btree {
     /// The rows after the last change.

@@ -21,7 +21,7 @@ const MAGIC: [u8; 3] = [0xff, b'K', 4];
 const LENGTHS_BYTES: usize = 6;
 const CHUNK_BYTES: usize = 64 << 10;
 /// The size of the rows that are stored in one transaction.
-const BATCH_BYTES: usize = 8 << 20;
+const BATCH_BYTES: usize = 4 << 20;
 
 /// Returns the snapshot that consists of an image and of the present rows.
 pub(crate) fn snapshot(
