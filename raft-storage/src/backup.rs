@@ -1,12 +1,14 @@
 //! Backups: snapshot files outside of a log's directory, from which [`Wal::restore`](crate::Wal)
-//! founds a new group.
+//! founds a new group. This layer also has the other way to succeed a lost cluster: [`recover`].
 //!
 //! A backup has the format of a snapshot file, with zero as its cluster id. It is written under a
 //! temporary name, synced and renamed, so its path has either the former file or a complete backup.
 
-mod archive;
-mod restore;
-mod restore_groups;
+pub(crate) mod archive;
+pub(crate) mod recover;
+pub(crate) mod restore;
+pub(crate) mod restore_groups;
+pub(crate) mod successor;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,17 +17,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use kontiki_core::{Snapshot, SnapshotSource};
 
-use crate::check::Crc32c;
-use crate::disk::{Access, Disk, DiskFile, RealDisk, read_full, write_full};
-use crate::error::{Damage, DiskError, SnapshotError};
+use crate::disk::{Access, Disk, DiskError, DiskFile, RealDisk, read_full, sync_dir, write_full};
+use crate::error::{CreateError, Damage, SnapshotError};
+use crate::format::checksum::Crc32c;
 use crate::snapshots::SnapshotFile;
 use crate::snapshots::format::{
     BLOCK_BYTES, BLOCK_DATA_BYTES, BLOCK_HEAD_BYTES, Header, MAGIC, Trailer, salt_of, seal,
 };
-
-pub use archive::{Archive, ArchiveWriter};
-pub use restore::Restore;
-pub use restore_groups::copy_snapshot;
 
 /// The number of blocks written between syncs. A sync of a log on the same disk waits for them.
 const SYNC_BLOCKS: u64 = 16;
@@ -101,7 +99,7 @@ pub enum BackupError {
     Source(String),
     /// The log of the new group cannot be created.
     #[error("{0}")]
-    Create(#[from] crate::CreateError),
+    Create(#[from] CreateError),
     /// The disk failed.
     #[error("{0}")]
     Disk(#[from] DiskError),
@@ -127,7 +125,9 @@ impl Backup {
     }
 
     /// Verifies a backup on the given disk.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// See [`verify`](Self::verify).
     pub fn verify_on(disk: &dyn Disk, path: &Path) -> Result<Self, BackupError> {
         open_verified(disk, path).map(|file| Self::of(&file))
     }
@@ -141,7 +141,9 @@ impl Backup {
     }
 
     /// Writes a backup to the given disk.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// See [`save`](Self::save).
     pub fn save_on(
         disk: Arc<dyn Disk>,
         source: &dyn SnapshotSource,
@@ -188,7 +190,9 @@ impl BackupWriter {
     }
 
     /// Begins a backup on the given disk.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// See [`create`](Self::create).
     pub fn create_on(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -265,7 +269,7 @@ impl BackupWriter {
         renamed.map_err(|error| DiskError::new("replace", &self.path, 0, error))?;
         let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());
         let dir = dir.unwrap_or(Path::new("."));
-        self.disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))?;
+        sync_dir(&*self.disk, dir)?;
         Ok(Backup { snapshot: self.snapshot.clone(), len_bytes, check })
     }
 

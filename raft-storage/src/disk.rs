@@ -12,9 +12,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+mod error;
 mod real;
 mod unreadable;
 
+pub use error::DiskError;
 pub use real::RealDisk;
 pub(crate) use unreadable::has_unreadable_page;
 pub use unreadable::{OnDevice, read_stored};
@@ -140,4 +142,31 @@ pub fn list_or_empty(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed,
     }
+}
+
+/// Works like [`list_or_empty`], but returns an error that names the directory.
+pub(crate) fn list_dir_or_empty(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, DiskError> {
+    list_or_empty(disk, dir).map_err(|error| DiskError::new("list", dir, 0, error))
+}
+
+/// Returns the names in `dir`, which must exist.
+pub(crate) fn list_dir(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, DiskError> {
+    disk.list(dir).map_err(|error| DiskError::new("list", dir, 0, error))
+}
+
+pub(crate) fn sync_dir(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+    disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))
+}
+
+pub(crate) fn remove_file(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
+    disk.remove(path).map_err(|error| DiskError::new("remove", path, 0, error))
+}
+
+/// Reads a file with [`read_stored`], but no more than `bytes_max`.
+pub(crate) fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let file = disk.open(path, Access::Read)?;
+    let mut bytes = vec![0; file.len()?.min(bytes_max) as usize];
+    let read = read_stored(&*file, &mut bytes, 0)?;
+    bytes.truncate(read);
+    Ok(bytes)
 }

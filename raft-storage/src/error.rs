@@ -1,51 +1,11 @@
 //! Errors, one enum per operation. Each message names the file and says what to do.
 
-use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use kontiki_core::{Index, LogPosition};
 
-use crate::{Identity, Owner};
-
-/// A failed file operation.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("cannot {verb} {}{}: {source}{}", file.display(), self.place(), self.advice())]
-pub struct DiskError {
-    /// The operation, as a verb.
-    pub verb: &'static str,
-    /// The file or directory.
-    pub file: PathBuf,
-    /// The byte offset of the operation, or zero if it has none.
-    pub offset: u64,
-    /// The error from the operating system.
-    #[source]
-    pub source: Arc<io::Error>,
-}
-
-impl DiskError {
-    pub(crate) fn new(
-        verb: &'static str,
-        file: impl Into<PathBuf>,
-        offset: u64,
-        source: io::Error,
-    ) -> Self {
-        Self { verb, file: file.into(), offset, source: Arc::new(source) }
-    }
-
-    fn place(&self) -> String {
-        let has_place = self.offset > 0 || ["read", "write"].contains(&self.verb);
-        if has_place { format!(" at byte {}", self.offset) } else { String::new() }
-    }
-
-    fn advice(&self) -> &'static str {
-        match self.source.raw_os_error() {
-            // ENFILE and EMFILE, which have no `ErrorKind`.
-            Some(23 | 24) if cfg!(unix) => "; the files are intact, so raise the limit (ulimit -n)",
-            _ => "",
-        }
-    }
-}
+use crate::disk::DiskError;
+use crate::options::{Identity, OptionsError, Owner};
 
 /// Data on disk that differs from what was written and synced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,6 +19,13 @@ pub struct Damage {
     pub reason: String,
     /// The last log entry before the damage.
     pub intact: LogPosition,
+}
+
+impl Damage {
+    /// Returns damage before which no entry is known to be intact.
+    pub(crate) fn new(file: impl Into<PathBuf>, offset: u64, reason: impl Into<String>) -> Self {
+        Self { file: file.into(), offset, reason: reason.into(), intact: LogPosition::ZERO }
+    }
 }
 
 /// An error from reading or writing a log. Cheap to clone, because a log returns the same error
@@ -205,17 +172,6 @@ pub enum CreateError {
     Disk(#[from] DiskError),
 }
 
-/// An invalid setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OptionsError {
-    /// The segment size leaves no space for a header and a batch.
-    #[error(
-        "segment_bytes is {0}; set it to at least {min} (the default is 64 MiB)",
-        min = crate::Options::SEGMENT_BYTES_MIN
-    )]
-    SegmentTooSmall(u64),
-}
-
 /// An error from reading or writing a snapshot.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SnapshotError {
@@ -328,4 +284,24 @@ pub enum RecoverError {
     /// Writing the log failed. Retry once the disk works again.
     #[error("{0}")]
     Wal(#[from] WalError),
+}
+
+impl From<SnapshotError> for OpenError {
+    fn from(error: SnapshotError) -> Self {
+        match error {
+            SnapshotError::Disk(error) => Self::Disk(error),
+            other => Self::Snapshot(other),
+        }
+    }
+}
+
+impl From<WalError> for OpenError {
+    fn from(error: WalError) -> Self {
+        match error {
+            WalError::Disk(error) => Self::Disk(error),
+            WalError::Corrupt(damage) => Self::Corrupt(damage),
+            WalError::Snapshot(error) => error.into(),
+            WalError::Absent { .. } => unreachable!("opening does not read entries by index"),
+        }
+    }
 }

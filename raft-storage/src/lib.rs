@@ -144,61 +144,40 @@
 //! member's log. When all are lost, [`Wal::restore`] starts one from a [`Backup`].
 
 mod backup;
-mod batch;
-mod check;
-mod checkpoint;
-mod create;
 mod disk;
 mod error;
+mod files;
+mod format;
 #[doc(hidden)]
-pub mod formats;
-mod frame;
-mod heap;
-mod inspect;
-mod log_end;
-mod map;
-mod meta;
-mod meter;
-mod open;
+pub mod internal;
+mod logs;
 mod options;
-mod preallocate;
-mod preamble;
-mod reader;
-mod recover;
 mod repair;
-mod replay;
-mod scrub;
-mod sector;
-mod segment;
-mod shared;
-mod single;
 mod snapshots;
-mod state;
-mod store;
-mod stream;
-mod successor;
 mod wal;
 
-#[doc(hidden)]
-pub use backup::{Archive, ArchiveWriter, copy_snapshot};
-pub use backup::{Backup, BackupError, BackupWriter, Restore};
-pub use disk::{Access, Disk, DiskFile, DiskLock, RealDisk};
-#[doc(hidden)]
-pub use disk::{OnDevice, list_or_empty, read_full, read_stored, write_full};
-pub use error::{
-    CreateError, Damage, DiskError, OpenError, OptionsError, RecoverError, SnapshotError, WalError,
-};
-pub use inspect::{
-    EntryReport, HardStateReport, LogReport, MetaCopyReport, Report, SegmentReport, Verdict,
-    inspect, inspect_on, verify, verify_on,
-};
-pub use meter::{WriteCounts, WriteMeter};
-pub use open::Recovered;
-pub use options::{Identity, OnDamage, Options, Owner, Preparation, StateKept};
-pub use reader::WalReader;
-pub use recover::{Forced, force_new_cluster, force_new_cluster_at, recover_once};
-pub use scrub::{Scrubbed, Scrubber};
-pub use shared::{GroupFiles, GroupReader, SavedGroups};
+pub use backup::recover::{Forced, force_new_cluster, force_new_cluster_at, recover_once};
+pub use backup::restore::Restore;
+pub use backup::successor::{TERM_JUMP_MIN, is_successor};
+pub use backup::{Backup, BackupError, BackupWriter};
+pub use disk::{Access, Disk, DiskError, DiskFile, DiskLock, RealDisk};
+pub use error::{CreateError, Damage, OpenError, RecoverError, SnapshotError, WalError};
+pub use files::meter::{WriteCounts, WriteMeter};
+pub use logs::shared::files::{GroupFiles, GroupReader};
+pub use options::{Identity, OnDamage, Options, OptionsError, Owner, Preparation, StateKept};
+pub use repair::scrub::{Scrubbed, Scrubber};
 pub use snapshots::{SnapshotFile, Snapshots};
-pub use successor::{TERM_JUMP_MIN, is_successor};
 pub use wal::Wal;
+pub use wal::groups::SavedGroups;
+pub use wal::inspect::report::{
+    EntryReport, HardStateReport, LogReport, MetaCopyReport, Report, SegmentReport, Verdict,
+};
+pub use wal::inspect::{inspect, inspect_on, verify, verify_on};
+pub use wal::reader::WalReader;
+pub use wal::recovered::Recovered;
+
+// Earlier releases have these items of `internal` in the root, and their programs must still compile.
+#[doc(hidden)]
+pub use internal::{
+    Archive, ArchiveWriter, copy_snapshot, formats, list_or_empty, read_full, write_full,
+};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kontiki_core::NodeId;
 
-use crate::{Disk, OptionsError, RealDisk};
+use crate::disk::{Disk, RealDisk};
 
 /// Identifies the node and the cluster that a log belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -124,10 +124,26 @@ impl Options {
         }
         Ok(())
     }
+
+    /// Returns the size of the first segment in bytes.
+    pub(crate) fn first_bytes(&self) -> u64 {
+        self.segment_bytes.min(Self::FIRST_SEGMENT_BYTES)
+    }
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self::on(Arc::new(RealDisk))
     }
+}
+
+/// An invalid setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OptionsError {
+    /// The segment size leaves no space for a header and a batch.
+    #[error(
+        "segment_bytes is {0}; set it to at least {min} (the default is 64 MiB)",
+        min = Options::SEGMENT_BYTES_MIN
+    )]
+    SegmentTooSmall(u64),
 }

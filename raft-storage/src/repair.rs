@@ -1,4 +1,7 @@
-//! Repairs a log that is damaged or whose snapshot is damaged.
+//! Replays the files of a log when it is opened, repairs them if they are damaged, and looks for damage
+//! while the log is in use.
+//!
+//! # Why a repair is safe
 //!
 //! The damaged part may contain acknowledged entries, so truncating the log is not enough: the node
 //! could then vote for a candidate that lacks them, and committed entries would be lost. If the
@@ -11,332 +14,41 @@
 //! - Which entries before the damage are still valid and were not replaced later.
 //!
 //! If the end of the log is damaged, the newest vote may be lost, and the log cannot be repaired.
-//!
-//! ```text
-//!   plan      Write the repair target and the repair to the meta file.
-//!   execute   Truncate: quarantine the later segments and a copy of the damaged one; overwrite
-//!                       everything after the intact batches with zeros.
-//!             Restart:  quarantine all segments; create a new one that starts after the
-//!                       snapshot, or empty.
-//!   complete  Write the promise and the snapshot mark to the log, and remove the repair from the
-//!             meta file.
-//! ```
-//!
-//! Every step is idempotent, so an interrupted repair is simply executed again.
 
-use std::path::Path;
-use std::sync::Arc;
+pub(crate) mod scrub;
+pub(crate) mod shared;
+pub(crate) mod single;
+pub(crate) mod tail;
 
-use kontiki_core::{Entries, HardState, Index, LogPosition, RepairTarget, SnapshotMark};
-use kontiki_core::{SnapshotSource, TermRuns, Ticket, Write};
+use kontiki_core::LogPosition;
 
-use crate::disk::{Access, Disk, read_stored, write_full};
-use crate::error::{Damage, DiskError, OpenError, SnapshotError, WalError};
-use crate::log_end::{self, LogEnd};
-use crate::meta::{Meta, Repair, RepairKind, SyncMark};
-use crate::open::{chunks, preallocator, remove};
-use crate::options::{OnDamage, Options};
-use crate::reader::lock;
-use crate::replay::ReplayedSegment;
-use crate::sector::{SECTOR_BYTES, is_zero};
-use crate::segment::{Header, header_bytes, number_in, publish};
-use crate::single::SingleLog;
-use crate::snapshots::{SnapshotFile, Snapshots};
-use crate::state::{State, Step};
-use crate::store::Store;
+use crate::error::{Damage, OpenError, SnapshotError};
+use crate::files::store::Store;
+use crate::format::state::State;
+use crate::snapshots::Snapshots;
 
-/// The name of an incomplete copy of a damaged segment.
-pub(crate) const COPY_NAME: &str = "damaged.tmp";
-
-/// A damaged log, as far as it is readable.
-#[derive(Debug)]
-pub(crate) struct DamagedLog {
-    pub(crate) damage: Damage,
-    /// Set if the log itself is intact, and only its snapshot is damaged.
-    pub(crate) is_log_intact: bool,
-    /// The state of the log before the damage.
-    pub(crate) state: State,
-    /// The first available entry. It may be later than `state` says: the mark that compacted the
-    /// earlier entries may be in the damaged part.
-    pub(crate) first: Index,
-    pub(crate) found: Vec<ReplayedSegment>,
-    pub(crate) names: Vec<String>,
+/// A log that is verified, repaired and ready for writing.
+pub(crate) struct Opened<L> {
+    pub(crate) log: L,
+    pub(crate) store: Store,
+    /// The number of segments that were replayed.
+    pub(crate) segments: usize,
 }
 
 /// Returns the damage of the snapshot that the log needs, if any.
-pub(crate) fn snapshot_damage(
-    snapshots: &Snapshots,
-    state: &State,
-) -> Result<Option<Damage>, OpenError> {
+fn snapshot_damage(snapshots: &Snapshots, state: &State) -> Result<Option<Damage>, OpenError> {
     if state.snapshot == LogPosition::ZERO {
         return Ok(None);
     }
-    let missing =
-        |file, reason: String| Some(Damage { file, offset: 0, reason, intact: LogPosition::ZERO });
     match snapshots.at(state.snapshot) {
         Ok(_) => Ok(None),
         Err(SnapshotError::Damaged(damage)) => Ok(Some(damage)),
         Err(SnapshotError::Missing { file }) => {
-            Ok(missing(file, "the snapshot that the log starts after is missing".to_owned()))
+            Ok(Some(Damage::new(file, 0, "the snapshot that the log starts after is missing")))
         }
-        Err(foreign @ SnapshotError::Foreign { .. }) => {
-            let SnapshotError::Foreign { file, .. } = &foreign else { return Ok(None) };
-            Ok(missing(file.clone(), foreign.to_string()))
+        Err(ref foreign @ SnapshotError::Foreign { ref file, .. }) => {
+            Ok(Some(Damage::new(file, 0, foreign.to_string())))
         }
         Err(other) => Err(other.into()),
     }
-}
-
-/// Plans the repair of a damaged log and returns a description of it. Changes only `meta`.
-pub(crate) fn plan(
-    meta: &mut Meta,
-    damaged: DamagedLog,
-    dir: &Path,
-    options: &Options,
-) -> Result<Vec<String>, OpenError> {
-    let DamagedLog { damage, is_log_intact, state, first, found, names } = damaged;
-    // Damage found during a repair cannot be repaired.
-    if options.on_damage == OnDamage::Refuse || meta.repair.is_some() {
-        return Err(OpenError::Corrupt(damage));
-    }
-    let ending = match is_log_intact {
-        true => Some(LogEnd::of(&state)),
-        false => log_end::find(&*options.disk, dir, meta, &names, &state, &found)?,
-    };
-    let Some(ending) = ending else { return Err(OpenError::VoteLost(damage)) };
-
-    // The generation is unique for each repair.
-    let number = meta.generation;
-    let snapshots = Snapshots::new(Arc::clone(&options.disk), dir, meta.first_cluster_id);
-    let snapshot = snapshots.newest_from(state.snapshot.max(ending.snapshot))?;
-    let end = found.last().map(|found| (found.segment.number, found.end));
-    let kind = match end {
-        Some((segment, end)) if can_continue(&state, first, &ending, snapshot.as_ref()) => {
-            meta.synced = SyncMark { batch: state.batch, segment };
-            RepairKind::Truncate { segment, end, keep: ending.keep }
-        }
-        Some(_) | None => {
-            let newest = names.iter().filter_map(|name| number_in(name)).max();
-            RepairKind::Restart { segment: newest.unwrap_or(0).max(meta.synced.segment) + 1 }
-        }
-    };
-    let snapshot = snapshot.map(|source| source.snapshot().clone());
-    // An earlier repair target may be later than the end of this log.
-    let repair_target =
-        meta.repair_target.map_or(ending.last, |repair_target| repair_target.last.max(ending.last));
-    let words = words(&damage, kind, repair_target, snapshot.as_ref().map(|it| it.last));
-    meta.repair_target = Some(RepairTarget { last: repair_target });
-    meta.repair = Some(Repair { number, kind, promise: ending.promise, snapshot });
-    Ok(vec![words])
-}
-
-/// Returns whether the log can continue from its intact part and the given snapshot.
-fn can_continue(
-    state: &State,
-    first: Index,
-    ending: &LogEnd,
-    snapshot: Option<&SnapshotFile>,
-) -> bool {
-    match snapshot.map(|source| source.snapshot().last) {
-        Some(last) => {
-            (first.prev()..=ending.keep).contains(&last.index)
-                && state.log.term_at(last.index) == Some(last.term)
-        }
-        // Without a usable snapshot, the log can continue only if it never needed one.
-        None => {
-            state.snapshot.max(ending.snapshot) == LogPosition::ZERO
-                && first == state.log.base().index.next()
-        }
-    }
-}
-
-/// Describes a planned repair for operators.
-fn words(
-    damage: &Damage,
-    kind: RepairKind,
-    repair_target: LogPosition,
-    snapshot: Option<LogPosition>,
-) -> String {
-    let continuation = match (kind, snapshot) {
-        (RepairKind::Truncate { keep, .. }, _) => format!("continues from index {keep}"),
-        (RepairKind::Restart { .. }, Some(last)) => format!("continues from the snapshot {last:?}"),
-        (RepairKind::Restart { .. }, None) => "restarts empty".to_owned(),
-    };
-    let Damage { file, offset, reason, .. } = damage;
-    format!(
-        "{} is damaged at byte {offset}: {reason}. The damaged part was renamed to *.damaged; the \
-         log held entries up to {repair_target:?} and {continuation}; until it has all of them \
-         again, this node does not campaign and votes only for candidates that have them",
-        file.display()
-    )
-}
-
-/// Executes the planned repair until the log is readable again.
-pub(crate) fn execute(meta: &mut Meta, dir: &Path, options: &Options) -> Result<(), DiskError> {
-    let Some(repair) = meta.repair.clone() else { return Ok(()) };
-    let disk = &*options.disk;
-    let listed = disk.list(dir).map_err(|error| DiskError::new("list", dir, 0, error))?;
-    let mut segments: Vec<(u64, String)> =
-        listed.into_iter().filter_map(|name| Some((number_in(&name)?, name))).collect();
-    segments.sort_unstable();
-    segments.retain(|(number, _)| *number >= meta.first_segment);
-    Snapshots::new(Arc::clone(&options.disk), dir, meta.first_cluster_id).set_unusable_aside()?;
-    match repair.kind {
-        RepairKind::Truncate { segment, end, .. } => {
-            // An interrupted attempt may have created a later segment.
-            meta.synced.segment = segment;
-            for (number, name) in segments.iter().rev() {
-                if *number > segment {
-                    set_aside(disk, dir, name, repair.number)?;
-                } else if *number == segment {
-                    truncate_segment(disk, dir, name, end, repair.number)?;
-                }
-            }
-            disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))
-        }
-        RepairKind::Restart { segment } => {
-            for (number, name) in &segments {
-                match *number < segment {
-                    true => set_aside(disk, dir, name, repair.number)?,
-                    // Created by an interrupted attempt of this repair.
-                    false => remove(disk, dir.join(name))?,
-                }
-            }
-            disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))?;
-            restart(meta, &repair, segment, dir, options)
-        }
-    }
-}
-
-fn quarantine_name(name: &str, number: u64) -> String {
-    format!("{name}.{number:x}.damaged")
-}
-
-/// Quarantines a segment: renames it so that it is no longer part of the log.
-fn set_aside(disk: &dyn Disk, dir: &Path, name: &str, number: u64) -> Result<(), DiskError> {
-    let (source, target) = (dir.join(name), dir.join(quarantine_name(name, number)));
-    match disk.open(&target, Access::Read) {
-        // An interrupted attempt has already quarantined the original. This file was created by the
-        // repair.
-        Ok(_) => remove(disk, source),
-        Err(_) => disk
-            .rename(&source, &target)
-            .map_err(|error| DiskError::new("rename", source, 0, error)),
-    }
-}
-
-/// Overwrites everything after the intact batches with zeros. First saves a copy of the segment.
-fn truncate_segment(
-    disk: &dyn Disk,
-    dir: &Path,
-    name: &str,
-    end: u64,
-    number: u64,
-) -> Result<(), DiskError> {
-    let (path, target) = (dir.join(name), dir.join(quarantine_name(name, number)));
-    let error = |verb, offset| {
-        let path = path.clone();
-        move |error| DiskError::new(verb, path, offset, error)
-    };
-    let file = disk.open(&path, Access::ReadWrite).map_err(error("open", 0))?;
-    let sectors = file.len().map_err(error("read", 0))? / SECTOR_BYTES as u64;
-    let mut chunk = Vec::new();
-    // An existing copy was made by an interrupted attempt and contains the original data.
-    if disk.open(&target, Access::Read).is_err() {
-        let copy = disk.create(&dir.join(COPY_NAME)).map_err(error("copy", 0))?;
-        for (offset, length) in chunks(0, sectors) {
-            chunk.resize(length, 0);
-            let read = read_stored(&*file, &mut chunk, offset).map_err(error("read", offset))?;
-            write_full(&*copy, &chunk[..read], offset).map_err(error("copy", offset))?;
-        }
-        copy.sync_data().map_err(error("copy", 0))?;
-        disk.rename(&dir.join(COPY_NAME), &target).map_err(error("copy", 0))?;
-        disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))?;
-    }
-    for (offset, length) in chunks(end, sectors) {
-        chunk.resize(length, 0);
-        let read = read_stored(&*file, &mut chunk, offset).map_err(error("read", offset))?;
-        if !chunk[..read].chunks(SECTOR_BYTES).all(is_zero) {
-            chunk.fill(0);
-            write_full(&*file, &chunk[..read], offset).map_err(error("zero", offset))?;
-        }
-    }
-    file.sync_data().map_err(error("sync", 0))
-}
-
-/// Starts a new log after the snapshot, or an empty one. This completes the repair.
-fn restart(
-    meta: &mut Meta,
-    repair: &Repair,
-    number: u64,
-    dir: &Path,
-    options: &Options,
-) -> Result<(), DiskError> {
-    let mut before = State::initial(Arc::clone(&meta.founders));
-    if let Some(snapshot) = &repair.snapshot {
-        before.log = TermRuns::starting_after(snapshot.last);
-        before.snapshot = snapshot.last;
-        let members = (snapshot.membership_index, Arc::clone(&snapshot.membership));
-        before.memberships = vec![members];
-    }
-    let commit = before.snapshot.index;
-    before.hard_state = HardState { term: repair.promise.term, vote: repair.promise.vote, commit };
-    let space = preallocator(dir, options)?.take(header_bytes(&before), options.first_bytes())?;
-    let header = Header { identity: meta.first_identity(), number, bytes: space.bytes, before };
-    publish(&*options.disk, dir, space, &header)?;
-    (meta.first_segment, meta.repair) = (number, None);
-    meta.synced = SyncMark { batch: 0, segment: number };
-    meta.generation += 1;
-    meta.write(&*options.disk, dir)
-}
-
-impl SingleLog {
-    /// Writes the newest term and vote and the snapshot mark to the log, unless the intact part
-    /// already contains them.
-    pub(crate) fn persist_repair(
-        &mut self,
-        store: &mut Store,
-        repair: &Repair,
-    ) -> Result<(), WalError> {
-        let RepairKind::Truncate { keep, .. } = repair.kind else { return Ok(()) };
-        let old = self.state.hard_state;
-        // Keep the old commit index. A later one may refer to entries that this log does not have.
-        let hard_state = HardState { term: repair.promise.term, vote: repair.promise.vote, ..old };
-        // The first available entry may be later than the base in the log's state.
-        let base = lock(&self.map).range().0.prev();
-        let base = self.state.log.term_at(base).map(|term| LogPosition { term, index: base });
-        let base = base.unwrap_or(self.state.log.base());
-        let is_new = |last| last != self.state.snapshot || base != self.state.log.base();
-        let snapshot = repair.snapshot.clone().filter(|snapshot| is_new(snapshot.last));
-        let mark = snapshot.map(|snapshot| SnapshotMark { snapshot, base });
-        // The log may contain less than the plan assumed if its files were modified.
-        if let Err(reason) = validate_repair(self.state.clone(), keep, mark.as_ref()) {
-            let (file, intact) = (store.segment.path.clone(), self.state.log.last());
-            return Err(Damage { file, offset: 0, reason, intact }.into());
-        }
-        self.persist(
-            store,
-            &[Write {
-                ticket: Ticket(0),
-                truncate: Some(keep),
-                entries: Entries::EMPTY,
-                hard_state: (hard_state != old).then_some(hard_state),
-                snapshot: mark.map(Box::new),
-            }],
-        )
-    }
-}
-
-/// Checks that the log can be truncated after `keep` and then accept the mark.
-fn validate_repair(
-    mut state: State,
-    keep: Index,
-    mark: Option<&SnapshotMark>,
-) -> Result<(), String> {
-    if keep < state.log.last_index()
-        && let Some(term) = state.log.term_at(keep)
-    {
-        state.apply(&Step::Truncate(LogPosition { term, index: keep }))?;
-    }
-    mark.map_or(Ok(()), |mark| state.apply(&Step::Mark(mark.clone())))
 }

@@ -30,38 +30,27 @@
 //! synced. A file with a `.snap` name is therefore complete. Readers verify each block before they
 //! return any of its data. Neither readers nor writers hold more than one block in memory.
 
-use std::collections::BTreeSet;
-use std::error::Error;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-
-use kontiki_core::{
-    LogPosition, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
-};
-
-use crate::disk::{Disk, list_or_empty};
-use crate::error::{Damage, DiskError, SnapshotError};
-
+mod directory;
 pub(crate) mod format;
+pub(crate) mod groups;
 mod sink;
 mod source;
 
-pub use source::SnapshotFile;
+use std::path::Path;
+use std::sync::Arc;
 
-use format::{Header, Name};
+use kontiki_core::{
+    LogPosition, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
+    SnapshotStoreError,
+};
+
+use crate::disk::{Disk, DiskError, sync_dir};
+use crate::error::{Damage, SnapshotError};
+use directory::Directory;
+use format::Name;
 use sink::Sink;
 
-/// Returns the last entry of the snapshot with this file name, or `None` if it is not the name of a
-/// complete snapshot.
-pub(crate) fn end_of(name: &str) -> Option<LogPosition> {
-    match Name::parse(name)? {
-        Name::Whole(last) => Some(last),
-        Name::Building(_) | Name::Receiving(..) => None,
-    }
-}
-
-/// The error type of the snapshot traits in `kontiki-core`.
-type StoreError = Box<dyn Error + Send + Sync>;
+pub use source::SnapshotFile;
 
 /// The snapshots of a log. Cheap to clone, and usable from any thread while the log is written.
 #[derive(Clone, Debug)]
@@ -69,37 +58,9 @@ pub struct Snapshots {
     place: Arc<Directory>,
 }
 
-/// The directory of the snapshots, with the state shared by all clones of [`Snapshots`].
-#[derive(Debug)]
-struct Directory {
-    disk: Arc<dyn Disk>,
-    dir: PathBuf,
-    first_cluster_id: u64,
-    /// The snapshots being built. They must not be removed.
-    busy: Mutex<BTreeSet<PathBuf>>,
-    /// The number of the newest incoming transfer. Older transfers are aborted.
-    receiving: Mutex<u64>,
-}
-
-/// A reference to [`Snapshots`] that is valid while they or one of their sinks exist.
-#[derive(Debug, Default)]
-pub(crate) struct WeakSnapshots(Weak<Directory>);
-
-impl WeakSnapshots {
-    pub(crate) fn upgrade(&self) -> Option<Snapshots> {
-        self.0.upgrade().map(|place| Snapshots { place })
-    }
-}
-
 impl Snapshots {
-    pub(crate) fn downgrade(&self) -> WeakSnapshots {
-        WeakSnapshots(Arc::downgrade(&self.place))
-    }
-
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, first_cluster_id: u64) -> Self {
-        let (busy, receiving) = (Mutex::default(), Mutex::new(0));
-        let place = Directory { disk, dir: dir.to_owned(), first_cluster_id, busy, receiving };
-        Self { place: Arc::new(place) }
+        Self { place: Arc::new(Directory::new(disk, dir, first_cluster_id)) }
     }
 
     /// Opens the snapshot whose last entry is `last`. Verifies its header and trailer, but not its
@@ -111,9 +72,8 @@ impl Snapshots {
     pub fn at(&self, last: LogPosition) -> Result<SnapshotFile, SnapshotError> {
         let source = self.place.source(&self.place.dir.join(Name::Whole(last).file()))?;
         if source.snapshot().last != last {
-            let (file, reason) =
-                (source.path().to_owned(), "the file name does not match the header".to_owned());
-            return Err(Damage { file, offset: 0, reason, intact: LogPosition::ZERO }.into());
+            let reason = "the file name does not match the header";
+            return Err(Damage::new(source.path(), 0, reason).into());
         }
         Ok(source)
     }
@@ -153,7 +113,7 @@ impl Snapshots {
         let source = dir.join(Name::Whole(last).file());
         let target = dir.join(format!("{}.damaged", Name::Whole(last).file()));
         disk.rename(&source, &target).map_err(|e| DiskError::new("rename", &source, 0, e))?;
-        disk.sync_dir(dir).map_err(|error| DiskError::new("sync", dir, 0, error))?;
+        sync_dir(&**disk, dir)?;
         Ok(())
     }
 
@@ -191,12 +151,12 @@ impl Snapshots {
 }
 
 impl SnapshotStore for Snapshots {
-    fn newest(&self) -> Result<Option<Arc<dyn SnapshotSource>>, StoreError> {
+    fn newest(&self) -> Result<Option<Arc<dyn SnapshotSource>>, SnapshotStoreError> {
         let newest = self.newest_complete()?;
         Ok(newest.map(|source| Arc::new(source) as Arc<dyn SnapshotSource>))
     }
 
-    fn build(&self, snapshot: &Snapshot) -> Result<Box<dyn SnapshotSink>, StoreError> {
+    fn build(&self, snapshot: &Snapshot) -> Result<Box<dyn SnapshotSink>, SnapshotStoreError> {
         let path = self.place.dir.join(Name::Building(snapshot.last).file());
         if !self.place.busy().insert(path.clone()) {
             return Err(SnapshotError::Busy { file: path }.into());
@@ -204,7 +164,7 @@ impl SnapshotStore for Snapshots {
         Ok(Box::new(Sink::building(Arc::clone(&self.place), path, snapshot)?))
     }
 
-    fn receive(&self, offer: &SnapshotOffer) -> Result<Box<dyn SnapshotSink>, StoreError> {
+    fn receive(&self, offer: &SnapshotOffer) -> Result<Box<dyn SnapshotSink>, SnapshotStoreError> {
         let turn = self.place.next_turn();
         let name = Name::Receiving(offer.snapshot.last, offer.transfer);
         self.place.remove(|other| matches!(other, Name::Receiving(..)) && *other != name)?;
@@ -215,81 +175,15 @@ impl SnapshotStore for Snapshots {
     fn receive_stream(
         &self,
         snapshot: &Snapshot,
-    ) -> Option<Result<Box<dyn SnapshotSink>, StoreError>> {
+    ) -> Option<Result<Box<dyn SnapshotSink>, SnapshotStoreError>> {
         Some(self.build(snapshot))
     }
 
-    fn retain(&self, last: LogPosition) -> Result<(), StoreError> {
+    fn retain(&self, last: LogPosition) -> Result<(), SnapshotStoreError> {
         Ok(self.place.remove(|name| match name {
             Name::Whole(other) => other.index < last.index,
             Name::Building(_) => true,
             Name::Receiving(other, _) => other.index <= last.index,
         })?)
-    }
-}
-
-impl Directory {
-    /// Returns the last entries of all complete snapshots, in ascending order.
-    fn complete(&self) -> Result<BTreeSet<LogPosition>, DiskError> {
-        let complete = |name| match name {
-            Name::Whole(last) => Some(last),
-            Name::Building(_) | Name::Receiving(..) => None,
-        };
-        Ok(self.names()?.into_iter().filter_map(complete).collect())
-    }
-
-    fn names(&self) -> Result<Vec<Name>, DiskError> {
-        let names = list_or_empty(&*self.disk, &self.dir)
-            .map_err(|error| DiskError::new("list", &self.dir, 0, error))?;
-        Ok(names.iter().filter_map(|name| Name::parse(name)).collect())
-    }
-
-    /// Removes the files selected by `is_unused`, except those that are being built.
-    fn remove(&self, is_unused: impl Fn(&Name) -> bool) -> Result<(), DiskError> {
-        let mut is_changed = false;
-        for name in self.names()?.iter().filter(|name| is_unused(name)) {
-            let path = self.dir.join(name.file());
-            if !self.busy().contains(&path) {
-                self.disk
-                    .remove_slowly(&path)
-                    .map_err(|error| DiskError::new("remove", path, 0, error))?;
-                is_changed = true;
-            }
-        }
-        if is_changed { self.sync_dir() } else { Ok(()) }
-    }
-
-    fn sync_dir(&self) -> Result<(), DiskError> {
-        self.disk.sync_dir(&self.dir).map_err(|error| DiskError::new("sync", &self.dir, 0, error))
-    }
-
-    fn source(&self, path: &Path) -> Result<SnapshotFile, SnapshotError> {
-        let source = SnapshotFile::open_on(&*self.disk, path)?;
-        if source.header().first_cluster_id != self.first_cluster_id {
-            return Err(SnapshotError::Foreign {
-                file: path.to_owned(),
-                found: source.header().first_cluster_id,
-                expected: self.first_cluster_id,
-            });
-        }
-        Ok(source)
-    }
-
-    fn header(&self, snapshot: &Snapshot) -> Header {
-        Header { first_cluster_id: self.first_cluster_id, snapshot: snapshot.clone() }
-    }
-
-    fn busy(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn turn(&self) -> MutexGuard<'_, u64> {
-        self.receiving.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn next_turn(&self) -> u64 {
-        let mut turn = self.turn();
-        *turn += 1;
-        *turn
     }
 }

@@ -1,21 +1,29 @@
-//! The writer of a log, which has one of two formats: [`SingleLog`] or [`SharedLog`].
+//! The public handle of a log, which has one of two formats: [`SingleLog`] or [`SharedLog`].
+
+pub(crate) mod create;
+pub(crate) mod groups;
+pub(crate) mod inspect;
+mod open;
+pub(crate) mod reader;
+pub(crate) mod recovered;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use kontiki_core::{GroupWrite, Index, Knowledge, LogStore, Membership, RepairTarget, Write};
 
-use crate::error::WalError;
-use crate::map::Map;
-use crate::meter::WriteMeter;
-use crate::reader::WalReader;
-use crate::scrub::Scrubber;
-use crate::shared::{GroupFiles, SharedLog};
-use crate::single::SingleLog;
+use crate::error::{OpenError, WalError};
+use crate::files::meter::WriteMeter;
+use crate::files::store::Store;
+use crate::format::state::State;
+use crate::logs::shared::files::GroupFiles;
+use crate::logs::shared::writer::SharedLog;
+use crate::logs::single::SingleLog;
+use crate::logs::single::map::Map;
+use crate::options::Identity;
+use crate::repair::scrub::Scrubber;
 use crate::snapshots::Snapshots;
-use crate::state::State;
-use crate::store::Store;
-use crate::{Identity, Options};
+use reader::WalReader;
 
 /// A write-ahead log in its own directory. The directory is locked until the `Wal` is dropped.
 ///
@@ -29,8 +37,12 @@ use crate::{Identity, Options};
 /// decreases the term, truncates before the start of the log, or changes the vote within a term.
 #[derive(Debug)]
 pub struct Wal {
-    pub(crate) format: Format,
-    pub(crate) store: Store,
+    format: Format,
+    snapshots: Snapshots,
+    /// Readers get this handle in either format, so that they keep working after a conversion.
+    files: GroupFiles,
+    /// Declared after the other files, because dropping it releases the lock.
+    store: Store,
     /// Set during a write. If the write panics, the state is invalid, and the log refuses further
     /// writes.
     is_writing: bool,
@@ -40,7 +52,7 @@ pub struct Wal {
 
 /// The writer of the format that the log has.
 #[derive(Debug)]
-pub(crate) enum Format {
+enum Format {
     /// The log has only ever had the root.
     Single(Box<SingleLog>),
     Shared(Box<SharedLog>),
@@ -65,7 +77,7 @@ impl Wal {
 
     /// Returns the snapshots of this log, which are in the same directory.
     pub fn snapshots(&self) -> Snapshots {
-        self.store.snapshots.clone()
+        self.snapshots.clone()
     }
 
     /// Returns the write counters. They can be read from any thread, and remain valid after the log
@@ -92,7 +104,7 @@ impl Wal {
 
     /// Returns the entries and snapshots of the other groups.
     pub fn groups(&self) -> GroupFiles {
-        self.store.files.clone()
+        self.files.clone()
     }
 
     /// Writes the writes of the root and those of the other groups, in order, as one batch with one
@@ -139,16 +151,13 @@ impl Wal {
     }
 
     /// Returns the error of an earlier write.
-    pub(crate) fn check_usable(&self) -> Result<(), WalError> {
+    fn check_usable(&self) -> Result<(), WalError> {
         self.poison.clone().map_or(Ok(()), Err)?;
         assert!(!self.is_writing, "the log cannot be used after an earlier panic");
         Ok(())
     }
 
-    pub(crate) fn poison_on_error(
-        &mut self,
-        written: Result<(), WalError>,
-    ) -> Result<(), WalError> {
+    fn poison_on_error(&mut self, written: Result<(), WalError>) -> Result<(), WalError> {
         written.inspect_err(|error| {
             // The state on disk is unknown now. A second sync could succeed although the kernel has
             // dropped the dirty pages.
@@ -157,8 +166,21 @@ impl Wal {
         })
     }
 
-    pub(crate) fn new(store: Store, format: Format) -> Self {
-        Self { format, store, is_writing: false, poison: None }
+    /// Makes the log a part of another cluster.
+    pub(crate) fn set_cluster_id(&mut self, cluster_id: u64) -> Result<(), OpenError> {
+        self.store.meta.identity.cluster_id = cluster_id;
+        *self.store.meta.knowledge = Knowledge::default(); // It describes the old cluster.
+        Ok(self.store.write_meta()?)
+    }
+
+    fn new(store: Store, format: Format) -> Self {
+        let Store { disk, dir, meta, .. } = &store;
+        let snapshots = Snapshots::new(Arc::clone(disk), dir, meta.first_cluster_id);
+        let files = match &format {
+            Format::Single(_) => GroupFiles::new(Arc::clone(disk), dir, meta.first_identity()),
+            Format::Shared(log) => log.files.clone(),
+        };
+        Self { format, snapshots, files, store, is_writing: false, poison: None }
     }
 
     fn write(&mut self, root: &[Write], groups: &[GroupWrite]) -> Result<(), WalError> {
@@ -166,7 +188,8 @@ impl Wal {
             Format::Shared(log) => log.persist(&mut self.store, root, groups),
             Format::Single(log) if groups.is_empty() => log.persist(&mut self.store, root),
             Format::Single(log) => {
-                self.format = Format::Shared(Box::new(SharedLog::convert(&mut self.store, log)?));
+                let shared = SharedLog::convert(&mut self.store, log, &self.files)?;
+                self.format = Format::Shared(Box::new(shared));
                 self.write(root, groups)
             }
         }
@@ -238,13 +261,6 @@ impl LogStore for Wal {
     }
 
     fn reader(&self) -> WalReader {
-        WalReader::new(self.map(), self.groups())
-    }
-}
-
-impl Options {
-    /// Returns the size of the first segment in bytes.
-    pub(crate) fn first_bytes(&self) -> u64 {
-        self.segment_bytes.min(Self::FIRST_SEGMENT_BYTES)
+        WalReader { map: self.map(), files: self.groups() }
     }
 }

@@ -20,9 +20,9 @@ use kontiki_core::{
     SnapshotStoreError, Term,
 };
 
-use super::{Backup, BackupError, BackupWriter, open_verified};
-use crate::check::Crc32c;
+use crate::backup::{Backup, BackupError, BackupWriter, open_verified};
 use crate::disk::Disk;
+use crate::format::checksum::Crc32c;
 use crate::snapshots::SnapshotFile;
 
 const MAGIC: [u8; 12] = *b"\xffKall groups";

@@ -13,16 +13,17 @@ use std::time::Duration;
 
 use kontiki_core::{HardState, Index, Membership, Snapshot, SnapshotSource, Term, TermRuns};
 
-use super::{Archive, Backup, BackupError, BackupWriter, open_verified};
-use crate::check::Crc32c;
-use crate::create::Vacant;
-use crate::open::Recovered;
+use crate::backup::archive::Archive;
+use crate::backup::successor::{first_term, successor_id};
+use crate::backup::{Backup, BackupError, BackupWriter, open_verified};
+use crate::format::checksum::Crc32c;
+use crate::format::state::State;
 use crate::options::{Identity, Options};
 use crate::snapshots::Snapshots;
 use crate::snapshots::format::{Header, Name};
-use crate::state::State;
-use crate::successor::{first_term, successor_id};
 use crate::wal::Wal;
+use crate::wal::create::Vacant;
+use crate::wal::recovered::Recovered;
 
 /// The backup to restore, and the time of the restore.
 #[derive(Clone, Copy, Debug)]

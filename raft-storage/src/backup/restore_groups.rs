@@ -15,11 +15,12 @@ use kontiki_core::{
     Write,
 };
 
-use super::restore::restore_from;
-use super::{Archive, Backup, BackupError, Restore};
-use crate::open::Recovered;
+use crate::backup::archive::Archive;
+use crate::backup::restore::{Restore, restore_from};
+use crate::backup::{Backup, BackupError};
 use crate::options::{Identity, Options};
 use crate::wal::Wal;
+use crate::wal::recovered::Recovered;
 
 const CHUNK_BYTES: usize = 256 << 10;
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use kontiki_core::{Index, LogPosition, Membership, MembershipDecodeError, Snapshot, Term};
 
-use crate::check::crc;
-use crate::frame::{NUMBER_MAX, is_within_limit, u32_at, u64_at};
-use crate::preamble::{self, Preamble};
-use crate::sector::SECTOR_BYTES;
+use crate::format::checksum::crc;
+use crate::format::frame::{NUMBER_MAX, is_within_limit, u32_at, u64_at};
+use crate::format::preamble::{self, Preamble};
+use crate::format::sector::SECTOR_BYTES;
 
 pub(crate) const MAGIC: [u8; 8] = *b"KONTSNAP";
 pub(crate) const END_MAGIC: [u8; 8] = *b"KONTSEND";
@@ -181,6 +181,15 @@ impl Trailer {
     pub(crate) fn decode(bytes: &[u8; TRAILER_BYTES]) -> Option<Self> {
         let is_sound = bytes[..8] == END_MAGIC && u32_at(bytes, 20) == crc(&bytes[..20]);
         is_sound.then(|| Self { len_bytes: u64_at(bytes, 8), check: u32_at(bytes, 16) })
+    }
+}
+
+/// Returns the last entry of the snapshot with this file name, or `None` if it is not the name of a
+/// complete snapshot.
+pub(crate) fn end_of(name: &str) -> Option<LogPosition> {
+    match Name::parse(name)? {
+        Name::Whole(last) => Some(last),
+        Name::Building(_) | Name::Receiving(..) => None,
     }
 }
 

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kontiki_core::{LogPosition, Snapshot, SnapshotOffer, SnapshotSink};
+use kontiki_core::{LogPosition, Snapshot, SnapshotOffer, SnapshotSink, SnapshotStoreError};
 
-use super::format::{
+use crate::disk::{Access, DiskError, DiskFile, read_stored, write_full};
+use crate::error::SnapshotError;
+use crate::format::checksum::Crc32c;
+use crate::snapshots::directory::Directory;
+use crate::snapshots::format::{
     BLOCK_BYTES, BLOCK_DATA_BYTES, BLOCK_HEAD_BYTES, Header, Name, Trailer, is_sound, salt_of, seal,
 };
-use super::source::read_header;
-use super::{Directory, StoreError};
-use crate::check::Crc32c;
-use crate::disk::{Access, DiskFile, read_stored, write_full};
-use crate::error::{DiskError, SnapshotError};
+use crate::snapshots::source::read_header;
 
 /// The number of bytes written between syncs. A sync of the log on the same disk waits for them.
 const SYNC_BYTES: u64 = 1 << 20;
@@ -274,11 +274,11 @@ impl SnapshotSink for Sink {
         self.len_bytes()
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotStoreError> {
         Ok(self.append(bytes)?)
     }
 
-    fn publish(mut self: Box<Self>) -> Result<(), StoreError> {
+    fn publish(mut self: Box<Self>) -> Result<(), SnapshotStoreError> {
         Ok(self.finish()?)
     }
 }

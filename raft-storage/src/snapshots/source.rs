@@ -3,18 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use kontiki_core::{LogPosition, Snapshot, SnapshotSource};
+use kontiki_core::{LogPosition, Snapshot, SnapshotSource, SnapshotStoreError};
 
-use super::StoreError;
-use super::format::{
+use crate::disk::{Access, Disk, DiskError, DiskFile, OnDevice, RealDisk, read_stored};
+use crate::error::{Damage, SnapshotError};
+use crate::format::checksum::Crc32c;
+use crate::format::preamble::FORMAT;
+use crate::format::sector::SECTOR_BYTES;
+use crate::snapshots::format::{
     BLOCK_BYTES, BLOCK_DATA_BYTES, BLOCK_HEAD_BYTES, Header, HeaderError, TRAILER_BYTES, Trailer,
     blocks_bytes, is_sound, salt_of,
 };
-use crate::check::Crc32c;
-use crate::disk::{Access, Disk, DiskFile, OnDevice, RealDisk, read_stored};
-use crate::error::{Damage, DiskError, SnapshotError};
-use crate::preamble::FORMAT;
-use crate::sector::SECTOR_BYTES;
 
 /// A complete snapshot. The file stays open, so it can be read to the end even after a newer
 /// snapshot has replaced it. Holds one block in memory.
@@ -70,10 +69,6 @@ impl SnapshotFile {
         }
         let (salt, block) = (salt_of(&bytes), Mutex::default());
         Ok(Self { file, path: path.to_owned(), header, start, salt, trailer, block })
-    }
-
-    pub(crate) fn header(&self) -> &Header {
-        &self.header
     }
 
     /// Returns the id of the cluster in which the snapshot was written. It stays the same after
@@ -170,7 +165,7 @@ impl SnapshotSource for SnapshotFile {
         self.trailer.check
     }
 
-    fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, StoreError> {
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, SnapshotStoreError> {
         let mut block = self.block.lock().unwrap_or_else(PoisonError::into_inner);
         let mut done = 0;
         while done < into.len() && offset + (done as u64) < self.trailer.len_bytes {
@@ -233,6 +228,5 @@ fn read_trailer(
 }
 
 fn damage(path: &Path, intact: LogPosition, offset: u64, reason: &str) -> SnapshotError {
-    let (file, reason) = (path.to_owned(), reason.to_owned());
-    SnapshotError::Damaged(Damage { file, offset, reason, intact })
+    SnapshotError::Damaged(Damage { intact, ..Damage::new(path, offset, reason) })
 }

@@ -1,0 +1,44 @@
+//! The error of a file operation.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// A failed file operation.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("cannot {verb} {}{}: {source}{}", file.display(), self.place(), self.advice())]
+pub struct DiskError {
+    /// The operation, as a verb.
+    pub verb: &'static str,
+    /// The file or directory.
+    pub file: PathBuf,
+    /// The byte offset of the operation, or zero if it has none.
+    pub offset: u64,
+    /// The error from the operating system.
+    #[source]
+    pub source: Arc<io::Error>,
+}
+
+impl DiskError {
+    pub(crate) fn new(
+        verb: &'static str,
+        file: impl Into<PathBuf>,
+        offset: u64,
+        source: io::Error,
+    ) -> Self {
+        Self { verb, file: file.into(), offset, source: Arc::new(source) }
+    }
+
+    fn place(&self) -> String {
+        let has_place = self.offset > 0 || ["read", "write"].contains(&self.verb);
+        if has_place { format!(" at byte {}", self.offset) } else { String::new() }
+    }
+
+    fn advice(&self) -> &'static str {
+        match self.source.raw_os_error() {
+            // ENFILE and EMFILE, which have no `ErrorKind`.
+            Some(23 | 24) if cfg!(unix) => "; the files are intact, so raise the limit (ulimit -n)",
+            _ => "",
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The queue of files that a log no longer needs. Files left when the process ends are removed the next
+//! time the log is opened.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::disk::Disk;
+
+/// A path to remove.
+#[derive(Debug)]
+pub(super) enum Unused {
+    Segment(PathBuf),
+    /// The directory with the snapshots of a removed replica.
+    Snapshots(PathBuf),
+}
+
+/// The paths to remove, oldest first.
+#[derive(Debug)]
+pub(super) struct RemovalQueue {
+    disk: Arc<dyn Disk>,
+    unused: Mutex<VecDeque<Unused>>,
+}
+
+impl RemovalQueue {
+    pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
+        Self { disk, unused: Mutex::default() }
+    }
+
+    /// Removes one file. Returns whether there was one. Syncs the directory after the last one.
+    pub(super) fn remove_one(&self) -> bool {
+        let Some(unused) = self.unused().pop_front() else { return false };
+        let path = match unused {
+            Unused::Segment(path) => path,
+            Unused::Snapshots(dir) => {
+                remove_snapshots(&*self.disk, &dir);
+                return true;
+            }
+        };
+        let is_last = !matches!(self.unused().front(), Some(Unused::Segment(_)));
+        let removed = self.disk.remove(&path).and_then(|()| match path.parent() {
+            Some(dir) if is_last => self.disk.sync_dir(dir),
+            Some(_) | None => Ok(()),
+        });
+        if let Err(error) = removed {
+            tracing::warn!(file = %path.display(), %error, "cannot remove an old segment");
+        }
+        true
+    }
+
+    pub(super) fn unused(&self) -> MutexGuard<'_, VecDeque<Unused>> {
+        self.unused.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Deletes the snapshot directory of a replica. A failure is only logged, and nothing is synced,
+/// because the next open deletes the rest.
+pub(crate) fn remove_snapshots(disk: &dyn Disk, dir: &Path) {
+    let removed = disk.list(dir).and_then(|names| {
+        for name in names {
+            match disk.remove(&dir.join(name)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
+        }
+        disk.remove_dir(dir)
+    });
+    if let Err(error) = removed
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(dir = %dir.display(), %error, "cannot remove old snapshots");
+    }
+}

@@ -1,0 +1,7 @@
+//! Items for the other crates of Kontiki, its tests and its fuzzers. Applications should not use them.
+
+pub mod formats;
+
+pub use crate::backup::archive::{Archive, ArchiveWriter};
+pub use crate::backup::restore_groups::copy_snapshot;
+pub use crate::disk::{OnDevice, list_or_empty, read_full, read_stored, write_full};

@@ -1,0 +1,90 @@
+//! Collection: copies the live entries of the emptiest segments to the end of the log, and removes
+//! segments that have none. An idle or stopped group therefore holds no segment.
+//!
+//! The full segments are limited to twice the live bytes plus one segment. Copying starts well
+//! before that, inside batches that are written anyway. Only if a batch leaves the log above the
+//! limit, as after a large compaction, the copies get batches of their own.
+//!
+//! A segment is removed after the copies are synced. If it returns after a power cut, its entries
+//! are duplicates.
+
+use crate::error::WalError;
+use crate::files::store::Store;
+use crate::logs::shared::index::{Space, Usage};
+use crate::logs::shared::writer::SharedLog;
+
+/// The bytes that even the smallest batch may copy.
+const STEP_BYTES: u64 = 256 << 10;
+/// The bytes that a batch of its own copies.
+pub(crate) const BATCH_BYTES: u64 = 4 << 20;
+
+impl SharedLog {
+    /// Adds copies to a draft of `own_bytes`, if the log approaches its limit.
+    pub(super) fn add_copies(&mut self, store: &Store, own_bytes: u64) -> Result<(), WalError> {
+        let size = self.full_segment_bytes(store);
+        // The newest segment counts once it is half used, so that the work is done when it is full.
+        let spared = if store.end < store.segment.sectors / 2 { store.segment.bytes() } else { 0 };
+        let limit = |live_bytes| live_bytes + live_bytes / 2 + size + spared;
+        // Each copied byte frees at least half a byte, so this keeps pace with the writer.
+        let budget = (2 * own_bytes).max(STEP_BYTES.min(size / 4));
+        // A segment with a few huge entries may end in much free space, and so would its copy.
+        let is_sparse = |it: &Usage| is_half_empty(it) || 3 * it.live_bytes < 2 * it.used_bytes;
+        self.copy(budget, limit, is_sparse).map(drop)
+    }
+
+    /// Removes unused segments, and copies entries until the log is within its limit.
+    pub(crate) fn collect(&mut self, store: &mut Store) -> Result<(), WalError> {
+        // Segments that this call fills are not copied again, so that it always ends.
+        let newest = store.segment.number;
+        let is_sparse = |usage: &Usage| usage.segment.number <= newest && is_half_empty(usage);
+        loop {
+            let unused = self.files.index().space().take_unused();
+            if !unused.is_empty() {
+                tracing::info!(segments = unused.len(), "forgot old entries");
+                store.preallocator.remove(unused.iter().map(|segment| segment.path.clone()));
+            }
+            let spared = self.full_segment_bytes(store) + store.segment.bytes();
+            if !self.copy(BATCH_BYTES, |live_bytes| 2 * live_bytes + spared, is_sparse)? {
+                return Ok(());
+            }
+            self.write_draft(store)?;
+        }
+    }
+
+    /// Adds about `budget` bytes of live entries of the `selected` segments to the draft, but no more
+    /// than it takes to shrink the log to `limit(live bytes)`. Returns true if it added any.
+    pub(crate) fn copy(
+        &mut self,
+        mut budget: u64,
+        limit: impl Fn(u64) -> u64,
+        selected: impl Fn(&Usage) -> bool,
+    ) -> Result<bool, WalError> {
+        let mut index = self.files.index();
+        let Space { bytes, live_bytes, .. } = *index.space();
+        let mut excess = bytes.saturating_sub(limit(live_bytes));
+        if excess == 0 {
+            return Ok(false);
+        }
+        let candidates = index.space().full().filter(|(_, it)| it.has_more() && selected(it));
+        let mut victims: Vec<_> =
+            candidates.map(|(origin, it)| (it.live_bytes, it.segment.bytes(), origin)).collect();
+        victims.sort_by_key(|(live_bytes, bytes, _)| live_bytes * 1024 / bytes.max(&1));
+        let mut runs = Vec::new();
+        for (live_bytes, bytes, origin) in victims {
+            if budget == 0 || excess == 0 {
+                break;
+            }
+            runs.push(index.take_live(origin, &mut budget));
+            excess = excess.saturating_sub(bytes - live_bytes);
+        }
+        drop(index);
+        for run in &runs {
+            run.read(|replica, entry| self.draft.entry(replica, &entry))?;
+        }
+        Ok(runs.iter().any(|run| !run.entries.is_empty()))
+    }
+}
+
+fn is_half_empty(usage: &Usage) -> bool {
+    2 * usage.live_bytes < usage.segment.bytes()
+}

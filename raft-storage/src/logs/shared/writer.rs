@@ -1,0 +1,277 @@
+//! Writes the batches of a shared log.
+
+use std::sync::Arc;
+
+use kontiki_core::{Entry, GroupChange, GroupId, GroupWrite, Index, LogPosition, ReplicaId, Write};
+
+use crate::disk::DiskError;
+use crate::error::WalError;
+use crate::files::store::Store;
+use crate::format::sector::{DATA_BYTES, SECTOR_BYTES, Sectors};
+use crate::format::state::State;
+use crate::logs::shared::catalog::{Catalog, Slots};
+use crate::logs::shared::catalog_file::{self, Bookmark};
+use crate::logs::shared::files::GroupFiles;
+use crate::logs::shared::index::Place;
+use crate::logs::shared::record::Record;
+use crate::logs::shared::segments;
+use crate::logs::shared::slot::{Group, Replica, Slot};
+
+/// The state of the writer.
+#[derive(Debug)]
+pub(crate) struct SharedLog {
+    pub(crate) files: GroupFiles,
+    pub(crate) catalog: Catalog,
+    /// The generation of the catalog files.
+    generation: u64,
+    /// The size of one catalog file.
+    catalog_bytes: u64,
+    /// The groups that were repaired when the log was opened.
+    pub(crate) damaged: Vec<GroupId>,
+    pub(super) draft: Draft,
+}
+
+/// The next batch. Its changes take effect once it is durable.
+#[derive(Debug, Default)]
+pub(crate) struct Draft {
+    sectors: Sectors,
+    changes: Slots,
+    edits: Vec<Edit>,
+    /// The places of all entries, relative to the start of the batch.
+    places: Vec<Place>,
+}
+
+/// A change of the index.
+#[derive(Clone, Copy, Debug)]
+enum Edit {
+    Create(ReplicaId),
+    Remove(ReplicaId),
+    Keep {
+        group: GroupId,
+        base: Index,
+        last: Index,
+    },
+    /// Consecutive entries are at the next `count` places.
+    Put {
+        group: GroupId,
+        first: Index,
+        count: usize,
+    },
+}
+
+impl Draft {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.changes.is_empty() && self.edits.is_empty()
+    }
+
+    /// Adds a new entry, or a copy of a live one.
+    pub(crate) fn entry(&mut self, replica: ReplicaId, entry: &Entry) {
+        let address = self.sectors.stream_offset();
+        let payload_bytes = Record::put_entry(replica, entry, &mut self.sectors);
+        self.places.push(Place { address, payload_bytes });
+        match self.edits.last_mut() {
+            Some(Edit::Put { group, first, count })
+                if *group == replica.group && first.0 + *count as u64 == entry.index.0 =>
+            {
+                *count += 1;
+            }
+            _ => self.edits.push(Edit::Put { group: replica.group, first: entry.index, count: 1 }),
+        }
+    }
+}
+
+impl SharedLog {
+    /// Returns the writer of a log whose catalog files have this generation.
+    pub(crate) fn new(files: GroupFiles, catalog: Catalog, generation: u64) -> Self {
+        let draft = Draft::default();
+        Self { files, catalog, generation, catalog_bytes: 0, damaged: Vec::new(), draft }
+    }
+
+    pub(crate) fn root_state(&self) -> State {
+        self.catalog.replica(GroupId::ROOT).expect("the catalog has the root").state
+    }
+
+    /// Returns the size of a full-grown segment. It is at least that of the catalog, which is written
+    /// once for each segment.
+    pub(super) fn full_segment_bytes(&self, store: &Store) -> u64 {
+        store.segment_bytes.max(self.catalog_bytes.next_multiple_of(SECTOR_BYTES as u64))
+    }
+
+    pub(crate) fn root_last(&self) -> LogPosition {
+        self.catalog.slots[&GroupId::ROOT].last
+    }
+
+    /// Returns the state of a group after the changes of the draft.
+    fn slot(&self, group: GroupId) -> Option<&Slot> {
+        self.draft.changes.get(&group).or_else(|| self.catalog.slots.get(&group))
+    }
+
+    /// Changes the image of a group.
+    fn update<T>(&mut self, id: GroupId, change: impl FnOnce(&mut Group) -> T) -> T {
+        let mut group = self.slot(id).map(Slot::group).unwrap_or_default();
+        let result = change(&mut group);
+        self.draft.changes.insert(id, Slot::new(&group, self.catalog.batch + 1));
+        result
+    }
+
+    /// Changes a replica, and removes the entries that its log no longer has.
+    pub(crate) fn update_replica(&mut self, id: GroupId, change: impl FnOnce(&mut Replica)) {
+        let edit = self.update(id, |group| {
+            let replica = group.replica.as_mut().expect("the replica exists");
+            change(replica);
+            let log = &replica.state.log;
+            Edit::Keep { group: id, base: log.base().index, last: log.last_index() }
+        });
+        self.draft.edits.push(edit);
+    }
+
+    pub(crate) fn add(&mut self, write: &GroupWrite) {
+        let id = write.replica;
+        assert_ne!(id.group, GroupId::ROOT, "the writes of the root are passed separately");
+        let slot = self.slot(id.group);
+        let member = slot.and_then(|slot| slot.member);
+        let is_removed = slot.is_some_and(|slot| slot.is_removed(id.member));
+        match &write.change {
+            GroupChange::Create(founding) => {
+                assert!(!is_removed, "{id:?} was removed, and cannot be created");
+                assert_eq!(member, None, "{id:?} cannot be created beside another replica");
+                self.update(id.group, |group| group.replica = Some(Replica::new(id, founding)));
+                self.draft.edits.push(Edit::Create(id));
+            }
+            // Late work of a removed replica must not reach its successor, or lower the tombstone.
+            _ if is_removed => {}
+            GroupChange::Remove => {
+                self.update(id.group, |group| {
+                    group.tombstone = Some(id.member);
+                    group.replica.take_if(|it| it.member.generation() <= id.member.generation());
+                });
+                self.draft.edits.push(Edit::Remove(id));
+            }
+            _ if member != Some(id.member) => panic!("{id:?} is written before it is created"),
+            GroupChange::Write(write) => self.write(id, write),
+            GroupChange::Remember(knowledge) => {
+                self.update_replica(id.group, |replica| replica.remember(knowledge));
+            }
+            other => panic!("this version of the log cannot store {other:?}"),
+        }
+    }
+
+    pub(crate) fn write(&mut self, id: ReplicaId, write: &Write) {
+        let group = id.group;
+        let slot = self.slot(group).expect("the replica exists");
+        match slot.progress(write) {
+            Some(progress) if progress == (slot.last.index, slot.commit) => {}
+            Some((last, commit)) => {
+                let mut slot = slot.clone();
+                slot.last.index = last;
+                slot.commit = commit;
+                self.draft.changes.insert(group, slot);
+                write.entries.iter().for_each(|entry| self.draft.entry(id, entry));
+            }
+            None => {
+                // New entries replace the places of truncated ones. The rest is removed afterwards.
+                write.entries.iter().for_each(|entry| self.draft.entry(id, entry));
+                self.update_replica(group, |replica| replica.write(write));
+            }
+        }
+    }
+
+    /// Ends the draft with its rows, writes and syncs it, and applies it.
+    pub(crate) fn write_draft(&mut self, store: &mut Store) -> Result<(), WalError> {
+        let mut draft = std::mem::take(&mut self.draft);
+        let batch = self.catalog.batch + 1;
+        let before_rows = draft.sectors.stream_offset() / DATA_BYTES as u64;
+        let mut rows = Vec::new();
+        let first = self.catalog.put_rows(&draft.changes, store.end + before_rows, &mut rows);
+        Record::put_rows(batch, first, &rows, &mut draft.sectors);
+        if store.end + draft.sectors.count() > store.segment.sectors {
+            self.add_segment(store, draft.sectors.count())?;
+        }
+        let start = store.end;
+        draft.sectors.seal(store.segment.salt, start, batch);
+        store.write_batch(draft.sectors.bytes())?;
+        store.end += draft.sectors.count();
+        store.preallocator.report_used(store.end, store.segment.sectors);
+
+        let changes = std::mem::take(&mut draft.changes);
+        self.catalog.on_durable(changes, start + before_rows, store.end);
+        self.edit_index(store, &draft, start * DATA_BYTES as u64);
+        draft.sectors.clear();
+        self.draft.sectors = draft.sectors;
+        Ok(())
+    }
+
+    fn edit_index(&self, store: &Store, draft: &Draft, start: u64) {
+        let mut places = &draft.places[..];
+        let mut removed = Vec::new();
+        let mut index = self.files.index();
+        for edit in &draft.edits {
+            match *edit {
+                Edit::Create(replica) => index.create(replica, Index::ZERO, Index::ZERO),
+                Edit::Remove(replica) => {
+                    removed.extend(index.remove(replica).filter(|found| *found != replica));
+                    removed.push(replica);
+                }
+                Edit::Keep { group, base, last } => index.keep(group, base, last),
+                Edit::Put { group, first, count } => {
+                    let (now, later) = places.split_at(count);
+                    index.put(group, first, now, start);
+                    places = later;
+                }
+            }
+        }
+        drop(index);
+        for replica in removed {
+            store.preallocator.remove_snapshots(self.files.snapshot_dirs().close(replica));
+        }
+    }
+
+    /// Starts a segment with room for this many sectors. The earlier segments hold no state from
+    /// then on, because the catalog files are written before the next batch.
+    pub(super) fn add_segment(&mut self, store: &mut Store, sectors: u64) -> Result<(), DiskError> {
+        let space =
+            store.preallocator.take((1 + sectors) * SECTOR_BYTES as u64, store.next_bytes)?;
+        let (identity, number) = (self.files.identity(), store.segment.number + 1);
+        store.segment =
+            Arc::new(segments::publish(&*store.disk, &store.dir, space, identity, number)?);
+        store.end = store.segment.start;
+        let (path, bytes) = (store.segment.path.display(), store.segment.bytes());
+        tracing::info!(segment = %path, bytes, "started a new segment");
+        self.files.index().space().add(Arc::clone(&store.segment));
+        // During the conversion, the log in format 1 must remain valid.
+        if store.meta.has_groups() {
+            self.write_catalog(store)?;
+            store.mark_synced(self.catalog.batch)?;
+        }
+        store.preallocate_next(store.next_bytes, self.full_segment_bytes(store));
+        Ok(())
+    }
+
+    pub(crate) fn write_catalog(&mut self, store: &Store) -> Result<(), DiskError> {
+        self.write_bookmark(store, self.next_bookmark(store))
+    }
+
+    /// Writes the catalog files for the last time. No damage of a segment can lose a vote then.
+    pub(crate) fn close(&mut self, store: &mut Store) -> Result<(), DiskError> {
+        self.write_bookmark(store, Bookmark { is_closed: true, ..self.next_bookmark(store) })?;
+        store.mark_synced(self.catalog.batch)
+    }
+
+    fn next_bookmark(&self, store: &Store) -> Bookmark {
+        Bookmark {
+            generation: self.generation + 1,
+            segment: store.segment.number,
+            sectors: store.segment.sectors,
+            end: store.end,
+            is_closed: false,
+        }
+    }
+
+    fn write_bookmark(&mut self, store: &Store, bookmark: Bookmark) -> Result<(), DiskError> {
+        let (incarnation, catalog) = (store.meta.identity.incarnation, &mut self.catalog);
+        self.catalog_bytes =
+            catalog_file::write(&*store.disk, &store.dir, incarnation, bookmark, catalog)?;
+        self.generation = bookmark.generation;
+        Ok(())
+    }
+}

@@ -1,0 +1,127 @@
+//! Writes the batches of a log that has only the root.
+
+mod batch;
+pub(crate) mod map;
+pub(crate) mod reader;
+
+use std::sync::{Arc, Mutex};
+
+use kontiki_core::Write;
+
+use crate::disk::DiskError;
+use crate::error::WalError;
+use crate::files::meta::Records;
+use crate::files::segment::{Header, header_bytes, publish};
+use crate::files::store::Store;
+use crate::format::sector::{DATA_BYTES, SECTOR_BYTES};
+use crate::format::state::{State, Step};
+use batch::Batch;
+use map::{Map, lock};
+
+/// The state of the writer.
+#[derive(Debug)]
+pub(crate) struct SingleLog {
+    /// The state of the log on disk.
+    pub(crate) state: State,
+    /// The state of the log after the batch that is being written. Equal to `state` between calls.
+    next_state: State,
+    pub(crate) map: Arc<Mutex<Map>>,
+    batch: Batch,
+    /// Set if all members can read [runs](kontiki_core::run).
+    pub(crate) is_upgraded: bool,
+}
+
+impl SingleLog {
+    pub(crate) fn new(state: State, map: Map) -> Self {
+        let map = Arc::new(Mutex::new(map));
+        Self { next_state: state.clone(), state, map, batch: Batch::default(), is_upgraded: false }
+    }
+
+    /// Writes one batch.
+    pub(crate) fn persist(&mut self, store: &mut Store, writes: &[Write]) -> Result<(), WalError> {
+        // First, because an earlier release would take a run for a torn write while it repairs the log.
+        if self.is_upgraded && store.meta.records == Records::Entries {
+            store.meta.records = Records::Runs;
+            store.write_meta()?;
+            tracing::info!(
+                format = 4,
+                "the log has begun a new format, which earlier releases refuse"
+            );
+        }
+        self.batch.may_have_runs = store.meta.records == Records::Runs;
+        self.batch.encode(writes, &mut self.next_state);
+        if self.batch.is_empty() { Ok(()) } else { self.append(store) }
+    }
+
+    /// Writes and syncs the encoded batch, then updates the state and the readers' map.
+    fn append(&mut self, store: &mut Store) -> Result<(), WalError> {
+        if store.end + self.batch.sectors() > store.segment.sectors {
+            self.rotate(store)?;
+        }
+        let segment = &*store.segment;
+        self.batch.seal(segment.salt, store.end, self.next_state.batch);
+        store.write_batch(self.batch.bytes())?;
+
+        let mut map = lock(&self.map);
+        let mut is_marked = false;
+        for step in self.batch.steps() {
+            self.state.apply_new(step);
+            map.apply(step, segment.number, store.end * DATA_BYTES as u64, &self.state.log);
+            is_marked |= matches!(step, Step::Mark(_));
+        }
+        drop(map);
+        // The steps do not include the batch number and the chain.
+        (self.state.batch, self.state.chain) = (self.next_state.batch, self.next_state.chain);
+        debug_assert_eq!(
+            self.state, self.next_state,
+            "the state on disk is the state that was encoded"
+        );
+        store.end += self.batch.sectors();
+        store.preallocator.report_used(store.end, segment.sectors);
+        // An unfinished repair may have to be executed again, so keep its segments and its target.
+        if store.meta.repair.is_some() {
+            return Ok(());
+        }
+        store.end_reached_repair(self.state.log.last())?;
+        if is_marked { Ok(self.remove_compacted_segments(store)?) } else { Ok(()) }
+    }
+
+    /// Removes the segments that contain no entry after the base.
+    ///
+    /// The meta file is updated first. It records where the log starts, so it does not matter how
+    /// many of the files are removed before a crash. It also records that the snapshot mark is
+    /// synced; without the mark, the log would start with entries that no longer exist.
+    pub(crate) fn remove_compacted_segments(&mut self, store: &mut Store) -> Result<(), DiskError> {
+        let unused = lock(&self.map).take_unused();
+        let Some(last) = unused.last() else { return Ok(()) };
+        store.meta.first_segment = last.number + 1;
+        store.mark_synced(self.state.batch)?;
+        tracing::info!(segments = unused.len(), base = ?self.state.log.base(), "forgot old entries");
+        store.preallocator.remove(unused.iter().map(|segment| segment.path.clone()));
+        Ok(())
+    }
+
+    /// Starts a new segment that continues the log on disk.
+    fn rotate(&mut self, store: &mut Store) -> Result<(), DiskError> {
+        let before = self.state.clone();
+        let bytes_min = header_bytes(&before) + self.batch.sectors() * SECTOR_BYTES as u64;
+        let space = store.preallocator.take(bytes_min, store.next_bytes)?;
+        let number = store.segment.number + 1;
+        let (identity, batch) = (store.meta.first_identity(), before.batch);
+        let header = Header { identity, number, bytes: space.bytes, before };
+        let segment = Arc::new(publish(&*store.disk, &store.dir, space, &header)?);
+        tracing::info!(
+            segment = %segment.path.display(),
+            bytes = segment.bytes(),
+            after = ?self.state.log.last(),
+            "started a new segment"
+        );
+        lock(&self.map).add_segment(Arc::clone(&segment));
+        (store.end, store.segment) = (segment.start, segment);
+        store.mark_synced(batch)?;
+        // Use the intended size. The actual one may be smaller, because the writer can take a
+        // segment before it is completely filled.
+        store.preallocate_next(store.next_bytes, store.segment_bytes);
+        Ok(())
+    }
+}

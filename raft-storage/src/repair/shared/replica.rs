@@ -1,0 +1,111 @@
+//! Repairs the replicas of a shared log that have lost entries or their snapshot.
+//!
+//! The state of every replica is known, with its newest vote and the end of its log. The replica
+//! keeps its vote and its entries before the first lost one, and the former end becomes its repair
+//! target. The module comment of [`crate::repair`] explains why that is safe. Lost entries that the
+//! snapshot includes are only compacted.
+
+use std::sync::Arc;
+
+use kontiki_core::{
+    HardState, Index, LogPosition, Membership, RepairTarget, ReplicaId, SnapshotMark,
+    SnapshotSource, TermRuns,
+};
+
+use crate::disk::DiskError;
+use crate::error::{SnapshotError, WalError};
+use crate::format::state::{State, Step};
+use crate::logs::shared::slot::Replica;
+use crate::logs::shared::writer::SharedLog;
+use crate::snapshots::groups::SnapshotDirs;
+
+impl Replica {
+    /// Removes the `missing` entries, which ascend, and those that cannot stay without them.
+    pub(super) fn lose_entries(&mut self, missing: impl Iterator<Item = Index>) {
+        let last = self.state.log.last();
+        let at = |log: &TermRuns, index| LogPosition {
+            term: log.term_at(index).expect("the index is in the log"),
+            index,
+        };
+        for index in missing {
+            if index > self.state.snapshot.index {
+                self.state.apply_new(&Step::Truncate(at(&self.state.log, index.prev())));
+                break;
+            }
+            self.state.log.compact(at(&self.state.log, index));
+        }
+        self.fall_back_from(last);
+    }
+
+    /// Continues without the marked snapshot: from a newer one, or with an empty log and the
+    /// `first` membership.
+    fn lose_snapshot(&mut self, newer: Option<&dyn SnapshotSource>, first: Membership) {
+        let State { log, hard_state, .. } = &self.state;
+        let last = log.last();
+        match newer.map(|source| source.snapshot().clone()) {
+            Some(snapshot) => {
+                let is_in_log = log.term_at(snapshot.last.index) == Some(snapshot.last.term);
+                let base = if is_in_log { log.base() } else { snapshot.last };
+                self.state.apply_new(&Step::Mark(SnapshotMark { snapshot, base }));
+            }
+            None => {
+                self.state = State { hard_state: *hard_state, ..State::initial(Arc::new(first)) }
+            }
+        }
+        self.fall_back_from(last);
+    }
+
+    /// Records that the log has reached `last` before.
+    fn fall_back_from(&mut self, last: LogPosition) {
+        let HardState { commit, .. } = &mut self.state.hard_state;
+        *commit = self.state.log.last_index().min(*commit);
+        self.aim_at(Some(RepairTarget { last }));
+    }
+
+    /// Continues without the marked snapshot, which is unusable. `founders` are those of the root.
+    pub(super) fn replace_snapshot(
+        &mut self,
+        id: ReplicaId,
+        dirs: &SnapshotDirs,
+        founders: &Membership,
+    ) -> Result<(), DiskError> {
+        let snapshots = dirs.of(id);
+        snapshots.set_unusable_aside()?;
+        let newer = snapshots.newest_from(self.state.snapshot)?;
+        if newer.is_some() {
+            dirs.create(id)?;
+        }
+        let first = self.founding.as_ref().map(|founding| founding.first_membership(id));
+        let newer = newer.as_ref().map(|source| source as &dyn SnapshotSource);
+        self.lose_snapshot(newer, first.unwrap_or_else(|| founders.clone()));
+        Ok(())
+    }
+}
+
+impl SharedLog {
+    /// Verifies the marked snapshot of a replica other than the root. Returns the state with which the
+    /// replica continues if the snapshot is unusable. The caller writes that state.
+    pub(crate) fn without_unusable_snapshot(
+        &self,
+        id: ReplicaId,
+        founders: &Membership,
+    ) -> Result<Option<Replica>, WalError> {
+        let Some(mut replica) = self.catalog.replica(id.group).filter(|it| {
+            it.member == id.member
+                && it.founding.is_some()
+                && it.state.snapshot != LogPosition::ZERO
+        }) else {
+            return Ok(None);
+        };
+        let snapshots = self.files.snapshot_dirs().of(id);
+        match snapshots.verify(replica.state.snapshot) {
+            Ok(()) => return Ok(None),
+            Err(SnapshotError::Damaged(_)) => snapshots.set_aside(replica.state.snapshot)?,
+            Err(SnapshotError::Missing { .. } | SnapshotError::Foreign { .. }) => {}
+            Err(other) => return Err(other.into()),
+        }
+        tracing::warn!(group = id.group.0, "the snapshot of a group is damaged or missing");
+        replica.replace_snapshot(id, self.files.snapshot_dirs(), founders)?;
+        Ok(Some(replica))
+    }
+}

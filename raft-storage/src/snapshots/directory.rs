@@ -1,0 +1,87 @@
+//! A directory of snapshot files, and the state by which its writers exclude each other.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use kontiki_core::{LogPosition, Snapshot};
+
+use crate::disk::{Disk, DiskError, list_dir_or_empty, sync_dir};
+use crate::error::SnapshotError;
+use crate::snapshots::format::{Header, Name, end_of};
+use crate::snapshots::source::SnapshotFile;
+
+/// The directory of the snapshots, which all of its handles and sinks share.
+#[derive(Debug)]
+pub(super) struct Directory {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) dir: PathBuf,
+    first_cluster_id: u64,
+    /// The snapshots being built. They must not be removed.
+    busy: Mutex<BTreeSet<PathBuf>>,
+    /// The number of the newest incoming transfer. Older transfers are aborted.
+    receiving: Mutex<u64>,
+}
+
+impl Directory {
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, first_cluster_id: u64) -> Self {
+        let dir = dir.to_owned();
+        Self { disk, dir, first_cluster_id, busy: Mutex::default(), receiving: Mutex::new(0) }
+    }
+
+    /// Returns the last entries of all complete snapshots, in ascending order.
+    pub(super) fn complete(&self) -> Result<BTreeSet<LogPosition>, DiskError> {
+        let names = list_dir_or_empty(&*self.disk, &self.dir)?;
+        Ok(names.iter().filter_map(|name| end_of(name)).collect())
+    }
+
+    /// Removes the files selected by `is_unused`, except those that are being built.
+    pub(super) fn remove(&self, is_unused: impl Fn(&Name) -> bool) -> Result<(), DiskError> {
+        let mut is_changed = false;
+        let names = list_dir_or_empty(&*self.disk, &self.dir)?;
+        for name in names.iter().filter_map(|name| Name::parse(name)).filter(is_unused) {
+            let path = self.dir.join(name.file());
+            if !self.busy().contains(&path) {
+                self.disk
+                    .remove_slowly(&path)
+                    .map_err(|error| DiskError::new("remove", path, 0, error))?;
+                is_changed = true;
+            }
+        }
+        if is_changed { self.sync_dir() } else { Ok(()) }
+    }
+
+    pub(super) fn sync_dir(&self) -> Result<(), DiskError> {
+        sync_dir(&*self.disk, &self.dir)
+    }
+
+    pub(super) fn source(&self, path: &Path) -> Result<SnapshotFile, SnapshotError> {
+        let source = SnapshotFile::open_on(&*self.disk, path)?;
+        if source.first_cluster_id() != self.first_cluster_id {
+            return Err(SnapshotError::Foreign {
+                file: path.to_owned(),
+                found: source.first_cluster_id(),
+                expected: self.first_cluster_id,
+            });
+        }
+        Ok(source)
+    }
+
+    pub(super) fn header(&self, snapshot: &Snapshot) -> Header {
+        Header { first_cluster_id: self.first_cluster_id, snapshot: snapshot.clone() }
+    }
+
+    pub(super) fn busy(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+        self.busy.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn turn(&self) -> MutexGuard<'_, u64> {
+        self.receiving.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn next_turn(&self) -> u64 {
+        let mut turn = self.turn();
+        *turn += 1;
+        *turn
+    }
+}

@@ -1,0 +1,103 @@
+//! Opens a log: locks its directory, checks its owner, and lets the repair layer replay it.
+
+use std::path::Path;
+
+use kontiki_core::GroupId;
+
+use crate::error::OpenError;
+use crate::files::meta::Copies;
+use crate::files::store::lock_dir;
+use crate::options::{Identity, Options, Owner};
+use crate::repair::{Opened, shared, single};
+use crate::wal::recovered::Recovered;
+use crate::wal::{Format, Wal};
+
+impl Wal {
+    /// Opens the log of `owner` and verifies every byte of it. The recovered state is durable.
+    ///
+    /// A damaged log is repaired if its last term and vote are known. The damaged part is renamed
+    /// to `*.damaged`, and the log continues from the intact part. [`Recovered::repair_target`]
+    /// states how far the log reached. It is kept until the log reaches that entry again. A damaged
+    /// or missing snapshot counts as damage of the log that starts after it.
+    ///
+    /// In a log [with groups](Self::has_groups), only the groups that have lost entries or their
+    /// snapshot are repaired; see [`saved_groups`](Self::saved_groups).
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn open(
+        dir: &Path,
+        owner: Owner,
+        options: &Options,
+    ) -> Result<(Self, Recovered), OpenError> {
+        Self::open_for(dir, owner, options, |_| true)
+    }
+
+    /// Works like [`open`](Self::open), but [`Options::state_kept`] applies only to the `chosen` groups of
+    /// a host. The others need no snapshot.
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn open_for(
+        dir: &Path,
+        owner: Owner,
+        options: &Options,
+        chosen: fn(GroupId) -> bool,
+    ) -> Result<(Self, Recovered), OpenError> {
+        Self::open_checked(dir, options, chosen, |found| match found.owner() {
+            found if found == owner => Ok(()),
+            found => Err(OpenError::WrongOwner { dir: dir.to_owned(), found, expected: owner }),
+        })
+    }
+
+    /// Opens the log if `check` accepts its identity.
+    pub(crate) fn open_checked(
+        dir: &Path,
+        options: &Options,
+        chosen: fn(GroupId) -> bool,
+        check: impl FnOnce(Identity) -> Result<(), OpenError>,
+    ) -> Result<(Self, Recovered), OpenError> {
+        options.validate()?;
+        let disk = &*options.disk;
+        if !Self::exists(dir, options)? {
+            return Err(OpenError::Absent { dir: dir.to_owned() });
+        }
+        let lock = lock_dir(disk, dir)?.ok_or_else(|| OpenError::Locked { dir: dir.to_owned() })?;
+        let copies = Copies::read(disk, dir)?;
+        let meta = copies.usable(dir)?.clone();
+        check(meta.identity)?;
+
+        let mut repairs = copies.faults();
+        let (wal, segments) = if meta.has_groups() {
+            let Opened { log, store, segments } =
+                shared::open(dir, options, chosen, meta, lock, &mut repairs)?;
+            (Self::new(store, Format::Shared(Box::new(log))), segments)
+        } else {
+            let Opened { log, store, segments } =
+                single::open(dir, options, meta, lock, &mut repairs)?;
+            (Self::new(store, Format::Single(Box::new(log))), segments)
+        };
+        let recovered = wal.report_opened(repairs, segments);
+        Ok((wal, recovered))
+    }
+
+    /// Logs and returns the content of a log that was just opened.
+    fn report_opened(&self, repairs: Vec<String>, segments: usize) -> Recovered {
+        let dir = self.dir();
+        for repair in &repairs {
+            tracing::warn!(dir = %dir.display(), repair, "repaired the log");
+        }
+        let recovered = Recovered::of(self, repairs);
+        tracing::info!(
+            dir = %dir.display(),
+            identity = %recovered.identity,
+            last = ?recovered.log.last(),
+            snapshot = ?recovered.snapshot,
+            hard_state = ?recovered.hard_state,
+            repair_target = ?recovered.repair_target,
+            segments,
+            "opened the log"
+        );
+        recovered
+    }
+}

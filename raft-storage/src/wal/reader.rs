@@ -1,0 +1,40 @@
+//! Reads the entries of the root, in whichever format the log has.
+
+use std::sync::{Arc, Mutex};
+
+use kontiki_core::{Entry, Index, LogReader};
+
+use crate::error::WalError;
+use crate::logs::shared::files::GroupFiles;
+use crate::logs::single::map::Map;
+use crate::logs::single::reader;
+
+/// Reads persisted entries. Cheap to clone, and usable from any thread while the log is written.
+/// Every read verifies the checksums of the entries it returns.
+#[derive(Clone, Debug)]
+pub struct WalReader {
+    pub(super) map: Arc<Mutex<Map>>,
+    pub(super) files: GroupFiles,
+}
+
+impl LogReader for WalReader {
+    type Error = WalError;
+
+    /// Reads from one consistent version of the log. If the log is truncated during the read,
+    /// returns only the entries read before.
+    fn read(
+        &self,
+        first: Index,
+        last: Index,
+        bytes_max: usize,
+        entries: &mut Vec<Entry>,
+    ) -> Result<(), WalError> {
+        let count = entries.len();
+        let read = reader::read(&self.map, first, last, bytes_max, entries);
+        // The map is empty once the log has groups, which may have happened during the read.
+        match self.files.root_reader() {
+            Some(shared) if entries.len() == count => shared.read(first, last, bytes_max, entries),
+            Some(_) | None => read,
+        }
+    }
+}
