@@ -55,12 +55,12 @@ pub use source::SnapshotFile;
 /// The snapshots of a log. Cheap to clone, and usable from any thread while the log is written.
 #[derive(Clone, Debug)]
 pub struct Snapshots {
-    place: Arc<Directory>,
+    directory: Arc<Directory>,
 }
 
 impl Snapshots {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, first_cluster_id: u64) -> Self {
-        Self { place: Arc::new(Directory::new(disk, dir, first_cluster_id)) }
+        Self { directory: Arc::new(Directory::new(disk, dir, first_cluster_id)) }
     }
 
     /// Opens the snapshot whose last entry is `last`. Verifies its header and trailer, but not its
@@ -70,7 +70,8 @@ impl Snapshots {
     /// Returns an error if the snapshot does not exist, is damaged, belongs to another cluster, or
     /// has a newer format.
     pub fn at(&self, last: LogPosition) -> Result<SnapshotFile, SnapshotError> {
-        let source = self.place.source(&self.place.dir.join(Name::Whole(last).file()))?;
+        let source =
+            self.directory.source(&self.directory.dir.join(Name::Complete(last).file()))?;
         if source.snapshot().last != last {
             let reason = "the file name does not match the header";
             return Err(Damage::new(source.path(), 0, reason).into());
@@ -84,7 +85,7 @@ impl Snapshots {
         least: LogPosition,
     ) -> Result<Option<SnapshotFile>, DiskError> {
         for last in
-            self.place.complete()?.into_iter().rev().filter(|last| last.index >= least.index)
+            self.directory.complete()?.into_iter().rev().filter(|last| last.index >= least.index)
         {
             match self.at(last) {
                 Ok(source) => return Ok(Some(source)),
@@ -109,9 +110,9 @@ impl Snapshots {
     /// # Errors
     /// Returns an error if the disk fails or the snapshot does not exist.
     pub fn set_aside(&self, last: LogPosition) -> Result<(), SnapshotError> {
-        let Directory { disk, dir, .. } = &*self.place;
-        let source = dir.join(Name::Whole(last).file());
-        let target = dir.join(format!("{}.damaged", Name::Whole(last).file()));
+        let Directory { disk, dir, .. } = &*self.directory;
+        let source = dir.join(Name::Complete(last).file());
+        let target = dir.join(format!("{}.damaged", Name::Complete(last).file()));
         disk.rename(&source, &target).map_err(|e| DiskError::new("rename", &source, 0, e))?;
         sync_dir(&**disk, dir)?;
         Ok(())
@@ -119,12 +120,12 @@ impl Snapshots {
 
     /// Returns the newest snapshot.
     pub(crate) fn newest_complete(&self) -> Result<Option<SnapshotFile>, SnapshotError> {
-        self.place.complete()?.into_iter().next_back().map(|last| self.at(last)).transpose()
+        self.directory.complete()?.into_iter().next_back().map(|last| self.at(last)).transpose()
     }
 
     /// Renames all damaged snapshots, and those of other clusters, to `*.damaged`.
-    pub(crate) fn set_unusable_aside(&self) -> Result<(), DiskError> {
-        for last in self.place.complete()? {
+    pub(crate) fn quarantine_unusable(&self) -> Result<(), DiskError> {
+        for last in self.directory.complete()? {
             match self.at(last) {
                 Err(error @ (SnapshotError::Damaged(_) | SnapshotError::Foreign { .. })) => {
                     tracing::warn!(%error, "set aside an unusable snapshot");
@@ -142,8 +143,8 @@ impl Snapshots {
     /// Removes all snapshots except the one marked at `last`, and all unfinished ones except
     /// incoming snapshots that are newer.
     pub(crate) fn keep_only(&self, last: LogPosition) -> Result<(), DiskError> {
-        self.place.remove(|name| match name {
-            Name::Whole(other) => *other != last,
+        self.directory.remove(|name| match name {
+            Name::Complete(other) => *other != last,
             Name::Building(_) => true,
             Name::Receiving(other, _) => other.index <= last.index,
         })
@@ -157,19 +158,19 @@ impl SnapshotStore for Snapshots {
     }
 
     fn build(&self, snapshot: &Snapshot) -> Result<Box<dyn SnapshotSink>, SnapshotStoreError> {
-        let path = self.place.dir.join(Name::Building(snapshot.last).file());
-        if !self.place.busy().insert(path.clone()) {
+        let path = self.directory.dir.join(Name::Building(snapshot.last).file());
+        if !self.directory.busy().insert(path.clone()) {
             return Err(SnapshotError::Busy { file: path }.into());
         }
-        Ok(Box::new(Sink::building(Arc::clone(&self.place), path, snapshot)?))
+        Ok(Box::new(Sink::building(Arc::clone(&self.directory), path, snapshot)?))
     }
 
     fn receive(&self, offer: &SnapshotOffer) -> Result<Box<dyn SnapshotSink>, SnapshotStoreError> {
-        let turn = self.place.next_turn();
+        let generation = self.directory.next_generation();
         let name = Name::Receiving(offer.snapshot.last, offer.transfer);
-        self.place.remove(|other| matches!(other, Name::Receiving(..)) && *other != name)?;
-        let path = self.place.dir.join(name.file());
-        Ok(Box::new(Sink::receiving(Arc::clone(&self.place), path, offer, turn)?))
+        self.directory.remove(|other| matches!(other, Name::Receiving(..)) && *other != name)?;
+        let path = self.directory.dir.join(name.file());
+        Ok(Box::new(Sink::receiving(Arc::clone(&self.directory), path, offer, generation)?))
     }
 
     fn receive_stream(
@@ -180,8 +181,8 @@ impl SnapshotStore for Snapshots {
     }
 
     fn retain(&self, last: LogPosition) -> Result<(), SnapshotStoreError> {
-        Ok(self.place.remove(|name| match name {
-            Name::Whole(other) => other.index < last.index,
+        Ok(self.directory.remove(|name| match name {
+            Name::Complete(other) => other.index < last.index,
             Name::Building(_) => true,
             Name::Receiving(other, _) => other.index <= last.index,
         })?)

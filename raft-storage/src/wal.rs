@@ -37,7 +37,7 @@ use reader::WalReader;
 /// decreases the term, truncates before the start of the log, or changes the vote within a term.
 #[derive(Debug)]
 pub struct Wal {
-    format: Format,
+    writer: Writer,
     snapshots: Snapshots,
     /// Readers get this handle in either format, so that they keep working after a conversion.
     files: GroupFiles,
@@ -52,7 +52,7 @@ pub struct Wal {
 
 /// The writer of the format that the log has.
 #[derive(Debug)]
-enum Format {
+enum Writer {
     /// The log has only ever had the root.
     Single(Box<SingleLog>),
     Shared(Box<SharedLog>),
@@ -99,7 +99,7 @@ impl Wal {
     /// Returns true if the log has ever had another group than the root. Releases without groups
     /// refuse its directory.
     pub fn has_groups(&self) -> bool {
-        matches!(self.format, Format::Shared(_))
+        matches!(self.writer, Writer::Shared(_))
     }
 
     /// Returns the entries and snapshots of the other groups.
@@ -144,9 +144,9 @@ impl Wal {
         if let Some(error) = self.poison.take() {
             return Err(error);
         }
-        match &mut self.format {
-            Format::Single(log) => Ok(self.store.mark_synced(log.state.batch)?),
-            Format::Shared(log) => Ok(log.close(&mut self.store)?),
+        match &mut self.writer {
+            Writer::Single(log) => Ok(self.store.mark_synced(log.state.batch)?),
+            Writer::Shared(log) => Ok(log.close(&mut self.store)?),
         }
     }
 
@@ -173,23 +173,23 @@ impl Wal {
         Ok(self.store.write_meta()?)
     }
 
-    fn new(store: Store, format: Format) -> Self {
+    fn new(store: Store, writer: Writer) -> Self {
         let Store { disk, dir, meta, .. } = &store;
         let snapshots = Snapshots::new(Arc::clone(disk), dir, meta.first_cluster_id);
-        let files = match &format {
-            Format::Single(_) => GroupFiles::new(Arc::clone(disk), dir, meta.first_identity()),
-            Format::Shared(log) => log.files.clone(),
+        let files = match &writer {
+            Writer::Single(_) => GroupFiles::new(Arc::clone(disk), dir, meta.first_identity()),
+            Writer::Shared(log) => log.files.clone(),
         };
-        Self { format, snapshots, files, store, is_writing: false, poison: None }
+        Self { writer, snapshots, files, store, is_writing: false, poison: None }
     }
 
     fn write(&mut self, root: &[Write], groups: &[GroupWrite]) -> Result<(), WalError> {
-        match &mut self.format {
-            Format::Shared(log) => log.persist(&mut self.store, root, groups),
-            Format::Single(log) if groups.is_empty() => log.persist(&mut self.store, root),
-            Format::Single(log) => {
+        match &mut self.writer {
+            Writer::Shared(log) => log.persist(&mut self.store, root, groups),
+            Writer::Single(log) if groups.is_empty() => log.persist(&mut self.store, root),
+            Writer::Single(log) => {
                 let shared = SharedLog::convert(&mut self.store, log, &self.files)?;
-                self.format = Format::Shared(Box::new(shared));
+                self.writer = Writer::Shared(Box::new(shared));
                 self.write(root, groups)
             }
         }
@@ -197,17 +197,17 @@ impl Wal {
 
     /// Returns the durable state of the root.
     pub(crate) fn root_state(&self) -> State {
-        match &self.format {
-            Format::Single(log) => log.state.clone(),
-            Format::Shared(log) => log.root_state(),
+        match &self.writer {
+            Writer::Single(log) => log.state.clone(),
+            Writer::Shared(log) => log.root_state(),
         }
     }
 
     /// Returns the map of the segments in format 1, of which a shared log has none.
     fn map(&self) -> Arc<Mutex<Map>> {
-        match &self.format {
-            Format::Single(log) => Arc::clone(&log.map),
-            Format::Shared(_) => Arc::new(Mutex::new(Map::starting_after(Index::ZERO))),
+        match &self.writer {
+            Writer::Single(log) => Arc::clone(&log.map),
+            Writer::Shared(_) => Arc::new(Mutex::new(Map::starting_after(Index::ZERO))),
         }
     }
 }
@@ -246,7 +246,7 @@ impl LogStore for Wal {
 
     /// The next write begins format 4, in which consecutive commands share one record.
     fn on_members_upgraded(&mut self) {
-        if let Format::Single(log) = &mut self.format {
+        if let Writer::Single(log) = &mut self.writer {
             log.is_upgraded = true;
         }
     }

@@ -22,7 +22,7 @@ use crate::options::{Identity, Options};
 use crate::snapshots::Snapshots;
 use crate::snapshots::format::{Header, Name};
 use crate::wal::Wal;
-use crate::wal::create::Vacant;
+use crate::wal::create::EmptyDir;
 use crate::wal::recovered::Recovered;
 
 /// The backup to restore, and the time of the restore.
@@ -99,9 +99,9 @@ pub(super) fn restore_from(
     let last = source.snapshot().last;
     let salt = fingerprint(backup, founders, identity.cluster_id);
     let cluster_id = successor_id(identity.cluster_id, salt);
-    let vacant = Vacant::claim(dir, Identity { cluster_id, ..identity }, options)?;
+    let empty = EmptyDir::lock(dir, Identity { cluster_id, ..identity }, options)?;
     // The snapshot of an interrupted restore of another backup could hide this one.
-    Snapshots::new(Arc::clone(&options.disk), dir, cluster_id).set_unusable_aside()?;
+    Snapshots::new(Arc::clone(&options.disk), dir, cluster_id).quarantine_unusable()?;
 
     let membership = Arc::new(founders.clone());
     let mut state = State::initial(Arc::clone(&membership));
@@ -111,12 +111,12 @@ pub(super) fn restore_from(
 
     let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
     let header = Header { first_cluster_id: cluster_id, snapshot };
-    let path = dir.join(Name::Whole(last).file());
+    let path = dir.join(Name::Complete(last).file());
     let temporary = dir.join(Name::Building(last).file());
     let mut writer = BackupWriter::begin(Arc::clone(&options.disk), &path, temporary, header)?;
     writer.copy(source)?;
     writer.finish_checked(source.len_bytes(), source.check())?;
-    Ok(vacant.fill(founders, state)?)
+    Ok(empty.create_log(founders, state)?)
 }
 
 /// Returns a checksum of everything on which the founders must agree.

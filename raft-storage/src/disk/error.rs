@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 /// A failed file operation.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("cannot {verb} {}{}: {source}{}", file.display(), self.place(), self.advice())]
+#[error("cannot {verb} {}{}: {source}{}", file.display(), self.position(), self.advice())]
 pub struct DiskError {
     /// The operation, as a verb.
     pub verb: &'static str,
@@ -29,9 +29,9 @@ impl DiskError {
         Self { verb, file: file.into(), offset, source: Arc::new(source) }
     }
 
-    fn place(&self) -> String {
-        let has_place = self.offset > 0 || ["read", "write"].contains(&self.verb);
-        if has_place { format!(" at byte {}", self.offset) } else { String::new() }
+    fn position(&self) -> String {
+        let has_position = self.offset > 0 || ["read", "write"].contains(&self.verb);
+        if has_position { format!(" at byte {}", self.offset) } else { String::new() }
     }
 
     fn advice(&self) -> &'static str {

@@ -51,7 +51,7 @@ impl Disk for RealDisk {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         // A missing volume must not pass for an empty disk.
-        dir.ancestors().take_while(|it| !it.exists()).try_for_each(check_vacant)?;
+        dir.ancestors().take_while(|it| !it.exists()).try_for_each(check_not_link)?;
         let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
         // Kontiki only creates files with UTF-8 names, so skip all others.
         let utf8_names =
@@ -63,7 +63,7 @@ impl Disk for RealDisk {
         if dir.is_dir() {
             return Ok(());
         }
-        check_vacant(dir)?;
+        check_not_link(dir)?;
         let parent = match dir.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             Some(_) | None => Path::new("."),
@@ -95,7 +95,7 @@ impl Disk for RealDisk {
 }
 
 /// Fails if a link stands in the place of a directory that does not exist.
-fn check_vacant(dir: &Path) -> io::Result<()> {
+fn check_not_link(dir: &Path) -> io::Result<()> {
     // The components lack a trailing slash, with which the link would be followed.
     let Ok(target) = fs::read_link(dir.components().as_path()) else { return Ok(()) };
     let reason = format!(

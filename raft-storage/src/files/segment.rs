@@ -11,7 +11,7 @@
 //!    40  cluster id                     u64   from when the log was created
 //!    48  node id                        u64
 //!    56  disk incarnation               u64
-//!    64  the state of the log before the first batch of this segment: see checkpoint.rs
+//!    64  the state of the log before the first batch of this segment: see format/state/encoding.rs
 //!        zeros, then a CRC-32C of all preceding bytes in the last four bytes of the header
 //! ```
 //!

@@ -284,9 +284,9 @@ mod tests {
 
     #[test]
     fn distinguishes_unknown_kinds_and_groups_from_damage() {
-        for (place, value) in [(12, 6), (13, 4), (14, 1)] {
+        for (offset, value) in [(12, 6), (13, 4), (14, 1)] {
             let (mut bytes, _) = Frame::new(Kind::Truncate, LogPosition::ZERO, b"").encode();
-            bytes[place] = value;
+            bytes[offset] = value;
             let check = crc(&bytes[4..]);
             bytes[..4].copy_from_slice(&check.to_le_bytes());
             assert_eq!(Frame::decode(&bytes), Err(FrameError::Unknown));

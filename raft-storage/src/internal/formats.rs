@@ -198,7 +198,7 @@ fn seal_file(bytes: &mut [u8], magic: [u8; 8]) {
 }
 
 fn put(bytes: &mut [u8], offset: usize, number: &[u8]) {
-    if let Some(place) = bytes.get_mut(offset..offset + number.len()) {
-        place.copy_from_slice(number);
+    if let Some(field) = bytes.get_mut(offset..offset + number.len()) {
+        field.copy_from_slice(number);
     }
 }

@@ -19,7 +19,7 @@
 //! Three properties follow. Collection may copy entries and remove segments in any order, and may
 //! be interrupted anywhere (`collect.rs`). It never moves a vote or a tombstone, so it cannot lose
 //! or reorder one. And damage can only make entries disappear, so a repair has one rule
-//! (`repair.rs`).
+//! (`repair/shared/replica.rs`).
 
 pub(crate) mod catalog;
 pub(crate) mod catalog_file;
@@ -53,10 +53,10 @@ impl SharedLog {
         }
         root.iter().for_each(|write| self.write(self.files.root(), write));
         groups.iter().for_each(|write| self.add(write));
-        if self.draft.is_empty() {
+        if self.pending.is_empty() {
             return Ok(());
         }
-        self.write_draft(store)?;
+        self.write_pending(store)?;
         store.end_reached_repair(self.root_last())?;
         self.collect(store)
     }

@@ -38,7 +38,7 @@ use crate::options::{OnDamage, Options, StateKept};
 use crate::repair::tail::make_tail_durable;
 use crate::repair::{Opened, snapshot_damage};
 use crate::snapshots::groups::{SnapshotDirs, dir_of};
-use replay::Survey;
+use replay::SharedReplay;
 
 /// Opens a locked directory with a shared log. `repairs` describes the faults of the meta files, and
 /// gets a description of each repair.
@@ -53,55 +53,55 @@ pub(crate) fn open(
     let disk = &*options.disk;
     let identity = meta.first_identity();
     let files = GroupFiles::new(Arc::clone(&options.disk), dir, identity);
-    let mut survey = Survey::read(disk, dir, &meta, Access::ReadWrite)?;
+    let mut replay = SharedReplay::read(disk, dir, &meta, Access::ReadWrite)?;
     let lost_snapshots = match options.state_kept {
-        StateKept::InSnapshot => survey.lost_snapshots(files.snapshot_dirs(), chosen)?,
+        StateKept::InSnapshot => replay.lost_snapshots(files.snapshot_dirs(), chosen)?,
         StateKept::Elsewhere => BTreeMap::new(),
     };
     if options.on_damage == OnDamage::Refuse
-        && let Some(damage) = survey.first_damage(dir).or(lost_snapshots.values().next().cloned())
+        && let Some(damage) = replay.first_damage(dir).or(lost_snapshots.values().next().cloned())
     {
         return Err(OpenError::Corrupt(damage));
     }
-    repairs.extend(survey.faults.iter().map(|(name, state)| format!("{name} is {state}")));
-    repairs.extend(survey.damage.values().map(|Damage { file, offset, reason, .. }| {
+    repairs.extend(replay.faults.iter().map(|(name, state)| format!("{name} is {state}")));
+    repairs.extend(replay.damage.values().map(|Damage { file, offset, reason, .. }| {
         let file = file.display();
         format!("{file} is damaged at byte {offset}: {reason}. It was renamed to *.damaged")
     }));
     let damaged =
-        survey.repair(&lost_snapshots, files.snapshot_dirs(), &mut meta, disk, dir, repairs)?;
+        replay.repair(&lost_snapshots, files.snapshot_dirs(), &mut meta, disk, dir, repairs)?;
 
-    let number = survey.bookmark.segment;
-    survey.remove_unused(dir, options)?;
-    let newest = survey.found.last().filter(|found| found.segment.number == number);
+    let number = replay.checkpoint.segment;
+    replay.remove_unused(dir, options)?;
+    let newest = replay.found.last().filter(|found| found.segment.number == number);
     if let Some(newest) = newest {
-        repairs.extend(make_tail_durable(newest, &survey.tail)?);
+        repairs.extend(make_tail_durable(newest, &replay.tail)?);
     }
     let preallocator = Preallocator::new(dir, options)?;
-    let (segment, end) = match newest.filter(|_| !survey.damage.contains_key(&number)) {
+    let (segment, end) = match newest.filter(|_| !replay.damage.contains_key(&number)) {
         Some(newest) => (Arc::clone(&newest.segment), newest.end),
         None => {
             let space = preallocator.take(SECTOR_BYTES as u64, options.first_bytes())?;
             let segment = Arc::new(segments::publish(disk, dir, space, identity, number + 1)?);
-            survey.index.space().add(Arc::clone(&segment));
+            replay.index.space().add(Arc::clone(&segment));
             (segment, 1)
         }
     };
     let mut store = Store::new(dir, options, lock, preallocator, meta, segment, end);
-    *files.index() = survey.index;
+    *files.index() = replay.index;
     files.serve_root();
-    let mut log = SharedLog::new(files, survey.catalog, survey.bookmark.generation);
+    let mut log = SharedLog::new(files, replay.catalog, replay.checkpoint.generation);
     log.damaged = damaged;
     log.write_catalog(&store)?;
     store.mark_synced(log.catalog.batch)?;
     store.end_reached_repair(log.root_last())?;
     // The conversion may have been interrupted. It is durable now.
-    let old = survey.names.iter().filter(|name| segment::number_in(name).is_some());
+    let old = replay.names.iter().filter(|name| segment::number_in(name).is_some());
     store.preallocator.remove(old.map(|name| dir.join(name)));
-    log.quarantine(&mut store, &survey.damage.into_keys().collect())?;
+    log.quarantine(&mut store, &replay.damage.into_keys().collect())?;
     log.collect(&mut store)?;
     log.remove_unmarked_snapshots(&store)?;
-    Ok(Opened { log, store, segments: survey.found.len() })
+    Ok(Opened { log, store, segments: replay.found.len() })
 }
 
 impl SharedLog {
@@ -109,7 +109,7 @@ impl SharedLog {
     fn quarantine(&mut self, store: &mut Store, numbers: &BTreeSet<u64>) -> Result<(), WalError> {
         let is_damaged = |usage: &Usage| numbers.contains(&usage.segment.number);
         while self.copy(BATCH_BYTES, |_| 0, is_damaged)? {
-            self.write_draft(store)?;
+            self.write_pending(store)?;
         }
         let unused = self.files.index().space().take_unused();
         for segment in unused {
@@ -137,7 +137,7 @@ impl SharedLog {
     }
 }
 
-impl Survey {
+impl SharedReplay {
     /// Returns the damage of each marked snapshot. Verifies headers and trailers, but no blocks.
     fn lost_snapshots(
         &self,
@@ -177,7 +177,7 @@ impl Survey {
             if lost_snapshot.is_some() {
                 replica.replace_snapshot(id, dirs, &meta.founders)?;
             }
-            repairs.push(words(id.group, lost_snapshot, last, &replica.state));
+            repairs.push(describe(id.group, lost_snapshot, last, &replica.state));
             let log = &replica.state.log;
             self.index.keep(id.group, log.base().index, log.last_index());
             // The root has its target in the meta files. It must be durable before the catalog.
@@ -196,7 +196,7 @@ impl Survey {
     fn remove_unused(&self, dir: &Path, options: &Options) -> Result<(), DiskError> {
         for name in &self.names {
             if [NEXT_NAME, catalog_file::TEMPORARY_NAME].contains(&name.as_str())
-                || segments::number_in(name).is_some_and(|number| number > self.bookmark.segment)
+                || segments::number_in(name).is_some_and(|number| number > self.checkpoint.segment)
             {
                 remove_file(&*options.disk, &dir.join(name))?;
             }
@@ -206,7 +206,7 @@ impl Survey {
 }
 
 /// Describes the repair of a group for operators.
-fn words(group: GroupId, snapshot: Option<&Damage>, last: LogPosition, now: &State) -> String {
+fn describe(group: GroupId, snapshot: Option<&Damage>, last: LogPosition, now: &State) -> String {
     let loss = snapshot.map_or("entries".to_owned(), |Damage { file, reason, .. }| {
         format!("its snapshot {} ({reason})", file.display())
     });

@@ -45,9 +45,7 @@ pub(crate) fn open(
     let stale = !repairs.is_empty();
     let mut is_planned = false;
     let (found, state, map) = loop {
-        if meta.repair.is_some() {
-            repair::execute(&mut meta, dir, options)?;
-        }
+        repair::execute(&mut meta, dir, options)?;
         let damaged = match verify(&meta, dir, options)? {
             Ok(verified) => break verified,
             Err(damaged) => damaged,
@@ -61,7 +59,7 @@ pub(crate) fn open(
         meta.generation += 1;
         meta.write(disk, dir)?;
     };
-    let Sound { found, tail, names } = found;
+    let Verified { found, tail, names } = found;
     let last = found.last().expect("replay fails for a log without segments");
     repairs.extend(make_tail_durable(last, &tail)?);
     if stale {
@@ -108,7 +106,7 @@ impl SingleLog {
 }
 
 /// The result of verifying an undamaged log.
-struct Sound {
+struct Verified {
     found: Vec<ReplayedSegment>,
     tail: Tail,
     names: Vec<String>,
@@ -121,7 +119,7 @@ fn verify(
     meta: &Meta,
     dir: &Path,
     options: &Options,
-) -> Result<Result<(Sound, State, Map), Box<DamagedLog>>, OpenError> {
+) -> Result<Result<(Verified, State, Map), Box<DamagedLog>>, OpenError> {
     let disk = &*options.disk;
     let names = list_dir(disk, dir)?;
     let mut replay = Replay::new(disk, dir, meta, Access::ReadWrite);
@@ -137,7 +135,7 @@ fn verify(
                 (None, StateKept::InSnapshot) => snapshot_damage(&snapshots, &state)?,
             };
             match snapshot_damage {
-                None => return Ok(Ok((Sound { found, tail, names }, state, map))),
+                None => return Ok(Ok((Verified { found, tail, names }, state, map))),
                 Some(damage) => {
                     DamagedLog { damage, is_log_intact: true, state, first, found, names }
                 }

@@ -19,7 +19,7 @@ pub(super) struct Directory {
     first_cluster_id: u64,
     /// The snapshots being built. They must not be removed.
     busy: Mutex<BTreeSet<PathBuf>>,
-    /// The number of the newest incoming transfer. Older transfers are aborted.
+    /// The generation of the newest incoming transfer. Older transfers are aborted.
     receiving: Mutex<u64>,
 }
 
@@ -75,13 +75,13 @@ impl Directory {
         self.busy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn turn(&self) -> MutexGuard<'_, u64> {
+    pub(super) fn generation(&self) -> MutexGuard<'_, u64> {
         self.receiving.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn next_turn(&self) -> u64 {
-        let mut turn = self.turn();
-        *turn += 1;
-        *turn
+    pub(super) fn next_generation(&self) -> u64 {
+        let mut generation = self.generation();
+        *generation += 1;
+        *generation
     }
 }

@@ -24,7 +24,7 @@ const HEADER_BYTES_MAX: usize = 16 << 20;
 /// A snapshot file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
-    Whole(LogPosition),
+    Complete(LogPosition),
     Building(LogPosition),
     /// The last entry and the transfer id.
     Receiving(LogPosition, u64),
@@ -34,7 +34,7 @@ impl Name {
     pub(crate) fn file(&self) -> String {
         let stem = |last: &LogPosition| format!("{:016x}-{:016x}", last.index.0, last.term.0);
         match self {
-            Self::Whole(last) => format!("{}.snap", stem(last)),
+            Self::Complete(last) => format!("{}.snap", stem(last)),
             Self::Building(last) => format!("{}.snap.tmp", stem(last)),
             Self::Receiving(last, transfer) => format!("{}-{transfer:x}.part", stem(last)),
         }
@@ -47,7 +47,7 @@ impl Name {
         let index = Index(numbers.next()??);
         let last = LogPosition { index, term: Term(numbers.next()??) };
         let found = match ending {
-            "snap" => Self::Whole(last),
+            "snap" => Self::Complete(last),
             "snap.tmp" => Self::Building(last),
             "part" => Self::Receiving(last, numbers.next()??),
             _ => return None,
@@ -149,7 +149,7 @@ pub(crate) fn seal(block: &mut [u8], salt: u32, number: u64) {
 }
 
 /// Returns whether a block is valid.
-pub(crate) fn is_sound(block: &[u8], salt: u32, number: u64) -> bool {
+pub(crate) fn is_valid(block: &[u8], salt: u32, number: u64) -> bool {
     block.len() > BLOCK_HEAD_BYTES
         && u32_at(block, 4) as usize == block.len() - BLOCK_HEAD_BYTES
         && u32_at(block, 0) == crc(&block[4..]) ^ salt ^ number as u32
@@ -179,8 +179,8 @@ impl Trailer {
     }
 
     pub(crate) fn decode(bytes: &[u8; TRAILER_BYTES]) -> Option<Self> {
-        let is_sound = bytes[..8] == END_MAGIC && u32_at(bytes, 20) == crc(&bytes[..20]);
-        is_sound.then(|| Self { len_bytes: u64_at(bytes, 8), check: u32_at(bytes, 16) })
+        let is_valid = bytes[..8] == END_MAGIC && u32_at(bytes, 20) == crc(&bytes[..20]);
+        is_valid.then(|| Self { len_bytes: u64_at(bytes, 8), check: u32_at(bytes, 16) })
     }
 }
 
@@ -188,7 +188,7 @@ impl Trailer {
 /// complete snapshot.
 pub(crate) fn end_of(name: &str) -> Option<LogPosition> {
     match Name::parse(name)? {
-        Name::Whole(last) => Some(last),
+        Name::Complete(last) => Some(last),
         Name::Building(_) | Name::Receiving(..) => None,
     }
 }
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn recognizes_only_canonical_snapshot_names() {
         let last = LogPosition { index: Index(10), term: Term(2) };
-        for name in [Name::Whole(last), Name::Building(last), Name::Receiving(last, 0x5eed)] {
+        for name in [Name::Complete(last), Name::Building(last), Name::Receiving(last, 0x5eed)] {
             assert_eq!(Name::parse(&name.file()), Some(name));
         }
         for name in [

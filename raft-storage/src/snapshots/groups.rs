@@ -48,7 +48,7 @@ impl SnapshotDirs {
     /// Returns the snapshots of a replica or of the root, without creating their directory.
     pub(crate) fn of(&self, replica: ReplicaId) -> Snapshots {
         let open = self.open().get(&replica).and_then(Weak::upgrade);
-        open.map(|place| Snapshots { place }).unwrap_or_else(|| {
+        open.map(|directory| Snapshots { directory }).unwrap_or_else(|| {
             let dir = dir_of(&self.dir, replica);
             Snapshots::new(Arc::clone(&self.disk), &dir, self.first_cluster_id)
         })
@@ -61,9 +61,9 @@ impl SnapshotDirs {
         let mut open = self.open();
         let known = open.entry(replica).or_default();
         // All writers of one directory must know of each other.
-        let place = known.upgrade().unwrap_or(snapshots.place);
-        *known = Arc::downgrade(&place);
-        Ok(Snapshots { place })
+        let directory = known.upgrade().unwrap_or(snapshots.directory);
+        *known = Arc::downgrade(&directory);
+        Ok(Snapshots { directory })
     }
 
     /// Forgets a removed replica, and returns the directory to delete.

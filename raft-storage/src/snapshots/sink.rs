@@ -10,7 +10,7 @@ use crate::error::SnapshotError;
 use crate::format::checksum::Crc32c;
 use crate::snapshots::directory::Directory;
 use crate::snapshots::format::{
-    BLOCK_BYTES, BLOCK_DATA_BYTES, BLOCK_HEAD_BYTES, Header, Name, Trailer, is_sound, salt_of, seal,
+    BLOCK_BYTES, BLOCK_DATA_BYTES, BLOCK_HEAD_BYTES, Header, Name, Trailer, is_valid, salt_of, seal,
 };
 use crate::snapshots::source::read_header;
 
@@ -19,7 +19,7 @@ const SYNC_BYTES: u64 = 1 << 20;
 
 /// A snapshot that is being written.
 pub(super) struct Sink {
-    place: Arc<Directory>,
+    directory: Arc<Directory>,
     path: PathBuf,
     last: LogPosition,
     file: Arc<dyn DiskFile>,
@@ -35,39 +35,38 @@ pub(super) struct Sink {
     /// The number of bytes written since the last sync.
     unsynced: u64,
     /// Determines what happens to the file when the sink is dropped.
-    fate: Fate,
+    on_drop: OnDrop,
 }
 
 #[derive(Clone, Copy)]
 enum Purpose {
     Build,
-    /// The offered length and checksum, and the number of the transfer.
+    /// The offered length and checksum, and the generation of the transfer.
     Receive {
         len_bytes: u64,
         check: u32,
-        turn: u64,
+        generation: u64,
     },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Published,
-    /// The file is kept, so that the transfer can resume later.
-    Kept,
-    Removed,
+enum OnDrop {
+    /// The file is published, or the transfer can resume later.
+    Keep,
+    Remove,
 }
 
 impl Sink {
     pub(super) fn building(
-        place: Arc<Directory>,
+        directory: Arc<Directory>,
         path: PathBuf,
         snapshot: &Snapshot,
     ) -> Result<Self, DiskError> {
-        let header = place.header(snapshot);
-        Self::begin(&place, &path, &header, Purpose::Build).inspect_err(|_| {
+        let header = directory.header(snapshot);
+        Self::begin(&directory, &path, &header, Purpose::Build).inspect_err(|_| {
             // Ignore the error: the next attempt overwrites the file.
-            let _ = place.disk.remove(&path);
-            place.busy().remove(&path);
+            let _ = directory.disk.remove(&path);
+            directory.busy().remove(&path);
         })
     }
 
@@ -75,61 +74,61 @@ impl Sink {
     /// rewritten unchanged: after a failed sync, the kernel may have dropped their dirty pages but
     /// still return their content, and the next sync would succeed without writing them.
     pub(super) fn receiving(
-        place: Arc<Directory>,
+        directory: Arc<Directory>,
         path: PathBuf,
         offer: &SnapshotOffer,
-        turn: u64,
+        generation: u64,
     ) -> Result<Self, DiskError> {
-        let header = place.header(&offer.snapshot);
+        let header = directory.header(&offer.snapshot);
         let (len_bytes, check) = (offer.len_bytes, offer.check);
-        let purpose = Purpose::Receive { len_bytes, check, turn };
-        let Ok(file) = place.disk.open(&path, Access::ReadWrite) else {
-            return Self::begin(&place, &path, &header, purpose);
+        let purpose = Purpose::Receive { len_bytes, check, generation };
+        let Ok(file) = directory.disk.open(&path, Access::ReadWrite) else {
+            return Self::begin(&directory, &path, &header, purpose);
         };
         match read_header(&*file, &path) {
             Ok((found, bytes)) if found == header => {
-                let mut sink = Self::new(&place, &path, &header, file, &bytes, purpose);
+                let mut sink = Self::new(&directory, &path, &header, file, &bytes, purpose);
                 write_full(&*sink.file, &bytes, 0)
                     .map_err(|error| sink.error("write", 0, error))?;
                 sink.resume()?;
                 Ok(sink)
             }
-            Ok(_) | Err(_) => Self::begin(&place, &path, &header, purpose),
+            Ok(_) | Err(_) => Self::begin(&directory, &path, &header, purpose),
         }
     }
 
     fn begin(
-        place: &Arc<Directory>,
+        directory: &Arc<Directory>,
         path: &Path,
         header: &Header,
         purpose: Purpose,
     ) -> Result<Self, DiskError> {
         let error = |verb| move |error| DiskError::new(verb, path, 0, error);
-        let file = place.disk.create(path).map_err(error("create"))?;
+        let file = directory.disk.create(path).map_err(error("create"))?;
         let bytes = header.encode();
         write_full(&*file, &bytes, 0).map_err(error("write"))?;
         if let Purpose::Receive { .. } = purpose {
             // The transfer can then resume after a power cut.
             file.sync_data().map_err(error("sync"))?;
-            place.sync_dir()?;
+            directory.sync_dir()?;
         }
-        Ok(Self::new(place, path, header, file, &bytes, purpose))
+        Ok(Self::new(directory, path, header, file, &bytes, purpose))
     }
 
     fn new(
-        place: &Arc<Directory>,
+        directory: &Arc<Directory>,
         path: &Path,
         header: &Header,
         file: Arc<dyn DiskFile>,
         header_bytes: &[u8],
         purpose: Purpose,
     ) -> Self {
-        let fate = match purpose {
-            Purpose::Build => Fate::Removed,
-            Purpose::Receive { .. } => Fate::Kept,
+        let on_drop = match purpose {
+            Purpose::Build => OnDrop::Remove,
+            Purpose::Receive { .. } => OnDrop::Keep,
         };
         Self {
-            place: Arc::clone(place),
+            directory: Arc::clone(directory),
             path: path.to_owned(),
             last: header.snapshot.last,
             file,
@@ -140,7 +139,7 @@ impl Sink {
             block: vec![0; BLOCK_HEAD_BYTES],
             check: Crc32c::new(),
             unsynced: 0,
-            fate,
+            on_drop,
         }
     }
 
@@ -153,7 +152,7 @@ impl Sink {
             let offset = self.end();
             let read = read_stored(&*self.file, &mut bytes, offset)
                 .map_err(|error| self.error("read", offset, error))?;
-            if read != BLOCK_BYTES || !is_sound(&bytes, self.salt, self.blocks) {
+            if read != BLOCK_BYTES || !is_valid(&bytes, self.salt, self.blocks) {
                 break;
             }
             write_full(&*self.file, &bytes, offset)
@@ -198,17 +197,17 @@ impl Sink {
         self.file.sync_data().map_err(|error| {
             // The unsynced data may still be readable, and a second sync could succeed although it
             // is lost.
-            self.fate = Fate::Removed;
+            self.on_drop = OnDrop::Remove;
             self.error("sync", 0, error)
         })
     }
 
     fn append(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
-        self.check_turn()?;
+        self.check_not_replaced()?;
         if let Purpose::Receive { len_bytes, .. } = self.purpose
             && self.len_bytes() + bytes.len() as u64 > len_bytes
         {
-            self.fate = Fate::Removed;
+            self.on_drop = OnDrop::Remove;
             return Err(self.not_offered("it is longer than offered"));
         }
         while !bytes.is_empty() {
@@ -223,7 +222,7 @@ impl Sink {
     }
 
     fn finish(&mut self) -> Result<(), SnapshotError> {
-        self.check_turn()?;
+        self.check_not_replaced()?;
         let len_bytes = self.len_bytes();
         let mut offset = self.end();
         if self.block.len() > BLOCK_HEAD_BYTES {
@@ -235,7 +234,7 @@ impl Sink {
             && trailer != (Trailer { len_bytes, check })
         {
             // Any of the blocks may be wrong, so the transfer must start over.
-            self.fate = Fate::Removed;
+            self.on_drop = OnDrop::Remove;
             return Err(self.not_offered("its length or checksum differs"));
         }
         write_full(&*self.file, &trailer.encode(), offset)
@@ -243,17 +242,17 @@ impl Sink {
         let end = offset + trailer.encode().len() as u64;
         self.file.set_len(end).map_err(|error| self.error("resize", end, error))?;
         self.sync()?;
-        let target = self.place.dir.join(Name::Whole(self.last).file());
-        let renamed = self.place.disk.rename(&self.path, &target);
+        let target = self.directory.dir.join(Name::Complete(self.last).file());
+        let renamed = self.directory.disk.rename(&self.path, &target);
         renamed.map_err(|error| self.error("rename", 0, error))?;
-        self.fate = Fate::Published;
-        Ok(self.place.sync_dir()?)
+        self.on_drop = OnDrop::Keep;
+        Ok(self.directory.sync_dir()?)
     }
 
     /// Fails if a newer transfer has started, so that two transfers never write to the same file.
-    fn check_turn(&self) -> Result<(), SnapshotError> {
+    fn check_not_replaced(&self) -> Result<(), SnapshotError> {
         match self.purpose {
-            Purpose::Receive { turn, .. } if turn != *self.place.turn() => {
+            Purpose::Receive { generation, .. } if generation != *self.directory.generation() => {
                 Err(SnapshotError::Replaced { file: self.path.clone() })
             }
             Purpose::Receive { .. } | Purpose::Build => Ok(()),
@@ -286,12 +285,12 @@ impl SnapshotSink for Sink {
 impl Drop for Sink {
     fn drop(&mut self) {
         if let Purpose::Build = self.purpose {
-            self.place.busy().remove(&self.path);
+            self.directory.busy().remove(&self.path);
         }
         // A transfer that was replaced no longer owns the file.
-        if self.fate == Fate::Removed
-            && self.check_turn().is_ok()
-            && let Err(error) = self.place.disk.remove(&self.path)
+        if self.on_drop == OnDrop::Remove
+            && self.check_not_replaced().is_ok()
+            && let Err(error) = self.directory.disk.remove(&self.path)
         {
             tracing::debug!(
                 file = %self.path.display(),

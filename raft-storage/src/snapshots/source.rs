@@ -12,7 +12,7 @@ use crate::format::preamble::FORMAT;
 use crate::format::sector::SECTOR_BYTES;
 use crate::snapshots::format::{
     BLOCK_BYTES, BLOCK_DATA_BYTES, BLOCK_HEAD_BYTES, Header, HeaderError, TRAILER_BYTES, Trailer,
-    blocks_bytes, is_sound, salt_of,
+    blocks_bytes, is_valid, salt_of,
 };
 
 /// A complete snapshot. The file stays open, so it can be read to the end even after a newer
@@ -95,7 +95,7 @@ impl SnapshotFile {
         let mut crc32c = Crc32c::new();
         let mut bytes = Vec::new();
         for number in 0..self.blocks() {
-            self.read_block(number, &mut bytes)?;
+            self.read_block(&*self.file, number, &mut bytes)?;
             crc32c.update(&bytes[BLOCK_HEAD_BYTES..]);
         }
         if crc32c.finish() != self.trailer.check {
@@ -122,17 +122,13 @@ impl SnapshotFile {
                 let end = self.start + blocks_bytes(self.trailer.len_bytes);
                 read_trailer(&device, &self.path, self.header.snapshot.last, end)?;
             }
-            self.read_block_of(&device, number, bytes)
+            self.read_block(&device, number, bytes)
         };
         scrub().inspect_err(|_| self.file.uncache(i64::MAX as u64))
     }
 
     /// Reads a block, including its header, and verifies it.
-    fn read_block(&self, number: u64, bytes: &mut Vec<u8>) -> Result<(), SnapshotError> {
-        self.read_block_of(&*self.file, number, bytes)
-    }
-
-    fn read_block_of(
+    fn read_block(
         &self,
         file: &dyn DiskFile,
         number: u64,
@@ -144,7 +140,7 @@ impl SnapshotFile {
         bytes.resize(length, 0);
         let read = read_stored(file, bytes, offset)
             .map_err(|error| DiskError::new("read", &self.path, offset, error))?;
-        if read != length || !is_sound(bytes, self.salt, number) {
+        if read != length || !is_valid(bytes, self.salt, number) {
             let reason = "the block is not what was written";
             return Err(damage(&self.path, self.header.snapshot.last, offset, reason));
         }
@@ -173,7 +169,7 @@ impl SnapshotSource for SnapshotFile {
             let number = at / BLOCK_DATA_BYTES as u64;
             if block.number != Some(number) {
                 block.number = None;
-                self.read_block(number, &mut block.bytes)?;
+                self.read_block(&*self.file, number, &mut block.bytes)?;
                 block.number = Some(number);
             }
             let within = BLOCK_HEAD_BYTES + (at % BLOCK_DATA_BYTES as u64) as usize;

@@ -28,7 +28,7 @@ use crate::logs::single::map::Map;
 use crate::options::{Identity, Options};
 use crate::snapshots::format::Name;
 use crate::wal::recovered::Recovered;
-use crate::wal::{Format, Wal};
+use crate::wal::{Wal, Writer};
 
 const FIRST_SEGMENT: u64 = 1;
 /// The marker of a deleted log.
@@ -81,12 +81,12 @@ impl Wal {
         options: &Options,
     ) -> Result<(Self, Recovered), CreateError> {
         let state = State::initial(Arc::new(membership.clone()));
-        Ok(Vacant::claim(dir, identity, options)?.fill(membership, state)?)
+        Ok(EmptyDir::lock(dir, identity, options)?.create_log(membership, state)?)
     }
 
     /// Returns true if nothing was written since the log was created: no term, vote or entry.
     pub fn is_unused(&self) -> bool {
-        matches!(&self.format, Format::Single(log) if log.state.batch == 0)
+        matches!(&self.writer, Writer::Single(log) if log.state.batch == 0)
     }
 
     /// Removes an [unused](Self::is_unused) log, so that another one can be created in its
@@ -113,16 +113,16 @@ impl Wal {
 }
 
 /// A locked directory without a log.
-pub(crate) struct Vacant<'a> {
+pub(crate) struct EmptyDir<'a> {
     dir: &'a Path,
     identity: Identity,
     options: &'a Options,
     lock: Box<dyn DiskLock>,
 }
 
-impl<'a> Vacant<'a> {
+impl<'a> EmptyDir<'a> {
     /// Creates and locks the directory, and removes the remains of an interrupted attempt.
-    pub(crate) fn claim(
+    pub(crate) fn lock(
         dir: &'a Path,
         identity: Identity,
         options: &'a Options,
@@ -141,7 +141,7 @@ impl<'a> Vacant<'a> {
     }
 
     /// Creates a log that begins in the state `before`.
-    pub(crate) fn fill(
+    pub(crate) fn create_log(
         self,
         founders: &Membership,
         before: State,
@@ -173,7 +173,7 @@ impl<'a> Vacant<'a> {
         map.add_segment(Arc::clone(&segment));
         let end = segment.start;
         let store = Store::new(dir, options, lock, preallocator, meta, segment, end);
-        let wal = Wal::new(store, Format::Single(Box::new(SingleLog::new(header.before, map))));
+        let wal = Wal::new(store, Writer::Single(Box::new(SingleLog::new(header.before, map))));
         let recovered = Recovered::of(&wal, Vec::new());
         Ok((wal, recovered))
     }

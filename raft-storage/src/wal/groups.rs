@@ -3,7 +3,7 @@
 use kontiki_core::{GroupId, ReplicaId, SavedReplica};
 
 use crate::error::WalError;
-use crate::wal::{Format, Wal};
+use crate::wal::{Wal, Writer};
 
 /// The groups of a log, without the root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct SavedGroups {
 impl Wal {
     /// Returns the durable state of the other groups. Takes time in proportion to their number.
     pub fn saved_groups(&self) -> SavedGroups {
-        let Format::Shared(log) = &self.format else { return SavedGroups::default() };
+        let Writer::Shared(log) = &self.writer else { return SavedGroups::default() };
         let mut saved = SavedGroups { damaged: log.damaged.clone(), ..Default::default() };
         for (&group, slot) in &log.catalog.slots {
             saved.tombstones.extend(slot.tombstone.map(|member| ReplicaId { group, member }));
@@ -41,12 +41,12 @@ impl Wal {
     /// Returns an error if the disk fails or the snapshot has a newer format.
     pub fn repair_snapshot(&mut self, id: ReplicaId) -> Result<Option<SavedReplica>, WalError> {
         self.check_usable()?;
-        let Self { format: Format::Shared(log), store, .. } = self else { return Ok(None) };
+        let Self { writer: Writer::Shared(log), store, .. } = self else { return Ok(None) };
         let Some(replica) = log.without_unusable_snapshot(id, &store.meta.founders)? else {
             return Ok(None);
         };
         log.update_replica(id.group, |old| old.clone_from(&replica));
-        let written = log.write_draft(store).and_then(|()| log.collect(store));
+        let written = log.write_pending(store).and_then(|()| log.collect(store));
         self.poison_on_error(written)?;
         Ok(replica.into_saved(id.group))
     }

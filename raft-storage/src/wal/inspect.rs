@@ -15,13 +15,13 @@ use crate::error::{Damage, OpenError, SnapshotError};
 use crate::files::meta::{Copies, Copy, Meta, NAMES};
 use crate::format::sector::SECTOR_BYTES;
 use crate::format::state::State;
-use crate::repair::shared::replay::Survey;
+use crate::repair::shared::replay::SharedReplay;
 use crate::repair::single::replay::{Failure, Replay};
 use crate::repair::tail::{ReplayedSegment, Tail};
 use crate::snapshots::SnapshotFile;
 use crate::snapshots::format::end_of;
 use crate::wal::create::holds_batches;
-use files::Files;
+use files::OtherFiles;
 use report::{
     EntryReport, HardStateReport, LogReport, MembershipReport, MetaCopyReport, Report,
     SegmentReport, SnapshotReport, Verdict,
@@ -93,14 +93,14 @@ fn examine_once(disk: &dyn Disk, dir: &Path, scope: Scope) -> Result<Report, Ope
     let names = list_dir(disk, dir)?;
     // A state machine with files of its own needs no snapshot.
     let mut files =
-        Files { snapshots: vec![(dir.to_owned(), LogPosition::ZERO)], catalogs: vec![] };
+        OtherFiles { snapshots: vec![(dir.to_owned(), LogPosition::ZERO)], catalogs: vec![] };
     let (state, found, ending) = if meta.has_groups() {
-        match Survey::read(disk, dir, meta, Access::Read) {
-            Ok(survey) => {
-                let ending = survey.first_damage(dir).map_or(Ok(survey.tail.clone()), Err);
-                files.snapshots = survey.marked_snapshots(dir);
-                files.catalogs.clone_from(&survey.faults);
-                (survey.root(), survey.found, ending)
+        match SharedReplay::read(disk, dir, meta, Access::Read) {
+            Ok(replay) => {
+                let ending = replay.first_damage(dir).map_or(Ok(replay.tail.clone()), Err);
+                files.snapshots = replay.marked_snapshots(dir);
+                files.catalogs.clone_from(&replay.faults);
+                (replay.root(), replay.found, ending)
             }
             Err(OpenError::VoteLost(damage)) => {
                 (State::initial(Arc::clone(&meta.founders)), Vec::new(), Err(damage))

@@ -10,7 +10,7 @@ use crate::files::store::lock_dir;
 use crate::options::{Identity, Options, Owner};
 use crate::repair::{Opened, shared, single};
 use crate::wal::recovered::Recovered;
-use crate::wal::{Format, Wal};
+use crate::wal::{Wal, Writer};
 
 impl Wal {
     /// Opens the log of `owner` and verifies every byte of it. The recovered state is durable.
@@ -71,11 +71,11 @@ impl Wal {
         let (wal, segments) = if meta.has_groups() {
             let Opened { log, store, segments } =
                 shared::open(dir, options, chosen, meta, lock, &mut repairs)?;
-            (Self::new(store, Format::Shared(Box::new(log))), segments)
+            (Self::new(store, Writer::Shared(Box::new(log))), segments)
         } else {
             let Opened { log, store, segments } =
                 single::open(dir, options, meta, lock, &mut repairs)?;
-            (Self::new(store, Format::Single(Box::new(log))), segments)
+            (Self::new(store, Writer::Single(Box::new(log))), segments)
         };
         let recovered = wal.report_opened(repairs, segments);
         Ok((wal, recovered))

@@ -29,7 +29,7 @@ pub(crate) const TEMPORARY_NAME: &str = "catalog.tmp";
 
 /// The position in the log at which a catalog file was written.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bookmark {
+pub(crate) struct Checkpoint {
     /// The number of times the file was written. The copy with the higher number is used.
     pub(crate) generation: u64,
     pub(crate) segment: u64,
@@ -45,10 +45,10 @@ pub(crate) fn write(
     disk: &dyn Disk,
     dir: &Path,
     incarnation: u64,
-    bookmark: Bookmark,
+    checkpoint: Checkpoint,
     catalog: &mut Catalog,
 ) -> Result<u64, DiskError> {
-    let Bookmark { generation, segment, sectors, end, is_closed } = bookmark;
+    let Checkpoint { generation, segment, sectors, end, is_closed } = checkpoint;
     let mut bytes = vec![0; PREAMBLE_BYTES];
     preamble::put_format(&mut bytes, MAGIC, FORMAT_SHARED);
     let numbers = [incarnation, generation, catalog.batch, segment, sectors, end, is_closed.into()];
@@ -74,8 +74,8 @@ pub(crate) fn read(
     dir: &Path,
     incarnation: u64,
     faults: &mut Vec<(&'static str, &'static str)>,
-) -> Result<(Bookmark, Catalog), OpenError> {
-    let mut newest: Option<(Bookmark, Vec<u8>)> = None;
+) -> Result<(Checkpoint, Catalog), OpenError> {
+    let mut newest: Option<(Checkpoint, Vec<u8>)> = None;
     for name in NAMES {
         let file = dir.join(name);
         let bytes = match read_file(disk, &file, u64::MAX) {
@@ -91,22 +91,22 @@ pub(crate) fn read(
         {
             return Err(OpenError::NewerFormat { file, found, known: FORMAT_SHARED });
         }
-        match bookmark_of(&bytes, incarnation) {
-            Some(bookmark) => {
-                let copy = (bookmark, bytes);
+        match checkpoint_of(&bytes, incarnation) {
+            Some(checkpoint) => {
+                let copy = (checkpoint, bytes);
                 newest = newest.into_iter().chain([copy]).max_by_key(|(it, _)| it.generation);
             }
             None => faults.push((name, "damaged")),
         }
     }
-    let decoded = newest.and_then(|(bookmark, bytes)| Some((bookmark, catalog_of(&bytes)?)));
+    let decoded = newest.and_then(|(checkpoint, bytes)| Some((checkpoint, catalog_of(&bytes)?)));
     decoded.ok_or_else(|| {
         OpenError::VoteLost(Damage::new(dir.join(NAMES[0]), 0, "no copy of the catalog is valid"))
     })
 }
 
 /// Returns `None` if the file is damaged.
-fn bookmark_of(bytes: &[u8], incarnation: u64) -> Option<Bookmark> {
+fn checkpoint_of(bytes: &[u8], incarnation: u64) -> Option<Checkpoint> {
     let (checked, check) = bytes.split_last_chunk()?;
     let head = checked.get(..ROWS_OFFSET)?;
     let numbers = [24, 32, 40, 48, 56, 64].map(|offset| u64_at(head, offset));
@@ -116,10 +116,10 @@ fn bookmark_of(bytes: &[u8], incarnation: u64) -> Option<Bookmark> {
         && u64_at(head, 16) == incarnation
         && numbers.iter().all(|number| *number <= NUMBER_MAX)
         && (1..=sectors).contains(&end);
-    is_valid.then_some(Bookmark { generation, segment, sectors, end, is_closed: closed != 0 })
+    is_valid.then_some(Checkpoint { generation, segment, sectors, end, is_closed: closed != 0 })
 }
 
-/// Decodes the rows of a file that has a valid bookmark.
+/// Decodes the rows of a file that has a valid checkpoint.
 fn catalog_of(bytes: &[u8]) -> Option<Catalog> {
     let mut catalog = Catalog::default();
     catalog.apply(u64_at(bytes, 32), &bytes[ROWS_OFFSET..bytes.len() - 4])?;

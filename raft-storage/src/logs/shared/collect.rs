@@ -19,7 +19,7 @@ const STEP_BYTES: u64 = 256 << 10;
 pub(crate) const BATCH_BYTES: u64 = 4 << 20;
 
 impl SharedLog {
-    /// Adds copies to a draft of `own_bytes`, if the log approaches its limit.
+    /// Adds copies to a pending batch of `own_bytes`, if the log approaches its limit.
     pub(super) fn add_copies(&mut self, store: &Store, own_bytes: u64) -> Result<(), WalError> {
         let size = self.full_segment_bytes(store);
         // The newest segment counts once it is half used, so that the work is done when it is full.
@@ -47,12 +47,12 @@ impl SharedLog {
             if !self.copy(BATCH_BYTES, |live_bytes| 2 * live_bytes + spared, is_sparse)? {
                 return Ok(());
             }
-            self.write_draft(store)?;
+            self.write_pending(store)?;
         }
     }
 
-    /// Adds about `budget` bytes of live entries of the `selected` segments to the draft, but no more
-    /// than it takes to shrink the log to `limit(live bytes)`. Returns true if it added any.
+    /// Adds about `budget` bytes of live entries of the `selected` segments to the pending batch, but
+    /// no more than it takes to shrink the log to `limit(live bytes)`. Returns true if it added any.
     pub(crate) fn copy(
         &mut self,
         mut budget: u64,
@@ -79,7 +79,7 @@ impl SharedLog {
         }
         drop(index);
         for run in &runs {
-            run.read(|replica, entry| self.draft.entry(replica, &entry))?;
+            run.read(|replica, entry| self.pending.entry(replica, &entry))?;
         }
         Ok(runs.iter().any(|run| !run.entries.is_empty()))
     }

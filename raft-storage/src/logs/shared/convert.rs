@@ -50,8 +50,8 @@ impl SharedLog {
         while next <= last {
             let mut entries = Vec::new();
             reader::read(&single.map, next, last, BATCH_BYTES as usize, &mut entries)?;
-            entries.iter().for_each(|entry| log.draft.entry(root, entry));
-            log.write_draft(store)?;
+            entries.iter().for_each(|entry| log.pending.entry(root, entry));
+            log.write_pending(store)?;
             next = Index(next.0 + entries.len() as u64);
         }
         log.write_catalog(store)?;

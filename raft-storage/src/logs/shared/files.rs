@@ -15,7 +15,7 @@ use crate::disk::Disk;
 use crate::error::{Damage, WalError};
 use crate::files::segment::Segment;
 use crate::files::stream::{Stop, Stream};
-use crate::logs::shared::index::{EntryIndex, Wanted};
+use crate::logs::shared::index::{EntryIndex, SegmentRead};
 use crate::logs::shared::record::{Record, Subject};
 use crate::options::Identity;
 use crate::snapshots::Snapshots;
@@ -147,7 +147,7 @@ impl LogReader for GroupReader {
     }
 }
 
-impl Wanted {
+impl SegmentRead {
     /// Reads the entries in order.
     pub(crate) fn read(&self, mut sink: impl FnMut(ReplicaId, Entry)) -> Result<(), WalError> {
         let mut stream = Stream::new(&self.segment, 0);

@@ -1,4 +1,4 @@
-//! The place of every live entry, in 12 bytes each, and the live bytes of every segment.
+//! The location of every live entry, in 12 bytes each, and the live bytes of every segment.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -11,17 +11,17 @@ use crate::files::segment::Segment;
 use crate::format::sector::DATA_BYTES;
 use crate::logs::shared::record::HEADER_BYTES;
 
-/// The place of an entry. Its address is its stream offset plus the *origin* of its segment, a
-/// number that exists only in memory.
+/// The location of an entry. Its address is its stream offset plus the *origin* of its segment,
+/// a number that exists only in memory.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, packed(4))]
-pub(crate) struct Place {
+pub(crate) struct Location {
     pub(crate) address: u64,
     pub(crate) payload_bytes: u32,
 }
 
-impl Place {
-    /// The place of an entry that was not found yet. A segment has its header at this address.
+impl Location {
+    /// The location of an entry that was not found yet. A segment has its header at this address.
     const UNKNOWN: Self = Self { address: 0, payload_bytes: 0 };
 
     fn is_known(self) -> bool {
@@ -35,7 +35,7 @@ impl Place {
 
 /// Entries to read from one segment: the replica, the index and the stream offset of each.
 #[derive(Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct SegmentRead {
     pub(crate) segment: Arc<Segment>,
     pub(crate) entries: Vec<(ReplicaId, Index, u64)>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct EntryIndex {
 struct Log {
     member: NodeId,
     base: Index,
-    places: VecDeque<Place>,
+    locations: VecDeque<Location>,
     live_bytes: u64,
 }
 
@@ -84,10 +84,10 @@ impl EntryIndex {
         &mut self.space
     }
 
-    /// Adds a log with entries up to `last`, whose places are unknown.
+    /// Adds a log with entries up to `last`, whose locations are unknown.
     pub(crate) fn create(&mut self, replica: ReplicaId, base: Index, last: Index) {
-        let places = vec![Place::UNKNOWN; (last.0 - base.0) as usize].into();
-        let log = Log { member: replica.member, base, places, live_bytes: 0 };
+        let locations = vec![Location::UNKNOWN; (last.0 - base.0) as usize].into();
+        let log = Log { member: replica.member, base, locations, live_bytes: 0 };
         self.logs.insert(replica.group, log);
     }
 
@@ -98,7 +98,7 @@ impl EntryIndex {
         *removed = member.generation().max(*removed);
         let found = ReplicaId { group, member: self.logs.get(&group)?.member };
         let log = self.is_removed(found).then(|| self.logs.remove(&group))??;
-        log.places.into_iter().for_each(|place| _ = self.space.release(place));
+        log.locations.into_iter().for_each(|location| _ = self.space.release(location));
         Some(found)
     }
 
@@ -110,36 +110,36 @@ impl EntryIndex {
     /// Removes the entries up to `base` and after `last`.
     pub(crate) fn keep(&mut self, group: GroupId, base: Index, last: Index) {
         let log = self.logs.get_mut(&group).expect("the replica exists");
-        let mut release = |place| log.live_bytes -= self.space.release(place);
+        let mut release = |location| log.live_bytes -= self.space.release(location);
         let count =
-            |index: Index| log.places.len().min(index.0.saturating_sub(log.base.0) as usize);
+            |index: Index| log.locations.len().min(index.0.saturating_sub(log.base.0) as usize);
         let (before, kept) = (count(base), count(last));
-        log.places.drain(kept..).for_each(&mut release);
-        log.places.drain(..before).for_each(&mut release);
+        log.locations.drain(kept..).for_each(&mut release);
+        log.locations.drain(..before).for_each(&mut release);
         log.base = base;
-        if log.places.len() < log.places.capacity() / 4 {
-            log.places.shrink_to(2 * log.places.len());
+        if log.locations.len() < log.locations.capacity() / 4 {
+            log.locations.shrink_to(2 * log.locations.len());
         }
     }
 
     /// Appends or moves consecutive entries. Their addresses are relative to the stream offset
     /// `start` of the newest segment.
-    pub(crate) fn put(&mut self, group: GroupId, first: Index, places: &[Place], start: u64) {
+    pub(crate) fn put(&mut self, group: GroupId, first: Index, locations: &[Location], start: u64) {
         let log = self.logs.get_mut(&group).expect("the replica exists");
         let origin = *self.space.segments.last_key_value().expect("a segment exists").0;
-        for (at, place) in ((first.0 - log.base.0 - 1) as usize..).zip(places) {
-            let place = Place { address: origin + start + place.address, ..*place };
-            match log.places.get_mut(at) {
-                Some(old) => log.live_bytes -= self.space.release(std::mem::replace(old, place)),
-                None => log.places.push_back(place),
+        for (at, location) in ((first.0 - log.base.0 - 1) as usize..).zip(locations) {
+            let location = Location { address: origin + start + location.address, ..*location };
+            match log.locations.get_mut(at) {
+                Some(old) => log.live_bytes -= self.space.release(std::mem::replace(old, location)),
+                None => log.locations.push_back(location),
             }
         }
-        let bytes = places.iter().map(|place| place.bytes()).sum::<u64>();
-        let last = first.0 + places.len() as u64 - 1;
+        let bytes = locations.iter().map(|location| location.bytes()).sum::<u64>();
+        let last = first.0 + locations.len() as u64 - 1;
         let usage = self.space.segments.get_mut(&origin).expect("a segment exists");
         let span = usage.spans.entry(group).or_insert(first.0..=last);
         *span = first.0.min(*span.start())..=last.max(*span.end());
-        usage.used_bytes = start + places.last().map_or(0, |place| place.address);
+        usage.used_bytes = start + locations.last().map_or(0, |location| location.address);
         usage.live_bytes += bytes;
         log.live_bytes += bytes;
         self.space.live_bytes += bytes;
@@ -148,8 +148,8 @@ impl EntryIndex {
     /// Returns the indexes of the entries that were not found, in ascending order.
     pub(crate) fn missing(&self, group: GroupId) -> impl Iterator<Item = Index> {
         let log = &self.logs[&group];
-        let places = (log.base.0 + 1..).zip(&log.places);
-        places.filter(|(_, place)| !place.is_known()).map(|(index, _)| Index(index))
+        let locations = (log.base.0 + 1..).zip(&log.locations);
+        locations.filter(|(_, location)| !location.is_known()).map(|(index, _)| Index(index))
     }
 
     /// Returns the entries of a [read](kontiki_core::LogReader::read).
@@ -159,7 +159,7 @@ impl EntryIndex {
         first: Index,
         last: Index,
         mut bytes_left: usize,
-    ) -> Result<Vec<Wanted>, WalError> {
+    ) -> Result<Vec<SegmentRead>, WalError> {
         let absent = |base: Index, count| WalError::Absent {
             index: first,
             first: base.next(),
@@ -168,23 +168,25 @@ impl EntryIndex {
         let log = self.logs.get(&replica.group).filter(|log| log.member == replica.member);
         let log = log.ok_or_else(|| absent(Index::ZERO, 0))?;
         let Some(skipped) = first.0.checked_sub(log.base.0 + 1) else { return Ok(Vec::new()) };
-        if skipped >= log.places.len() as u64 {
-            return Err(absent(log.base, log.places.len()));
+        if skipped >= log.locations.len() as u64 {
+            return Err(absent(log.base, log.locations.len()));
         }
-        let mut runs: Vec<Wanted> = Vec::new();
-        let places = log.places.range(skipped as usize..);
-        for (index, place) in (first.0..=last.max(first).0).map(Index).zip(places) {
-            let size = Entry::OVERHEAD_BYTES + place.payload_bytes as usize;
+        let mut runs: Vec<SegmentRead> = Vec::new();
+        let locations = log.locations.range(skipped as usize..);
+        for (index, location) in (first.0..=last.max(first).0).map(Index).zip(locations) {
+            let size = Entry::OVERHEAD_BYTES + location.payload_bytes as usize;
             if size > bytes_left && index != first {
                 break;
             }
             bytes_left = bytes_left.saturating_sub(size);
-            let found = self.space.segments.range(..=place.address).next_back();
+            let found = self.space.segments.range(..=location.address).next_back();
             let (origin, Usage { segment, .. }) = found.expect("a live entry has a segment");
-            let entry = (replica, index, place.address - origin);
+            let entry = (replica, index, location.address - origin);
             match runs.last_mut().filter(|run| run.segment.number == segment.number) {
                 Some(run) => run.entries.push(entry),
-                None => runs.push(Wanted { segment: Arc::clone(segment), entries: vec![entry] }),
+                None => {
+                    runs.push(SegmentRead { segment: Arc::clone(segment), entries: vec![entry] })
+                }
             }
         }
         Ok(runs)
@@ -192,7 +194,7 @@ impl EntryIndex {
 
     /// Returns live entries of the segment at `origin`, until they have used up `bytes_left`. The
     /// caller must move them: later calls do not return them again.
-    pub(super) fn take_live(&mut self, origin: u64, bytes_left: &mut u64) -> Wanted {
+    pub(super) fn take_live(&mut self, origin: u64, bytes_left: &mut u64) -> SegmentRead {
         let usage = self.space.segments.get_mut(&origin).expect("the segment exists");
         let addresses = origin..origin + stream_bytes(&usage.segment);
         let mut entries = Vec::new();
@@ -200,21 +202,21 @@ impl EntryIndex {
             && let Some((group, span)) = usage.spans.pop_first()
         {
             let Some(log) = self.logs.get(&group) else { continue };
-            let last = *span.end().min(&(log.base.0 + log.places.len() as u64));
+            let last = *span.end().min(&(log.base.0 + log.locations.len() as u64));
             for index in *span.start().max(&(log.base.0 + 1))..=last {
                 if *bytes_left == 0 {
                     usage.spans.insert(group, index..=last);
                     break;
                 }
-                let place = log.places[(index - log.base.0 - 1) as usize];
-                if addresses.contains(&{ place.address }) {
+                let location = log.locations[(index - log.base.0 - 1) as usize];
+                if addresses.contains(&{ location.address }) {
                     let replica = ReplicaId { group, member: log.member };
-                    entries.push((replica, Index(index), place.address - origin));
-                    *bytes_left = bytes_left.saturating_sub(place.bytes());
+                    entries.push((replica, Index(index), location.address - origin));
+                    *bytes_left = bytes_left.saturating_sub(location.bytes());
                 }
             }
         }
-        Wanted { segment: Arc::clone(&usage.segment), entries }
+        SegmentRead { segment: Arc::clone(&usage.segment), entries }
     }
 
     /// Returns the live bytes of each replica.
@@ -254,17 +256,17 @@ impl Space {
         taken.map(|usage| usage.segment).inspect(|it| self.bytes -= it.bytes()).collect()
     }
 
-    /// Records that an entry is no longer live at this place. Returns its size.
-    fn release(&mut self, place: Place) -> u64 {
-        if !place.is_known() {
+    /// Records that an entry is no longer live at this location. Returns its size.
+    fn release(&mut self, location: Location) -> u64 {
+        if !location.is_known() {
             return 0;
         }
-        let found = self.segments.range_mut(..=place.address).next_back();
+        let found = self.segments.range_mut(..=location.address).next_back();
         let (_, usage) = found.expect("a live entry has a segment");
-        usage.live_bytes -= place.bytes();
-        self.live_bytes -= place.bytes();
+        usage.live_bytes -= location.bytes();
+        self.live_bytes -= location.bytes();
         self.has_unused |= usage.live_bytes == 0;
-        place.bytes()
+        location.bytes()
     }
 }
 

@@ -5,7 +5,7 @@
 //!    8  member      u64: the replica on this host, or 0. Without one, the image ends here.
 //!   16  three parts, each after its length as u32:
 //!         `Founding::encode`; empty for the root
-//!         the state of the log; see checkpoint.rs
+//!         the state of the log; see format/state/encoding.rs
 //!         `Knowledge::encode`, with the repair target; empty if there is none
 //! ```
 //!
@@ -86,7 +86,7 @@ impl Slot {
             let log = &mut replica.state.log;
             log.push(log.last_index().next(), self.last.index, self.last.term);
             replica.state.hard_state.commit = self.commit;
-            replica.aim_at(None);
+            replica.merge_repair_target(None);
         }
         group
     }
@@ -166,11 +166,11 @@ impl Replica {
     /// Replaces the knowledge. Keeps an earlier repair target that is further.
     pub(super) fn remember(&mut self, knowledge: &Knowledge) {
         let earlier = std::mem::replace(&mut self.knowledge, knowledge.clone());
-        self.aim_at(earlier.repair_target);
+        self.merge_repair_target(earlier.repair_target);
     }
 
     /// Keeps the further of two repair targets, unless the log has reached it.
-    pub(crate) fn aim_at(&mut self, target: Option<RepairTarget>) {
+    pub(crate) fn merge_repair_target(&mut self, target: Option<RepairTarget>) {
         let targets = [self.knowledge.repair_target, target].into_iter().flatten();
         let furthest = targets.max_by_key(|target| target.last);
         self.knowledge.repair_target = furthest.filter(|it| it.last > self.state.log.last());

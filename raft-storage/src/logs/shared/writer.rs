@@ -10,9 +10,9 @@ use crate::files::store::Store;
 use crate::format::sector::{DATA_BYTES, SECTOR_BYTES, Sectors};
 use crate::format::state::State;
 use crate::logs::shared::catalog::{Catalog, Slots};
-use crate::logs::shared::catalog_file::{self, Bookmark};
+use crate::logs::shared::catalog_file::{self, Checkpoint};
 use crate::logs::shared::files::GroupFiles;
-use crate::logs::shared::index::Place;
+use crate::logs::shared::index::Location;
 use crate::logs::shared::record::Record;
 use crate::logs::shared::segments;
 use crate::logs::shared::slot::{Group, Replica, Slot};
@@ -28,17 +28,17 @@ pub(crate) struct SharedLog {
     catalog_bytes: u64,
     /// The groups that were repaired when the log was opened.
     pub(crate) damaged: Vec<GroupId>,
-    pub(super) draft: Draft,
+    pub(super) pending: PendingBatch,
 }
 
 /// The next batch. Its changes take effect once it is durable.
 #[derive(Debug, Default)]
-pub(crate) struct Draft {
+pub(crate) struct PendingBatch {
     sectors: Sectors,
     changes: Slots,
     edits: Vec<Edit>,
-    /// The places of all entries, relative to the start of the batch.
-    places: Vec<Place>,
+    /// The locations of all entries, relative to the start of the batch.
+    locations: Vec<Location>,
 }
 
 /// A change of the index.
@@ -51,7 +51,7 @@ enum Edit {
         base: Index,
         last: Index,
     },
-    /// Consecutive entries are at the next `count` places.
+    /// Consecutive entries are at the next `count` locations.
     Put {
         group: GroupId,
         first: Index,
@@ -59,7 +59,7 @@ enum Edit {
     },
 }
 
-impl Draft {
+impl PendingBatch {
     pub(crate) fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.edits.is_empty()
     }
@@ -68,7 +68,7 @@ impl Draft {
     pub(crate) fn entry(&mut self, replica: ReplicaId, entry: &Entry) {
         let address = self.sectors.stream_offset();
         let payload_bytes = Record::put_entry(replica, entry, &mut self.sectors);
-        self.places.push(Place { address, payload_bytes });
+        self.locations.push(Location { address, payload_bytes });
         match self.edits.last_mut() {
             Some(Edit::Put { group, first, count })
                 if *group == replica.group && first.0 + *count as u64 == entry.index.0 =>
@@ -83,8 +83,8 @@ impl Draft {
 impl SharedLog {
     /// Returns the writer of a log whose catalog files have this generation.
     pub(crate) fn new(files: GroupFiles, catalog: Catalog, generation: u64) -> Self {
-        let draft = Draft::default();
-        Self { files, catalog, generation, catalog_bytes: 0, damaged: Vec::new(), draft }
+        let pending = PendingBatch::default();
+        Self { files, catalog, generation, catalog_bytes: 0, damaged: Vec::new(), pending }
     }
 
     pub(crate) fn root_state(&self) -> State {
@@ -101,16 +101,16 @@ impl SharedLog {
         self.catalog.slots[&GroupId::ROOT].last
     }
 
-    /// Returns the state of a group after the changes of the draft.
+    /// Returns the state of a group after the changes of the pending batch.
     fn slot(&self, group: GroupId) -> Option<&Slot> {
-        self.draft.changes.get(&group).or_else(|| self.catalog.slots.get(&group))
+        self.pending.changes.get(&group).or_else(|| self.catalog.slots.get(&group))
     }
 
     /// Changes the image of a group.
     fn update<T>(&mut self, id: GroupId, change: impl FnOnce(&mut Group) -> T) -> T {
         let mut group = self.slot(id).map(Slot::group).unwrap_or_default();
         let result = change(&mut group);
-        self.draft.changes.insert(id, Slot::new(&group, self.catalog.batch + 1));
+        self.pending.changes.insert(id, Slot::new(&group, self.catalog.batch + 1));
         result
     }
 
@@ -122,7 +122,7 @@ impl SharedLog {
             let log = &replica.state.log;
             Edit::Keep { group: id, base: log.base().index, last: log.last_index() }
         });
-        self.draft.edits.push(edit);
+        self.pending.edits.push(edit);
     }
 
     pub(crate) fn add(&mut self, write: &GroupWrite) {
@@ -136,7 +136,7 @@ impl SharedLog {
                 assert!(!is_removed, "{id:?} was removed, and cannot be created");
                 assert_eq!(member, None, "{id:?} cannot be created beside another replica");
                 self.update(id.group, |group| group.replica = Some(Replica::new(id, founding)));
-                self.draft.edits.push(Edit::Create(id));
+                self.pending.edits.push(Edit::Create(id));
             }
             // Late work of a removed replica must not reach its successor, or lower the tombstone.
             _ if is_removed => {}
@@ -145,7 +145,7 @@ impl SharedLog {
                     group.tombstone = Some(id.member);
                     group.replica.take_if(|it| it.member.generation() <= id.member.generation());
                 });
-                self.draft.edits.push(Edit::Remove(id));
+                self.pending.edits.push(Edit::Remove(id));
             }
             _ if member != Some(id.member) => panic!("{id:?} is written before it is created"),
             GroupChange::Write(write) => self.write(id, write),
@@ -165,47 +165,47 @@ impl SharedLog {
                 let mut slot = slot.clone();
                 slot.last.index = last;
                 slot.commit = commit;
-                self.draft.changes.insert(group, slot);
-                write.entries.iter().for_each(|entry| self.draft.entry(id, entry));
+                self.pending.changes.insert(group, slot);
+                write.entries.iter().for_each(|entry| self.pending.entry(id, entry));
             }
             None => {
-                // New entries replace the places of truncated ones. The rest is removed afterwards.
-                write.entries.iter().for_each(|entry| self.draft.entry(id, entry));
+                // New entries replace the locations of truncated ones. The rest is removed afterwards.
+                write.entries.iter().for_each(|entry| self.pending.entry(id, entry));
                 self.update_replica(group, |replica| replica.write(write));
             }
         }
     }
 
-    /// Ends the draft with its rows, writes and syncs it, and applies it.
-    pub(crate) fn write_draft(&mut self, store: &mut Store) -> Result<(), WalError> {
-        let mut draft = std::mem::take(&mut self.draft);
+    /// Ends the pending batch with its rows, writes and syncs it, and applies it.
+    pub(crate) fn write_pending(&mut self, store: &mut Store) -> Result<(), WalError> {
+        let mut pending = std::mem::take(&mut self.pending);
         let batch = self.catalog.batch + 1;
-        let before_rows = draft.sectors.stream_offset() / DATA_BYTES as u64;
+        let before_rows = pending.sectors.stream_offset() / DATA_BYTES as u64;
         let mut rows = Vec::new();
-        let first = self.catalog.put_rows(&draft.changes, store.end + before_rows, &mut rows);
-        Record::put_rows(batch, first, &rows, &mut draft.sectors);
-        if store.end + draft.sectors.count() > store.segment.sectors {
-            self.add_segment(store, draft.sectors.count())?;
+        let first = self.catalog.put_rows(&pending.changes, store.end + before_rows, &mut rows);
+        Record::put_rows(batch, first, &rows, &mut pending.sectors);
+        if store.end + pending.sectors.count() > store.segment.sectors {
+            self.add_segment(store, pending.sectors.count())?;
         }
         let start = store.end;
-        draft.sectors.seal(store.segment.salt, start, batch);
-        store.write_batch(draft.sectors.bytes())?;
-        store.end += draft.sectors.count();
+        pending.sectors.seal(store.segment.salt, start, batch);
+        store.write_batch(pending.sectors.bytes())?;
+        store.end += pending.sectors.count();
         store.preallocator.report_used(store.end, store.segment.sectors);
 
-        let changes = std::mem::take(&mut draft.changes);
+        let changes = std::mem::take(&mut pending.changes);
         self.catalog.on_durable(changes, start + before_rows, store.end);
-        self.edit_index(store, &draft, start * DATA_BYTES as u64);
-        draft.sectors.clear();
-        self.draft.sectors = draft.sectors;
+        self.edit_index(store, &pending, start * DATA_BYTES as u64);
+        pending.sectors.clear();
+        self.pending.sectors = pending.sectors;
         Ok(())
     }
 
-    fn edit_index(&self, store: &Store, draft: &Draft, start: u64) {
-        let mut places = &draft.places[..];
+    fn edit_index(&self, store: &Store, pending: &PendingBatch, start: u64) {
+        let mut locations = &pending.locations[..];
         let mut removed = Vec::new();
         let mut index = self.files.index();
-        for edit in &draft.edits {
+        for edit in &pending.edits {
             match *edit {
                 Edit::Create(replica) => index.create(replica, Index::ZERO, Index::ZERO),
                 Edit::Remove(replica) => {
@@ -214,9 +214,9 @@ impl SharedLog {
                 }
                 Edit::Keep { group, base, last } => index.keep(group, base, last),
                 Edit::Put { group, first, count } => {
-                    let (now, later) = places.split_at(count);
+                    let (now, later) = locations.split_at(count);
                     index.put(group, first, now, start);
-                    places = later;
+                    locations = later;
                 }
             }
         }
@@ -248,17 +248,20 @@ impl SharedLog {
     }
 
     pub(crate) fn write_catalog(&mut self, store: &Store) -> Result<(), DiskError> {
-        self.write_bookmark(store, self.next_bookmark(store))
+        self.write_checkpoint(store, self.next_checkpoint(store))
     }
 
     /// Writes the catalog files for the last time. No damage of a segment can lose a vote then.
     pub(crate) fn close(&mut self, store: &mut Store) -> Result<(), DiskError> {
-        self.write_bookmark(store, Bookmark { is_closed: true, ..self.next_bookmark(store) })?;
+        self.write_checkpoint(
+            store,
+            Checkpoint { is_closed: true, ..self.next_checkpoint(store) },
+        )?;
         store.mark_synced(self.catalog.batch)
     }
 
-    fn next_bookmark(&self, store: &Store) -> Bookmark {
-        Bookmark {
+    fn next_checkpoint(&self, store: &Store) -> Checkpoint {
+        Checkpoint {
             generation: self.generation + 1,
             segment: store.segment.number,
             sectors: store.segment.sectors,
@@ -267,11 +270,11 @@ impl SharedLog {
         }
     }
 
-    fn write_bookmark(&mut self, store: &Store, bookmark: Bookmark) -> Result<(), DiskError> {
+    fn write_checkpoint(&mut self, store: &Store, checkpoint: Checkpoint) -> Result<(), DiskError> {
         let (incarnation, catalog) = (store.meta.identity.incarnation, &mut self.catalog);
         self.catalog_bytes =
-            catalog_file::write(&*store.disk, &store.dir, incarnation, bookmark, catalog)?;
-        self.generation = bookmark.generation;
+            catalog_file::write(&*store.disk, &store.dir, incarnation, checkpoint, catalog)?;
+        self.generation = checkpoint.generation;
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
 //! Reads a whole shared log without changing it: first the state, then the entries.
 //!
 //! The state is the catalog, plus the rows of the later batches. The last batch is *torn* under the
-//! conditions of `single/replay.rs`. Any other incomplete batch is damaged, and needs later rows that cover
-//! it. Without them the newest votes are unknown.
+//! conditions of `single/replay.rs`. Any other incomplete batch is damaged, and needs later rows that
+//! cover it. Without them the newest votes are unknown.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,11 +18,11 @@ use crate::files::stream::{Stop, Stream};
 use crate::format::sector::{DATA_BYTES, SECTOR_BYTES, SectorState, stamp_of};
 use crate::format::state::State;
 use crate::logs::shared::catalog::Catalog;
-use crate::logs::shared::catalog_file::{self, Bookmark};
-use crate::logs::shared::index::{EntryIndex, Place};
+use crate::logs::shared::catalog_file::{self, Checkpoint};
+use crate::logs::shared::index::{EntryIndex, Location};
 use crate::logs::shared::record::{HEADER_BYTES, Subject};
 use crate::logs::shared::segments;
-use crate::repair::shared::scan::{Found, Scan};
+use crate::repair::shared::scan::{IntactRecord, Scan};
 use crate::repair::tail::{ReplayedSegment, Tail};
 use crate::snapshots::groups::dir_of;
 
@@ -32,8 +32,8 @@ const LOST_ENTRIES_MAX: u64 = 1 << 24;
 
 /// The content of a shared log.
 #[derive(Debug)]
-pub(crate) struct Survey {
-    pub(super) bookmark: Bookmark,
+pub(crate) struct SharedReplay {
+    pub(super) checkpoint: Checkpoint,
     pub(super) catalog: Catalog,
     pub(super) index: EntryIndex,
     /// The names of all files.
@@ -49,7 +49,7 @@ pub(crate) struct Survey {
 /// The logs whose entries are looked for.
 type Logs = BTreeMap<GroupId, (NodeId, TermRuns)>;
 
-impl Survey {
+impl SharedReplay {
     /// Reads the log in `dir`. Fails with [`OpenError::VoteLost`] if its state is unknown.
     pub(crate) fn read(
         disk: &dyn Disk,
@@ -59,9 +59,10 @@ impl Survey {
     ) -> Result<Self, OpenError> {
         let identity = meta.first_identity();
         let mut faults = Vec::new();
-        let (bookmark, catalog) = catalog_file::read(disk, dir, identity.incarnation, &mut faults)?;
-        let mut survey = Self {
-            bookmark,
+        let (checkpoint, catalog) =
+            catalog_file::read(disk, dir, identity.incarnation, &mut faults)?;
+        let mut replay = Self {
+            checkpoint,
             catalog,
             index: EntryIndex::default(),
             names: list_dir(disk, dir)?,
@@ -71,23 +72,23 @@ impl Survey {
             tail: Tail::Clean,
         };
         // A later segment has no batches yet.
-        let numbers = survey.names.iter().filter_map(|name| segments::number_in(name));
-        let mut numbers: Vec<u64> = numbers.filter(|number| *number < bookmark.segment).collect();
+        let numbers = replay.names.iter().filter_map(|name| segments::number_in(name));
+        let mut numbers: Vec<u64> = numbers.filter(|number| *number < checkpoint.segment).collect();
         numbers.sort_unstable();
 
-        let newest = segments::open(disk, dir, identity, bookmark.segment, access)?;
+        let newest = segments::open(disk, dir, identity, checkpoint.segment, access)?;
         // A file that was shortened has lost sectors, which may have been used.
-        let newest = newest.map(|segment| Segment { sectors: bookmark.sectors, ..segment });
-        let path = dir.join(segments::name(bookmark.segment));
+        let newest = newest.map(|segment| Segment { sectors: checkpoint.sectors, ..segment });
+        let path = dir.join(segments::name(checkpoint.segment));
         let (last_batch, end) = match &newest {
-            Some(segment) => survey.read_state(segment)?,
-            None if bookmark.is_closed => (bookmark.end, bookmark.end),
+            Some(segment) => replay.read_state(segment)?,
+            None if checkpoint.is_closed => (checkpoint.end, checkpoint.end),
             None => {
                 return Err(OpenError::VoteLost(Damage::new(path, 0, "the segment is missing")));
             }
         };
-        let (batch, synced) = (survey.catalog.batch, meta.synced.batch);
-        if batch < synced || bookmark.segment < meta.synced.segment {
+        let (batch, synced) = (replay.catalog.batch, meta.synced.batch);
+        if batch < synced || checkpoint.segment < meta.synced.segment {
             let reason = format!("the log ends with batch {batch}, but was synced further");
             return Err(OpenError::VoteLost(Damage::new(path, end * SECTOR_BYTES as u64, reason)));
         }
@@ -97,19 +98,19 @@ impl Survey {
             older.extend(segments::open(disk, dir, identity, number, access)?);
         }
         let room = older.iter().chain(&newest).map(|it| it.bytes() / HEADER_BYTES as u64).sum();
-        let logs = survey.create_logs(room).ok_or_else(|| {
+        let logs = replay.create_logs(room).ok_or_else(|| {
             let reason = "the logs of the groups have far more entries than the segments can hold";
             OpenError::VoteLost(Damage::new(dir.join(catalog_file::NAMES[0]), 0, reason))
         })?;
         for segment in older {
-            survey.read_entries(segment.sectors, segment, &logs, meta)?;
+            replay.read_entries(segment.sectors, segment, &logs, meta)?;
         }
         if let Some(segment) = newest {
-            let found = survey.read_entries(end, segment, &logs, meta)?;
+            let found = replay.read_entries(end, segment, &logs, meta)?;
             found.last_batch = last_batch;
             found.end = end;
         }
-        Ok(survey)
+        Ok(replay)
     }
 
     /// Returns the state of the root, with the number of the last batch.
@@ -134,10 +135,10 @@ impl Survey {
         })
     }
 
-    /// Applies the rows after the bookmark. Returns the first sector of the last batch, and the
+    /// Applies the rows after the checkpoint. Returns the first sector of the last batch, and the
     /// sector after it.
     fn read_state(&mut self, segment: &Segment) -> Result<(u64, u64), OpenError> {
-        let mut start = self.bookmark.end;
+        let mut start = self.checkpoint.end;
         let mut end = start;
         let mut stream = Stream::new(segment, 0);
         while end < segment.sectors {
@@ -183,7 +184,7 @@ impl Survey {
         self.damage.entry(segment.number).or_insert_with(|| found.clone());
 
         let mut scan = Scan::new(segment, start, segment.sectors);
-        while let Some(Found { record, rows, .. }) = scan.next()? {
+        while let Some(IntactRecord { record, rows, .. }) = scan.next()? {
             if let Subject::Rows { batch, first } = record.subject
                 && (first..=batch).contains(&wanted)
             {
@@ -191,14 +192,14 @@ impl Survey {
             }
         }
         // The damaged sectors were never used if no batch began here, and none is after them.
-        let mut is_unused = self.bookmark.is_closed || stream.state(start)? == SectorState::Zero;
+        let mut is_unused = self.checkpoint.is_closed || stream.state(start)? == SectorState::Zero;
         for sector in start..segment.sectors {
             is_unused = is_unused && !matches!(stream.state(sector)?, SectorState::Written(_));
         }
         if is_unused { Ok(None) } else { Err(OpenError::VoteLost(found)) }
     }
 
-    /// Adds every log to the index, without places. Returns `None` if they have too many entries for
+    /// Adds every log to the index, without locations. Returns `None` if they have too many entries for
     /// segments with this much `room`.
     fn create_logs(&mut self, room: u64) -> Option<Logs> {
         let mut left = room + LOST_ENTRIES_MAX;
@@ -232,7 +233,7 @@ impl Survey {
         if !segments::has_header(&segment, meta.first_identity())? {
             scan.damage = Some((0, "the header or the length of the segment is wrong"));
         }
-        while let Some(Found { record, stream_offset, .. }) = scan.next()? {
+        while let Some(IntactRecord { record, stream_offset, .. }) = scan.next()? {
             let Subject::Entry(replica) = record.subject else {
                 found.batches += 1;
                 found.end = scan.sector();
@@ -244,8 +245,8 @@ impl Survey {
                 found.span = Some((found.span.map_or(position, |(first, _)| first), position));
             }
             if is_live(logs, replica, position) {
-                let place = Place { address: 0, payload_bytes: record.frame.payload_bytes };
-                self.index.put(replica.group, position.index, &[place], stream_offset);
+                let location = Location { address: 0, payload_bytes: record.frame.payload_bytes };
+                self.index.put(replica.group, position.index, &[location], stream_offset);
             }
         }
         if let Some((offset, reason)) = scan.damage {
@@ -269,7 +270,7 @@ fn read_batch(stream: &mut Stream<'_>, number: u64) -> Result<Vec<u8>, Stop> {
     stream.require_stamp(stamp_of(number));
     loop {
         let offset = stream.offset();
-        let found = Found::read(stream)?;
+        let found = IntactRecord::read(stream)?;
         match found.record.subject {
             Subject::Entry(_) => {}
             Subject::Rows { batch, .. } if batch == number => return Ok(found.rows),

@@ -34,7 +34,7 @@ impl Replica {
             }
             self.state.log.compact(at(&self.state.log, index));
         }
-        self.fall_back_from(last);
+        self.record_former_end(last);
     }
 
     /// Continues without the marked snapshot: from a newer one, or with an empty log and the
@@ -52,14 +52,14 @@ impl Replica {
                 self.state = State { hard_state: *hard_state, ..State::initial(Arc::new(first)) }
             }
         }
-        self.fall_back_from(last);
+        self.record_former_end(last);
     }
 
     /// Records that the log has reached `last` before.
-    fn fall_back_from(&mut self, last: LogPosition) {
+    fn record_former_end(&mut self, last: LogPosition) {
         let HardState { commit, .. } = &mut self.state.hard_state;
         *commit = self.state.log.last_index().min(*commit);
-        self.aim_at(Some(RepairTarget { last }));
+        self.merge_repair_target(Some(RepairTarget { last }));
     }
 
     /// Continues without the marked snapshot, which is unusable. `founders` are those of the root.
@@ -70,7 +70,7 @@ impl Replica {
         founders: &Membership,
     ) -> Result<(), DiskError> {
         let snapshots = dirs.of(id);
-        snapshots.set_unusable_aside()?;
+        snapshots.quarantine_unusable()?;
         let newer = snapshots.newest_from(self.state.snapshot)?;
         if newer.is_some() {
             dirs.create(id)?;

@@ -11,14 +11,14 @@ use crate::logs::shared::record::{Record, Subject};
 
 /// An intact record.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct IntactRecord {
     pub(super) record: Record,
     pub(super) stream_offset: u64,
     /// The payload of a record with rows. Empty for an entry.
     pub(super) rows: Vec<u8>,
 }
 
-impl Found {
+impl IntactRecord {
     /// Reads and verifies the next record. After the rows, moves to the start of the next batch.
     pub(super) fn read(stream: &mut Stream<'_>) -> Result<Self, Stop> {
         let stream_offset = stream.stream_offset();
@@ -55,10 +55,10 @@ impl<'a> Scan<'a> {
         self.stream.sector()
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Found>, DiskError> {
+    pub(super) fn next(&mut self) -> Result<Option<IntactRecord>, DiskError> {
         while self.sector() < self.end {
             let start = self.sector();
-            match Found::read(&mut self.stream) {
+            match IntactRecord::read(&mut self.stream) {
                 Ok(found) => {
                     self.is_between_batches = matches!(found.record.subject, Subject::Rows { .. });
                     return Ok(Some(found));

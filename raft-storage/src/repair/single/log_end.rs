@@ -109,16 +109,14 @@ fn scan_newest_segment(
     let salt = Salt::new(meta.identity.incarnation, number);
     let sectors = length / SECTOR_BYTES as u64;
     let segment = Arc::new(Segment { file, path: path.clone(), number, salt, start, sectors });
-    let scan = match found.last() {
+    let damaged = found.last().filter(|found| found.segment.number == number);
+    let scan = match damaged {
         // The damaged batch starts here.
-        Some(found) if found.segment.number == number => {
-            Scan::starting(found.end, state.batch + 1, Gap::Allowed)
-        }
-        Some(_) | None => Scan::starting(start, before, Gap::Used),
+        Some(found) => Scan::starting(found.end, state.batch + 1, Gap::Allowed),
+        None => Scan::starting(start, before, Gap::Used),
     };
-    let is_same_segment = found.last().is_some_and(|found| found.segment.number == number);
     let scan = scan.run(&segment)?;
-    if scan.is_unused && is_same_segment && state.batch >= meta.synced.batch {
+    if scan.is_unused && damaged.is_some() && state.batch >= meta.synced.batch {
         // There is no data where the next batch would start, and no sector of a later batch. The
         // damaged sectors were never used.
         return Ok(Some(LogEnd::of(state)));

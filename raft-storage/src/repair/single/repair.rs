@@ -93,10 +93,10 @@ pub(crate) fn plan(
     // An earlier repair target may be later than the end of this log.
     let repair_target =
         meta.repair_target.map_or(ending.last, |repair_target| repair_target.last.max(ending.last));
-    let words = words(&damage, kind, repair_target, snapshot.as_ref().map(|it| it.last));
+    let description = describe(&damage, kind, repair_target, snapshot.as_ref().map(|it| it.last));
     meta.repair_target = Some(RepairTarget { last: repair_target });
     meta.repair = Some(Repair { number, kind, promise: ending.promise, snapshot });
-    Ok(vec![words])
+    Ok(vec![description])
 }
 
 /// Returns whether the log can continue from its intact part and the given snapshot.
@@ -120,7 +120,7 @@ fn can_continue(
 }
 
 /// Describes a planned repair for operators.
-fn words(
+fn describe(
     damage: &Damage,
     kind: RepairKind,
     repair_target: LogPosition,
@@ -140,7 +140,7 @@ fn words(
     )
 }
 
-/// Executes the planned repair until the log is readable again.
+/// Executes the planned repair, if there is one, until the log is readable again.
 pub(crate) fn execute(meta: &mut Meta, dir: &Path, options: &Options) -> Result<(), DiskError> {
     let Some(repair) = meta.repair.clone() else { return Ok(()) };
     let disk = &*options.disk;
@@ -149,14 +149,14 @@ pub(crate) fn execute(meta: &mut Meta, dir: &Path, options: &Options) -> Result<
         listed.into_iter().filter_map(|name| Some((number_in(&name)?, name))).collect();
     segments.sort_unstable();
     segments.retain(|(number, _)| *number >= meta.first_segment);
-    Snapshots::new(Arc::clone(&options.disk), dir, meta.first_cluster_id).set_unusable_aside()?;
+    Snapshots::new(Arc::clone(&options.disk), dir, meta.first_cluster_id).quarantine_unusable()?;
     match repair.kind {
         RepairKind::Truncate { segment, end, .. } => {
             // An interrupted attempt may have created a later segment.
             meta.synced.segment = segment;
             for (number, name) in segments.iter().rev() {
                 if *number > segment {
-                    set_aside(disk, dir, name, repair.number)?;
+                    quarantine(disk, dir, name, repair.number)?;
                 } else if *number == segment {
                     truncate_segment(disk, dir, name, end, repair.number)?;
                 }
@@ -166,7 +166,7 @@ pub(crate) fn execute(meta: &mut Meta, dir: &Path, options: &Options) -> Result<
         RepairKind::Restart { segment } => {
             for (number, name) in &segments {
                 match *number < segment {
-                    true => set_aside(disk, dir, name, repair.number)?,
+                    true => quarantine(disk, dir, name, repair.number)?,
                     // Created by an interrupted attempt of this repair.
                     false => remove_file(disk, &dir.join(name))?,
                 }
@@ -182,7 +182,7 @@ fn quarantine_name(name: &str, number: u64) -> String {
 }
 
 /// Quarantines a segment: renames it so that it is no longer part of the log.
-fn set_aside(disk: &dyn Disk, dir: &Path, name: &str, number: u64) -> Result<(), DiskError> {
+fn quarantine(disk: &dyn Disk, dir: &Path, name: &str, number: u64) -> Result<(), DiskError> {
     let (source, target) = (dir.join(name), dir.join(quarantine_name(name, number)));
     match disk.open(&target, Access::Read) {
         // An interrupted attempt has already quarantined the original. This file was created by the

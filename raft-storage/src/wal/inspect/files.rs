@@ -12,14 +12,14 @@ use crate::snapshots::format::{Name, end_of};
 use crate::wal::inspect::report::Verdict;
 
 /// The files of a log besides its segments.
-pub(super) struct Files {
+pub(super) struct OtherFiles {
     /// The name and the state of each unusable copy of the catalog.
     pub(super) catalogs: Vec<(&'static str, &'static str)>,
     /// Each directory of snapshots, with the snapshot that the log needs from it, or zero.
     pub(super) snapshots: Vec<(PathBuf, LogPosition)>,
 }
 
-impl Files {
+impl OtherFiles {
     /// Returns the verdict for the first damaged file, if there is one.
     pub(super) fn first_fault(
         &self,
@@ -68,6 +68,6 @@ fn snapshot_fault(
             Ok(_) | Err(_) => {} // The node does not use this file.
         }
     }
-    let file = dir.join(Name::Whole(needed).file());
+    let file = dir.join(Name::Complete(needed).file());
     Ok((!is_found).then(|| Damage::new(file, 0, "the snapshot is missing")))
 }
