@@ -42,9 +42,36 @@
 //!   never reappear: replay processes all records in the order in which they were written.
 //! - `{term, vote, commit}` is one record, so a vote is never recovered without its term.
 //! - A change to any durable byte is detected and never mistaken for a torn write. The module
-//!   comment of `replay.rs` explains how the two are told apart, and names the one exception.
+//!   comment of `repair/single/replay.rs` explains how the two are told apart, and names the one
+//!   exception.
 //! - After the first failed write or sync, every later call fails with the same error.
 //! - Space is allocated before a batch is written, so a full disk never tears a batch.
+//!
+//! # Layers
+//!
+//! Each layer is a private module, and uses only the layers below it.
+//!
+//! | layer | responsibility |
+//! |---|---|
+//! | `backup` | writes and restores backups, and starts a new cluster from the log of one member |
+//! | `wal` | [`Wal`] and its reader: creates, opens, writes and inspects a log of either format |
+//! | `repair` | replays a log when it is opened, repairs damage, and scrubs |
+//! | `logs` | encodes batches and indexes entries: `single` for one group, `shared` for many |
+//! | `snapshots` | writes, reads and removes snapshot files |
+//! | `files` | the open directory: its lock, meta files, segments and preallocated space |
+//! | `format` | checksums, sectors, frames and the state of a log, without I/O |
+//! | `error`, `options` | the errors of the public calls; the identity and the settings |
+//! | `disk` | the [`Disk`] trait, and the file system of the operating system |
+//!
+//! One write takes this way through them:
+//!
+//! 1. `wal` receives the call of [`persist`](kontiki_core::LogStore::persist). It refuses the call if
+//!    an earlier write has failed, and otherwise passes it to the writer of the log's format.
+//! 2. `logs` checks that the writes fit the log, and encodes them as one batch. If the batch does not
+//!    fit the newest segment, it starts another segment in space that `files` has preallocated.
+//! 3. `format` divides the batch into sectors, and gives each a checksum for its position.
+//! 4. `files` appends the sectors to the segment, with one write and one sync of the `disk`.
+//! 5. `logs` adds the entries to its index. Readers see them from then on, and `persist` returns.
 //!
 //! # Files
 //!
@@ -79,11 +106,11 @@
 //!   +--------+--------+--------+--------+--------+--------+--------+
 //!            /          \
 //!   +-------+------+-------+--------------------------+
-//!   | check | tag  | stamp | 504 bytes of records     |   each sector: see sector.rs
+//!   | check | tag  | stamp | 504 bytes of records     |   each sector: see format/sector.rs
 //!   +-------+------+-------+--------------------------+
 //!   0       4      6       8                        512
 //!
-//!   the records of a batch, across all of its sectors: see frame.rs
+//!   the records of a batch, across all of its sectors: see format/frame.rs
 //!   +-----------+--------+--------+- -+------------+-------+--------+
 //!   | truncate? | entry  | entry  |   | hard state?| mark? | commit |  all but commit may repeat
 //!   +-----------+--------+--------+- -+------------+-------+--------+
@@ -99,8 +126,8 @@
 //! [`on_members_upgraded`](kontiki_core::LogStore::on_members_upgraded). Its meta files then have
 //! format 4, which earlier releases refuse.
 //!
-//! The segment header is described in `segment.rs`, the meta file in `meta.rs`, and snapshots in
-//! `snapshots.rs`.
+//! The segment header is described in `files/segment.rs`, the meta file in `files/meta.rs`, and
+//! snapshots in `snapshots.rs`.
 //!
 //! # Groups
 //!
@@ -126,7 +153,8 @@
 //!   fails if both catalogs are lost, or if the log was not closed and the damage is at its end: in
 //!   the last batch, or larger than a page and in the block of 64 KiB or 1 MiB that is being filled.
 //!
-//! The module comment of `shared.rs` explains the design, and the files in `shared/` the layouts.
+//! The module comment of `logs/shared.rs` explains the design, and the files in `logs/shared/` the
+//! layouts.
 //!
 //! # Snapshots
 //!
