@@ -45,7 +45,10 @@
 //!   comment of `repair/single/replay.rs` explains how the two are told apart, and names the one
 //!   exception.
 //! - After the first failed write or sync, every later call fails with the same error.
-//! - Space is allocated before a batch is written, so a full disk never tears a batch.
+//! - A full disk loses no acknowledged write. Space is allocated ahead, so the error usually occurs
+//!   before a batch is written. A copy-on-write file system, such as btrfs, ZFS or APFS, also needs new
+//!   space to overwrite, so a full disk can tear a batch there. [`Wal::open`] removes that batch like any
+//!   other incomplete last write, and needs free space to do so.
 //!
 //! # Layers
 //!

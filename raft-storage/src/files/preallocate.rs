@@ -1,6 +1,7 @@
 //! Preallocates the next segment: fills a file with zeros and syncs it before the writer needs it.
-//! Appends then never allocate disk blocks, so their syncs do not commit the file system's journal.
-//! A full disk is detected here, where it cannot tear a batch.
+//! On a file system that overwrites in place, appends then allocate no disk blocks. Their syncs do not
+//! commit its journal, and a full disk is detected here. A copy-on-write file system allocates for
+//! every write, so a full disk can tear a batch there, as a power cut can.
 //!
 //! Zeros cost time for each byte, and the journal for each sync. So while batches are large, the space
 //! is only reserved. It reads as zeros too, so a torn batch looks the same in both.

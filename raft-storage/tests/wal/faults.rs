@@ -132,21 +132,24 @@ fn completes_partial_writes_and_reads() {
 
 #[test]
 fn truncates_an_incomplete_write() {
-    let disk = SimDisk::new();
-    let mut wal = create(&disk);
-    wal.persist(&[write(1)]).expect("a healthy disk");
-    disk.inject(Operation::Write, 1, Fault::Short(512));
-    disk.inject(Operation::Write, 2, Fault::Error(Fault::IO));
-    wal.persist(&[write(2)]).expect_err("the rest failed");
-    drop(wal);
-    let (wal, recovered) = try_open(&disk).expect("an incomplete last write is not corruption");
-    assert!(
-        recovered.repairs[0].contains("removed a torn, never acknowledged batch at byte 1536"),
-        "{recovered:?}"
-    );
-    assert_eq!(model_of(&wal, &recovered).last(), 1);
-    drop(wal);
-    assert!(try_open(&disk).expect("a clean log").1.repairs.is_empty());
+    // A copy-on-write file system can run out of space in the middle of a batch.
+    for code in [Fault::IO, Fault::NO_SPACE] {
+        let disk = SimDisk::new();
+        let mut wal = create(&disk);
+        wal.persist(&[write(1)]).expect("a healthy disk");
+        disk.inject(Operation::Write, 1, Fault::Short(512));
+        disk.inject(Operation::Write, 2, Fault::Error(code));
+        wal.persist(&[write(2)]).expect_err("the rest failed");
+        drop(wal);
+        let (wal, recovered) = try_open(&disk).expect("an incomplete last write is not corruption");
+        assert!(
+            recovered.repairs[0].contains("removed a torn, never acknowledged batch at byte 1536"),
+            "{recovered:?}"
+        );
+        assert_eq!(model_of(&wal, &recovered).last(), 1);
+        drop(wal);
+        assert!(try_open(&disk).expect("a clean log").1.repairs.is_empty());
+    }
 }
 
 #[test]

@@ -7,7 +7,9 @@ use kontiki_storage::{Options, Wal, WalError};
 use kontiki_testkit::disk::{Fault, Operation, SimDisk};
 
 use super::world::{World, created, founding, remembered, removed, replica, written};
-use crate::model::{at, command, create, dir, entries, hard, identity, options, owner, voters};
+use crate::model::{
+    at, command, create, dir, entries, hard, identity, open_strictly, options, owner, voters,
+};
 
 fn persist(wal: &mut Wal, writes: &[GroupWrite]) {
     wal.persist_groups(&[], writes).expect("a healthy disk");
@@ -199,4 +201,22 @@ fn every_failed_operation_stops_all_groups_and_loses_nothing() {
             assert_eq!(World::open(&disk.power_cut(1)).1, found, "{operation:?} {nth}");
         }
     }
+}
+
+/// A copy-on-write file system can run out of space in the middle of a batch.
+#[test]
+fn a_batch_that_a_full_disk_has_torn_is_removed() {
+    let id = replica(7, 0);
+    let disk = SimDisk::new();
+    let mut wal = create(&disk);
+    persist(&mut wal, &[created(id), written(id, entries([command(1, 1, b"kept")]))]);
+    disk.inject(Operation::Write, 1, Fault::Short(512));
+    disk.inject(Operation::Write, 2, Fault::Error(Fault::NO_SPACE));
+    let torn = written(id, entries([command(2, 1, &[7; 900])]));
+    wal.persist_groups(&[], &[torn]).expect_err("the disk is full");
+    drop(wal);
+
+    let (wal, recovered) = open_strictly(&disk).expect("an incomplete last write is not damage");
+    assert!(recovered.repairs[0].contains("removed a torn"), "{recovered:?}");
+    assert_eq!(World::read(&wal, &recovered).replicas[&id].0.entries.len(), 1);
 }
