@@ -211,16 +211,13 @@ impl Meta {
     pub(crate) fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let (bytes, mut made) = (self.encode(), false);
         for name in NAMES {
-            let path = dir.join(name);
-            let error = |verb| {
-                let path = path.clone();
-                move |error| DiskError::new(verb, path, 0, error)
-            };
-            let file = match disk.open(&path, Access::ReadWrite) {
+            let path = &dir.join(name);
+            let error = |verb| move |error| DiskError::new(verb, path, 0, error);
+            let file = match disk.open(path, Access::ReadWrite) {
                 Ok(file) => file,
                 Err(missing) if missing.kind() == io::ErrorKind::NotFound => {
                     made = true;
-                    disk.create(&path).map_err(error("create"))?
+                    disk.create(path).map_err(error("create"))?
                 }
                 Err(other) => return Err(error("open")(other)),
             };

@@ -39,8 +39,10 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kontiki_core::{
-    HardState, Index, LogPosition, Membership, MembershipDecodeError, NodeId, Snapshot, Term,
+    HardState, Index, LogPosition, Membership, MembershipDecodeError, NodeId, Payload, Snapshot,
+    Term,
 };
 
 use crate::format::checksum::{crc, link};
@@ -80,6 +82,18 @@ impl Kind {
             Self::Commit => [4, 0],
             Self::Mark => [5, 0],
         }
+    }
+
+    /// Decodes the payload of an entry of this kind.
+    pub(crate) fn payload(self, bytes: Bytes) -> Result<Payload, MembershipDecodeError> {
+        Ok(match self {
+            Self::CommandEntry => Payload::Command(bytes),
+            Self::MembershipEntry => Payload::Membership(Arc::new(Membership::decode(&bytes)?)),
+            Self::EmptyEntry => Payload::Empty,
+            Self::Run | Self::Truncate | Self::HardState | Self::Commit | Self::Mark => {
+                unreachable!("{self:?} is not the kind of an entry")
+            }
+        })
     }
 
     fn parse(code: [u8; 2]) -> Option<Self> {

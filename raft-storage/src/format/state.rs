@@ -110,11 +110,10 @@ impl State {
     fn mark(&mut self, mark: &SnapshotMark) -> Result<(), String> {
         let SnapshotMark { snapshot, base } = mark;
         let (old, last) = (self.log.base(), snapshot.last);
+        let conflict =
+            || format!("marking snapshot {last:?} with base {base:?}, but {}", self.describe());
         if base.index < old.index || last.index < self.snapshot.index {
-            return Err(format!(
-                "marking snapshot {last:?} with base {base:?}, but {}",
-                self.describe()
-            ));
+            return Err(conflict());
         }
         let mut log = self.log.clone();
         let has_base = log.term_at(base.index) == Some(base.term);
@@ -124,10 +123,7 @@ impl State {
             log = TermRuns::starting_after(*base);
         }
         if log.term_at(last.index) != Some(last.term) {
-            return Err(format!(
-                "marking snapshot {last:?} with base {base:?}, but {}",
-                self.describe()
-            ));
+            return Err(conflict());
         }
         self.log = log;
         // The snapshot's membership replaces all memberships up to it. Later memberships stay if

@@ -14,11 +14,7 @@
 //!                  of batch number `first`; see catalog.rs
 //! ```
 
-use std::sync::Arc;
-
-use kontiki_core::{
-    Entry, GroupId, Index, LogPosition, Membership, NodeId, Payload, ReplicaId, Term,
-};
+use kontiki_core::{Entry, GroupId, Index, LogPosition, NodeId, Payload, ReplicaId, Term};
 
 use crate::files::stream::{Stop, Stream};
 use crate::format::checksum::crc;
@@ -74,20 +70,9 @@ impl Record {
     pub(super) fn read_entry(&self, stream: &mut Stream<'_>) -> Result<Entry, Stop> {
         let offset = stream.offset();
         let bytes = stream.bytes(&self.frame)?;
-        let payload = match self.frame.kind {
-            Kind::CommandEntry => Payload::Command(bytes.into()),
-            Kind::MembershipEntry => {
-                let reason = "the membership in a record is malformed";
-                let membership = Membership::decode(&bytes);
-                Payload::Membership(Arc::new(membership.map_err(|_| Stop::Bad { offset, reason })?))
-            }
-            Kind::EmptyEntry
-            | Kind::Run
-            | Kind::Truncate
-            | Kind::HardState
-            | Kind::Commit
-            | Kind::Mark => Payload::Empty,
-        };
+        let reason = "the membership in a record is malformed";
+        let payload =
+            self.frame.kind.payload(bytes.into()).map_err(|_| Stop::Bad { offset, reason })?;
         let LogPosition { term, index } = self.frame.position;
         Ok(Entry { index, term, payload })
     }

@@ -1,10 +1,10 @@
 //! Reads entries concurrently with the writer. A reader takes a lock only to look up where entries
 //! are, and sees only durable batches.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use bytes::Bytes;
-use kontiki_core::{Entry, Index, LogPosition, Membership, MembershipDecodeError, Payload};
+use kontiki_core::{Entry, Index, LogPosition};
 
 use crate::disk::DiskError;
 use crate::error::{Damage, WalError};
@@ -146,18 +146,10 @@ impl Read<'_> {
     fn deliver(&mut self, segment: &Segment) -> Result<(), WalError> {
         let mut payloads = Bytes::from(std::mem::take(&mut self.payloads));
         for (position, kind, length) in self.found.drain(..) {
-            let bytes = payloads.split_to(length);
-            let payload = match kind {
-                Kind::CommandEntry | Kind::Run => Payload::Command(bytes),
-                Kind::MembershipEntry => {
-                    let membership = Membership::decode(&bytes)
-                        .map_err(|error| membership_error(segment, position, error))?;
-                    Payload::Membership(Arc::new(membership))
-                }
-                Kind::EmptyEntry | Kind::Truncate | Kind::HardState | Kind::Commit | Kind::Mark => {
-                    Payload::Empty
-                }
-            };
+            // The checksums are valid, so a membership was written like this, probably by a newer version.
+            let payload = kind.payload(payloads.split_to(length)).map_err(|error| {
+                Damage::new(&segment.path, 0, format!("entry {position:?}: {error}"))
+            })?;
             let LogPosition { term, index } = position;
             self.entries.push(Entry { index, term, payload });
         }
@@ -175,13 +167,4 @@ impl Read<'_> {
             Err(error) => WalError::from(DiskError { verb: "read", ..error }),
         }
     }
-}
-
-/// The checksums are valid, so the membership was written like this, probably by a newer version.
-fn membership_error(
-    segment: &Segment,
-    position: LogPosition,
-    error: MembershipDecodeError,
-) -> WalError {
-    Damage::new(&segment.path, 0, format!("entry {position:?}: {error}")).into()
 }

@@ -202,12 +202,10 @@ fn truncate_segment(
     end: u64,
     number: u64,
 ) -> Result<(), DiskError> {
-    let (path, target) = (dir.join(name), dir.join(quarantine_name(name, number)));
-    let error = |verb, offset| {
-        let path = path.clone();
-        move |error| DiskError::new(verb, path, offset, error)
-    };
-    let file = disk.open(&path, Access::ReadWrite).map_err(error("open", 0))?;
+    let path = &dir.join(name);
+    let target = dir.join(quarantine_name(name, number));
+    let error = |verb, offset| move |error| DiskError::new(verb, path, offset, error);
+    let file = disk.open(path, Access::ReadWrite).map_err(error("open", 0))?;
     let sectors = file.len().map_err(error("read", 0))? / SECTOR_BYTES as u64;
     let mut chunk = Vec::new();
     // An existing copy was made by an interrupted attempt and contains the original data.
