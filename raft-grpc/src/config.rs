@@ -1,11 +1,20 @@
 //! The node's identity and the settings of its transport.
 
+#[cfg(feature = "tls")]
+mod tls;
+
 use std::fmt;
 use std::time::Duration;
 
 use kontiki_core::{Incarnation, NodeId};
 
-use crate::tls::{PeerTls, Tls};
+#[cfg(feature = "tls")]
+pub use tls::{AllowedNames, PeerTls};
+
+/// The certificates of a node. They need the feature `tls`.
+#[cfg(not(feature = "tls"))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerTls {}
 
 /// The longest wait for a step of a handshake, in handshake timeouts.
 pub(crate) const PATIENCE_MAX: u32 = 8;
@@ -94,7 +103,7 @@ pub struct Config {
     /// about callers that no peer knows, and looks there for peers that it cannot reach. A node that
     /// has not received the membership yet depends on them. Default: empty.
     pub seeds: String,
-    /// The most guests: nodes that are not peers, but members of a newer configuration, such as its
+    /// The most *unknown members*: nodes that are not peers, but members of a newer configuration, such as its
     /// leader or a candidate. Default: 16.
     pub guests_max: usize,
     /// The most snapshot bytes in one message. Default: 256 KiB.
@@ -206,12 +215,6 @@ impl Config {
             stale_after: (heartbeat_interval * 2).max(least),
             ..Self::default()
         }
-    }
-
-    /// Loads the certificates.
-    pub(crate) fn load_tls(&self) -> Result<Option<Tls>, ConfigError> {
-        let loaded = self.tls.as_ref().map(Tls::load).transpose();
-        loaded.map_err(|error| ConfigError::Tls(error.to_string()))
     }
 
     /// Checks the settings.

@@ -14,7 +14,7 @@
 //!
 //! Every stream begins with a handshake, in which both sides check the other's cluster, node id and
 //! incarnation (the identity of its data directory). The transport also accepts a limited number of
-//! *guests*: members that this node does not know yet. It rejects nodes that were removed, that
+//! members that this node does not know yet. It rejects nodes that were removed, that
 //! have another data directory, or that run twice, and reports the reason as a
 //! [`PeerEvent::RefusedUs`]. A group knows itself by the incarnations in its membership, so the nodes
 //! of another group are [refused and reported](GrpcTransport::conflicts), whatever their cluster id.
@@ -27,16 +27,32 @@
 //! The crate depends only on the core's message types. It does not interpret messages, and knows
 //! neither the engine nor storage.
 //!
+//! # Layers
+//!
+//! Each module uses only the modules below it.
+//!
+//! | module | job | state |
+//! |---|---|---|
+//! | `transport` | [`GrpcTransport`], the server and its routes, [`PeerPort`] | the services |
+//! | `services` | messages, snapshots, calls, discovery and admin calls | each service has its own |
+//! | `handshake` | decides who is at the other end of a stream; connects and reconnects | this node's identity |
+//! | `peers` | the table of peers, and each peer's queues and open streams | one entry for each peer |
+//! | `net` | sockets, TLS, HTTP/2, the detection of dead connections | the settings and certificates |
+//! | `protocol` | protobuf messages, their encoding and their sizes | none |
+//!
+//! One message passes through them like this:
+//!
 //! ```text
-//!  engine ── send ──► queue per peer and lane ──► Outgoing ──► HTTP/2 ───► the peer
-//!  engine ◄── control, bulk ◄── Reader ◄── handshake ◄── HTTP/2 ◄───────── the peer
-//!
-//!  engine ── send_snapshot ──► Transfer ◄── SnapshotSource     offer, chunks ──► the peer
-//!  engine ◄── events ◄── Receiver ──► SnapshotSink             ◄── receipts
-//!
-//!  engine ── publish_membership ──► Introduce ◄── discover ── a node that wants to join
-//!                       handshake ◄── Confirm ── the receiver of the handshake
+//!  sender    transport   send() puts the message into the queue of its peer and lane
+//!            peers       HTTP/2 polls that queue, which yields the waiting messages as one batch
+//!            protocol    the batch is encoded
+//!            net         the batch crosses the connection that `handshake` keeps open
+//!  receiver  transport   the server has routed the stream to its service
+//!            services    the reader, which `handshake` has admitted, decodes and checks the batch,
+//!                        and puts the messages into a channel of `Inbound`
 //! ```
+//!
+//! # Example
 //!
 //! ```
 //! # use std::collections::BTreeMap;
@@ -78,85 +94,40 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
-mod accept;
-mod address;
-mod admin;
-mod admission;
-mod caller;
-mod channel;
-mod codec;
 mod config;
-mod confirm;
-mod decode;
-mod discovery;
-mod encode;
-mod entries;
-mod event;
-mod failure;
-mod hello;
-mod host;
-mod inbound_streams;
-mod kinship;
+mod handshake;
 #[doc(hidden)]
-pub mod line;
-mod link;
-mod liveness;
+pub mod internal;
 mod log_limit;
-mod mount;
-mod moved;
-#[doc(hidden)]
-pub mod operator;
-mod peer;
-mod questions;
-mod queue;
-mod reason;
-mod refusal;
-mod routes;
-mod server;
-mod service;
-mod shared;
-mod snapshot;
-mod sockets;
-mod split;
+mod net;
+mod peers;
+mod protocol;
+mod services;
 mod stats;
-mod stream;
-#[cfg_attr(not(feature = "tls"), path = "tls/absent.rs")]
-mod tls;
 mod transport;
+
+pub use config::{ClusterId, Config, ConfigError, Identity, PeerTls};
+pub use handshake::discovery::{DiscoverError, Discovered, discover};
+// The paths at which earlier releases have these items.
 #[doc(hidden)]
-pub mod wire;
-
-/// The code that `tests/transport/generated.rs` generates from the files in `proto/`.
-mod proto {
-    #![allow(missing_docs, unused_qualifications, clippy::all)]
-    include!("proto/generated.rs");
-}
-
-pub use accept::{Connections, listen};
-pub use config::{ClusterId, Config, ConfigError, Identity};
-pub use decode::DecodeError;
-pub use discovery::{DiscoverError, Discovered, discover};
-pub use event::PeerEvent;
-pub use host::HostInbound;
+pub use internal::{
+    Found, Standing, calls as line, find_groups, is_address, listen_on_platform, operator, survey,
+    wire,
+};
 pub use kontiki_core::Incarnation;
-#[cfg(feature = "tls")]
-pub use kontiki_tls;
-pub use line::CallerLimits;
-pub use mount::PeerPort;
-pub use questions::QuestionError;
-pub use refusal::Refused;
-pub use service::Inbound;
-pub use snapshot::{SnapshotSendError, SnapshotSending};
-#[doc(hidden)]
-pub use sockets::listen_on_platform;
+pub use net::accept::{Connections, listen};
+pub use peers::event::PeerEvent;
+pub use protocol::fields::DecodeError;
+pub use protocol::refusal::Refused;
+pub use services::calls::{CallerLimits, QuestionError};
+pub use services::messages::{HostInbound, Inbound};
+pub use services::snapshots::{SnapshotSendError, SnapshotSending};
 pub use stats::{LaneStats, PeerStats, RoundTrips, TransferStats};
-pub use tls::PeerTls;
-#[cfg(feature = "tls")]
-pub use tls::{AllowedNames, CALLER_URI, node_uri};
 pub use transport::GrpcTransport;
-#[doc(hidden)]
+pub use transport::port::PeerPort;
+#[cfg(feature = "tls")]
 pub use {
-    address::is_address,
-    discovery::{Found, find_groups, survey},
-    kinship::Standing,
+    config::AllowedNames,
+    kontiki_tls,
+    net::tls::{CALLER_URI, node_uri},
 };

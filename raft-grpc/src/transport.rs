@@ -1,9 +1,21 @@
 //! [`GrpcTransport`], the engine's handle to the transport.
 
+mod hosts;
+pub(crate) mod outside;
+pub(crate) mod port;
+mod routes;
+mod server;
+#[cfg(test)]
+mod tests {
+    mod messages;
+    mod snapshots;
+}
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kontiki_core::{
     Envelope, Incarnation, Index, Membership, Message, NodeId, Refusal, Requests, SnapshotSource,
     Term, Transport,
@@ -13,25 +25,24 @@ use kontiki_platform::{JoinSet, Listener};
 use kontiki_tls::{Expiry, warn_before_expiry};
 use tokio::net::TcpListener;
 
-use crate::accept::Connections;
-use crate::address;
+use self::routes::Routes;
+use self::server::Server;
 use crate::config::{Config, ConfigError, Identity};
-use crate::hello::{ADMIN_REVISION, RUNS_REVISION, STREAMS_REVISION};
-use crate::host::HostInbound;
-use crate::kinship::Standing;
-use crate::link;
-use crate::peer::{Kind, Peer};
-use crate::server::Server;
-use crate::service::{Inbound, PeerService};
-use crate::shared::Shared;
-use crate::snapshot::{self, SnapshotSending};
+use crate::handshake::{Handshaker, NodeKind};
+use crate::net::accept::Connections;
+use crate::net::dialer::Dialer;
+use crate::protocol::proto::Standing;
+use crate::protocol::{ADMIN_REVISION, RUNS_REVISION, STREAMS_REVISION};
+use crate::services::calls::QuestionError;
+use crate::services::messages::{HostInbound, Inbound};
+use crate::services::snapshots::SnapshotSending;
 use crate::stats::{PeerStats, TransferStats};
 
 /// The transport of one node. Dropping it closes all streams.
 #[derive(Debug)]
 pub struct GrpcTransport {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) service: Arc<PeerService>,
+    pub(crate) handshaker: Arc<Handshaker>,
+    pub(crate) routes: Arc<Routes>,
     /// The tasks that look for peers, and warn before certificates expire. Dropping the set ends them.
     _tasks: JoinSet<()>,
 }
@@ -58,7 +69,7 @@ impl GrpcTransport {
         Self::start_with(identity, config, peers, inbound, None)
     }
 
-    pub(crate) fn start_with(
+    fn start_with(
         identity: Identity,
         config: Config,
         peers: &BTreeMap<NodeId, String>,
@@ -66,17 +77,17 @@ impl GrpcTransport {
         groups: Option<HostInbound>,
     ) -> Result<Self, ConfigError> {
         config.validate()?;
-        let shared = Arc::new(Shared::new(identity, config, inbound.events.clone(), groups)?);
+        let dialer = Arc::new(Dialer::new(config)?);
+        let kind = if groups.is_some() { NodeKind::Host } else { NodeKind::Single };
+        let handshaker = Arc::new(Handshaker::new(identity, kind, dialer, inbound.events.clone())?);
         let mut tasks = JoinSet::new();
-        if !shared.seeds.is_empty() {
-            tasks.spawn(Arc::clone(&shared).look_for_peers());
-        }
+        tasks.spawn(Arc::clone(&handshaker).look_for_peers());
         #[cfg(feature = "tls")]
-        if let Some(tls) = shared.tls.clone() {
+        if let Some(tls) = handshaker.dialer.tls.clone() {
             tasks.spawn(warn_before_expiry("peer", move || tls.expiries()));
         }
-        let service = Arc::new(PeerService { shared: Arc::clone(&shared), inbound });
-        let transport = Self { shared, service, _tasks: tasks };
+        let routes = Arc::new(Routes::new(&handshaker, inbound, groups));
+        let transport = Self { handshaker, routes, _tasks: tasks };
         for (&node, address) in peers {
             transport.set_peer(node, address)?;
         }
@@ -85,7 +96,7 @@ impl GrpcTransport {
 
     /// Returns the cluster, the id and the disk of this node.
     pub fn identity(&self) -> Identity {
-        self.shared.identity
+        self.handshaker.identity
     }
 
     /// Adds a peer, or changes its address.
@@ -97,26 +108,25 @@ impl GrpcTransport {
     /// # Errors
     /// Returns an error if an address is invalid. Nothing changes then.
     pub fn set_peer(&self, node: NodeId, address: &str) -> Result<(), ConfigError> {
-        let addresses = address::parse_all(address, self.shared.tls.is_some())
+        let addresses = self
+            .handshaker
+            .dialer
+            .parse(address)
             .map_err(|reason| ConfigError::Address { node, address: address.to_owned(), reason })?;
-        let mut peers = self.shared.peers();
-        if node == self.shared.identity.node || peers.closed {
-            return Ok(());
+        let handshaker = &self.handshaker;
+        if node != handshaker.identity.node {
+            handshaker.peers.add_member(node, handshaker.config(), |peer| {
+                peer.set_addresses(addresses, || handshaker.connect(peer));
+            });
         }
-        peers.were_named = true;
-        peers.removed.remove(&node);
-        let new = || Arc::new(Peer::new(node, Kind::Peer, &self.shared.config));
-        let peer = Arc::clone(peers.by_id.entry(node).or_insert_with(new));
-        peer.become_peer();
-        peer.set_addresses(addresses, || link::start(&self.shared, &peer));
         Ok(())
     }
 
-    /// Removes a peer and closes all streams to and from it. If the node connects again, it is a
-    /// guest, unless it was [marked as removed](Self::mark_removed).
+    /// Removes a peer and closes all streams to and from it. If the node connects again, it is an
+    /// unknown member, unless it was [marked as removed](Self::mark_removed).
     pub fn remove_peer(&self, node: NodeId) {
-        if let Some(peer) = self.shared.peer(node) {
-            self.shared.remove(&peer);
+        if let Some(peer) = self.handshaker.peers.get(node) {
+            self.handshaker.peers.remove(&peer);
         }
     }
 
@@ -124,15 +134,15 @@ impl GrpcTransport {
     /// [`Refused::Removed`](crate::Refused::Removed). Call this only after the removal is
     /// committed, because the removed node stops for good when it learns of it.
     pub fn mark_removed(&self, node: NodeId) {
-        self.shared.peers().removed.insert(node);
+        self.handshaker.peers.mark_removed(node);
         self.remove_peer(node);
     }
 
     /// Sets the only incarnation that is accepted from the peer, and closes the streams of another
     /// one. By default, the first incarnation seen is the accepted one.
     pub fn expect_incarnation(&self, node: NodeId, incarnation: Incarnation) {
-        if let Some(peer) = self.shared.peer(node) {
-            peer.expect_incarnation(incarnation, || link::start(&self.shared, &peer));
+        if let Some(peer) = self.handshaker.peers.get(node) {
+            peer.expect_incarnation(incarnation, || self.handshaker.connect(&peer));
         }
     }
 
@@ -150,10 +160,11 @@ impl GrpcTransport {
                 self.expect_incarnation(member.id, incarnation);
             }
         }
-        let peers = self.shared.peers().by_id.clone();
-        let is_gone =
-            |it: &&Arc<Peer>| it.kind() == Kind::Peer && membership.member(it.id).is_none();
-        peers.values().filter(is_gone).for_each(|peer| self.shared.remove(peer));
+        for peer in self.handshaker.peers.members() {
+            if membership.member(peer.id).is_none() {
+                self.handshaker.peers.remove(&peer);
+            }
+        }
     }
 
     /// Publishes the latest committed membership, at `index` in the log, to nodes that want to
@@ -162,11 +173,48 @@ impl GrpcTransport {
         for &removed in membership.removed() {
             self.mark_removed(removed);
         }
-        let Identity { node, incarnation, .. } = self.shared.identity;
+        let Identity { node, incarnation, .. } = self.handshaker.identity;
         if membership.member(node).is_some_and(|own| own.incarnation == Some(incarnation)) {
-            self.set_standing(Standing::Recorded);
+            self.handshaker.foreign.set_standing(Standing::Recorded);
         }
-        self.shared.peers().membership = Some((index, membership));
+        self.handshaker.peers.set_membership(index, membership);
+    }
+
+    /// Describes the nodes of other groups that have called this one, or have answered at a member's
+    /// address, within the last 20 handshake timeouts. At most 16 are listed.
+    pub fn conflicts(&self) -> Vec<String> {
+        self.handshaker.foreign.conflicts()
+    }
+}
+
+/// Questions and answers.
+impl GrpcTransport {
+    /// Sends a question to a peer, and returns its answer. A question is limited to
+    /// [`message_bytes_max`](Config::message_bytes_max).
+    ///
+    /// The question is sent at most once. The call fails if the connection is lost, but has no
+    /// timeout for the answer. Dropping the future cancels the question on the peer. A peer answers up to
+    /// 64 MiB of this node's questions at a time, each counted as at least 1 KiB, and refuses more.
+    ///
+    /// # Errors
+    /// See [`QuestionError`].
+    pub fn ask(
+        &self,
+        peer: NodeId,
+        question: Bytes,
+    ) -> impl Future<Output = Result<Bytes, QuestionError>> + Send + use<> {
+        let calls = Arc::clone(&self.routes.calls);
+        async move { calls.ask(peer, question).await }
+    }
+
+    /// Sets the function that answers the questions of peers. It gets the id of the sender, which
+    /// the handshake has confirmed. Only the first call has an effect.
+    pub fn answer_with<A>(&self, answer: impl Fn(NodeId, Bytes) -> A + Send + Sync + 'static)
+    where
+        A: Future<Output = Bytes> + Send + 'static,
+    {
+        let calls = &self.routes.calls;
+        calls.serve_peers(Arc::new(move |from, question| Box::pin(answer(from, question))));
     }
 }
 
@@ -184,31 +232,31 @@ impl GrpcTransport {
         term: Term,
         source: Arc<dyn SnapshotSource>,
     ) -> SnapshotSending {
-        snapshot::send(&self.shared, peer, term, source)
+        self.routes.snapshots.send(peer, term, source)
     }
 
     /// Returns the size of a chunk that the [rate limit](Config::snapshot_bytes_per_second) lets pass in a
     /// fraction of a second, up to `bytes_max`.
     pub fn snapshot_chunk_bytes(&self, bytes_max: usize) -> usize {
-        self.shared.rate_limit.chunk_bytes(bytes_max)
+        self.routes.snapshots.rate_limit.chunk_bytes(bytes_max)
     }
 
     /// Counts bytes of a state that travel in questions against the rate limit of snapshots. The future
     /// waits until they may be sent.
     pub fn pace_snapshot(&self, bytes: usize) -> impl Future<Output = ()> + Send + use<> {
-        self.shared.rate_limit.acquire(bytes as u64)
+        self.routes.snapshots.rate_limit.acquire(bytes as u64)
     }
 
     /// Cancels all outgoing transfers.
     pub fn cancel_snapshots(&self) {
-        for peer in self.shared.peers().by_id.values() {
+        for peer in self.handshaker.peers.all() {
             peer.outgoing_transfer.cancel();
         }
     }
 
     /// Returns the sender and the progress of the snapshot that is being received.
     pub fn receiving(&self) -> Option<(NodeId, TransferStats)> {
-        self.shared.incoming.stats()
+        self.routes.snapshots.incoming.stats()
     }
 }
 
@@ -225,7 +273,7 @@ impl GrpcTransport {
         listener: TcpListener,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        self.serve_on_platform(Box::new(Connections::from(listener)), true, shutdown)
+        self.serve_listener(Box::new(Connections::from(listener)), true, shutdown)
     }
 
     /// Does the same as [`serve`](Self::serve), but without TLS, for addresses with the scheme
@@ -238,71 +286,56 @@ impl GrpcTransport {
         listener: TcpListener,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        self.serve_on_platform(Box::new(Connections::from(listener)), false, shutdown)
+        self.serve_listener(Box::new(Connections::from(listener)), false, shutdown)
     }
 
     /// Serves other nodes on a listener of any platform.
-    #[doc(hidden)]
-    pub fn serve_on_platform(
+    pub(crate) fn serve_listener(
         &self,
         listener: Box<dyn Listener>,
         is_encrypted: bool,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        let service = Arc::clone(&self.service);
-        let server = Server::new(service, self.shared.tls.clone().filter(|_| is_encrypted));
+        let tls = self.handshaker.dialer.tls.clone().filter(|_| is_encrypted);
+        let server = Server::new(Arc::clone(&self.routes), tls);
         async move {
             server.run(listener, shutdown).await;
             Ok(())
         }
     }
 
-    /// Returns the statistics of each peer and guest.
+    /// Returns the statistics of each peer and unknown member.
     pub fn stats(&self) -> BTreeMap<NodeId, PeerStats> {
-        let peers = self.shared.peers().by_id.clone();
-        peers.into_iter().map(|(id, peer)| (id, peer.stats())).collect()
-    }
-
-    /// Returns whether the peer's machine answers with another disk. This is false for a peer that
-    /// is silent, or whose connections are refused: a firewall or a proxy refuses them too.
-    #[doc(hidden)]
-    pub fn is_absent(&self, peer: NodeId) -> bool {
-        self.shared.peer(peer).is_some_and(|peer| peer.has_other_disk())
+        self.handshaker.peers.all().iter().map(|peer| (peer.id, peer.stats())).collect()
     }
 
     /// Returns whether the peer is connected, and runs a release that reads the newest format of the log.
     pub fn is_upgraded(&self, peer: NodeId) -> bool {
-        self.shared.peer(peer).is_some_and(|peer| peer.has_revision(RUNS_REVISION))
+        self.handshaker.peers.get(peer).is_some_and(|peer| peer.has_revision(RUNS_REVISION))
     }
 
     /// Returns whether the peer takes a snapshot as a stream, as far as its last handshake tells.
     pub fn takes_streams(&self, peer: NodeId) -> bool {
-        self.shared.peer(peer).is_some_and(|peer| !peer.is_older_than(STREAMS_REVISION))
+        self.handshaker.peers.get(peer).is_some_and(|peer| !peer.is_older_than(STREAMS_REVISION))
     }
 
     /// Returns the validity of the certificates and revocation lists that are in use.
     #[cfg(feature = "tls")]
     pub fn expiries(&self) -> Vec<Expiry> {
-        self.shared.tls.as_ref().map(|tls| tls.expiries()).unwrap_or_default()
+        self.handshaker.dialer.tls.as_ref().map(|tls| tls.expiries()).unwrap_or_default()
     }
 
     /// Returns the number of messages dropped because the receiver is not a peer or the sender is
     /// not this node.
     pub fn misdirected(&self) -> u64 {
-        self.shared.peers().misdirected
+        self.handshaker.peers.misdirected()
     }
 
     /// Closes all streams to and from every peer. Later messages are dropped, and later handshakes
     /// are rejected with `UNAVAILABLE`.
     pub fn shutdown(&self) {
-        let mut peers = self.shared.peers();
-        peers.closed = true;
-        let removed = std::mem::take(&mut peers.by_id);
-        drop(peers);
-        self.shared.close_inbound_streams();
-        for peer in removed.values() {
-            peer.close();
-        }
+        self.handshaker.peers.close();
+        self.routes.close_streams();
     }
 }
 
@@ -317,7 +350,8 @@ impl GrpcTransport {
         if !envelopes.iter().any(is_admin) {
             return;
         }
-        let is_older = |id| self.shared.peer(id).is_some_and(|it| it.is_older_than(ADMIN_REVISION));
+        let is_older =
+            |id| self.handshaker.peers.get(id).is_some_and(|it| it.is_older_than(ADMIN_REVISION));
         for envelope in envelopes.extract_if(.., |it| is_admin(it) && is_older(it.to)) {
             let Envelope { from, to, term, message: Message::Admin { request, .. } } = envelope
             else {
@@ -327,7 +361,7 @@ impl GrpcTransport {
             let message = Message::ProposeReply { requests: Requests::one(request), outcome };
             // If the queue is full, the request ends with an unknown outcome.
             let reply = vec![Envelope { from: to, to: from, term, message }];
-            let _ = self.service.inbound.bulk.try_send(reply);
+            let _ = self.routes.messages.inbound.bulk.try_send(reply);
         }
     }
 }
@@ -335,13 +369,13 @@ impl GrpcTransport {
 impl Transport for GrpcTransport {
     fn send(&self, envelopes: &mut Vec<Envelope>) {
         self.refuse_for_older_peers(envelopes);
-        let node = self.shared.identity.node;
+        let node = self.handshaker.identity.node;
         let route = |it: &Envelope| (it.from == node).then(|| (it.to, it.message.lane()));
-        self.shared.peers().queue(envelopes, route, |queue, envelope| queue.push(envelope));
+        self.handshaker.peers.queue(envelopes, route, |queue, envelope| queue.push(envelope));
     }
 
     fn is_reachable(&self, peer: NodeId) -> bool {
-        self.shared.peer(peer).is_some_and(|peer| peer.is_connected())
+        self.handshaker.peers.get(peer).is_some_and(|peer| peer.is_connected())
     }
 }
 

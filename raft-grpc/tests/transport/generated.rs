@@ -2,7 +2,7 @@
 
 use std::{env, fs};
 
-const SHIPPED: &str = "src/proto/generated.rs";
+const SHIPPED: &str = "src/protocol/generated.rs";
 
 #[test]
 fn the_generated_code_matches_the_proto_files() {
@@ -11,7 +11,7 @@ fn the_generated_code_matches_the_proto_files() {
     let dir = tempfile::tempdir().expect("a directory");
     tonic_prost_build::configure()
         .bytes(".")
-        .codec_path("crate::codec::StreamCodec")
+        .codec_path("crate::protocol::codec::StreamCodec")
         .build_transport(false)
         .out_dir(&dir)
         .compile_fds(protox::compile(files, ["proto"]).expect("valid files"))

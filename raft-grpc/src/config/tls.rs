@@ -1,0 +1,67 @@
+//! The settings for TLS between nodes.
+
+use std::path::PathBuf;
+
+use kontiki_core::NodeId;
+use kontiki_tls::{Authority, Identity, Pem, Protocol};
+
+/// The certificates of a node for its connections to other nodes. Files are read again when they
+/// change.
+///
+/// ```
+/// // `kontiki cert` makes these files.
+/// let tls = kontiki_grpc::PeerTls::files("ca.crt", "node1.crt", "node1.key");
+/// assert!(tls.authority.is_some());
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerTls {
+    /// The id of this node. If it is set, a certificate of this node that names another id is not
+    /// used, because the other nodes would refuse it.
+    pub node: Option<NodeId>,
+    /// The certificate and key of this node.
+    pub identity: Identity,
+    /// The certificate and key for connections that this node opens. `None`: `identity`.
+    pub client_identity: Option<Identity>,
+    /// The authorities that sign the certificates of nodes. `None` accepts every certificate:
+    /// connections are encrypted, but a caller that controls a member's address can pose as it.
+    pub authority: Option<Authority>,
+    /// The accepted protocol versions and cipher suites.
+    pub protocol: Protocol,
+    /// A further condition on the certificates of nodes.
+    pub allowed: AllowedNames,
+    /// Whether the certificate of a caller must name the caller's host if it names no node id. The
+    /// certificate of a server always must.
+    pub check_caller_host: bool,
+}
+
+/// A condition on the certificates of nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum AllowedNames {
+    /// There is none.
+    #[default]
+    Any,
+    /// The common name must be one of these.
+    CommonNames(Vec<String>),
+    /// The certificate must be valid for one of these hosts.
+    Hosts(Vec<String>),
+}
+
+impl PeerTls {
+    /// Returns the settings for mutual TLS with these files: the certificates of the authorities,
+    /// the certificate of this node, and its key.
+    pub fn files(
+        authority: impl Into<PathBuf>,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Self {
+        Self {
+            node: None,
+            identity: Identity { certificate: Pem::file(certificate), key: Pem::file(key) },
+            client_identity: None,
+            authority: Some(Authority { certificates: Pem::file(authority), revocations: None }),
+            protocol: Protocol::default(),
+            allowed: AllowedNames::Any,
+            check_caller_host: true,
+        }
+    }
+}

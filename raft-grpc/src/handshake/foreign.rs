@@ -1,0 +1,168 @@
+//! Tells the nodes of this group from *foreign nodes*: nodes of another group, which may have the same
+//! ids, addresses and cluster id.
+//!
+//! The identity of a group is the set of its disks. Each disk has a random incarnation, which the
+//! leader records in the membership. Of two members whose own disks are committed, the one with the
+//! newer membership has the disk of the other, or has removed it. So two such nodes belong to different groups if
+//! neither knows the other's disk.
+//!
+//! A foreign node is refused and reported. Its word changes nothing: a rejection that stops a node for good
+//! must come from a disk that the node knows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use http::Uri;
+use kontiki_core::NodeId;
+use tokio::time::Instant;
+
+use super::Handshaker;
+use crate::net::failure::Failure;
+use crate::peers::event::{PeerEvent, report};
+use crate::peers::peer::Peer;
+use crate::protocol::DISK_PROOF_REVISION;
+use crate::protocol::hello::Hello;
+use crate::protocol::proto::Standing;
+use crate::protocol::refusal::{HandshakeError, Refused};
+
+/// The most foreign nodes that are reported.
+const CONFLICTS_MAX: usize = 16;
+/// The time for which a foreign node is reported after it was last met, in handshake timeouts.
+const CONFLICT_MEMORY: u32 = 20;
+
+/// The evidence that this node has of its own group, and the foreign nodes that it has met.
+#[derive(Debug, Default)]
+pub(crate) struct ForeignClusters(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    standing: Standing,
+    /// The peers that reject this node for good, but cannot prove that they belong to its group.
+    unproven: BTreeSet<NodeId>,
+    /// The description of each foreign node, and the end of its report.
+    conflicts: BTreeMap<NodeId, (String, Instant)>,
+}
+
+impl ForeignClusters {
+    pub(crate) fn standing(&self) -> Standing {
+        self.lock().standing
+    }
+
+    pub(crate) fn set_standing(&self, standing: Standing) {
+        self.lock().standing = standing;
+    }
+
+    /// Describes the foreign nodes that were met recently.
+    pub(crate) fn conflicts(&self) -> Vec<String> {
+        let conflicts = &mut self.lock().conflicts;
+        conflicts.retain(|_, (_, until)| Instant::now() < *until);
+        conflicts.values().map(|(text, _)| text.clone()).collect()
+    }
+
+    pub(crate) fn on_accepted_by(&self, peer: NodeId) {
+        self.lock().unproven.remove(&peer);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Handshaker {
+    /// Returns whether the caller knows this node by its present disk, if it knows any.
+    pub(crate) fn is_named_disk(&self, hello: &Hello) -> Option<bool> {
+        hello.claim.your_disk.map(|disk| disk == self.identity.incarnation)
+    }
+
+    /// Refuses a caller that belongs to another group, or is about to found one.
+    pub(crate) fn check_same_cluster(&self, hello: &Hello) -> Result<(), HandshakeError> {
+        use Standing::{Expected, Founding, Recorded};
+
+        let from = hello.from.node;
+        let node = self.identity.node;
+        if hello.from == self.identity {
+            return Ok(()); // This node has the former address of the member that it calls.
+        }
+        let peer = self.peers.get(from);
+        let is_removed = self.peers.is_removed(from);
+        // The caller has named the disk of the node that it wanted to reach.
+        let knows_us = self.is_named_disk(hello).filter(|_| hello.to == node);
+        let is_known =
+            peer.as_ref().and_then(|it| it.disk()).map(|it| it == hello.from.incarnation);
+        let is_unrelated = knows_us.is_none() && is_known.is_none() && !is_removed;
+        let standings = (self.foreign.standing(), hello.claim.standing);
+        // The founders may have asked in vain, because the group has moved on to other members.
+        if standings == (Founding, Recorded) && knows_us == Some(false) {
+            let cluster = hello.from.cluster;
+            report(&self.events, PeerEvent::FoundedBefore { peer: from, cluster });
+        }
+        let error = match standings {
+            // Every membership names all founders of its group, as members or as removed.
+            (Recorded, Founding) if peer.is_none() && !is_removed => {
+                HandshakeError::NotMember { from, node }
+            }
+            _ if hello.from.cluster != self.identity.cluster => HandshakeError::Cluster {
+                from,
+                theirs: hello.from.cluster,
+                node,
+                ours: self.identity.cluster,
+            },
+            (Expected | Recorded, _) if knows_us == Some(false) => {
+                HandshakeError::Foreign { from, node }
+            }
+            (Recorded, Recorded) if is_known == Some(false) || is_unrelated => {
+                HandshakeError::Foreign { from, node }
+            }
+            _ => return Ok(()),
+        };
+        self.report_conflict(from, error.to_string());
+        Err(error)
+    }
+
+    /// Reports the rejection of a foreign node, and takes away its power to stop this node.
+    pub(crate) fn judge(&self, peer: &Peer, address: &Uri, mut failure: Failure) -> Failure {
+        let Some(rejection) = &mut failure.rejection else { return failure };
+        match rejection.reason {
+            Refused::Removed | Refused::Incarnation { .. } | Refused::NotMember
+                if !self.believes(peer, rejection.is_named_disk) =>
+            {
+                rejection.reason = Refused::Other;
+                failure.message = format!(
+                    "a node that is not known to belong to this group rejects this node, which \
+                     keeps running; check which process has the address of member {}",
+                    peer.id
+                );
+            }
+            Refused::Stranger | Refused::Cluster { .. } => {}
+            _ => return failure,
+        }
+        self.report_conflict(peer.id, format!("at {address}: {}", failure.message));
+        failure
+    }
+
+    /// Returns whether a final rejection is the word of this node's group.
+    fn believes(&self, peer: &Peer, is_named_disk: Option<bool>) -> bool {
+        // A node without any evidence of a group has nothing to lose, and must not found a second one.
+        if matches!(self.foreign.standing(), Standing::Unspecified | Standing::Founding) {
+            return true;
+        }
+        is_named_disk.unwrap_or_else(|| {
+            // The peer cannot show its disk, or this node has never seen it.
+            let members = self.peers.members();
+            let was_met_as_old = peer.is_older_than(DISK_PROOF_REVISION);
+            let unproven = &mut self.foreign.lock().unproven;
+            unproven.insert(peer.id);
+            unproven.retain(|id| members.iter().any(|member| member.id == *id));
+            was_met_as_old || 2 * unproven.len() > members.len()
+        })
+    }
+
+    fn report_conflict(&self, node: NodeId, text: String) {
+        let now = Instant::now();
+        let conflicts = &mut self.foreign.lock().conflicts;
+        conflicts.retain(|id, (_, until)| *id != node && now < *until);
+        if conflicts.len() < CONFLICTS_MAX {
+            conflicts.insert(node, (text, now + self.config().handshake_timeout * CONFLICT_MEMORY));
+        }
+    }
+}

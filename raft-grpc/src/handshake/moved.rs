@@ -1,0 +1,127 @@
+//! Finds members that are no longer at their addresses in the membership.
+//!
+//! Addresses are only hints, because the [disk](super::foreign) says who has answered. A node learns
+//! a new address in two ways: it asks who listens at its [seeds](crate::Config::seeds), and a member
+//! that has moved names its address in each handshake.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+
+use http::Uri;
+use kontiki_core::NodeId;
+use kontiki_platform::JoinSet;
+use tokio::time::sleep;
+use tonic::metadata::{MetadataMap, MetadataValue};
+
+use super::discovery::{self, mark};
+use super::{Handshaker, confirm};
+use crate::config::PATIENCE_MAX;
+use crate::net::{Expected, address};
+use crate::protocol::hello::Hello;
+use crate::protocol::proto::{ConfirmRequest, confirm_response::Answer};
+
+const KEY: &str = "kontiki-address-bin";
+/// The most addresses of one handshake that are tried.
+const ANNOUNCED_MAX: usize = 4;
+
+/// The address at which this node believes to be.
+#[derive(Debug)]
+pub(crate) struct OwnAddress {
+    /// The address that this node names in its handshakes.
+    announced: OnceLock<Vec<Uri>>,
+    /// True once a peer has opened a stream to that address.
+    is_in_use: AtomicBool,
+    /// The session by which this process recognizes itself.
+    pub(crate) session: u64,
+}
+
+impl OwnAddress {
+    pub(crate) fn new() -> Self {
+        Self {
+            announced: OnceLock::new(),
+            is_in_use: AtomicBool::new(false),
+            session: kontiki_platform::random(),
+        }
+    }
+
+    /// Sets the address that this node names. Only the first call has an effect.
+    pub(crate) fn announce(&self, addresses: Vec<Uri>) {
+        self.announced.get_or_init(|| addresses);
+    }
+
+    /// Returns whether a peer has reached this node at the address that it has announced.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.is_in_use.load(Relaxed)
+    }
+
+    /// Records the address to which a peer has opened a stream.
+    pub(crate) fn on_called_at(&self, called: &Uri) {
+        if self.announced.get().into_iter().flatten().any(|it| it.authority() == called.authority())
+        {
+            self.is_in_use.store(true, Relaxed);
+        }
+    }
+}
+
+impl Handshaker {
+    /// Returns whether a connection to one of these addresses reaches this process.
+    pub(crate) async fn is_at(&self, addresses: &[Uri]) -> bool {
+        let own = self.identity.node;
+        let session = self.own_address.session;
+        let question = ConfirmRequest { from: own.get(), to: own.get(), session, mark: None };
+        for address in addresses {
+            let answer = confirm::ask(&self.dialer, Expected::Node(own), address, question).await;
+            if matches!(answer, Ok(Some(Answer::Sent(true)))) {
+                return true;
+            }
+        }
+        false
+    }
+
+    pub(crate) fn announce_address(&self, metadata: &mut MetadataMap) {
+        if let Some(addresses) = self.own_address.announced.get() {
+            metadata
+                .insert_bin(KEY, MetadataValue::from_bytes(address::list(addresses).as_bytes()));
+        }
+    }
+
+    /// Returns the addresses that a caller has announced. They count only if it knows the incarnations
+    /// of both nodes, which only members do.
+    pub(crate) fn announced_by(&self, hello: &Hello, metadata: &MetadataMap) -> Option<Vec<Uri>> {
+        let bytes = metadata.get_bin(KEY)?.to_bytes().ok()?;
+        let is_known = self.peers.get(hello.from.node)?.disk()? == hello.from.incarnation;
+        let mut addresses = self.dialer.parse(str::from_utf8(&bytes).ok()?).ok()?;
+        addresses.truncate(ANNOUNCED_MAX);
+        (is_known && self.is_named_disk(hello)?).then_some(addresses)
+    }
+
+    /// Asks who listens at the seeds, whenever a peer cannot be reached. Returns only if there are no seeds.
+    pub(crate) async fn look_for_peers(self: Arc<Self>) {
+        while !self.seeds.is_empty() {
+            sleep(self.config().handshake_timeout * 2).await;
+            let streams: Vec<_> = self.peers.all().iter().map(|it| it.control_stream()).collect();
+            if streams.iter().all(Result::is_ok) {
+                continue;
+            }
+            let is_free =
+                |seed: &&Uri| streams.iter().flatten().all(|(_, address)| address != *seed);
+            let mut looking = JoinSet::new();
+            for seed in self.seeds.iter().filter(is_free) {
+                looking.spawn(Arc::clone(&self).look_at(seed.clone()));
+            }
+            while looking.join_next().await.is_some() {}
+        }
+    }
+
+    async fn look_at(self: Arc<Self>, seed: Uri) -> Option<()> {
+        let found =
+            discovery::ask(&self.dialer, Expected::AnyNode, &seed, PATIENCE_MAX).await.ok()?;
+        let peer = self.peers.get(found.group.node)?;
+        let differs = |(id, theirs): &(NodeId, u32)| {
+            *id == peer.id && peer.disk().is_some_and(|disk| mark(disk) != *theirs)
+        };
+        let is_peer =
+            found.group.cluster == self.identity.cluster && !found.marks.iter().any(differs);
+        (is_peer && peer.control_stream().is_err()).then(|| peer.on_found(seed))
+    }
+}

@@ -1,0 +1,106 @@
+//! Items for the engine, the command line and our tests. Other programs should not use them.
+
+pub mod wire;
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kontiki_core::NodeId;
+use kontiki_platform::Listener;
+
+pub use crate::handshake::discovery::{Found, find_groups, survey};
+pub use crate::net::address::is_address;
+pub use crate::net::sockets::listen_on_platform;
+pub use crate::protocol::proto::Standing;
+use crate::services::calls::{CallerFn, CountFn, QuestionError};
+use crate::transport::GrpcTransport;
+
+/// The calls of processes that are no members.
+pub mod calls {
+    pub use crate::peers::calls::{CallError, CallError as LineError};
+    pub use crate::services::calls::CallerLimits;
+    pub use crate::transport::outside::CallerTransport;
+}
+
+/// The admin service of the peer port, and its client.
+pub mod operator {
+    pub use tonic::async_trait;
+
+    pub use crate::protocol::proto::{
+        AppState, BackupPart, BackupRequest, GroupIds, GroupState, HostState, InspectRequest,
+        MemberView, NodeState, PlaceRequest, PlacedHost, PlacementState, ReplaceRequest,
+        ReplicaMove, Replication, TransferRequest, operator_client::OperatorClient,
+        place_request::Action as PlaceAction,
+    };
+    pub use crate::services::admin::{Access, Failure, Operated, change_request};
+}
+
+#[doc(hidden)]
+impl GrpcTransport {
+    /// Serves other nodes on a listener of any platform.
+    pub fn serve_on_platform(
+        &self,
+        listener: Box<dyn Listener>,
+        is_encrypted: bool,
+        shutdown: impl Future<Output = ()> + Send + 'static,
+    ) -> impl Future<Output = io::Result<()>> + Send + 'static {
+        self.serve_listener(listener, is_encrypted, shutdown)
+    }
+
+    /// Answers the calls of processes that are no members. A payload may stand for several calls, which
+    /// `count` tells. Only the first call of this method has an effect.
+    pub fn serve_callers(
+        &self,
+        limits: calls::CallerLimits,
+        count: CountFn,
+        answer: Arc<CallerFn>,
+    ) {
+        self.routes.calls.serve_callers(limits, count, answer);
+    }
+
+    /// Turns the admin service on. Only the first call has an effect.
+    pub fn serve_operators(&self, access: operator::Access, node: Arc<dyn operator::Operated>) {
+        self.routes.admin.serve(access, node);
+    }
+
+    /// Sets the standing of this node. Call this before it has peers.
+    pub fn set_standing(&self, standing: Standing) {
+        self.handshaker.foreign.set_standing(standing);
+    }
+
+    /// Returns whether the peer's machine answers with another disk. This is false for a peer that
+    /// is silent, or whose connections are refused: a firewall or a proxy refuses them too.
+    pub fn is_absent(&self, peer: NodeId) -> bool {
+        self.handshaker.peers.get(peer).is_some_and(|peer| peer.has_other_disk())
+    }
+
+    /// Tells peers to look for this node at `address` too. Only the first call has an effect.
+    pub fn announce(&self, address: &str) {
+        if let Ok(addresses) = self.handshaker.dialer.parse(address) {
+            self.handshaker.own_address.announce(addresses);
+        }
+    }
+
+    /// Returns whether a peer has reached this node at the address that it has announced.
+    pub fn is_called_as_announced(&self) -> bool {
+        self.handshaker.own_address.is_in_use()
+    }
+
+    /// Returns whether a connection to one of these addresses reaches this process.
+    pub fn is_at(&self, addresses: &str) -> impl Future<Output = bool> + Send + use<> {
+        let handshaker = Arc::clone(&self.handshaker);
+        let addresses = handshaker.dialer.parse(addresses).unwrap_or_default();
+        async move { handshaker.is_at(&addresses).await }
+    }
+
+    /// Does the same as [`ask`](Self::ask).
+    #[deprecated(note = "use `ask`")]
+    pub fn ask_on_line(
+        &self,
+        peer: NodeId,
+        question: Bytes,
+    ) -> impl Future<Output = Result<Bytes, QuestionError>> + Send + use<> {
+        self.ask(peer, question)
+    }
+}

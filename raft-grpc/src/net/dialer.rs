@@ -1,0 +1,157 @@
+//! Opens connections to other nodes: TCP, then TLS if the address asks for it, then HTTP/2.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use http::{Request, Response, Uri};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Service, StdError};
+
+use super::failure::Failure;
+use super::liveness::{self, TICK_BYTES_MAX, Ticks, Watchdog, drain};
+use super::sockets::Runtime;
+use super::stream::Stream;
+use super::tls::Tls;
+use super::{Expected, address};
+use crate::config::{CONNECT_PATIENCE_MAX, Config, ConfigError};
+use crate::protocol::proto::peer_client::PeerClient;
+
+/// One connection for gRPC calls. It does not reconnect. Keep a clone until all calls have ended.
+#[derive(Clone, Debug)]
+pub(crate) struct Channel {
+    requests: SendRequest<Body>,
+    address: Uri,
+    _ticking: Option<Arc<Ticking>>,
+}
+
+/// Ends the ticks of a connection when it is dropped.
+type Ticking = oneshot::Sender<Infallible>;
+
+/// Opens connections with the settings and the certificates of one node or caller.
+///
+/// The argument `patience` multiplies the [time](Config::connect_timeout) for TCP's handshake, and for the
+/// handshake of TLS. Resolving a name does not count.
+#[derive(Debug)]
+pub(crate) struct Dialer {
+    pub(crate) runtime: Runtime,
+    pub(crate) config: Config,
+    /// `None`: there are no certificates.
+    pub(crate) tls: Option<Tls>,
+}
+
+impl Dialer {
+    /// Loads the certificates.
+    pub(crate) fn new(config: Config) -> Result<Self, ConfigError> {
+        let tls = config.tls.as_ref().map(Tls::load).transpose();
+        let tls = tls.map_err(|error| ConfigError::Tls(error.to_string()))?;
+        Ok(Self { runtime: Runtime::current(), config, tls })
+    }
+
+    /// Parses addresses that commas separate. The error describes the problem.
+    pub(crate) fn parse(&self, addresses: &str) -> Result<Vec<Uri>, String> {
+        address::parse_all(addresses, self.tls.is_some())
+    }
+
+    /// Returns whether a certificate proves anything, because an authority must have signed it.
+    pub(crate) fn has_authority(&self) -> bool {
+        self.tls.as_ref().is_some_and(Tls::has_authority)
+    }
+
+    /// Opens a connection for one short call.
+    pub(crate) async fn call(
+        &self,
+        expected: Expected,
+        address: &Uri,
+        patience: u32,
+    ) -> Result<Channel, Failure> {
+        let watchdog = Watchdog::patient(&self.config);
+        let connected = self.connect(expected, address, watchdog, patience).await;
+        connected.map_err(|error| Failure::caused_by(&*error))
+    }
+
+    /// Opens a connection that is [kept alive](liveness).
+    pub(crate) async fn keep(
+        &self,
+        expected: Expected,
+        address: &Uri,
+        watchdog: Watchdog,
+        patience: u32,
+    ) -> Result<Channel, Failure> {
+        let connected = self.connect(expected, address, watchdog, patience).await;
+        let channel = connected.map_err(|error| Failure::caused_by(&*error))?;
+        let ticking = self.start_ticking(channel.clone());
+        Ok(Channel { _ticking: Some(Arc::new(ticking)), ..channel })
+    }
+
+    /// Exchanges ticks with the server of `channel`.
+    fn start_ticking(&self, channel: Channel) -> Ticking {
+        let (ticking, dropped) = oneshot::channel();
+        let ticks = Ticks::until(&self.config, async { _ = dropped.await });
+        let mut client = PeerClient::new(channel).max_decoding_message_size(TICK_BYTES_MAX);
+        self.runtime.spawn(async move {
+            // Ignore the error: the other calls fail too, or the server answers pings instead.
+            if let Ok(response) = client.keep_alive(ticks).await {
+                drain(response.into_inner()).await;
+            }
+        });
+        ticking
+    }
+
+    async fn connect(
+        &self,
+        expected: Expected,
+        address: &Uri,
+        watchdog: Watchdog,
+        patience: u32,
+    ) -> Result<Channel, StdError> {
+        let max_wait = self.config.connect_timeout * patience.min(CONNECT_PATIENCE_MAX);
+        let socket = watchdog.watch(self.runtime.connect(address, max_wait).await?);
+        // An address with https was accepted only because this node has certificates.
+        let stream = match self.tls.as_ref().filter(|_| address.scheme_str() == Some("https")) {
+            Some(tls) => {
+                timeout(max_wait, tls.connect(expected, address::host(address), socket)).await??
+            }
+            None => Stream::plain(socket),
+        };
+        let (requests, connection) = Builder::new(self.runtime.clone())
+            .timer(TokioTimer::new())
+            .keep_alive_interval(liveness::ping_interval(&self.config))
+            .keep_alive_timeout(liveness::PING_TIMEOUT)
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(self.config.window_bytes)
+            .initial_connection_window_size(self.config.window_bytes)
+            .handshake(TokioIo::new(stream))
+            .await?;
+        self.runtime.spawn(connection); // The calls report its error.
+        Ok(Channel { requests, address: address.clone(), _ticking: None })
+    }
+}
+
+impl Channel {
+    pub(crate) fn is_closed(&self) -> bool {
+        self.requests.is_closed()
+    }
+}
+
+impl Service<Request<Body>> for Channel {
+    type Response = Response<Incoming>;
+    type Error = hyper::Error;
+    type Future = BoxFuture<Self::Response, Self::Error>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<hyper::Result<()>> {
+        self.requests.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let mut uri = self.address.clone().into_parts();
+        uri.path_and_query = request.uri().path_and_query().cloned();
+        *request.uri_mut() = Uri::from_parts(uri).expect("a call has a path");
+        Box::pin(self.requests.send_request(request))
+    }
+}

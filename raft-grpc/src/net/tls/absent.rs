@@ -1,0 +1,57 @@
+//! Stands in for `tls.rs` without the feature `tls`. Its type has no values, so no method can run.
+
+use std::io;
+
+use kontiki_core::NodeId;
+use kontiki_platform::Socket;
+
+use super::Expected;
+use super::stream::Stream;
+use crate::config::PeerTls;
+use crate::protocol::refusal::HandshakeError;
+
+pub(crate) type Tls = PeerTls;
+pub(crate) type PeerCertificate = PeerTls;
+pub(crate) type ReadCertificates = PeerTls;
+
+impl PeerTls {
+    pub(crate) fn load(&self) -> io::Result<Self> {
+        match *self {}
+    }
+
+    pub(crate) async fn accept(&self, _: impl Socket) -> io::Result<(Stream, Option<Self>)> {
+        match *self {}
+    }
+
+    pub(crate) async fn connect(&self, _: Expected, _: &str, _: impl Socket) -> io::Result<Stream> {
+        match *self {}
+    }
+
+    pub(crate) fn verify_caller(&self, _: Self, _: &tonic::Request<()>) -> Result<Self, String> {
+        match *self {}
+    }
+
+    pub(crate) fn is_of_caller(&self) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn has_authority(&self) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn check_node(&self, _: NodeId, _: NodeId) -> Result<(), HandshakeError> {
+        match *self {}
+    }
+
+    pub(crate) fn must_name_host(&self, _: &Self) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn check_host(&self, _: &str) -> io::Result<()> {
+        match *self {}
+    }
+
+    pub(crate) fn common_name(&self) -> Option<String> {
+        match *self {}
+    }
+}

@@ -1,0 +1,76 @@
+//! Events other than messages.
+
+use kontiki_core::{Incarnation, NodeId, Snapshot, Term};
+use tokio::sync::mpsc;
+
+use crate::config::ClusterId;
+use crate::protocol::refusal::Refused;
+
+/// An event about a peer, for the engine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerEvent {
+    /// A node has sent its incarnation. Reported once after a start, and again if another
+    /// incarnation becomes the accepted one.
+    Identified {
+        /// The node: a peer or an unknown member.
+        peer: NodeId,
+        /// The identity of its data directory.
+        incarnation: Incarnation,
+    },
+    /// The process of a peer has ended: its connections closed, and its address refuses new ones.
+    /// Reported once, until it is connected again.
+    Gone {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// A peer rejected this node's handshake. Reported once for each peer and reason, until the
+    /// peer accepts a handshake. [`Refused::Removed`], [`Refused::Incarnation`] and
+    /// [`Refused::NotMember`] are final, and are reported only as the word of this node's own group.
+    /// Rejections by unknown members are not reported.
+    RefusedUs {
+        /// The peer.
+        peer: NodeId,
+        /// The reason, for programs.
+        reason: Refused,
+        /// The error message, which includes what to do.
+        message: String,
+    },
+    /// A node that is not a peer has connected and was accepted as an unknown member. It belongs to a newer
+    /// or an older configuration.
+    Unknown {
+        /// The node.
+        node: NodeId,
+        /// Its address.
+        address: String,
+    },
+    /// Two processes with the same identity are running, because a data directory was copied. The
+    /// second one is rejected while the first one runs.
+    Twins {
+        /// The node id that both use.
+        peer: NodeId,
+    },
+    /// A snapshot was received and is durable.
+    SnapshotReceived {
+        /// The sender.
+        from: NodeId,
+        /// The sender's term as leader.
+        term: Term,
+        /// The position and membership of the snapshot.
+        snapshot: Snapshot,
+    },
+    /// This node is about to found a group, but was called by a member of an existing one, which knows
+    /// it with another disk. Reported at each such call.
+    FoundedBefore {
+        /// The caller.
+        peer: NodeId,
+        /// The caller's cluster.
+        cluster: ClusterId,
+    },
+}
+
+/// Sends an event to the engine. Returns false if the channel is full or closed; the caller then
+/// reports the event again later.
+pub(crate) fn report(events: &mpsc::Sender<PeerEvent>, event: PeerEvent) -> bool {
+    events.try_send(event).is_ok()
+}

@@ -1,0 +1,30 @@
+//! A pair of values, one for each lane.
+
+use kontiki_core::Lane;
+
+/// One value for each lane.
+#[derive(Debug, Default)]
+pub(crate) struct PerLane<T> {
+    pub(crate) control: T,
+    pub(crate) bulk: T,
+}
+
+impl<T> PerLane<T> {
+    pub(crate) fn of(&self, lane: Lane) -> &T {
+        match lane {
+            Lane::Control => &self.control,
+            Lane::Bulk => &self.bulk,
+        }
+    }
+
+    pub(crate) fn of_mut(&mut self, lane: Lane) -> &mut T {
+        match lane {
+            Lane::Control => &mut self.control,
+            Lane::Bulk => &mut self.bulk,
+        }
+    }
+
+    pub(crate) fn both(&self) -> [&T; 2] {
+        [&self.control, &self.bulk]
+    }
+}

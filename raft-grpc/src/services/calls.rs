@@ -1,0 +1,147 @@
+//! Calls to peers: *questions* and their answers. Both are bytes that the transport does not interpret.
+//!
+//! The calls to a peer share one [call stream](crate::peers::calls), which is opened for the first of them.
+//! Its connection carries no Raft messages, so a call never delays a heartbeat or an entry. It follows the
+//! control stream, which has found the right address, and which is reopened when the peer restarts or moves.
+//! Peers of earlier releases have no call streams, and get [one request for each call](unary).
+
+mod serving;
+mod unary;
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use http::Uri;
+use kontiki_core::{Lane, NodeId};
+use kontiki_platform::Boxed;
+use tonic::{Code, Status};
+
+pub use self::serving::CallerLimits;
+use self::serving::ServedCallers;
+pub(crate) use self::serving::{CallerFn, CountFn};
+use crate::handshake::Handshaker;
+use crate::net::failure::Failure;
+use crate::peers::calls::{CallConnection, CallError, CallStream, OVERHEAD_BYTES, client};
+use crate::peers::peer::Peer;
+use crate::protocol::hello::StreamKind;
+use crate::protocol::{CALL_STREAMS_REVISION, QUESTIONS_REVISION};
+
+/// The handshake needs a kind of stream, which the receiver of calls ignores.
+const STREAM: StreamKind = StreamKind::Messages(Lane::Control);
+
+/// The reason why a question has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum QuestionError {
+    /// The peer takes no questions: it runs an older release, or has not called
+    /// [`answer_with`](crate::GrpcTransport::answer_with). The question was not delivered.
+    #[error("the peer takes no questions; upgrade it")]
+    Unsupported,
+    /// The connection or the handshake failed, for this reason. The question may have been
+    /// delivered.
+    #[error("{0}")]
+    Failed(String),
+}
+
+pub(crate) type PeerFn = dyn Fn(NodeId, Bytes) -> Boxed<'static, Bytes> + Send + Sync;
+
+/// Makes and answers the calls of one node.
+pub(crate) struct Calls {
+    handshaker: Arc<Handshaker>,
+    /// The function that answers peers, once it is set.
+    of_peers: OnceLock<Arc<PeerFn>>,
+    /// The service for processes that are no members, once it is on.
+    of_callers: OnceLock<ServedCallers>,
+}
+
+impl Calls {
+    pub(crate) fn new(handshaker: Arc<Handshaker>) -> Self {
+        Self { handshaker, of_peers: OnceLock::new(), of_callers: OnceLock::new() }
+    }
+
+    /// Sets the function that answers peers. Only the first call has an effect.
+    pub(crate) fn serve_peers(&self, answer: Arc<PeerFn>) {
+        self.of_peers.get_or_init(|| answer);
+    }
+
+    /// Sends a question at most once, and waits for its answer without a timeout.
+    pub(crate) async fn ask(&self, to: NodeId, question: Bytes) -> Result<Bytes, QuestionError> {
+        let Some(peer) = self.handshaker.peers.get(to) else {
+            return Err(QuestionError::Failed(format!("node {to} is not a peer")));
+        };
+        match self.connection_to(&peer).await? {
+            CallConnection::Stream(stream) => stream.call(question).await.map_err(|error| {
+                let has_ended = matches!(error, CallError::NotSent | CallError::Lost);
+                let failure = stream.failure().filter(|_| has_ended);
+                QuestionError::Failed(failure.unwrap_or_else(|| error.to_string()))
+            }),
+            CallConnection::Unary(channel) => {
+                let answer = unary::call(&self.handshaker, &peer, channel, Some(question)).await;
+                if answer.is_err() {
+                    *peer.calls.lock().await = None;
+                }
+                answer
+            }
+        }
+    }
+
+    async fn connection_to(&self, peer: &Arc<Peer>) -> Result<CallConnection, QuestionError> {
+        let mut slot = peer.calls.lock().await;
+        let (control, address) = peer.control_stream().map_err(QuestionError::Failed)?;
+        if let Some((made_in, connection)) = &*slot
+            && *made_in == control
+            && connection.is_open()
+        {
+            return Ok(connection.clone());
+        }
+        let connection = self.open(peer, &address).await?;
+        *slot = Some((control, connection.clone()));
+        Ok(connection)
+    }
+
+    async fn open(&self, peer: &Arc<Peer>, address: &Uri) -> Result<CallConnection, QuestionError> {
+        let handshaker = &self.handshaker;
+        if peer.is_older_than(QUESTIONS_REVISION) {
+            return Err(QuestionError::Unsupported);
+        }
+        let channel = handshaker.dial(peer, address).await?;
+        if peer.is_older_than(CALL_STREAMS_REVISION) {
+            unary::call(handshaker, peer, channel.clone(), None).await?;
+            return Ok(CallConnection::Unary(channel));
+        }
+        let bytes_max = handshaker.config().message_bytes_max.saturating_sub(OVERHEAD_BYTES);
+        let (stream, calls) = CallStream::new(bytes_max);
+        let request = handshaker.request(peer, STREAM, calls);
+        let response = client(&channel).of_peer(request).await.map_err(error_of)?;
+        handshaker.check_response(peer, &response).map_err(Failure::from)?;
+
+        let mut replies = stream.replies(response.into_inner(), channel);
+        let reading = async move { while replies.next_greeting().await.is_some() {} };
+        handshaker.dialer.runtime.spawn(reading);
+        Ok(CallConnection::Stream(stream))
+    }
+
+    fn peer_function(&self) -> Result<&Arc<PeerFn>, Status> {
+        self.of_peers.get().ok_or_else(|| Status::unimplemented("this node takes no questions"))
+    }
+}
+
+impl fmt::Debug for Calls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Calls").finish_non_exhaustive()
+    }
+}
+
+fn error_of(status: Status) -> QuestionError {
+    match status.code() {
+        Code::Unimplemented => QuestionError::Unsupported,
+        _ => Failure::from(status).into(),
+    }
+}
+
+impl From<Failure> for QuestionError {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure.message)
+    }
+}

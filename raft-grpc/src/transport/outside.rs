@@ -1,0 +1,234 @@
+//! The transport of a caller, which keeps a call stream to every member.
+//!
+//! A cluster is known by the disks of its members, and the first greeting that names any decides. Nodes
+//! of another cluster are refused, even of one that was restored from this one, or from the same backup:
+//! there, commands that this caller has seen acknowledged may be missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use http::Uri;
+use kontiki_core::{Membership, NodeId};
+use kontiki_platform::JoinSet;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+use crate::config::{Config, PATIENCE_MAX};
+use crate::handshake::discovery::{self, DiscoverError, Found};
+use crate::net::Expected;
+use crate::net::dialer::Dialer;
+use crate::net::failure::Failure;
+use crate::net::liveness::Watchdog;
+use crate::peers::calls::{CallError, CallStream, Replies, client};
+use crate::protocol::proto::Greeting;
+
+/// The connections of a process that is no member. Dropping it closes them.
+pub struct CallerTransport {
+    cluster: Arc<Cluster>,
+    _task: JoinSet<()>,
+}
+
+/// A caller's view of the cluster.
+struct Cluster {
+    dialer: Arc<Dialer>,
+    seeds: Vec<Uri>,
+    state: Mutex<State>,
+    members_changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// The newest description of the cluster, and its members.
+    cluster: Option<Found>,
+    members: Arc<Membership>,
+    streams: BTreeMap<NodeId, CallStream>,
+    /// The last failure at each address that has no stream.
+    obstacles: BTreeMap<String, Obstacle>,
+}
+
+enum Obstacle {
+    Unreachable(String),
+    Refused(String),
+}
+
+impl CallerTransport {
+    /// Starts to connect to these addresses, which commas separate, and to the members that they name.
+    pub fn start(addresses: &str, config: Config) -> Result<Self, DiscoverError> {
+        let (dialer, seeds) = discovery::prepare(addresses, config)?;
+        let cluster = Arc::new(Cluster {
+            dialer,
+            seeds,
+            state: Mutex::default(),
+            members_changed: Notify::new(),
+        });
+        let _task = JoinSet::from_iter([Arc::clone(&cluster).keep_streams()]);
+        Ok(Self { cluster, _task })
+    }
+
+    /// Returns the members. There are none before the first stream has opened.
+    pub fn members(&self) -> Arc<Membership> {
+        Arc::clone(&self.cluster.state().members)
+    }
+
+    /// Returns whether a stream to this member is open.
+    pub fn is_reachable(&self, node: NodeId) -> bool {
+        self.cluster.has_stream(node)
+    }
+
+    /// Sends a call at most once, and waits for its answer. Dropping the future cancels the call.
+    pub async fn call(&self, node: NodeId, payload: Bytes) -> Result<Bytes, CallError> {
+        let stream = self.cluster.state().streams.get(&node).cloned();
+        stream.ok_or(CallError::NotSent)?.call(payload).await
+    }
+
+    /// Returns a node's reason to refuse this caller, if all addresses have failed.
+    pub fn refusal(&self) -> Option<String> {
+        let State { streams, obstacles, .. } = &*self.cluster.state();
+        let has_failed = |seed: &Uri| obstacles.contains_key(&seed.to_string());
+        if streams.values().any(CallStream::is_open) || !self.cluster.seeds.iter().all(has_failed) {
+            return None;
+        }
+        obstacles.iter().find(|(_, it)| matches!(it, Obstacle::Refused(_))).map(describe)
+    }
+
+    /// Describes the last failure at each address.
+    pub fn obstacles(&self) -> Vec<String> {
+        self.cluster.state().obstacles.iter().map(describe).collect()
+    }
+}
+
+fn describe((address, obstacle): (&String, &Obstacle)) -> String {
+    let (Obstacle::Unreachable(reason) | Obstacle::Refused(reason)) = obstacle;
+    format!("{}: {reason}", address.trim_end_matches('/'))
+}
+
+impl Cluster {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps one task for each address.
+    async fn keep_streams(self: Arc<Self>) {
+        let mut tasks = JoinSet::new();
+        let mut taken = BTreeSet::new();
+        loop {
+            let addresses = self.addresses();
+            self.state().obstacles.retain(|name, _| addresses.contains_key(name));
+            for (name, address) in addresses {
+                if taken.insert(name) {
+                    tasks.spawn(Arc::clone(&self).try_address(address));
+                }
+            }
+            tokio::select! {
+                biased;
+                () = self.members_changed.notified() => {}
+                Some(Ok(address)) = tasks.join_next() => {
+                    taken.remove(&address.to_string());
+                }
+            }
+        }
+    }
+
+    fn addresses(&self) -> BTreeMap<String, Uri> {
+        let members = Arc::clone(&self.state().members);
+        let named = members.members().iter().flat_map(|it| self.dialer.parse(&it.address));
+        named.flatten().chain(self.seeds.clone()).map(|it| (it.to_string(), it)).collect()
+    }
+
+    async fn try_address(self: Arc<Self>, address: Uri) -> Uri {
+        if let Err(obstacle) = self.run_stream(&address).await {
+            self.state().obstacles.insert(address.to_string(), obstacle);
+        }
+        sleep(self.dialer.config.backoff_max).await;
+        address
+    }
+
+    /// Returns when the node at this address has no stream any more.
+    async fn run_stream(&self, address: &Uri) -> Result<(), Obstacle> {
+        let opened =
+            timeout(self.dialer.config.handshake_timeout * PATIENCE_MAX, self.open(address));
+        let late = |_| Obstacle::Unreachable("there is no answer".to_owned());
+        let (node, stream, mut replies) = opened.await.map_err(late)??;
+        if self.adopt(address, node, stream) {
+            while let Some(greeting) = replies.next_greeting().await {
+                self.on_greeting(greeting)?;
+            }
+        }
+        drop(replies);
+        while self.has_stream(node) {
+            sleep(self.dialer.config.backoff_max).await;
+        }
+        Ok(())
+    }
+
+    async fn open(&self, address: &Uri) -> Result<(NodeId, CallStream, Replies), Obstacle> {
+        let watchdog = Watchdog::strict(&self.dialer.config);
+        let channel = self.dialer.keep(Expected::AnyNode, address, watchdog, PATIENCE_MAX).await;
+        let channel = channel.map_err(|failure| Obstacle::Unreachable(failure.message))?;
+        let (mut stream, calls) = CallStream::new(0);
+        let response = client(&channel).of_caller(calls).await?;
+        let mut replies = stream.replies(response.into_inner(), channel);
+        let ended = || Obstacle::Unreachable("the node has closed the connection".to_owned());
+        let greeting = replies.next_greeting().await.ok_or_else(ended)?;
+        stream.call_bytes_max = greeting.call_bytes_max.try_into().unwrap_or(usize::MAX);
+        Ok((self.on_greeting(greeting)?, stream, replies))
+    }
+
+    /// Returns false if the node has a stream through another address.
+    fn adopt(&self, address: &Uri, node: NodeId, stream: CallStream) -> bool {
+        let State { streams, obstacles, .. } = &mut *self.state();
+        obstacles.remove(&address.to_string());
+        streams.retain(|_, stream| stream.is_open());
+        let is_new = !streams.contains_key(&node);
+        streams.entry(node).or_insert(stream);
+        is_new
+    }
+
+    fn has_stream(&self, node: NodeId) -> bool {
+        self.state().streams.get(&node).is_some_and(CallStream::is_open)
+    }
+
+    /// Returns the sender of the greeting.
+    fn on_greeting(&self, greeting: Greeting) -> Result<NodeId, Obstacle> {
+        let found = discovery::read(greeting.introduction.unwrap_or_default());
+        let found = found.map_err(|failure| Obstacle::Refused(failure.message))?;
+        let node = found.group.node;
+        let State { cluster, members, .. } = &mut *self.state();
+        // A founder whose group has recorded no disk may be alone with its settings. It is evidence
+        // neither of the known cluster nor of another one.
+        if found.group.joined.is_empty() {
+            let reason = "the node's cluster has never had a leader; start the other founders";
+            return Err(Obstacle::Unreachable(reason.to_owned()));
+        }
+        if cluster.as_ref().is_some_and(|known| !known.may_be_same_group(&found)) {
+            let reason = "the node belongs to another cluster than the one that this caller has \
+                          connected to; connect again if you have restored the cluster, and otherwise \
+                          stop that node";
+            return Err(Obstacle::Refused(reason.to_owned()));
+        }
+        if cluster.as_ref().is_none_or(|known| known.group.index < found.group.index) {
+            *members = Arc::new(found.group.membership.clone());
+            *cluster = Some(found);
+            self.members_changed.notify_one();
+        }
+        Ok(node)
+    }
+}
+
+impl From<Status> for Obstacle {
+    fn from(status: Status) -> Self {
+        match status.code() {
+            Code::Unimplemented => Self::Refused(
+                "this is no peer address, or its release of Kontiki serves no callers; correct \
+                 the address, or upgrade the node"
+                    .to_owned(),
+            ),
+            Code::PermissionDenied | Code::Unauthenticated | Code::ResourceExhausted => {
+                Self::Refused(status.message().to_owned())
+            }
+            _ => Self::Unreachable(Failure::from(status).message),
+        }
+    }
+}
