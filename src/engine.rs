@@ -16,12 +16,12 @@ pub(crate) mod mailbox;
 pub(crate) mod meters;
 mod pacer;
 pub(crate) mod persist;
-pub(crate) mod places;
 pub(crate) mod proposing;
 pub(crate) mod reads;
 mod removal;
 pub(crate) mod replica;
 mod root;
+pub(crate) mod slots;
 mod sources;
 
 use std::convert::Infallible;

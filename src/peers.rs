@@ -94,9 +94,6 @@ pub(crate) trait HostPeers: Peers {
     /// Returns whether a host's machine answers with another disk.
     fn has_other_disk(&self, host: NodeId) -> bool;
 
-    /// Works like [`ask`](Peers::ask), but the question may wait without delaying others.
-    fn ask_on_line(&self, host: NodeId, question: Bytes) -> Asking;
-
     /// Returns the size of a chunk that suits the rate limit of snapshots, up to `bytes_max`.
     fn snapshot_chunk_bytes(&self, bytes_max: usize) -> usize;
 

@@ -373,7 +373,7 @@ impl Builder {
         let node = Node::launch(app, Home::Own(OldEntries::Removed), |machine| {
             opened.load(&machine)?.start(machine)
         })?;
-        callers.inspect(|it| it.on_started(node.weak_relay(), None));
+        callers.inspect(|it| it.on_started(node.weak_relay()));
         Ok(node)
     }
 

@@ -24,7 +24,7 @@ use super::querying::{Queried, QueryCall};
 use super::service::Service;
 use crate::engine::link::Link;
 use crate::error::NotExecuted;
-use crate::handle::sessions::{Route, Session};
+use crate::handle::sessions::Session;
 
 /// The result of a proposal on behalf of another process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -68,6 +68,9 @@ impl From<NotExecuted> for Attempt {
             NotExecuted::Unreadable { node, reason } => Self::Unreadable { node, reason },
             NotExecuted::Diverged(reason) => Self::Diverged(reason),
             NotExecuted::Refused(reason) => Self::Refused(reason),
+            NotExecuted::ReplicaDown(down) => Self::Down(down.reason),
+            NotExecuted::Stopped => Self::Failed(NoAnswer::Stopped),
+            // The replica has waited in vain for its group. The caller tries another one.
             _ => Self::Failed(NoAnswer::NoLeader),
         }
     }
@@ -221,11 +224,11 @@ pub(crate) async fn propose_admitted(
     deadline: Instant,
 ) -> Vec<Attempt> {
     let entries = checked.iter_mut().flatten().map(std::mem::take).collect();
-    let mut results = Route::propose(link, entries, patience, deadline).await.into_iter();
+    let mut results = link.propose_entries(entries, patience, deadline).await;
     let attempts = checked.into_iter().map(|checked| match checked {
         Ok(_) => match results.next().expect("each entry has a result") {
             Ok(answer) => Attempt::Answered(answer),
-            Err(failure) => Attempt::Failed(failure.kind),
+            Err(failure) => Attempt::Failed(failure),
         },
         Err(refusal) => refusal.into(),
     });

@@ -6,7 +6,7 @@ use kontiki_core::{Entries, NodeId, PeerReport, Snapshot, SnapshotSource, Term, 
 use kontiki_driver::{Captured, TaskError, TaskOutput};
 
 use crate::engine::mailbox::Mailbox;
-use crate::engine::places::Place;
+use crate::engine::slots::Slot;
 use crate::peers::{IncomingReport, Notice, Sent};
 use crate::status::transfers::TransferId;
 
@@ -27,7 +27,7 @@ pub(crate) enum Completion<A> {
     Opened {
         outgoing: Outgoing,
         opened: Result<Opened, String>,
-        place: Option<Place>,
+        slot: Option<Slot>,
     },
     SnapshotSent(Outgoing, Sent),
     Answer {

@@ -7,7 +7,7 @@ use kontiki_driver::sessions::Answer;
 use crate::engine::link::Link;
 use crate::error::{ChangeMembershipError, RESTART, ReplicaDown, error_from};
 
-/// The reason why a call of a [`Host`](super::Host) has failed.
+/// The reason why a call of a [`Host`](crate::Host) has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HostError {
@@ -112,7 +112,7 @@ pub enum HostError {
         /// The host.
         host: u64,
     },
-    /// A host has reached [`HostLimits::groups`](super::HostLimits::groups).
+    /// A host has reached [`HostLimits::groups`](crate::host::HostLimits::groups).
     #[error(
         "host {host} has no room for group {group}: it has reached its limit of groups; choose \
          another host, or raise the limit with Builder::host_limits"

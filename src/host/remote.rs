@@ -8,8 +8,8 @@ mod hosts;
 mod order;
 mod origin;
 mod querying;
-mod run;
 mod serving;
+mod shares;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -32,20 +32,20 @@ use crate::handle::sessions::{Batches, End, Many};
 use crate::sync::lock;
 pub use caller::{Caller, CallerBuilder, ConnectError};
 use order::HostOrder;
-pub(super) use origin::Origin;
+pub(super) use origin::{OnHost, Origin};
 pub use querying::QueryError;
 pub(crate) use serving::CallerService;
-pub(super) use serving::{Absence, Request, answer_on_host};
+pub(super) use serving::answer_on_host;
 
 /// Executes commands and queries in a group, through any node that has a replica of it; see
-/// [`Host::remote`](super::Host::remote) and [`Caller::remote`]. Clones are cheap, and share one session.
+/// [`Host::remote`](crate::Host::remote) and [`Caller::remote`]. Clones are cheap, and share one session.
 pub struct Remote<A> {
     caller: Arc<RemoteCaller>,
     batches: Arc<Batches>,
     app: PhantomData<fn(A)>,
 }
 
-/// A [`Remote`] for a group that runs a [`HostedMachine`](super::HostedMachine).
+/// A [`Remote`] for a group that runs a [`HostedMachine`](crate::host::HostedMachine).
 #[derive(Clone, Debug)]
 pub struct RemoteMachine(pub(super) Remote<Bytes>);
 
@@ -95,7 +95,7 @@ impl<A> Remote<A> {
 }
 
 impl RemoteMachine {
-    /// Executes a command exactly once, like [`MachineNode::execute`](super::MachineNode::execute).
+    /// Executes a command exactly once, like [`MachineNode::execute`](crate::host::MachineNode::execute).
     ///
     /// # Errors
     /// See [`Remote::execute`].

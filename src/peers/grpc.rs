@@ -64,7 +64,13 @@ impl Peers for kontiki_grpc::GrpcTransport {
     }
 
     fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
-        asking(peer, Self::ask(self, peer, question))
+        let asking = Self::ask(self, peer, question);
+        Box::pin(async move {
+            asking.await.map_err(|error| match error {
+                QuestionError::Unsupported => AskError::Unsupported(peer),
+                failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
+            })
+        })
     }
 
     fn answer_with(&self, answerer: Answerer) {
@@ -79,10 +85,6 @@ impl Peers for kontiki_grpc::GrpcTransport {
 impl super::HostPeers for kontiki_grpc::GrpcTransport {
     fn has_other_disk(&self, host: NodeId) -> bool {
         Self::is_absent(self, host)
-    }
-
-    fn ask_on_line(&self, host: NodeId, question: Bytes) -> Asking {
-        asking(host, Self::ask_on_line(self, host, question))
     }
 
     fn snapshot_chunk_bytes(&self, bytes_max: usize) -> usize {
@@ -101,16 +103,4 @@ fn predates(membership: &Membership, own: Identity) -> bool {
         Some(member) => member.incarnation.is_some_and(|disk| disk != own.incarnation),
         None => !membership.was_removed(own.node),
     }
-}
-
-fn asking(
-    peer: NodeId,
-    answer: impl Future<Output = Result<Bytes, QuestionError>> + Send + 'static,
-) -> Asking {
-    Box::pin(async move {
-        answer.await.map_err(|error| match error {
-            QuestionError::Unsupported => AskError::Unsupported(peer),
-            failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
-        })
-    })
 }

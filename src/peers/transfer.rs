@@ -13,12 +13,20 @@ use tokio::time::{Instant, timeout};
 
 use crate::sync::watch;
 
-/// The error of a question without an answer.
-pub(crate) const STALLED: &str = "the peer does not answer";
+/// The error of a transfer that waits in vain for an answer.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Stalled {
+    #[error("the peer does not answer")]
+    Silent,
+    #[error("the peer expects more than all chunks")]
+    Unsatisfied,
+}
 
 /// The questions of one transfer.
 pub(crate) trait Chunks: Send {
     type Answer: Send + 'static;
+    /// The error of the connection.
+    type Error: From<Stalled> + Send + 'static;
     type End: Send;
 
     /// Returns the question for the chunk at `offset`, or `None` after the last one.
@@ -26,21 +34,21 @@ pub(crate) trait Chunks: Send {
         &mut self,
         offset: u64,
         bytes_max: usize,
-    ) -> impl Future<Output = Result<Option<Asked<Self::Answer>>, Self::End>> + Send;
+    ) -> impl Future<Output = Result<Option<Asked<Self::Answer, Self::Error>>, Self::End>> + Send;
 
     /// Takes the answers in the order of the chunks, until it returns an end. It must return one for an
-    /// error, which is that of the connection.
+    /// error.
     fn on_answer(
         &mut self,
-        answer: Result<Self::Answer, String>,
+        answer: Result<Self::Answer, Self::Error>,
     ) -> impl Future<Output = Option<Self::End>> + Send;
 }
 
 /// The question for one chunk.
-pub(crate) struct Asked<T> {
+pub(crate) struct Asked<T, E> {
     pub(crate) bytes: usize,
     /// Sends the question, and waits without a timeout.
-    pub(crate) answer: Boxed<'static, Result<T, String>>,
+    pub(crate) answer: Boxed<'static, Result<T, E>>,
 }
 
 /// Asks once for each chunk from `offset` on, until the transfer ends or must be resumed.
@@ -63,13 +71,13 @@ pub(crate) async fn run<C: Chunks>(chunks: &mut C, mut window: Window, mut offse
             in_flight.push_back(answered);
         }
         let answer = match in_flight.pop_front() {
-            None => Err("the peer expects more than all chunks".to_owned()),
+            None => Err(Stalled::Unsatisfied.into()),
             Some(oldest) => match timeout(window.patience(), oldest).await {
                 Ok(Ok((answer, took))) => {
                     window.on_answered(took);
                     answer
                 }
-                _ => Err(STALLED.to_owned()),
+                _ => Err(Stalled::Silent.into()),
             },
         };
         while tasks.try_join_next().is_some() {}

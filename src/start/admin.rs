@@ -20,7 +20,7 @@ use tokio::time::timeout_at;
 use crate::engine::reads::Consistency;
 use crate::error::{ChangeMembershipError, TransferLeadershipError};
 use crate::handle::{Handle, WeakHandle};
-use crate::host::{self, HostError, Shared};
+use crate::host::{HostError, HostService};
 use crate::status::{AppStatus, PeerStatus, Status};
 
 /// The node behind the admin service. It does not keep the node running.
@@ -29,11 +29,11 @@ pub(crate) struct Admin<R> {
     /// Set when the node has started, which is after its peer port has opened.
     node: OnceLock<WeakHandle<R>>,
     /// Empty unless the node is the root of a host.
-    host: Weak<Shared>,
+    host: Weak<HostService>,
 }
 
 impl<R: Send + 'static> Admin<R> {
-    pub(crate) fn new(cluster: u64, host: Weak<Shared>) -> Self {
+    pub(crate) fn new(cluster: u64, host: Weak<HostService>) -> Self {
         Self { cluster, node: OnceLock::new(), host }
     }
 
@@ -52,7 +52,7 @@ impl<R: Send + 'static> Admin<R> {
             .ok_or_else(|| Failure::Unavailable(reason()))
     }
 
-    fn host(&self) -> Result<Arc<Shared>, Failure> {
+    fn host(&self) -> Result<Arc<HostService>, Failure> {
         self.node()?;
         let host = self.host.upgrade().ok_or_else(Failure::not_a_host)?;
         host.has_root()
@@ -72,10 +72,9 @@ impl<R: Send + 'static> Operated for Admin<R> {
         let node = self.node()?;
         let mut state = describe(self.cluster, &node.status());
         if let Ok(host) = self.host() {
-            let groups = host::groups(&host).await;
+            let groups = host.groups().await;
             let groups = groups.map_err(|error| Failure::Unavailable(error.to_string()))?;
-            let (lost, placement) =
-                tokio::join!(host::lost_groups(&host), placement::inspect(&host));
+            let (lost, placement) = tokio::join!(host.lost_groups(), placement::inspect(&host));
             state.host = Some(groups::describe(groups, lost, placement));
         }
         Ok(state)

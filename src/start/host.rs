@@ -71,21 +71,18 @@ impl Builder {
         let placement = self.placement.clone();
         let opened = self.open_for(Program::Host).await?;
         let callers = opened.callers.clone();
-        let mut shared = None;
+        let mut service = None;
         let root = Node::launch(root, Home::Own(OldEntries::Removed), |machine| {
             let (root, host) = opened.load(&machine)?.start_host(
                 machine,
                 Arc::new(start_group),
                 limits,
+                placement,
                 on_removed,
             )?;
-            shared = Some(host);
+            service = Some(host);
             Ok(root)
         })?;
-        let shared = shared.expect("the root has started");
-        let host = Host::new(root, Arc::clone(&shared), placement);
-        callers
-            .inspect(|it| it.on_started(host.root().weak_relay(), Some(Arc::downgrade(&shared))));
-        Ok(host)
+        Ok(Host::new(root, service.expect("the root has started"), callers.as_deref()))
     }
 }

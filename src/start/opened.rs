@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kontiki_core::{GroupId, Incarnation, LogStore, ReplicaId, SnapshotStore};
 use kontiki_driver::StateMachine;
 use kontiki_grpc::operator::Access;
-use kontiki_grpc::{ClusterId, HostInbound, Identity, Inbound};
+use kontiki_grpc::{ClusterId, GrpcTransport, HostInbound, Identity, Inbound};
 use kontiki_platform::Platform;
 use kontiki_storage::{Options, Recovered, Wal};
 use tokio::sync::mpsc;
@@ -26,7 +26,8 @@ use crate::error::StartError;
 use crate::handle::Handle;
 use crate::handle::launch::{self, Parts};
 use crate::host::{
-    CallerService, Factory, HostGroups, HostLimits, OnRemoved, Setup, Shared, StateFiles,
+    CallerService, Factory, HostGroups, HostLimits, HostService, Hosting, OnRemoved, Placement,
+    RootParts, StateFiles,
 };
 use crate::peers::{Inbox, Notice};
 use crate::start::admin::Admin;
@@ -41,15 +42,8 @@ const EVENTS_MAX: usize = 256;
 /// The capacity of the channels for other groups than the root. Pulses wait behind these batches.
 const GROUP_BATCHES_MAX: usize = 16;
 
-/// The parts of a host that a node lacks.
-struct Hosting {
-    factory: Arc<Factory>,
-    limits: HostLimits,
-    files: StateFiles,
-}
-
 /// A node, its meters, and the state of its host.
-type Running<S> = (Handle<<S as StateMachine>::Response>, Meters, Option<Arc<Shared>>);
+type Running<S> = (Handle<<S as StateMachine>::Response>, Meters, Option<Arc<HostService>>);
 
 /// A node that has opened its log and bound its address, but does not take part in the group yet.
 #[derive(Debug)]
@@ -157,20 +151,21 @@ impl Opened {
         machine: S,
         factory: Arc<Factory>,
         limits: HostLimits,
+        placement: Option<Placement>,
         on_removed: OnRemoved,
-    ) -> Result<(Handle<S::Response>, Arc<Shared>), StartError> {
+    ) -> Result<(Handle<S::Response>, Arc<HostService>), StartError> {
         let access = self.access();
         let database = self.database.as_ref().expect("the root is an app").database();
-        let files = StateFiles::open(
+        let states = StateFiles::open(
             Arc::clone(&self.options.disk),
             &self.dir,
             Arc::clone(database),
             on_removed,
         );
-        let files = files.map_err(storage_error).map_err(self.report)?;
-        let host = Some(Hosting { factory, limits, files });
-        let (root, _, shared) = self.start_for(machine, Some(access), host, None)?;
-        Ok((root, shared.expect("a host was requested")))
+        let states = states.map_err(storage_error).map_err(self.report)?;
+        let host = Some(Hosting { factory, limits, placement, states });
+        let (root, _, service) = self.start_for(machine, Some(access), host, None)?;
+        Ok((root, service.expect("a host was requested")))
     }
 
     fn root_snapshots(&self) -> Arc<dyn SnapshotStore> {
@@ -230,22 +225,22 @@ impl Opened {
         let groups = host.is_some().then(|| HostInbound::new(groups_control, groups_bulk));
         let transport = Arc::new(network.connect(identity, &recovered, inbound, groups)?);
         let meters = Meters { log: log.meter(), transport: Arc::downgrade(&transport) };
-        let setup = host.map(|Hosting { factory, limits, files }| {
-            let saved = usable_groups(&mut log, &files);
-            let transport = Arc::downgrade(&transport);
-            let (shared, calls) = Shared::new(
-                cluster.0,
-                raft.id,
-                raft.election_timeout,
-                transport,
-                log.groups(),
-                files,
-            );
-            let is_restored = log.knowledge().is_restored;
-            Setup { shared, calls, factory, limits, saved, is_restored, control, bulk }
+        let hosted = host.map(|hosting| {
+            let root = RootParts {
+                cluster: cluster.0,
+                id: raft.id,
+                election_timeout: raft.election_timeout,
+                saved: usable_groups(&mut log, &hosting.states),
+                log: log.groups(),
+                is_restored: log.knowledge().is_restored,
+                transport: Arc::<GrpcTransport>::downgrade(&transport),
+                control,
+                bulk,
+            };
+            HostService::new(hosting, root)
         });
-        let shared = setup.as_ref().map(|setup| Arc::clone(&setup.shared));
-        let weak_host = shared.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let (service, setup) = hosted.unzip();
+        let weak_host = service.as_ref().map(Arc::downgrade).unwrap_or_default();
         let scrubbing = scrub::run(log.scrubber(), notices.downgrade(), weak_host.clone());
         let maintaining = database.as_ref().map(OpenDatabase::maintain);
         let saved = recovered.into_saved(machine.applied());
@@ -311,6 +306,6 @@ impl Opened {
                 _ = stopped => {}
             }
         });
-        Ok((node, meters, shared))
+        Ok((node, meters, service))
     }
 }

@@ -9,7 +9,7 @@ use kontiki_storage::{Scrubbed, Scrubber, SnapshotError, WalError};
 use tokio::sync::mpsc::WeakSender;
 use tokio::time::sleep;
 
-use crate::host::Shared;
+use crate::host::HostService;
 use crate::peers::Notice;
 
 /// The size of a step and the pause after it, which limit scrubbing to 4 MiB per second.
@@ -19,7 +19,11 @@ const STEP_PAUSE: Duration = Duration::from_millis(62);
 const ROUND_PAUSE: Duration = Duration::from_secs(3600);
 
 /// Reports damage. Returns when the log is damaged.
-pub(crate) async fn run(mut scrubber: Scrubber, notices: WeakSender<Notice>, host: Weak<Shared>) {
+pub(crate) async fn run(
+    mut scrubber: Scrubber,
+    notices: WeakSender<Notice>,
+    host: Weak<HostService>,
+) {
     let mut pause = STEP_PAUSE;
     loop {
         sleep(pause).await;

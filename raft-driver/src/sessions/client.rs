@@ -23,7 +23,7 @@ use super::frame::Head;
 use super::{Answer, Frame, Outcome, RESPONSES_MAX, Request};
 use crate::RequestResult;
 use call::Stage;
-pub use call::{Call, Failure, Next};
+pub use call::{Call, Failure, Next, Retry};
 
 /// The length of the label with which an [`App`](crate::App) describes a command.
 pub const LABEL_BYTES: usize = 12;

@@ -179,9 +179,14 @@ impl<A: App> Fetch<'_, A> {
 impl<A: App> Chunks for Fetch<'_, A> {
     /// A chunk and whether it is the last, or the peer's refusal.
     type Answer = Result<(Bytes, bool), String>;
+    type Error = String;
     type End = End;
 
-    async fn ask(&mut self, offset: u64, len: usize) -> Result<Option<Asked<Self::Answer>>, End> {
+    async fn ask(
+        &mut self,
+        offset: u64,
+        len: usize,
+    ) -> Result<Option<Asked<Self::Answer, String>>, End> {
         let Self { protocol, peer, .. } = *self;
         let bytes = len as u32;
         let (question, sizes) = match protocol {
@@ -261,5 +266,11 @@ impl Read for Parts {
             self.current = self.parts.recv().unwrap_or_default();
         }
         (&mut self.current).reader().read(into)
+    }
+}
+
+impl From<transfer::Stalled> for String {
+    fn from(s: transfer::Stalled) -> Self {
+        s.to_string()
     }
 }

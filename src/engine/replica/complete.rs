@@ -46,8 +46,8 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 self.status().snapshot_failure = Some(reason);
                 Input::Built(Err(BuildFailed))
             }
-            Completion::Opened { outgoing, opened, place } => {
-                self.on_opened(now, outgoing, opened, place);
+            Completion::Opened { outgoing, opened, slot } => {
+                self.on_opened(now, outgoing, opened, slot);
                 return None;
             }
             Completion::Notice(notice) => return self.on_notice(now, notice),

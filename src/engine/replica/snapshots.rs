@@ -8,7 +8,7 @@ use kontiki_driver::{Captured, Input, SnapshotJob, StateMachine, build_snapshot,
 
 use super::Replica;
 use crate::engine::completion::{Completion, Opened, Outgoing};
-use crate::engine::places::Place;
+use crate::engine::slots::Slot;
 use crate::peers::{OutgoingSnapshot, Peers, Sent};
 
 impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
@@ -60,23 +60,23 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         });
     }
 
-    /// Waits for a place among the transfers before it calls `open`, so that waiting takes no descriptor.
+    /// Waits for a slot among the transfers before it calls `open`, so that waiting takes no descriptor.
     pub(super) fn open_in_place(
         &self,
         outgoing: Outgoing,
         open: impl FnOnce() -> Result<Opened, String> + Send + 'static,
     ) {
         let host = outgoing.peer.host();
-        let place = self.facilities.places.as_ref().map(|places| places.request(host));
+        let slot = self.facilities.slots.as_ref().map(|slots| slots.request(host));
         let blocking = self.facilities.blocking.clone();
         let completions = Arc::clone(&self.worker.completions);
         kontiki_platform::spawn(async move {
-            let place = match place {
-                Some(place) => place.await.ok(),
+            let slot = match slot {
+                Some(slot) => slot.await.ok(),
                 None => None,
             };
             blocking.spawn(move || {
-                completions.send(Completion::Opened { outgoing, opened: open(), place });
+                completions.send(Completion::Opened { outgoing, opened: open(), slot });
             });
         });
     }
@@ -86,7 +86,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         now: Instant,
         outgoing: Outgoing,
         opened: Result<Opened, String>,
-        place: Option<Place>,
+        slot: Option<Slot>,
     ) {
         let Outgoing { transfer, peer, term } = outgoing;
         let source = opened.and_then(|opened| match opened {
@@ -98,7 +98,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
                 let Some(source) = self.transfers.watch(peer, transfer, source) else { return };
                 let completions = Arc::clone(&self.worker.completions);
                 let ended = move |sent| {
-                    drop(place);
+                    drop(slot);
                     completions.send(Completion::SnapshotSent(outgoing, sent));
                 };
                 self.transport

@@ -21,8 +21,8 @@ use crate::engine::config::Config;
 use crate::engine::link::{Link, Shared};
 use crate::engine::mailbox::{Bell, Mailbox};
 use crate::engine::pacer::Pacer;
-use crate::engine::places::Places;
 use crate::engine::proposing::OpenRuns;
+use crate::engine::slots::Slots;
 use crate::engine::sources::Sources;
 use crate::error::{StartError, StopReason};
 use crate::peers::{Peers, Questions, ReportReceiver};
@@ -59,8 +59,8 @@ pub(crate) struct Facilities {
     pub(crate) blocking: Blocking,
     locking: Blocking,
     pub(super) building: Blocking,
-    /// The places for sending snapshots. The root needs none.
-    pub(super) places: Option<Places>,
+    /// The slots for sending snapshots. The root needs none.
+    pub(super) slots: Option<Slots>,
     pub(super) room: Arc<Semaphore>,
     pub(crate) budget: Arc<Semaphore>,
     fetching: Arc<Semaphore>,
@@ -92,7 +92,7 @@ impl Facilities {
         clock: Clock,
         bell: Arc<Bell>,
         threads: usize,
-        places: Option<Places>,
+        slots: Option<Slots>,
     ) -> Result<(Arc<Self>, Threads), StartError> {
         let (mut pool, handles) = Pool::start(Work::Apply, threads).map_err(StartError::Thread)?;
         if threads > 1 {
@@ -107,7 +107,7 @@ impl Facilities {
             blocking: Blocking::new(BLOCKING_MAX),
             locking: Blocking::new(LOCKING_MAX),
             building: Blocking::new(BUILDING_MAX),
-            places,
+            slots,
             room: permits(REQUESTS_MAX),
             budget: permits(config.proposing_bytes_max),
             fetching: permits(FETCHING_MAX),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::sessions::Answer;
-use kontiki_driver::sessions::client::{Failure, NoAnswer};
+use kontiki_driver::sessions::client::{Failure, NoAnswer, Retry};
 use kontiki_platform::Boxed;
 use tokio::time::Instant;
 
@@ -39,39 +39,65 @@ pub(crate) trait Route: Send + Sync {
 
 /// The reason why an entry has no answer.
 #[derive(Clone, Debug)]
-pub(crate) struct Unanswered {
-    pub(crate) kind: NoAnswer,
-    /// The exact reason, if another process has given one.
-    pub(crate) refusal: Option<Box<NotExecuted>>,
+pub(crate) enum Unanswered {
+    Failed(NoAnswer),
+    /// The command was not executed, and another attempt would not change that.
+    Refused(Box<NotExecuted>),
+    /// The command was not executed yet. This is the reason if no later attempt succeeds.
+    Postponed(Box<NotExecuted>),
 }
 
+#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 impl Unanswered {
+    pub(crate) fn refused(reason: NotExecuted) -> Self {
+        Self::Refused(Box::new(reason))
+    }
+
+    pub(crate) fn postponed(reason: NotExecuted) -> Self {
+        Self::Postponed(Box::new(reason))
+    }
+
     /// Returns the error for the caller. `delay` says why the command has waited behind others.
     pub(crate) fn into_error(self, delay: impl FnOnce() -> NotExecuted) -> ExecuteError {
-        ExecuteError::NotExecuted(match (self.kind, self.refusal) {
-            (NoAnswer::Unknown, _) => return ExecuteError::Unknown,
-            (_, Some(refusal)) => *refusal,
-            (NoAnswer::NoLeader | NoAnswer::LeaderChanged, None) => NotExecuted::Unavailable,
-            (NoAnswer::Overloaded, None) => delay(),
-            (NoAnswer::TooLarge, None) => NotExecuted::TooLarge,
-            (NoAnswer::Stopped, None) => NotExecuted::Stopped,
+        ExecuteError::NotExecuted(match self {
+            Self::Refused(reason) | Self::Postponed(reason) => *reason,
+            Self::Failed(NoAnswer::Unknown) => return ExecuteError::Unknown,
+            Self::Failed(NoAnswer::NoLeader | NoAnswer::LeaderChanged) => NotExecuted::Unavailable,
+            Self::Failed(NoAnswer::Overloaded) => delay(),
+            Self::Failed(NoAnswer::TooLarge) => NotExecuted::TooLarge,
+            Self::Failed(NoAnswer::Stopped) => NotExecuted::Stopped,
         })
     }
 }
 
 impl From<NoAnswer> for Unanswered {
-    fn from(kind: NoAnswer) -> Self {
-        Self { kind, refusal: None }
+    fn from(failure: NoAnswer) -> Self {
+        Self::Failed(failure)
     }
 }
 
 impl Failure for Unanswered {
-    fn kind(&self) -> NoAnswer {
-        self.kind
+    fn retry(&self) -> Retry {
+        match self {
+            Self::Failed(failure) => failure.retry(),
+            Self::Refused(_) => Retry::Never,
+            Self::Postponed(_) => Retry::Useful,
+        }
     }
 }
 
 impl Link<Answer> {
+    /// Proposes the entries of a session once, and returns a result for each.
+    pub(crate) async fn propose_entries(
+        &self,
+        entries: Vec<Bytes>,
+        patience: Duration,
+        deadline: Instant,
+    ) -> impl Iterator<Item = Result<Answer, NoAnswer>> + use<> {
+        let results = self.propose_run(entries, patience, deadline).await.into_iter();
+        results.map(|result| result.map(|applied| applied.response).map_err(|it| no_answer(&it)))
+    }
+
     /// Returns the reason why a call has waited behind others until it timed out. Calls also pile up
     /// while there is no leader, or during a replay, and that is not overload.
     pub(crate) fn delay(&self) -> NotExecuted {
@@ -105,12 +131,8 @@ impl Route for Link<Answer> {
         deadline: Instant,
     ) -> Boxed<'_, Vec<Result<Answer, Unanswered>>> {
         Box::pin(async move {
-            let results = self.propose_run(entries, patience, deadline).await.into_iter();
-            let answers = results.map(|result| match result {
-                Ok(applied) => Ok(applied.response),
-                Err(error) => Err(no_answer(&error).into()),
-            });
-            answers.collect()
+            let results = self.propose_entries(entries, patience, deadline).await;
+            results.map(|result| Ok(result?)).collect()
         })
     }
 

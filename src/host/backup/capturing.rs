@@ -8,16 +8,16 @@ use std::future::pending;
 use std::io::Read;
 use std::sync::{Arc, Mutex, Weak};
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use kontiki_core::{GroupId, Index, LogPosition, Term};
+use kontiki_core::{GroupId, LogPosition};
 use kontiki_driver::ReadKind;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use crate::host::question::Reply;
-use crate::host::shared::Shared;
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::messages::{BackupStep, Mark, Piece, Refusal, Reply};
+use crate::host::replicas::LocalHost;
 use crate::status::Status;
 use crate::sync::lock;
 
@@ -28,40 +28,6 @@ const BACKUPS_MAX: usize = 4;
 const GROUPS_MAX: usize = 128;
 
 const PIECE_BYTES: usize = 1 << 20;
-
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(in crate::host) enum BackupStep {
-    /// Keeps the captured states until the call is cancelled.
-    Attend,
-    /// Holds commands back until the call is cancelled, or for half the call timeout.
-    Hold,
-    /// Captures the states that have changed, and returns the marks of all replicas.
-    Capture,
-    /// Returns the marks of the captured groups that this host still leads in the same term.
-    Confirm,
-    /// Returns the next piece of a state.
-    Read { group: GroupId, last: LogPosition, offset: u64 },
-}
-
-/// The state of a replica, from the least useful.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::host) enum Mark {
-    Leaderless,
-    Failed(String),
-    /// The replica leads, but has not applied its whole log.
-    Busy,
-    Captured {
-        term: Term,
-        index: Index,
-    },
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(in crate::host) struct Piece {
-    pub(super) bytes: Bytes,
-    /// The encoded founding and members of the group, in the last piece.
-    pub(super) end: Option<(Vec<u8>, Vec<u8>)>,
-}
 
 /// The backups in which a host takes part.
 #[derive(Default)]
@@ -79,16 +45,6 @@ struct Capture {
     members: Vec<u8>,
     state: Box<dyn Read + Send>,
     offset: u64,
-}
-
-impl Mark {
-    pub(super) fn position(&self) -> Option<LogPosition> {
-        if let Self::Captured { term, index } = *self {
-            Some(LogPosition { term, index })
-        } else {
-            None
-        }
-    }
 }
 
 impl Backups {
@@ -114,46 +70,51 @@ impl Backups {
 }
 
 pub(in crate::host) async fn answer(
-    shared: &Shared,
+    local: &LocalHost,
+    backups: &Backups,
     id: u64,
     step: BackupStep,
-) -> Result<Reply, String> {
-    let captures = lock(&shared.backups.attended).get(&id).and_then(Weak::upgrade);
+) -> Result<Reply, Refusal> {
+    let captures = lock(&backups.attended).get(&id).and_then(Weak::upgrade);
     let mut marks = Vec::new();
     match (step, captures) {
         (BackupStep::Attend, _) => {
-            if let Some(_captures) = shared.backups.attend(id) {
+            if let Some(_captures) = backups.attend(id) {
                 pending::<()>().await;
             }
         }
-        (BackupStep::Hold, _) => hold(shared).await,
+        (BackupStep::Hold, _) => hold(local, backups).await,
         (BackupStep::Read { group, last, offset }, Some(captures)) => {
-            let reading =
-                shared.root().link().blocking.run(move || read(&captures, group, last, offset));
-            return reading.await.map_err(|error| error.to_string())?.map(Reply::Piece);
+            let reading = local
+                .cluster
+                .root()
+                .link()
+                .blocking
+                .run(move || read(&captures, group, last, offset));
+            return reading.await.map_err(|error| Refusal::Failed(error.into()))?.map(Reply::Piece);
         }
         (_, None) => {
-            let host = shared.id.get();
-            let reason = match shared.backups.count() {
+            let host = local.cluster.this_host.get();
+            let reason = match backups.count() {
                 BACKUPS_MAX => {
                     format!("host {host} is in {BACKUPS_MAX} other backups; retry later")
                 }
                 _ => format!("host {host} has not joined this backup; retry"),
             };
             marks.extend(
-                groups(shared).await?.into_iter().map(|it| (it, Mark::Failed(reason.clone()))),
+                groups(local).await?.into_iter().map(|it| (it, Mark::Failed(reason.clone()))),
             );
         }
         (BackupStep::Capture | BackupStep::Confirm, Some(captures)) => {
             let captures = &captures;
             let mark = |group| async move {
                 let mark = match step {
-                    BackupStep::Capture => capture(shared, captures, group).await,
-                    _ => confirm(shared, captures, group).await,
+                    BackupStep::Capture => capture(local, captures, group).await,
+                    _ => confirm(local, captures, group).await,
                 };
                 (group, mark.unwrap_or(Mark::Leaderless))
             };
-            for some in groups(shared).await?.chunks(GROUPS_MAX) {
+            for some in groups(local).await?.chunks(GROUPS_MAX) {
                 marks.extend(join_all(some.iter().copied().map(mark)).await);
             }
         }
@@ -161,29 +122,29 @@ pub(in crate::host) async fn answer(
     Ok(Reply::Marks(marks))
 }
 
-pub(super) fn end_of_hold(shared: &Shared) -> Instant {
+pub(super) fn end_of_hold(cluster: &Cluster) -> Instant {
     let now = Instant::now();
-    now + (shared.root().link().deadline() - now) / 2
+    now + (cluster.root().link().deadline() - now) / 2
 }
 
-async fn groups(shared: &Shared) -> Result<Vec<GroupId>, String> {
-    let groups = shared
+async fn groups(local: &LocalHost) -> Result<Vec<GroupId>, HostError> {
+    let groups = local
         .call(|it| it.host.replicas().map(|(id, _)| id.group).chain([GroupId::ROOT]).collect());
-    groups.await.map_err(|error| error.to_string())
+    groups.await
 }
 
 /// Waits for more bytes than the budgets of pending commands have. Later commands queue behind that.
-async fn hold(shared: &Shared) {
-    let _hold = Arc::clone(&shared.backups.holds);
-    let Ok(of_groups) = shared.call(|it| Arc::clone(&it.facilities.budget)).await else { return };
+async fn hold(local: &LocalHost, backups: &Backups) {
+    let _hold = Arc::clone(&backups.holds);
+    let Ok(of_groups) = local.call(|it| Arc::clone(&it.facilities.budget)).await else { return };
     let all = u32::try_from(Semaphore::MAX_PERMITS).unwrap_or(u32::MAX);
-    let waits = [&of_groups, &shared.root().link().budget].map(|it| it.acquire_many(all));
-    drop(timeout_at(end_of_hold(shared), join_all(waits)).await);
+    let waits = [&of_groups, &local.cluster.root().link().budget].map(|it| it.acquire_many(all));
+    drop(timeout_at(end_of_hold(&local.cluster), join_all(waits)).await);
 }
 
 /// Returns `None` unless this host leads the group.
-async fn capture(shared: &Shared, captures: &Captures, group: GroupId) -> Option<Mark> {
-    let link = shared.link_of(group).filter(|it| it.down().is_none())?;
+async fn capture(local: &LocalHost, captures: &Captures, group: GroupId) -> Option<Mark> {
+    let link = local.link_of(group).filter(|it| it.down().is_none())?;
     let Status { leadership, last, applied, .. } = *lock(&link.status);
     if !leadership.is_leader() {
         return None;
@@ -197,7 +158,7 @@ async fn capture(shared: &Shared, captures: &Captures, group: GroupId) -> Option
     }
     let founding = match group {
         GroupId::ROOT => Vec::new(),
-        _ => shared.replica(group)?.ok()?.founding.encode(),
+        _ => local.table.running(group)?.founding.encode(),
     };
     let members = link.members.borrow().membership.encode();
     Some(match link.blocking.clone().run(move || (link.capture)()).await.ok()? {
@@ -212,10 +173,10 @@ async fn capture(shared: &Shared, captures: &Captures, group: GroupId) -> Option
     })
 }
 
-async fn confirm(shared: &Shared, captures: &Captures, group: GroupId) -> Option<Mark> {
+async fn confirm(local: &LocalHost, captures: &Captures, group: GroupId) -> Option<Mark> {
     let mark = lock(captures).get(&group)?.mark.clone();
     let term = mark.position()?.term;
-    let link = shared.link_of(group)?;
+    let link = local.link_of(group)?;
     let mut leadership = link.leadership();
     tokio::select! {
         biased;
@@ -230,13 +191,13 @@ fn read(
     group: GroupId,
     last: LogPosition,
     offset: u64,
-) -> Result<Piece, String> {
+) -> Result<Piece, Refusal> {
     let capture = lock(captures).remove(&group);
     let capture = capture.filter(|it| it.mark.position() == Some(last) && it.offset == offset);
-    let mut capture = capture.ok_or("its captured state is gone")?;
+    let mut capture = capture.ok_or(Refusal::NotCaptured)?;
     let mut bytes = Vec::new();
     let mut piece = capture.state.by_ref().take(PIECE_BYTES as u64);
-    piece.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    piece.read_to_end(&mut bytes).map_err(|error| Refusal::Failed(error.into()))?;
     if bytes.len() < PIECE_BYTES {
         return Ok(Piece { bytes: bytes.into(), end: Some((capture.founding, capture.members)) });
     }

@@ -14,17 +14,19 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kontiki_core::{ChangeSet, GroupId, NodeId};
-use kontiki_driver::host::planner::{GroupView, HostState, Observer, Step, Survey, View, plan};
+use kontiki_driver::host::planner::{
+    GroupView, HostState, Observer, PlacementStatus, Step, Survey, View, plan,
+};
 use kontiki_driver::protocol::{Directive, Registered, Registry, encode_value};
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Placement, record};
+use super::settings::Placement;
 use crate::handle::leading::while_leader;
-use crate::host::question::{Question, Reply};
-use crate::host::shared::Shared;
-use crate::host::{HostError, PlacementStatus, search};
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::groups::search;
+use crate::host::messages::{Freshness, Question, Reply};
 use crate::status::Members;
 use crate::sync::lock;
 
@@ -38,16 +40,8 @@ const BUSY_FACTOR: u32 = 16;
 const SEARCHES_MAX: usize = 16;
 const SEARCH_TIMEOUTS: u32 = 3;
 
-/// The round whose status a caller wants.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) enum Freshness {
-    Last,
-    Next,
-}
-
 pub(in crate::host) struct Controller {
-    pub(super) settings: Placement,
-    pub(super) started_at: Instant,
+    pub(in crate::host) settings: Placement,
     /// The status of the last round, while this host leads.
     status: Mutex<Option<Arc<PlacementStatus>>>,
     /// The callers that wait for the next round.
@@ -56,30 +50,29 @@ pub(in crate::host) struct Controller {
 }
 
 impl Controller {
-    /// Registers the zone of this host, and runs the rounds whenever it leads the root.
-    pub(in crate::host) fn start(shared: Arc<Shared>, settings: Placement) {
-        let zone = settings.zone.clone();
-        shared.controller.get_or_init(|| Self {
+    pub(in crate::host) fn new(settings: Placement) -> Arc<Self> {
+        Arc::new(Self {
             settings,
-            started_at: Instant::now(),
             status: Mutex::default(),
             waiters: Mutex::default(),
             is_wanted: Notify::new(),
-        });
-        let root = shared.root().link().clone();
-        root.platform.clone().spawn(async move {
-            let registering = async {
-                while register(&shared, &zone).await.is_err() {
-                    sleep(10 * shared.election_timeout).await;
-                }
-                std::future::pending().await
-            };
-            tokio::select! {
-                biased;
-                _ = while_leader(root, |_| Rounds::new(&shared).run()) => {}
-                () = registering => {}
+        })
+    }
+
+    /// Registers the zone of this host, and runs the rounds whenever it leads the root.
+    pub(in crate::host) async fn run(self: Arc<Self>, cluster: Arc<Cluster>) {
+        let registering = async {
+            while register(&cluster, &self.settings.zone).await.is_err() {
+                sleep(10 * cluster.election_timeout).await;
             }
-        });
+            std::future::pending().await
+        };
+        let root = cluster.root().link().clone();
+        tokio::select! {
+            biased;
+            _ = while_leader(root, |_| Rounds::new(&cluster, &self).run()) => {}
+            () = registering => {}
+        }
     }
 
     pub(in crate::host) fn last_status(&self) -> Option<Arc<PlacementStatus>> {
@@ -96,24 +89,27 @@ impl Controller {
 
 /// A host that has lost its disk first takes over the drain of its former id. No replica moves to it
 /// before it has a zone.
-async fn register(shared: &Shared, zone: &str) -> Result<(), HostError> {
-    shared.wait_for_upgrade().await?;
-    let host = shared.id.get();
+async fn register(cluster: &Cluster, zone: &str) -> Result<(), HostError> {
+    cluster.wait_for_upgrade().await?;
+    let host = cluster.this_host.get();
     let inherits_drain = |registry: &Registry| {
-        registry.directives(shared.cluster).is_some_and(|it| {
-            let last_id = it.zones.keys().rfind(|id| shared.present_id(**id) == host);
+        registry.directives(cluster.id).is_some_and(|it| {
+            let last_id = it.zones.keys().rfind(|id| cluster.present_id(**id) == host);
             last_id.is_some_and(|id| *id != host && it.draining.contains(id))
         })
     };
-    if shared.registry().look(inherits_drain).await {
-        record(shared, Directive::Drain(host)).await?;
+    if cluster.registry().look(inherits_drain).await {
+        cluster.record(Directive::Drain(host)).await?;
     }
-    record(shared, Directive::Zone { host, zone: zone.to_owned() }).await
+    cluster.record(Directive::Zone { host, zone: zone.to_owned() }).await
 }
 
-pub(in crate::host) async fn answer(shared: &Shared, freshness: Freshness) -> Reply {
-    let Some(controller) = shared.controller.get() else { return Reply::Placement(None) };
-    let mut leadership = shared.root().link().leadership();
+pub(in crate::host) async fn answer(
+    cluster: &Cluster,
+    controller: &Controller,
+    freshness: Freshness,
+) -> Reply {
+    let mut leadership = cluster.root().link().leadership();
     let status = match freshness {
         Freshness::Last => controller.last_status(),
         Freshness::Next => tokio::select! {
@@ -128,7 +124,7 @@ pub(in crate::host) async fn answer(shared: &Shared, freshness: Freshness) -> Re
 
 /// The rounds of one leadership.
 struct Rounds<'a> {
-    shared: &'a Arc<Shared>,
+    cluster: &'a Cluster,
     controller: &'a Controller,
     observer: Arc<Mutex<Observer>>,
     /// The longest pause between two rounds.
@@ -138,14 +134,13 @@ struct Rounds<'a> {
 }
 
 impl<'a> Rounds<'a> {
-    fn new(shared: &'a Arc<Shared>) -> Self {
-        let controller = shared.controller.get().expect("it was set at the start");
-        let observer = Observer::new(controller.settings.gone_after, shared.election_timeout);
+    fn new(cluster: &'a Cluster, controller: &'a Controller) -> Self {
+        let observer = Observer::new(controller.settings.gone_after, cluster.election_timeout);
         Self {
-            shared,
+            cluster,
             controller,
             observer: Arc::new(Mutex::new(observer)),
-            period: shared.election_timeout,
+            period: cluster.election_timeout,
             missing: BTreeMap::new(),
         }
     }
@@ -167,7 +162,7 @@ impl<'a> Rounds<'a> {
         let waiters = mem::take(&mut *lock(&self.controller.waiters));
         let (view, steps, mut status) = self.decide(self.survey_hosts().await).await?;
         self.period =
-            self.shared.election_timeout * (1 + view.groups.len() / GROUPS_PER_TIMEOUT) as u32;
+            self.cluster.election_timeout * (1 + view.groups.len() / GROUPS_PER_TIMEOUT) as u32;
         view.add_lost(&mut status, self.find_lost(&view).await);
 
         let status = Arc::new(status);
@@ -182,12 +177,12 @@ impl<'a> Rounds<'a> {
 
     async fn survey_hosts(&self) -> BTreeMap<NodeId, Survey> {
         let ask = |host| async move {
-            match timeout(2 * self.period, self.shared.ask(host, Question::Survey)).await {
+            match timeout(2 * self.period, self.cluster.ask(host, Question::Survey)).await {
                 Ok(Ok(Reply::Survey(survey))) => Some((host, survey)),
                 _ => None,
             }
         };
-        join_all(self.shared.reachable_hosts().into_iter().map(ask))
+        join_all(self.cluster.reachable_hosts().into_iter().map(ask))
             .await
             .into_iter()
             .flatten()
@@ -198,14 +193,14 @@ impl<'a> Rounds<'a> {
         &self,
         surveys: BTreeMap<NodeId, Survey>,
     ) -> Option<(View, Vec<Step>, PlacementStatus)> {
-        let shared = self.shared;
-        let link = shared.root().link();
+        let cluster = self.cluster;
+        let link = cluster.root().link();
         let now = link.clock.now();
         let Members { index, membership } = link.newest_members().await.ok()?;
         let root = GroupView {
             id: GroupId::ROOT,
             is_movable: false,
-            leader: Some(shared.id),
+            leader: Some(cluster.this_host),
             index,
             membership,
             failing: Vec::new(),
@@ -214,10 +209,10 @@ impl<'a> Rounds<'a> {
             broken: None,
         };
         let read = |it: &Registry| {
-            let registered: Vec<_> = it.created_after(shared.cluster, 0).map(GroupId).collect();
-            (it.directives(shared.cluster).cloned().unwrap_or_default(), registered)
+            let registered: Vec<_> = it.created_after(cluster.id, 0).map(GroupId).collect();
+            (it.directives(cluster.id).cloned().unwrap_or_default(), registered)
         };
-        let (directives, registered) = shared.registry().look(read).await;
+        let (directives, registered) = cluster.registry().look(read).await;
         let observer = Arc::clone(&self.observer);
         let rules = self.controller.settings.rules;
         let planning = link.blocking.run(move || {
@@ -236,7 +231,7 @@ impl<'a> Rounds<'a> {
         let Some(leader) = group.leader else { return false };
         let set = ChangeSet { changes, expected: Some(group.index), force: false };
         let reply =
-            timeout(2 * self.period, self.shared.ask(leader, Question::Step(group.id, set))).await;
+            timeout(2 * self.period, self.cluster.ask(leader, Question::Step(group.id, set))).await;
         let Ok(Ok(Reply::Done)) = reply else {
             tracing::debug!(group = %group.id, ?reply, "a step of placement failed");
             return false;
@@ -253,11 +248,11 @@ impl<'a> Rounds<'a> {
     /// A missing group may also be new, be on a silent host, or have only replicas that cannot start.
     async fn find_lost(&mut self, view: &View) -> Vec<GroupId> {
         let now = Instant::now();
-        let later = Some(now + self.shared.election_timeout * SEARCH_TIMEOUTS);
+        let later = Some(now + self.cluster.election_timeout * SEARCH_TIMEOUTS);
         let known = |group: &GroupId| (*group, self.missing.get(group).copied().unwrap_or(later));
         self.missing = view.missing.iter().map(known).collect();
         if view.hosts.iter().all(|it| it.state != HostState::Silent) {
-            let shared = self.shared;
+            let cluster = self.cluster;
             let mut due: Vec<_> =
                 self.missing.iter_mut().filter(|it| it.1.is_some_and(|at| at <= now)).collect();
             due.sort_by_key(|it| *it.1);
@@ -265,7 +260,7 @@ impl<'a> Rounds<'a> {
             let mut searches = Vec::new();
             for (group, next) in due {
                 searches.push(async move {
-                    *next = if is_lost(shared, *group).await { None } else { later }
+                    *next = if is_lost(cluster, *group).await { None } else { later }
                 });
             }
             join_all(searches).await;
@@ -281,9 +276,9 @@ impl Drop for Rounds<'_> {
 }
 
 /// Hosts that do not answer are gone, so they leave nothing undecided.
-async fn is_lost(shared: &Arc<Shared>, group: GroupId) -> bool {
-    match shared.registry().look(|it| it.get(shared.cluster, group.0)).await {
-        Some(Registered::Created(it)) => search::is_lost(shared, group, &it).await != Some(false),
+async fn is_lost(cluster: &Cluster, group: GroupId) -> bool {
+    match cluster.registry().look(|it| it.get(cluster.id, group.0)).await {
+        Some(Registered::Created(it)) => search::is_lost(cluster, group, &it).await != Some(false),
         _ => false,
     }
 }

@@ -1,16 +1,15 @@
 //! Creates a group whose hosts the application has left open.
 
-use std::sync::Arc;
-
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::planner::{Candidate, first_hosts};
 use kontiki_driver::protocol::{Registered, Registry};
 
-use super::Controller;
-use crate::host::creating::{self, ChosenBy};
-use crate::host::search::{self, Search};
-use crate::host::shared::Shared;
-use crate::host::{HostError, founding};
+use super::settings::Placement;
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::groups::creating::{self, ChosenBy, founding};
+use crate::host::groups::search::{self, Search};
+use crate::host::replicas::LocalHost;
 
 /// The time after its start in which a host waits for all others, in election timeouts. Otherwise the
 /// first groups would crowd on the quickest hosts.
@@ -18,36 +17,36 @@ const STARTING_TIMEOUTS: u32 = 3;
 
 /// The first call that registers the id decides the hosts, and all others adopt them.
 pub(in crate::host) async fn create(
-    shared: &Arc<Shared>,
-    controller: &Controller,
+    local: &LocalHost,
+    settings: &Placement,
     group: GroupId,
     kind: &str,
 ) -> Result<(), HostError> {
-    founding(group, [shared.id.get()], kind)?;
-    shared.wait_for_upgrade().await?;
+    founding(group, [local.cluster.this_host.get()], kind)?;
+    local.cluster.wait_for_upgrade().await?;
     loop {
-        let known = known_founders(shared, group).await?;
+        let known = known_founders(&local.cluster, group).await?;
         let is_new = known.is_none();
         let hosts = match known {
             Some(hosts) => hosts,
-            None => choose(shared, controller, group).await?,
+            None => choose(local, settings, group).await?,
         };
         let founding = founding(group, hosts.iter().map(|id| id.get()), kind)?;
-        let created = creating::create(shared, group, &founding, ChosenBy::Placement).await;
-        if created.is_ok() || !is_new || shared.newest_record(group).await?.is_none() {
+        let created = creating::create(local, group, &founding, ChosenBy::Placement).await;
+        if created.is_ok() || !is_new || local.cluster.newest_record(group).await?.is_none() {
             return created;
         }
     }
 }
 
 async fn known_founders(
-    shared: &Arc<Shared>,
+    cluster: &Cluster,
     group: GroupId,
 ) -> Result<Option<Vec<NodeId>>, HostError> {
-    let founding = match shared.newest_record(group).await? {
+    let founding = match cluster.newest_record(group).await? {
         None => return Ok(None),
         Some(Registered::Created(founding)) => Founding::decode(&founding),
-        Some(Registered::Removed(host)) => match search::search(shared, group).await {
+        Some(Registered::Removed(host)) => match search::search(cluster, group).await {
             Search::Found(founding) => Founding::decode(&founding),
             _ => return Err(HostError::Removed { group, host }),
         },
@@ -56,36 +55,36 @@ async fn known_founders(
 }
 
 async fn choose(
-    shared: &Shared,
-    controller: &Controller,
+    local: &LocalHost,
+    settings: &Placement,
     group: GroupId,
 ) -> Result<Vec<NodeId>, HostError> {
     loop {
-        let mut live: Vec<_> = shared.call(|it| it.host.live_hosts().collect()).await?;
-        live.push(shared.id);
-        let hosts = shared.hosts();
+        let mut live: Vec<_> = local.call(|it| it.host.live_hosts().collect()).await?;
+        live.push(local.cluster.this_host);
+        let hosts = local.cluster.hosts();
         let is_starting =
-            controller.started_at.elapsed() < shared.election_timeout * STARTING_TIMEOUTS;
+            local.cluster.uptime() < local.cluster.election_timeout * STARTING_TIMEOUTS;
         let choose = |registry: &Registry| {
-            let directives = registry.directives(shared.cluster)?;
+            let directives = registry.directives(local.cluster.id)?;
             let zone = |id: NodeId| directives.zones.get(&id.get()).filter(|_| live.contains(&id));
             let staying =
-                hosts.members().iter().map(|it| it.id).filter(|id| !shared.is_leaving(*id));
+                hosts.members().iter().map(|it| it.id).filter(|id| !local.cluster.is_leaving(*id));
             let mut candidates: Vec<_> =
                 staying.map(|id| Candidate { id, zone: zone(id).map(String::as_str) }).collect();
             if is_starting && candidates.iter().any(|it| it.zone.is_none()) {
                 return None;
             }
             let is_draining = |it: &Candidate<'_>| directives.draining.contains(&it.id.get());
-            let replicas = controller.settings.rules.replicas;
+            let replicas = settings.rules.replicas;
             if candidates.iter().filter(|it| !is_draining(it)).count() >= replicas {
                 candidates.retain(|it| !is_draining(it));
             }
             Some(first_hosts(group, candidates, replicas))
         };
-        match shared.registry().look(choose).await {
+        match local.cluster.registry().look(choose).await {
             Some(hosts) => return Ok(hosts),
-            None => shared.pause().await,
+            None => local.cluster.pause().await,
         }
     }
 }

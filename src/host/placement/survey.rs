@@ -3,19 +3,24 @@
 use kontiki_core::{ChangeSet, GroupId};
 use kontiki_driver::host::planner::{ReplicaReport, Survey};
 
-use crate::host::question::Reply;
-use crate::host::shared::Shared;
-use crate::host::{GroupStatus, HostError, groups};
+use crate::host::backup::Backups;
+use crate::host::error::HostError;
+use crate::host::groups::status::{GroupStatus, groups};
+use crate::host::messages::{Refusal, Reply};
+use crate::host::replicas::LocalHost;
 
 /// Wakes no group.
-pub(in crate::host) async fn survey(shared: &Shared) -> Result<Survey, HostError> {
-    let groups = groups(shared).await?;
-    let has_room = shared.call(|it| it.is_open && !it.host.is_full() && !it.host.lacks_groups());
+pub(in crate::host) async fn survey(
+    local: &LocalHost,
+    backups: &Backups,
+) -> Result<Survey, HostError> {
+    let groups = groups(local).await?;
+    let has_room = local.call(|it| it.is_open && !it.host.is_full() && !it.host.lacks_groups());
     let is_starting = |it: &&GroupStatus| it.status.is_none() && it.failure.is_none();
     Ok(Survey {
         has_room: has_room.await?,
-        live: shared.call(|it| it.host.live_hosts().collect()).await?,
-        is_backing_up: shared.backups.is_running(),
+        live: local.call(|it| it.host.live_hosts().collect()).await?,
+        is_backing_up: backups.is_running(),
         stored: groups.len(),
         starting: groups.iter().filter(is_starting).map(|it| it.id).collect(),
         replicas: groups.into_iter().filter_map(report).collect(),
@@ -40,13 +45,15 @@ fn report(
 }
 
 pub(in crate::host) async fn take_step(
-    shared: &Shared,
+    local: &LocalHost,
+    backups: &Backups,
     group: GroupId,
     set: ChangeSet,
-) -> Result<Reply, String> {
-    if shared.backups.is_holding() {
+) -> Result<Reply, Refusal> {
+    if backups.is_holding() {
         return Ok(Reply::Busy);
     }
-    let link = shared.link_of(group).ok_or("the replica does not run")?;
-    link.change_membership(set).await.map(|_| Reply::Done).map_err(|error| error.to_string())
+    let link = local.link_of(group).ok_or(Refusal::NotRunning)?;
+    link.change_membership(set).await.map_err(HostError::from)?;
+    Ok(Reply::Done)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kontiki_core::GroupId;
 use kontiki_driver::App;
-use kontiki_grpc::line::CallerTransport;
+use kontiki_grpc::internal::calls::CallerTransport;
 use kontiki_grpc::{Config, PeerTls};
 use kontiki_platform::Platform;
 use tokio::time::{Instant, sleep};
@@ -18,7 +18,7 @@ use crate::app::identity::AppId;
 use crate::clock::Clock;
 use crate::engine::link::deadline;
 use crate::error::error_from;
-use crate::host::HostedMachine;
+use crate::host::replicas::machine::HostedMachine;
 use crate::sync::lock;
 
 /// The most groups whose sessions a caller keeps.

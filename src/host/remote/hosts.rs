@@ -10,19 +10,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_core::{NodeId, ReplicaId};
-use kontiki_driver::sessions::client::NoAnswer;
+use kontiki_driver::sessions::client::{Failure, NoAnswer, Retry};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::transfer::time_on_slow_link;
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, timeout_at};
 
 use super::RemoteCaller;
-use super::run::PackedRun;
-use super::serving::{Absence, Request};
 use crate::app::relay::Attempt;
 use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
 use crate::handle::sessions::{Route, Unanswered};
-use crate::host::question::Reply;
+use crate::host::messages::run::PackedRun;
+use crate::host::messages::{Absence, Reply, Request};
 use crate::sync::lock;
 
 type Results = Vec<Result<Answer, Unanswered>>;
@@ -101,7 +100,7 @@ impl Journey<'_> {
                     return results;
                 }
                 let mut failures = results.iter().filter_map(|result| result.as_ref().err());
-                is_unknown |= failures.any(|failure| failure.kind == NoAnswer::Unknown);
+                is_unknown |= failures.any(|failure| failure.retry() == Retry::Needed);
             }
             if let Some(&host) = lock(&self.asked).last() {
                 self.caller.on_late(host);
@@ -174,16 +173,16 @@ impl Journey<'_> {
                 return None;
             }
             Attempt::Failed(NoAnswer::Overloaded) if self.caller.origin.host().is_none() => {
-                because(NoAnswer::Overloaded, Some(NotExecuted::Overloaded))
+                Unanswered::postponed(NotExecuted::Overloaded)
             }
             Attempt::Failed(failure) => failure.into(),
-            Attempt::Refused(reason) => refused(NotExecuted::Refused(reason)),
-            Attempt::OtherApp(app) => refused(NotExecuted::OtherApp { group, app }),
+            Attempt::Refused(reason) => Unanswered::refused(NotExecuted::Refused(reason)),
+            Attempt::OtherApp(app) => Unanswered::refused(NotExecuted::OtherApp { group, app }),
             Attempt::Inactive { needed, active } => {
-                refused(NotExecuted::Inactive { needed, active })
+                Unanswered::refused(NotExecuted::Inactive { needed, active })
             }
             Attempt::Unreadable { node, reason } => {
-                refused(NotExecuted::Unreadable { node, reason })
+                Unanswered::refused(NotExecuted::Unreadable { node, reason })
             }
         }))
     }
@@ -199,15 +198,15 @@ impl Journey<'_> {
             }),
             Some(_) if self.caller.candidates().all(|host| origin.is_reachable(host)) => unfit,
             // A sound replica may come back. If none does, the call ends with this reason.
-            Some(_) => return because(NoAnswer::LeaderChanged, unfit),
+            Some(reason) => return Unanswered::postponed(reason),
         };
         if let Some(refusal) = refusal {
-            return refused(refusal);
+            return Unanswered::refused(refusal);
         }
-        let refusal = origin.refusal().map(NotExecuted::Refused);
+        let reason = origin.refusal().map_or(NotExecuted::Unavailable, NotExecuted::Refused);
         // Either outcome ends the wait.
         let _ = timeout_at(self.deadline, self.caller.wait_for_retry()).await;
-        because(NoAnswer::LeaderChanged, refusal) // A replica may be starting or moving, so retry.
+        Unanswered::postponed(reason) // A replica may be starting or moving, so retry.
     }
 
     /// Proposes entries through one host. The result of an entry is `None` if the host has no replica.
@@ -250,7 +249,8 @@ impl Journey<'_> {
     async fn ask(&self, host: NodeId, request: Request) -> Reply {
         let Self { caller, deadline, .. } = *self;
         let failed = |failure| Reply::Proposed(Attempt::Failed(failure), None);
-        let Ok(_place) = caller.origin.take_place(host, caller.group, deadline).await else {
+        let permit = caller.origin.permit(host, caller.group, request.entry_bytes(), deadline);
+        let Ok(_permit) = permit.await else {
             return failed(NoAnswer::Overloaded);
         };
         let reply = match timeout_at(deadline, caller.origin.ask(host, request)).await {
@@ -286,15 +286,6 @@ fn after_lost_result(second: Option<Attempt>) -> Attempt {
         Some(Attempt::Answered(answer)) if covers_copies(&answer) => Attempt::Answered(answer),
         _ => Attempt::Failed(NoAnswer::Unknown),
     }
-}
-
-/// Returns a failure that ends the command, with this reason.
-fn refused(refusal: NotExecuted) -> Unanswered {
-    because(NoAnswer::Stopped, Some(refusal))
-}
-
-fn because(kind: NoAnswer, refusal: Option<NotExecuted>) -> Unanswered {
-    Unanswered { kind, refusal: refusal.map(Box::new) }
 }
 
 /// Waits until one of the futures completes, and removes it.

@@ -6,22 +6,35 @@ use std::time::Duration;
 use kontiki_core::{GroupId, Membership, NodeId};
 use kontiki_driver::codec::decode;
 use kontiki_driver::protocol::Format;
-use kontiki_grpc::line::{CallerTransport, LineError};
+use kontiki_grpc::internal::calls::{CallError, CallerTransport};
 use kontiki_platform::{Boxed, Platform};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::serving::{self, Absence, Request};
+use super::serving;
+use super::shares::{Permit, Shares};
 use crate::clock::Clock;
 use crate::engine::link::deadline;
 use crate::handle::sessions::Route;
-use crate::host::call_places::Place;
-use crate::host::question::{Question, Reply};
-use crate::host::shared::Shared;
+use crate::host::cluster::{Cluster, NoReply};
+use crate::host::messages::{Absence, Question, Reply, Request};
+use crate::host::replicas::LocalHost;
 
 pub(in crate::host) enum Origin {
-    Host(Arc<Shared>),
+    Host(Arc<OnHost>),
     Outside(Arc<Outside>),
+}
+
+/// The state that all remotes of a host share.
+pub(in crate::host) struct OnHost {
+    local: Arc<LocalHost>,
+    shares: Shares,
+}
+
+impl OnHost {
+    pub(in crate::host) fn new(local: Arc<LocalHost>) -> Arc<Self> {
+        Arc::new(Self { local, shares: Shares::default() })
+    }
 }
 
 /// The connections and settings of a process that is no member.
@@ -35,20 +48,21 @@ pub(in crate::host) struct Outside {
 }
 
 impl Origin {
-    pub(super) fn host(&self) -> Option<&Shared> {
-        if let Self::Host(host) = self { Some(host) } else { None }
+    /// Returns the cluster if this process is one of its hosts.
+    pub(super) fn host(&self) -> Option<&Cluster> {
+        if let Self::Host(host) = self { Some(&host.local.cluster) } else { None }
     }
 
     pub(super) fn now(&self) -> kontiki_core::Instant {
         match self {
-            Self::Host(host) => host.root().link().clock.now(),
+            Self::Host(host) => host.local.cluster.root().link().clock.now(),
             Self::Outside(outside) => outside.clock.now(),
         }
     }
 
     pub(super) fn spawn(&self, task: Boxed<'static, ()>) {
         match self {
-            Self::Host(host) => host.root().link().spawn(task),
+            Self::Host(host) => host.local.cluster.root().link().spawn(task),
             Self::Outside(outside) => {
                 let _runtime = outside.runtime.enter();
                 outside.platform.spawn(task);
@@ -63,14 +77,14 @@ impl Origin {
 
     pub(super) fn deadline(&self) -> Instant {
         match self {
-            Self::Host(host) => host.root().link().deadline(),
+            Self::Host(host) => host.local.cluster.root().link().deadline(),
             Self::Outside(outside) => deadline(outside.call_timeout),
         }
     }
 
     pub(super) fn election_timeout(&self) -> Duration {
         match self {
-            Self::Host(host) => host.election_timeout,
+            Self::Host(host) => host.local.cluster.election_timeout,
             Self::Outside(outside) => outside.election_timeout,
         }
     }
@@ -84,7 +98,7 @@ impl Origin {
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        self.host().is_some_and(Shared::has_stopped)
+        matches!(self, Self::Host(host) if host.local.has_stopped())
     }
 
     /// Returns the reason why the nodes refuse this process, if they do.
@@ -94,45 +108,48 @@ impl Origin {
 
     pub(super) fn members(&self) -> Arc<Membership> {
         match self {
-            Self::Host(host) => host.hosts(),
+            Self::Host(host) => host.local.cluster.hosts(),
             Self::Outside(outside) => outside.transport.members(),
         }
     }
 
     pub(super) fn is_reachable(&self, node: NodeId) -> bool {
         match self {
-            Self::Host(host) => host.is_reachable(node),
+            Self::Host(host) => host.local.cluster.is_reachable(node),
             Self::Outside(outside) => outside.transport.is_reachable(node),
         }
     }
 
-    /// Waits for the right to send a command. A line needs none.
-    pub(super) async fn take_place(
+    /// Waits for the right to send commands of this size. A caller outside has a connection of its own.
+    pub(super) async fn permit(
         &self,
         node: NodeId,
         group: GroupId,
+        bytes: usize,
         deadline: Instant,
-    ) -> Result<Option<Place>, Elapsed> {
+    ) -> Result<Option<Permit>, Elapsed> {
         let Self::Host(host) = self else { return Ok(None) };
-        timeout_at(deadline, host.calling.take(node, group)).await.map(Some)
+        timeout_at(deadline, host.shares.acquire(node, group, bytes)).await.map(Some)
     }
 
     /// Sends a request, without a timeout. After an error, it may have been delivered.
-    pub(super) async fn ask(&self, node: NodeId, request: Request) -> Result<Reply, String> {
+    pub(super) async fn ask(&self, node: NodeId, request: Request) -> Result<Reply, NoReply> {
         match (self, request) {
             // Hosts of earlier releases know only this form.
             (Self::Host(host), Request::Propose { group, app, entry }) => {
-                host.ask(node, Question::Propose { group, app, entry }).await
+                host.local.cluster.ask(node, Question::Propose { group, app, entry }).await
             }
-            (Self::Host(host), request) => host.ask(node, Question::Remote(request)).await,
+            (Self::Host(host), request) => {
+                host.local.cluster.ask(node, Question::Remote(request)).await
+            }
             (Self::Outside(outside), request) => outside.ask(node, &request).await,
         }
     }
 
     /// Returns the reason why no host has a replica, if waiting does not help.
     pub(super) async fn absence(&self, group: GroupId, deadline: Instant) -> Option<Absence> {
-        if let Self::Host(host) = self {
-            return timeout_at(deadline, serving::absence(host, group)).await.ok()?;
+        if let Some(cluster) = self.host() {
+            return timeout_at(deadline, serving::absence(cluster, group)).await.ok()?;
         }
         // A node that is cut off from the root cannot tell, so each attempt asks any one, briefly.
         let members = self.members();
@@ -147,15 +164,15 @@ impl Origin {
 }
 
 impl Outside {
-    async fn ask(&self, node: NodeId, request: &Request) -> Result<Reply, String> {
+    async fn ask(&self, node: NodeId, request: &Request) -> Result<Reply, NoReply> {
         match self.transport.call(node, request.encode()).await {
-            Ok(reply) => decode(&reply).map_err(|error| error.to_string()),
-            Err(LineError::Busy) => Ok(Reply::Busy),
-            Err(error @ LineError::NotSent) => Ok(Reply::Refused(error.to_string())),
-            Err(error @ LineError::TooLarge(_)) => Ok(Reply::Invalid(format!(
+            Ok(reply) => Ok(decode(&reply)?),
+            Err(CallError::Busy) => Ok(Reply::Busy),
+            Err(error @ CallError::NotSent) => Ok(Reply::Refused(error.to_string())),
+            Err(error @ CallError::TooLarge(_)) => Ok(Reply::Invalid(format!(
                 "{error}; make it smaller, or raise CallerLimits::call_bytes"
             ))),
-            Err(error @ LineError::Lost) => Err(error.to_string()),
+            Err(error @ CallError::Lost) => Err(NoReply::Connection(error.to_string())),
         }
     }
 }

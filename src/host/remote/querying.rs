@@ -11,11 +11,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Absence, Remote, RemoteCaller, Request};
+use super::{Remote, RemoteCaller};
 use crate::app::querying::{CAUSE_OF_PANIC, Queried, QueryCall, WAIT_MAX};
 use crate::engine::reads::Consistency;
 use crate::error::{error_from, lost, no_group};
-use crate::host::question::Reply;
+use crate::host::messages::{Absence, Reply, Request};
 use crate::sync::lock;
 
 /// The reason why a query has no answer. Queries change nothing, so a retry does no harm.
@@ -203,7 +203,7 @@ impl RemoteCaller {
             Ok(Ok(_)) => return None,
             // The read has succeeded within its patience, and the connection broke during the wait.
             Ok(Err(_)) if !wait.is_zero() && began.elapsed() > call.patience => Queried::Waiting,
-            Ok(Err(reason)) => Queried::Failed(reason),
+            Ok(Err(error)) => Queried::Failed(error.to_string()),
             Err(_) => Queried::Failed("there is no answer".to_owned()),
         })
     }

@@ -5,42 +5,23 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use kontiki_core::GroupId;
-use kontiki_driver::codec::{decode, encode};
+use kontiki_driver::codec::decode;
 use kontiki_driver::protocol::Registered;
 use kontiki_driver::sessions::client::NoAnswer;
 use kontiki_grpc::{CallerLimits, GrpcTransport};
 use kontiki_platform::Boxed;
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
-use super::run::{self, PackedRun};
-use crate::app::identity::AppId;
-use crate::app::querying::{Queried, QueryCall};
+use crate::app::querying::Queried;
 use crate::app::relay::{Attempt, Relay, Relayed, Sender};
 use crate::engine::batching::WAIT_MAX;
 use crate::engine::reads::Consistency;
-use crate::host::HostError;
-use crate::host::question::Reply;
-use crate::host::search::{self, Search};
-use crate::host::shared::Shared;
-use crate::host::status::could_not_start;
-
-/// All that a process which is no member can ask. It travels in bincode, so append variants, and never
-/// change one.
-#[derive(Debug, Serialize, Deserialize)]
-pub(in crate::host) enum Request {
-    Propose { group: GroupId, app: AppId, entry: Bytes },
-    Query { group: GroupId, app: AppId, call: QueryCall },
-    Absence(GroupId),
-    ProposeRun { group: GroupId, app: AppId, run: PackedRun },
-}
-
-/// The reason why no host has a replica of a group.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(in crate::host) enum Absence {
-    NoGroup,
-    Lost,
-}
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::groups::search::{self, Search};
+use crate::host::groups::status::could_not_start;
+use crate::host::messages::{Absence, Reply, Request, run};
+use crate::host::replicas::LocalHost;
 
 /// Serves the callers that are no members. It does not keep the node running.
 #[derive(Debug)]
@@ -53,38 +34,7 @@ pub(crate) struct CallerService {
 #[derive(Debug)]
 struct Served {
     root: Weak<dyn Relay>,
-    host: Option<Weak<Shared>>,
-}
-
-impl Request {
-    pub(super) fn encode(&self) -> Bytes {
-        encode(self).expect("a request is plain data")
-    }
-
-    /// Returns the number of calls that an encoded request counts as, in the limits of callers.
-    fn count_calls(request: &[u8]) -> usize {
-        match decode(request) {
-            Ok(Self::ProposeRun { run, .. }) => run.len().max(1),
-            _ => 1,
-        }
-    }
-
-    fn group(&self) -> GroupId {
-        let (Self::Propose { group, .. }
-        | Self::Query { group, .. }
-        | Self::Absence(group)
-        | Self::ProposeRun { group, .. }) = self;
-        *group
-    }
-
-    fn reply_if_down(&self, reason: String) -> Reply {
-        match self {
-            Self::Propose { .. } | Self::ProposeRun { .. } => {
-                Reply::Proposed(Attempt::Down(reason), None)
-            }
-            _ => Reply::Queried(Queried::Failed(format!("the replica is down: {reason}")), None),
-        }
-    }
+    host: Option<Weak<LocalHost>>,
 }
 
 impl CallerService {
@@ -98,8 +48,12 @@ impl CallerService {
         transport.serve_callers(limits, Request::count_calls, answer);
     }
 
-    pub(crate) fn on_started(&self, root: Weak<dyn Relay>, host: Option<Weak<Shared>>) {
-        self.node.get_or_init(|| Served { root, host });
+    pub(crate) fn on_started(&self, root: Weak<dyn Relay>) {
+        self.node.get_or_init(|| Served { root, host: None });
+    }
+
+    pub(in crate::host) fn on_host_started(&self, root: Weak<dyn Relay>, host: &Arc<LocalHost>) {
+        self.node.get_or_init(|| Served { root, host: Some(Arc::downgrade(host)) });
     }
 
     fn on_request(self: &Arc<Self>, request: &[u8]) -> Boxed<'static, Bytes> {
@@ -118,22 +72,23 @@ impl CallerService {
         let Served { root, host } = self.node.get()?;
         Some(match (request.group(), host) {
             (GroupId::ROOT, _) => answer_with(&*root.upgrade()?, Sender::Outside, request).await,
-            (_, Some(host)) => answer_on_host(&host.upgrade()?, Sender::Outside, request).await,
+            (_, Some(host)) => answer_on_host(&*host.upgrade()?, Sender::Outside, request).await,
             (_, None) => Reply::Absence(Some(Absence::NoGroup)),
         })
     }
 }
 
 pub(in crate::host) async fn answer_on_host(
-    shared: &Arc<Shared>,
+    local: &LocalHost,
     sender: Sender,
     request: Request,
 ) -> Reply {
     if let Request::Absence(group) = request {
-        let search = timeout_at(shared.root().link().deadline(), absence(shared, group));
+        let search =
+            timeout_at(local.cluster.root().link().deadline(), absence(&local.cluster, group));
         return Reply::Absence(Box::pin(search).await.ok().flatten());
     }
-    match shared.started(request.group()).await {
+    match local.started(request.group()).await {
         Ok(replica) => answer_with(replica.service.relay(), sender, request).await,
         Err(HostError::Failed { reason, .. }) => request.reply_if_down(could_not_start(&reason)),
         Err(error) => Reply::Refused(error.to_string()),
@@ -145,7 +100,7 @@ async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> R
     if let Some(down) = link.down() {
         return request.reply_if_down(down.reason);
     }
-    // Waiting here for a leader would keep one of the caller's places from other groups.
+    // Waiting here for a leader would keep the caller's share of the connection from other groups.
     let leader = || link.leadership().current().leader;
     let is_leaderless = leader().is_none();
     if is_leaderless {
@@ -180,18 +135,18 @@ async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> R
 }
 
 /// Returns the reason why no host has a replica, if waiting does not help.
-pub(super) async fn absence(shared: &Arc<Shared>, group: GroupId) -> Option<Absence> {
-    let record = || shared.registry().look(|it| it.get(shared.cluster, group.0));
+pub(super) async fn absence(cluster: &Cluster, group: GroupId) -> Option<Absence> {
+    let record = || cluster.registry().look(|it| it.get(cluster.id, group.0));
     let mut known = record().await;
     if known.is_none() {
-        known = shared.newest_record(group).await.ok()?;
+        known = cluster.newest_record(group).await.ok()?;
     }
     let is_nowhere = match &known {
         None => return Some(Absence::NoGroup),
-        Some(Registered::Created(founding)) => search::is_lost(shared, group, founding).await?,
+        Some(Registered::Created(founding)) => search::is_lost(cluster, group, founding).await?,
         // The first removal of a replica is registered, so silent hosts may have others.
         Some(Registered::Removed(_)) => {
-            matches!(search::search(shared, group).await, Search::Nowhere(_))
+            matches!(search::search(cluster, group).await, Search::Nowhere(_))
         }
     };
     // The search has caught up with the root, and with a removal.

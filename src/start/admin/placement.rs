@@ -8,21 +8,21 @@ use kontiki_grpc::operator::{GroupIds, PlaceAction, PlacedHost, PlacementState, 
 use tokio::time::timeout;
 
 use super::groups::LISTED_MAX;
-use crate::host::{Freshness, HostError, HostPlacement, Move, PlacementStatus, Shared};
+use crate::host::{Freshness, HostError, HostPlacement, HostService, Move, PlacementStatus};
 
 /// The time for which the status of a host waits for the leader of the root.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-pub(super) async fn inspect(host: &Shared) -> Option<PlacementState> {
+pub(super) async fn inspect(host: &HostService) -> Option<PlacementState> {
     timeout(PATIENCE, host.placement(Freshness::Last)).await.ok()?.ok().map(describe)
 }
 
 pub(super) async fn place(
-    shared: &Shared,
+    service: &HostService,
     action: Option<PlaceAction>,
 ) -> Result<PlacementState, HostError> {
     let host = match action {
-        Some(PlaceAction::Drain(id) | PlaceAction::Undrain(id)) => shared.present_id(id),
+        Some(PlaceAction::Drain(id) | PlaceAction::Undrain(id)) => service.present_id(id),
         _ => 0,
     };
     if let Some(action) = action {
@@ -34,9 +34,9 @@ pub(super) async fn place(
             PlaceAction::IsPaused(true) => Directive::Pause,
             PlaceAction::IsPaused(false) => Directive::Resume,
         };
-        shared.direct(directive).await?;
+        service.direct(directive).await?;
     }
-    Ok(PlacementState { host, ..describe(shared.placement(Freshness::Next).await?) })
+    Ok(PlacementState { host, ..describe(service.placement(Freshness::Next).await?) })
 }
 
 fn describe(status: PlacementStatus) -> PlacementState {

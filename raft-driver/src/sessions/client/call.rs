@@ -18,10 +18,23 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// that ends with a failure was not executed and never will be, unless that is [`NoAnswer::Unknown`].
 pub type Next<F> = ControlFlow<Vec<Result<Outcome, F>>, Duration>;
 
-/// A [`NoAnswer`], and whatever else the caller should learn about it.
+/// The reason why an attempt has no answer: a [`NoAnswer`], or a more exact reason of the engine.
 pub trait Failure: From<NoAnswer> + Clone {
-    /// Returns the part that decides whether the command is retried.
-    fn kind(&self) -> NoAnswer;
+    /// Returns whether the command gets another attempt.
+    fn retry(&self) -> Retry;
+}
+
+/// The use of another attempt after a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retry {
+    /// The entry may have been applied, and only another attempt can tell.
+    Needed,
+    /// The entry was not applied, and another attempt may succeed.
+    Useful,
+    /// The entry was not applied. Only the unknown outcome of an earlier attempt is worth another one.
+    IfInDoubt,
+    /// The entry was not applied, and will not be.
+    Never,
 }
 
 /// A batch of commands, or one other entry. Pass it to [`Client::end`](super::Client::end) at last.
@@ -60,8 +73,13 @@ enum Progress<F> {
 }
 
 impl Failure for NoAnswer {
-    fn kind(&self) -> NoAnswer {
-        *self
+    fn retry(&self) -> Retry {
+        match self {
+            Self::Unknown => Retry::Needed,
+            Self::LeaderChanged | Self::Overloaded => Retry::Useful,
+            Self::NoLeader => Retry::IfInDoubt,
+            Self::TooLarge | Self::Stopped => Retry::Never,
+        }
     }
 }
 
@@ -198,11 +216,11 @@ impl<F: Failure> Progress<F> {
     }
 
     fn on_failure(&mut self, failure: F, stage: Stage, time_left: Duration) {
-        let is_in_doubt = self.is_in_doubt() || failure.kind() == NoAnswer::Unknown;
-        let may_retry = match failure.kind() {
-            NoAnswer::Unknown | NoAnswer::LeaderChanged | NoAnswer::Overloaded => true,
-            NoAnswer::NoLeader => is_in_doubt,
-            NoAnswer::TooLarge | NoAnswer::Stopped => false,
+        let is_in_doubt = self.is_in_doubt() || failure.retry() == Retry::Needed;
+        let may_retry = match failure.retry() {
+            Retry::Needed | Retry::Useful => true,
+            Retry::IfInDoubt => is_in_doubt,
+            Retry::Never => false,
         };
         *self = match stage {
             _ if may_retry && time_left > RETRY_AFTER => {

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use kontiki_core::{Founding, GroupId};
 use kontiki_driver::protocol::{Registered, Registry};
 
-use super::HostError;
-use super::shared::Shared;
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::replicas::LocalHost;
 
 /// The past of a host, according to the root.
 #[derive(Default)]
@@ -19,13 +20,14 @@ struct Past {
 }
 
 /// Does nothing unless the host was restored.
-pub(super) async fn catch_up(shared: Arc<Shared>) -> Result<(), HostError> {
-    if !shared.call(|it| it.host.lacks_groups()).await? {
+pub(in crate::host) async fn catch_up(local: Arc<LocalHost>) -> Result<(), HostError> {
+    if !local.call(|it| it.host.lacks_groups()).await? {
         return Ok(());
     }
-    shared.newest_record(GroupId::ROOT).await?;
-    let Past { registered, founded, banned } = shared.registry().look(|it| past(&shared, it)).await;
-    let caught_up = shared.change(|host| {
+    local.cluster.newest_record(GroupId::ROOT).await?;
+    let Past { registered, founded, banned } =
+        local.cluster.registry().look(|it| past(&local.cluster, it)).await;
+    let caught_up = local.change(|host| {
         banned.into_iter().for_each(|group| host.ban(group));
         host.set_earlier_groups(registered);
         host.add_lost_groups(founded)
@@ -33,16 +35,16 @@ pub(super) async fn catch_up(shared: Arc<Shared>) -> Result<(), HostError> {
     caught_up.await
 }
 
-fn past(shared: &Shared, registry: &Registry) -> Past {
+fn past(cluster: &Cluster, registry: &Registry) -> Past {
     let mut past = Past::default();
-    for group in registry.ids(shared.cluster).map(GroupId) {
+    for group in registry.ids(cluster.id).map(GroupId) {
         past.registered.insert(group);
-        if registry.has_banned(shared.cluster, shared.id.get(), group.0) {
+        if registry.has_banned(cluster.id, cluster.this_host.get(), group.0) {
             past.banned.push(group);
-        } else if let Some(Registered::Created(founding)) = registry.get(shared.cluster, group.0)
-            && !registry.is_restored(shared.cluster, group.0)
+        } else if let Some(Registered::Created(founding)) = registry.get(cluster.id, group.0)
+            && !registry.is_restored(cluster.id, group.0)
             && let Some(founding) = Founding::decode(&founding)
-            && founding.founders().contains(&shared.id)
+            && founding.founders().contains(&cluster.this_host)
         {
             past.founded.push((group, founding));
         }

@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use kontiki_driver::host::planner::{HostState, MoveReason, PlacementStatus};
 use prometheus::proto::{MetricFamily, MetricType};
 
 use crate::engine::link::Link;
 use crate::handle::metrics::family::{family, gauge, gauged, pair};
 use crate::handle::metrics::{encode, of_link};
-use crate::host::{Counts, HostState, MoveReason, PlacementStatus};
+use crate::host::groups::status::Counts;
 
 /// Returns one page with the numbers of a host, and the metrics of these replicas.
-pub(crate) fn page<R: Send + 'static>(
+pub(super) fn page<R: Send + 'static>(
     counts: &Counts,
     log_bytes: u64,
     placement: Option<&PlacementStatus>,

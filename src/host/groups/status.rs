@@ -3,9 +3,11 @@
 use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::host::ReplicaState;
 
-use super::shared::{Running, Shared};
-use super::{HostError, doubt};
+use super::recovery;
 use crate::error::RESTART;
+use crate::host::error::HostError;
+use crate::host::replicas::LocalHost;
+use crate::host::table::{Running, StartFailure};
 use crate::status::Status;
 
 /// The state of one replica of a host.
@@ -25,7 +27,7 @@ pub struct GroupStatus {
     /// The hosts of the members that take no part in the group: they are down, or have left the
     /// root. The leader also names those whose replica does not answer.
     pub missing_hosts: Vec<u64>,
-    /// True if the replica is down, and [`Host::accept_loss`](super::Host::accept_loss) lets it serve.
+    /// True if the replica is down, and [`Host::accept_loss`](crate::Host::accept_loss) lets it serve.
     pub can_accept_loss: bool,
 }
 
@@ -58,22 +60,22 @@ impl Counts {
     }
 }
 
-pub(crate) async fn groups(shared: &Shared) -> Result<Vec<GroupStatus>, HostError> {
+pub(in crate::host) async fn groups(local: &LocalHost) -> Result<Vec<GroupStatus>, HostError> {
     let (replicas, mut live) =
-        shared.call(|groups| (groups.list(), groups.host.live_hosts().collect::<Vec<_>>())).await?;
-    live.push(shared.id);
+        local.call(|groups| (groups.list(), groups.host.live_hosts().collect::<Vec<_>>())).await?;
+    live.push(local.cluster.this_host);
     let describe = |(id, kind, state): (GroupId, String, ReplicaState)| {
         let is_asleep = state == ReplicaState::Asleep;
         let mut can_accept_loss = false;
-        let (status, failure) = match shared.replica(id) {
+        let (status, failure) = match local.table.get(id) {
             Some(Ok(replica)) => {
                 let status = replica.link.current_status();
                 let failure = failure(&replica, &status);
                 can_accept_loss =
-                    replica.link.down().is_some_and(|it| doubt::can_accept_loss(&it, &status));
+                    replica.link.down().is_some_and(|it| recovery::can_accept_loss(&it, &status));
                 (Some(status), failure)
             }
-            Some(Err(reason)) => (None, Some(could_not_start(&reason))),
+            Some(Err(StartFailure(reason))) => (None, Some(could_not_start(&reason))),
             None => (None, None),
         };
         let sound = status.iter().filter(|_| failure.is_none());
@@ -90,7 +92,7 @@ fn missing_hosts(status: &Status, is_asleep: bool, live: &[NodeId]) -> impl Iter
     members.filter(move |id| !live.contains(&id.host()) || is_silent(*id)).map(|id| id.host().get())
 }
 
-pub(super) fn could_not_start(reason: &str) -> String {
+pub(in crate::host) fn could_not_start(reason: &str) -> String {
     format!("it could not start: {reason}; {RESTART}")
 }
 

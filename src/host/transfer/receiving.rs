@@ -1,41 +1,28 @@
 //! Passes the offers and chunks of other hosts to the [`Receiver`] of each replica, as far as this
-//! host has [places](transfers) for them.
+//! host has [slots](transfers) for them.
 
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use kontiki_core::{Index, LogPosition, Membership, NodeId, Snapshot, SnapshotOffer, Term};
+use kontiki_core::{Membership, NodeId, Snapshot, SnapshotOffer};
 use kontiki_driver::host::transfers;
 use kontiki_driver::transfer::{Extent, Handled, Incident, PATIENCE, Receipt, Receiver};
 use kontiki_platform::spawn_blocking;
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::question::Reply;
-use super::shared::Running;
 use crate::clock::Clock;
 use crate::engine::completion::Completion;
+use crate::host::messages::{Offer, Refusal, Reply};
+use crate::host::table::Running;
 use crate::peers::Notice;
 use crate::peers::transfer::Sequence;
 use crate::sync::lock;
 
-/// A [`SnapshotOffer`] on the wire.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Offer {
-    transfer: u64,
-    term: Term,
-    last: LogPosition,
-    membership: Vec<u8>,
-    membership_index: Index,
-    len_bytes: u64,
-    check: u32,
-}
-
 /// The snapshots that a host is receiving.
-pub(super) struct Receiving {
+pub(in crate::host) struct Receiving {
     clock: Clock,
-    places: Mutex<transfers::Receiving<Arc<Incoming>>>,
+    slots: Mutex<transfers::Receiving<Arc<Incoming>>>,
 }
 
 struct Incoming {
@@ -45,40 +32,31 @@ struct Incoming {
     sequence: Sequence,
 }
 
-impl Offer {
-    pub(super) fn of(offer: &SnapshotOffer) -> Self {
-        let SnapshotOffer { transfer, term, len_bytes, check, .. } = *offer;
-        let Snapshot { last, ref membership, membership_index } = offer.snapshot;
-        let membership = membership.encode();
-        Self { transfer, term, last, membership, membership_index, len_bytes, check }
-    }
-}
-
 impl Default for Receiving {
     fn default() -> Self {
-        Self { clock: Clock::start(), places: Mutex::default() }
+        Self { clock: Clock::start(), slots: Mutex::default() }
     }
 }
 
 impl Receiving {
-    pub(super) async fn on_offer(
+    pub(in crate::host) async fn on_offer(
         &self,
         replica: Arc<Running>,
         from: NodeId,
         offer: Offer,
         extent: Extent,
-    ) -> Result<Reply, String> {
+    ) -> Result<Reply, Refusal> {
         let Offer { transfer, term, last, membership, membership_index, len_bytes, check } = offer;
-        let membership = Membership::decode(&membership).map_err(|error| error.to_string())?;
+        let membership = Membership::decode(&membership).map_err(|_| Refusal::InvalidOffer)?;
         if term < replica.link.leadership().current().term || membership.voters().len() == 0 {
-            return Err("the offer is outdated or invalid".to_owned());
+            return Err(Refusal::InvalidOffer);
         }
         let snapshot = Snapshot { last, membership: Arc::new(membership), membership_index };
         let offer = Arc::new(SnapshotOffer { from, term, transfer, snapshot, len_bytes, check });
         let group = replica.id.group;
         let incoming = Arc::new(Incoming { replica, offer, extent, sequence: Sequence::default() });
         let now = self.clock.now();
-        let admitted = lock(&self.places).admit(now, group, &incoming.offer, Arc::clone(&incoming));
+        let admitted = lock(&self.slots).admit(now, group, &incoming.offer, Arc::clone(&incoming));
         let Some(replaced) = admitted else { return Ok(Reply::Busy) };
         if extent == Extent::Stream {
             let replica = Arc::downgrade(&incoming.replica);
@@ -91,23 +69,23 @@ impl Receiving {
             }
             incoming.handle(|receiver| receiver.on_offer(offer, extent, &*replica.link.snapshots))
         });
-        let accepted = accepted.await.map_err(|error| error.to_string()).flatten();
+        let accepted = accepted.await.unwrap_or_else(|error| Err(Refusal::Failed(error.into())));
         if !matches!(accepted, Ok(Reply::Received(_))) {
-            lock(&self.places).release(from.host(), transfer);
+            lock(&self.slots).release(from.host(), transfer);
         }
         accepted
     }
 
-    pub(super) async fn on_chunk(
+    pub(in crate::host) async fn on_chunk(
         &self,
         host: NodeId,
         transfer: u64,
         offset: u64,
         bytes: Bytes,
-    ) -> Result<Reply, String> {
+    ) -> Result<Reply, Refusal> {
         let find = || {
-            let incoming = lock(&self.places).on_chunk(self.clock.now(), host, transfer).cloned();
-            incoming.ok_or_else(|| Incident::Ended.to_string())
+            let incoming = lock(&self.slots).on_chunk(self.clock.now(), host, transfer).cloned();
+            incoming.ok_or(Refusal::Transfer(Incident::Ended))
         };
         let turn = find()?.sequence.turn_of(offset);
         turn.await;
@@ -117,10 +95,10 @@ impl Receiving {
         let written = spawn_blocking(move || {
             incoming.handle(|it| it.on_chunk(from, transfer, offset, &bytes))
         });
-        let received = written.await.map_err(|error| error.to_string()).flatten();
+        let received = written.await.unwrap_or_else(|error| Err(Refusal::Failed(error.into())));
         let is_incomplete = |bytes| len_bytes.is_none_or(|len| bytes < len);
         if !matches!(received, Ok(Reply::Received(bytes)) if is_incomplete(bytes)) {
-            lock(&self.places).release(host, transfer);
+            lock(&self.slots).release(host, transfer);
         }
         received
     }
@@ -128,12 +106,12 @@ impl Receiving {
 
 impl Incoming {
     /// Calls the receiver, which blocks.
-    fn handle(&self, step: impl FnOnce(&mut Receiver) -> Handled) -> Result<Reply, String> {
+    fn handle(&self, step: impl FnOnce(&mut Receiver) -> Handled) -> Result<Reply, Refusal> {
         let mut receiver = lock(&self.replica.receiver);
         // The replica may have been removed, and nothing would delete its new state.
         if self.replica.link.stopped().now_or_never().is_some() {
             receiver.abandon(&self.offer);
-            return Err(Incident::Ended.to_string());
+            return Err(Refusal::Transfer(Incident::Ended));
         }
         let Handled { receipt, published, incident } = step(&mut receiver);
         if let Some((term, snapshot)) = published {
@@ -146,7 +124,7 @@ impl Incoming {
             Some(Receipt::Delivered) => self.offer.len_bytes,
             _ => {
                 receiver.interrupt(&self.offer);
-                return Err(incident.unwrap_or(Incident::Ended).to_string());
+                return Err(Refusal::Transfer(incident.unwrap_or(Incident::Ended)));
             }
         };
         self.sequence.advance_to(received);

@@ -13,9 +13,10 @@ use kontiki_core::{GroupId, NodeId, ReplicaId, SavedReplica};
 use kontiki_driver::protocol::Database;
 use kontiki_storage::{Access, Disk, GroupFiles, list_or_empty};
 
-use super::backup::OUTGOING;
 use crate::sync::lock;
 
+/// The start of the names of backups that wait in the data directory to be sent to an operator.
+pub(super) const OUTGOING: &str = "outgoing-backup-";
 const MACHINES: &str = "machines";
 /// The file with which an operator gives up the state of a machine, in its directory.
 pub(super) const REBUILD: &str = "REBUILD";
@@ -25,6 +26,23 @@ pub(super) const REBUILD: &str = "REBUILD";
 pub(crate) struct OnRemoved(pub(crate) Option<Arc<Delete>>);
 
 type Delete = dyn Fn(GroupId) -> io::Result<()> + Send + Sync;
+
+/// All files of a host's groups.
+pub(super) struct Files {
+    pub(super) log: GroupFiles,
+    pub(super) states: StateFiles,
+}
+
+/// The reason why the files of a state cannot be created or deleted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FileError {
+    #[error("cannot {verb} {}: {error}", path.display())]
+    Disk { verb: &'static str, path: PathBuf, error: io::Error },
+    #[error("on_replica_removed has failed: {0}")]
+    OnRemoved(io::Error),
+    #[error("{0}")]
+    Database(String),
+}
 
 pub(crate) struct StateFiles {
     disk: Arc<dyn Disk>,
@@ -41,7 +59,7 @@ impl StateFiles {
         data_dir: &Path,
         database: Arc<Database>,
         on_removed: OnRemoved,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, FileError> {
         let names = list_or_empty(&*disk, data_dir).map_err(failed("list", data_dir))?;
         for left in names.iter().filter(|it| it.starts_with(OUTGOING)).map(|it| data_dir.join(it)) {
             disk.remove(&left).map_err(failed("remove", &left))?;
@@ -72,12 +90,12 @@ impl StateFiles {
                 .last()
                 .is_some_and(|(_, it)| it.voters().any(|it| it != id.member))
             && self.disk.open(&self.dir_of(*id).join(REBUILD), Access::Read).is_ok();
-        let log = |reason: &String| tracing::error!(group = %id.group, reason, "cannot rebuild a replica");
+        let log = |error: &FileError| tracing::error!(group = %id.group, %error, "cannot rebuild a replica");
         is_requested && self.delete_machine(*id).inspect_err(log).is_ok()
     }
 
     /// Creates the directory of a state machine, after the data of its predecessors is gone.
-    pub(super) fn create_dir(&self, id: ReplicaId) -> Result<PathBuf, String> {
+    pub(super) fn create_dir(&self, id: ReplicaId) -> Result<PathBuf, FileError> {
         let earlier = self.machines_up_to(id).into_iter().filter(|it| *it != id);
         { earlier }.try_for_each(|it| self.delete_machine(it))?;
         let dir = self.dir_of(id);
@@ -92,8 +110,10 @@ impl StateFiles {
     }
 
     /// Deletes the files of a removed replica and of its predecessors.
-    pub(super) fn delete(&self, id: ReplicaId) -> Result<(), String> {
-        self.tables_up_to(id).try_for_each(|it| self.database.remove(it))?;
+    pub(super) fn delete(&self, id: ReplicaId) -> Result<(), FileError> {
+        self.tables_up_to(id)
+            .try_for_each(|it| self.database.remove(it))
+            .map_err(FileError::Database)?;
         self.machines_up_to(id).into_iter().try_for_each(|it| self.delete_machine(it))
     }
 
@@ -110,9 +130,9 @@ impl StateFiles {
             .collect()
     }
 
-    fn delete_machine(&self, id: ReplicaId) -> Result<(), String> {
+    fn delete_machine(&self, id: ReplicaId) -> Result<(), FileError> {
         if let Some(delete) = &self.on_removed.0 {
-            delete(id.group).map_err(|error| format!("on_replica_removed has failed: {error}"))?;
+            delete(id.group).map_err(FileError::OnRemoved)?;
         }
         let dir = self.dir_of(id);
         // If the directory returned, the function would delete the data of a successor.
@@ -154,8 +174,8 @@ fn replica_of(name: &str) -> Option<ReplicaId> {
     Some(ReplicaId { group: GroupId(number(group)?), member: NodeId::new(number(member)?)? })
 }
 
-fn failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
-    move |error| format!("cannot {verb} {}: {error}", path.display())
+fn failed(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
+    move |error| FileError::Disk { verb, path: path.to_owned(), error }
 }
 
 impl fmt::Debug for OnRemoved {

@@ -1,32 +1,31 @@
 //! Moves a replica to another host. Each call finds the state of the move in the group's members, so
 //! it can be repeated.
 
-use std::sync::Arc;
-
 use kontiki_core::{Change, ChangeSet, GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::host::placement::{MoveRefused, is_moved, member_for, on_host, plan_move};
+use kontiki_driver::protocol::Directive;
 use kontiki_driver::sessions::Answer;
 use tokio::time::{sleep, timeout};
 
-use super::HostError;
-use super::creating::{self, Presence};
-use super::placement;
-use super::question::{Question, Reply};
-use super::shared::Shared;
+use super::{creating, search};
 use crate::engine::link::Link;
 use crate::error::{ChangeMembershipError, StopReason};
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::messages::{Presence, Question, Reply};
+use crate::host::replicas::LocalHost;
 use crate::status::Members;
 
 pub(super) async fn move_replica(
-    shared: &Arc<Shared>,
+    local: &LocalHost,
     group: GroupId,
     from: u64,
     to: u64,
 ) -> Result<(), HostError> {
-    match move_through_replica(shared, group, from, to).await {
+    match move_through_replica(local, group, from, to).await {
         // The replica that moves may be deleted before the call, or at any of its steps.
         Err(HostError::NoReplica { .. } | HostError::Members(_))
-            if from == shared.id.get() && has_moved(shared, group, to).await? =>
+            if from == local.cluster.this_host.get() && has_moved(local, group, to).await? =>
         {
             Ok(())
         }
@@ -36,16 +35,16 @@ pub(super) async fn move_replica(
 
 /// Begins or resumes a move through this host's replica, and waits for its end.
 async fn move_through_replica(
-    shared: &Arc<Shared>,
+    local: &LocalHost,
     group: GroupId,
     from: u64,
     to: u64,
 ) -> Result<(), HostError> {
-    let link = shared.started(group).await?.link.clone();
-    if shared.staying_host(to).is_err() {
-        shared.root().link().newest_members().await?;
+    let link = local.started(group).await?.link.clone();
+    if local.cluster.staying_host(to).is_err() {
+        local.cluster.root().link().newest_members().await?;
     }
-    let target = shared.known_host(to)?;
+    let target = local.cluster.known_host(to)?;
     let Members { index, membership } = link.newest_members().await?;
     let new = member_for(&membership, target);
     let changes = plan_move(&membership, from, new).map_err(|refusal| match refusal {
@@ -53,42 +52,53 @@ async fn move_through_replica(
         MoveRefused::HasReplica => HostError::HasReplica { group, host: to },
     })?;
     if !changes.is_empty() {
-        check_room(shared, group, new).await?;
-        placement::pin_for_move(shared, group).await?;
+        check_room(&local.cluster, group, new).await?;
+        pin_for_move(&local.cluster, group).await?;
         let set = ChangeSet { changes, expected: Some(index), force: false };
         match link.change_membership(set).await {
             // This replica may be gone before it hears the outcome.
-            Err(ChangeMembershipError::Unknown) if from == shared.id.get() => {}
+            Err(ChangeMembershipError::Unknown) if from == local.cluster.this_host.get() => {}
             changed => drop(changed?),
         }
     }
-    // Other groups may take the last places on the host meanwhile.
+    // Other groups may take the last room on the host meanwhile.
     let refused = async {
         loop {
-            sleep(shared.election_timeout).await;
-            if let Err(refusal) = check_room(shared, group, new).await {
+            sleep(local.cluster.election_timeout).await;
+            if let Err(refusal) = check_room(&local.cluster, group, new).await {
                 return refusal;
             }
         }
     };
     tokio::select! {
         biased;
-        moved = wait_for_move(shared, group, &link, &membership, from, new) => moved,
+        moved = wait_for_move(local, group, &link, &membership, from, new) => moved,
         () = cancelled(&link, from, new) => Err(HostError::MoveCancelled { group, host: to }),
         refusal = refused => cancel_move(&link, to).await.and(Err(refusal)),
     }
 }
 
+/// Keeps placement from undoing a move of the application.
+async fn pin_for_move(cluster: &Cluster, group: GroupId) -> Result<(), HostError> {
+    if !cluster.has_placement {
+        return Ok(());
+    }
+    match cluster.record(Directive::Pin(group.0)).await {
+        Err(HostError::NoGroup(_) | HostError::NotUpgraded) => Ok(()),
+        recorded => recorded,
+    }
+}
+
 /// Waits until the member on `from` has left, and the member `new` has a replica.
 async fn wait_for_move(
-    shared: &Shared,
+    local: &LocalHost,
     group: GroupId,
     link: &Link<Answer>,
     before: &Membership,
     from: u64,
     new: NodeId,
 ) -> Result<(), HostError> {
-    let host = shared.id.get();
+    let host = local.cluster.this_host.get();
     // A move that is sent elsewhere still replaces the voter with which it began.
     let is_leaving = from == host
         || on_host(before, host)
@@ -103,52 +113,52 @@ async fn wait_for_move(
     }
     // A voter has caught up before its promotion, but a learner is a member at once.
     let is_voter = link.members.borrow().membership.voters().any(|id| id == new);
-    while !is_voter && !has_replica(shared, group, new.host()).await {
-        shared.pause().await;
+    while !is_voter && !has_replica(&local.cluster, group, new.host()).await {
+        local.cluster.pause().await;
     }
     Ok(())
 }
 
 /// Returns whether this host has given its replica away, and the host `to` has one.
-async fn has_moved(shared: &Shared, group: GroupId, to: u64) -> Result<bool, HostError> {
+async fn has_moved(local: &LocalHost, group: GroupId, to: u64) -> Result<bool, HostError> {
     let was_removed =
-        matches!(creating::find(shared, group).await?, Presence::Absent { was_removed: true, .. });
-    Ok(was_removed && has_replica(shared, group, shared.known_host(to)?).await)
+        matches!(creating::find(local, group).await?, Presence::Absent { was_removed: true, .. });
+    Ok(was_removed && has_replica(&local.cluster, group, local.cluster.known_host(to)?).await)
 }
 
 /// Asks a host until it answers.
-async fn has_replica(shared: &Shared, group: GroupId, host: NodeId) -> bool {
+async fn has_replica(cluster: &Cluster, group: GroupId, host: NodeId) -> bool {
     loop {
-        match shared.ask(host, Question::Find(group)).await {
+        match cluster.ask(host, Question::Find(group)).await {
             Ok(Reply::Found(there)) => return matches!(there, Presence::Replica(_)),
-            Ok(_) | Err(_) => shared.pause().await,
+            Ok(_) | Err(_) => cluster.pause().await,
         }
     }
 }
 
 /// Fails if the host of a new member says that it cannot take it.
-async fn check_room(shared: &Arc<Shared>, group: GroupId, new: NodeId) -> Result<(), HostError> {
+async fn check_room(cluster: &Cluster, group: GroupId, new: NodeId) -> Result<(), HostError> {
     let host = new.host().get();
     let found =
-        creating::ask_all(shared, &[new.host()], shared.election_timeout, || Question::Find(group))
+        search::ask_all(cluster, &[new.host()], cluster.election_timeout, || Question::Find(group))
             .await;
     match found[..] {
         [(_, Presence::Replica(_))] => Ok(()),
         [(_, Presence::Absent { was_removed: true, .. })]
-            if new.generation() == 0 || has_banned(shared, group, new.host()).await =>
+            if new.generation() == 0 || has_banned(cluster, group, new.host()).await =>
         {
             Err(HostError::Removed { group, host })
         }
         [(_, Presence::Absent { is_full: true, .. })] => {
             Err(HostError::TooManyGroups { group, host })
         }
-        _ if shared.is_leaving(new.host()) => Err(HostError::Leaving(host)),
+        _ if cluster.is_leaving(new.host()) => Err(HostError::Leaving(host)),
         _ => Ok(()),
     }
 }
 
-async fn has_banned(shared: &Shared, group: GroupId, host: NodeId) -> bool {
-    let reply = timeout(shared.election_timeout, shared.ask(host, Question::HasBanned(group)));
+async fn has_banned(cluster: &Cluster, group: GroupId, host: NodeId) -> bool {
+    let reply = timeout(cluster.election_timeout, cluster.ask(host, Question::HasBanned(group)));
     matches!(reply.await, Ok(Ok(Reply::HasBanned(true))))
 }
 

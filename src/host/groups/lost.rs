@@ -1,15 +1,15 @@
 //! Finds the registered groups of which no host has a replica.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::protocol::{Registered, Registry};
 use tokio::time::timeout;
 
-use super::question::{Question, Reply};
 use super::search;
-use super::shared::Shared;
+use crate::host::cluster::Cluster;
+use crate::host::messages::{Question, Refusal, Reply};
+use crate::host::replicas::LocalHost;
 
 /// The maximum number of ids in one question.
 const IDS_MAX: usize = 10_000;
@@ -19,24 +19,24 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Returns the first lost groups, with their kinds. Only the leader of the root searches, and
 /// only while all hosts answer: a silent one may have any group.
-pub(crate) async fn lost_groups(shared: &Arc<Shared>) -> Vec<(GroupId, String)> {
+pub(in crate::host) async fn lost_groups(cluster: &Cluster) -> Vec<(GroupId, String)> {
     let mut lost = Vec::new();
-    if shared.root().link().fencing_token().is_some() {
-        let _ = timeout(PATIENCE, find_lost(shared, &mut lost)).await;
+    if cluster.root().link().fencing_token().is_some() {
+        let _ = timeout(PATIENCE, find_lost(cluster, &mut lost)).await;
     }
     lost
 }
 
 /// Returns the first registered group of which none of these hosts shows a replica.
-pub(super) async fn first_lacking(shared: &Shared, hosts: &[NodeId]) -> Option<GroupId> {
+pub(super) async fn first_lacking(cluster: &Cluster, hosts: &[NodeId]) -> Option<GroupId> {
     let mut after = GroupId::ROOT;
     loop {
-        let mut groups = created_after(shared, after).await;
+        let mut groups = created_after(cluster, after).await;
         after = *groups.last()?;
         for &host in hosts {
             if !groups.is_empty()
                 && let Ok(Reply::Lacking(lacking)) =
-                    shared.ask(host, Question::Lacking(groups.clone())).await
+                    cluster.ask(host, Question::Lacking(groups.clone())).await
             {
                 groups = lacking;
             }
@@ -48,23 +48,22 @@ pub(super) async fn first_lacking(shared: &Shared, hosts: &[NodeId]) -> Option<G
 }
 
 /// Returns the next registered groups, as many as fit into a question.
-async fn created_after(shared: &Shared, after: GroupId) -> Vec<GroupId> {
-    let next = |it: &Registry| {
-        it.created_after(shared.cluster, after.0).take(IDS_MAX).map(GroupId).collect()
-    };
-    shared.registry().look(next).await
+async fn created_after(cluster: &Cluster, after: GroupId) -> Vec<GroupId> {
+    let next =
+        |it: &Registry| it.created_after(cluster.id, after.0).take(IDS_MAX).map(GroupId).collect();
+    cluster.registry().look(next).await
 }
 
-async fn find_lost(shared: &Arc<Shared>, lost: &mut Vec<(GroupId, String)>) -> Option<()> {
+async fn find_lost(cluster: &Cluster, lost: &mut Vec<(GroupId, String)>) -> Option<()> {
     let mut after = GroupId::ROOT;
     loop {
-        let groups = created_after(shared, after).await;
+        let groups = created_after(cluster, after).await;
         after = *groups.last()?;
-        for group in lacking_everywhere(shared, groups).await? {
+        for group in lacking_everywhere(cluster, groups).await? {
             // The group may be new, or have moved between two answers.
-            let record = shared.registry().look(|it| it.get(shared.cluster, group.0)).await;
+            let record = cluster.registry().look(|it| it.get(cluster.id, group.0)).await;
             if let Some(Registered::Created(founding)) = record
-                && search::is_lost(shared, group, &founding).await?
+                && search::is_lost(cluster, group, &founding).await?
             {
                 lost.push((group, Founding::decode(&founding)?.kind().to_owned()));
             }
@@ -76,13 +75,14 @@ async fn find_lost(shared: &Arc<Shared>, lost: &mut Vec<(GroupId, String)>) -> O
 }
 
 /// Returns those of the groups that no host has, or `None` if a host does not answer.
-async fn lacking_everywhere(shared: &Shared, mut groups: Vec<GroupId>) -> Option<Vec<GroupId>> {
-    let hosts = shared.hosts();
+async fn lacking_everywhere(cluster: &Cluster, mut groups: Vec<GroupId>) -> Option<Vec<GroupId>> {
+    let hosts = cluster.hosts();
     for host in hosts.members().iter().map(|member| member.id) {
         if groups.is_empty() {
             break;
         }
-        let asked = shared.is_reachable(host).then(|| shared.ask(host, Question::Lacking(groups)));
+        let asked =
+            cluster.is_reachable(host).then(|| cluster.ask(host, Question::Lacking(groups)));
         let Ok(Reply::Lacking(lacking)) = asked?.await else { return None };
         groups = lacking;
     }
@@ -90,13 +90,16 @@ async fn lacking_everywhere(shared: &Shared, mut groups: Vec<GroupId>) -> Option
 }
 
 /// Returns those of the groups of which this host has no replica.
-pub(super) async fn lacking(shared: &Shared, mut groups: Vec<GroupId>) -> Result<Reply, String> {
+pub(in crate::host) async fn lacking(
+    local: &LocalHost,
+    mut groups: Vec<GroupId>,
+) -> Result<Reply, Refusal> {
     if groups.len() > IDS_MAX {
-        return Err(format!("ask for at most {IDS_MAX} groups"));
+        return Err(Refusal::TooManyIds(IDS_MAX));
     }
-    let lacking = shared.call(move |it| {
+    let lacking = local.call(move |it| {
         groups.retain(|group| it.host.replica(*group).is_none());
         Reply::Lacking(groups)
     });
-    lacking.await.map_err(|error| error.to_string())
+    Ok(lacking.await?)
 }

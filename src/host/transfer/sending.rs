@@ -1,5 +1,6 @@
 //! Connects the [`Sender`] of a group's snapshot to the questions and the rate limit of its host.
 
+use std::error::Error;
 use std::sync::Arc;
 
 use kontiki_core::SnapshotOffer;
@@ -8,28 +9,47 @@ use kontiki_driver::transfer::{Extent, Receipt, STALL_TIMEOUT, Sender, Step, Win
 use kontiki_platform::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::question::{Address, Question, Reply};
-use super::receiving::Offer;
-use super::shared::Shared;
-use crate::peers::transfer::{self, Asked, Chunks, STALLED};
+use crate::host::cluster::{Cluster, NoReply};
+use crate::host::messages::{Address, Offer, Question, Reply};
+use crate::peers::transfer::{self, Asked, Chunks, Stalled};
 
-/// A reply, or the error of the connection.
-type Replied = Result<Reply, String>;
+/// The reason why a transfer does not advance.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::host) enum NotSent {
+    #[error("it was cancelled")]
+    Cancelled,
+    #[error("the peer has lost the beginning of the state")]
+    Forgotten,
+    #[error("the peer is receiving other snapshots")]
+    Busy,
+    #[error("{0}")]
+    Refused(String),
+    #[error("the peer replied {0:?}")]
+    Unexpected(Box<Reply>),
+    #[error(transparent)]
+    NoReply(#[from] NoReply),
+    #[error(transparent)]
+    Stalled(#[from] Stalled),
+    #[error(transparent)]
+    Unreadable(Box<dyn Error + Send + Sync>),
+}
+
+type Replied = Result<Reply, NotSent>;
 
 /// Returns once the snapshot is durable on the peer. Dropping the future cancels the transfer.
-pub(super) async fn send_snapshot(
-    shared: &Arc<Shared>,
+pub(in crate::host) async fn send_snapshot(
+    cluster: &Arc<Cluster>,
     address: Address,
     sender: Sender,
-) -> Result<(), String> {
+) -> Result<(), NotSent> {
     let mut outgoing = Outgoing {
-        shared,
+        cluster,
         address,
         sender,
         began: Instant::now(),
         chunks_max: 1,
         is_read: false,
-        obstacle: "the peer has lost the beginning of the state".to_owned(),
+        obstacle: NotSent::Forgotten,
     };
     let mut step = Step::Offer;
     loop {
@@ -41,7 +61,9 @@ pub(super) async fn send_snapshot(
             }
             Step::Offer => {
                 let replied = timeout(STALL_TIMEOUT, outgoing.offer()).await;
-                outgoing.on_reply(replied.unwrap_or(Err(STALLED.into())), Receipt::Refused).await
+                outgoing
+                    .on_reply(replied.unwrap_or(Err(Stalled::Silent.into())), Receipt::Refused)
+                    .await
             }
             Step::Continue(offset) => {
                 outgoing.is_read = false;
@@ -53,7 +75,7 @@ pub(super) async fn send_snapshot(
 }
 
 struct Outgoing<'a> {
-    shared: &'a Arc<Shared>,
+    cluster: &'a Arc<Cluster>,
     address: Address,
     sender: Sender,
     began: Instant,
@@ -62,7 +84,7 @@ struct Outgoing<'a> {
     /// True once the last chunk was read.
     is_read: bool,
     /// The last reason why the transfer has not advanced.
-    obstacle: String,
+    obstacle: NotSent,
 }
 
 impl Outgoing<'_> {
@@ -72,16 +94,16 @@ impl Outgoing<'_> {
         let offer = Offer::of(self.sender.offer());
         self.chunks_max = Window::CHUNKS_MAX;
         if self.sender.extent() == Extent::Stream {
-            return self.shared.ask(host, Question::StreamOffer { address, offer }).await;
+            return Ok(self.cluster.ask(host, Question::StreamOffer { address, offer }).await?);
         }
         let pipelined = Question::PipelinedOffer { address, offer: offer.clone() };
-        match self.shared.ask(host, pipelined).await {
+        match self.cluster.ask(host, pipelined).await? {
             // The peer may run an earlier release. Otherwise it repeats its refusal.
-            Ok(Reply::Refused(_)) => {
+            Reply::Refused(_) => {
                 self.chunks_max = 1;
-                self.shared.ask(host, Question::Offer { address, offer }).await
+                Ok(self.cluster.ask(host, Question::Offer { address, offer }).await?)
             }
-            replied => replied,
+            reply => Ok(reply),
         }
     }
 
@@ -91,20 +113,20 @@ impl Outgoing<'_> {
             Ok(Reply::Received(bytes)) => Receipt::Received(bytes),
             Ok(Reply::Done) => Receipt::Delivered,
             Ok(Reply::Busy) => {
-                self.obstacle = "the peer is receiving other snapshots".to_owned();
+                self.obstacle = NotSent::Busy;
                 Receipt::Busy
             }
             Ok(Reply::Refused(reason)) => {
-                self.obstacle = reason;
+                self.obstacle = NotSent::Refused(reason);
                 refusal
             }
             Ok(other) => {
-                self.obstacle = format!("the peer replied {other:?}");
+                self.obstacle = NotSent::Unexpected(Box::new(other));
                 Receipt::Refused
             }
             Err(reason) => {
                 self.obstacle = reason;
-                sleep(self.shared.election_timeout / 4).await;
+                sleep(self.cluster.election_timeout / 4).await;
                 return self.sender.on_loss(self.began.elapsed());
             }
         };
@@ -114,22 +136,27 @@ impl Outgoing<'_> {
 
 impl Chunks for Outgoing<'_> {
     type Answer = Reply;
+    type Error = NotSent;
     type End = Step;
 
-    async fn ask(&mut self, offset: u64, bytes_max: usize) -> Result<Option<Asked<Reply>>, Step> {
-        let Some(transport) = self.shared.transport().upgrade().filter(|_| !self.is_read) else {
+    async fn ask(
+        &mut self,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<Option<Asked<Reply, NotSent>>, Step> {
+        let Some(transport) = self.cluster.transport.upgrade().filter(|_| !self.is_read) else {
             return Ok(None);
         };
         let bytes_max = transport.snapshot_chunk_bytes(bytes_max);
         drop(transport);
         let sender = self.sender.clone();
         let read = spawn_blocking(move || sender.read(offset, bytes_max)).await;
-        let chunk = read.map_err(|error| error.to_string()).flatten().map_err(|reason| {
-            self.obstacle = reason;
+        let chunk = read.map_err(Box::from).and_then(|chunk| Ok(chunk?)).map_err(|error| {
+            self.obstacle = NotSent::Unreadable(error);
             Step::End(None)
         })?;
         let bytes = chunk.len();
-        self.shared.pace(bytes).await;
+        self.cluster.pace(bytes).await;
         let SnapshotOffer { transfer, len_bytes, .. } = **self.sender.offer();
         let question = match self.sender.extent() {
             Extent::File => {
@@ -141,9 +168,10 @@ impl Chunks for Outgoing<'_> {
                 Question::StreamChunk { transfer, offset, check: checksum(&chunk), bytes: chunk }
             }
         };
-        let shared = Arc::clone(self.shared);
+        let cluster = Arc::clone(self.cluster);
         let host = self.address.to.host();
-        Ok(Some(Asked { bytes, answer: Box::pin(async move { shared.ask(host, question).await }) }))
+        let answer = Box::pin(async move { Ok(cluster.ask(host, question).await?) });
+        Ok(Some(Asked { bytes, answer }))
     }
 
     async fn on_answer(&mut self, replied: Replied) -> Option<Step> {

@@ -25,7 +25,7 @@ use crate::handle::sessions::Session;
 use crate::peers::AnswerFn;
 use crate::peers::wire::ReplicaQuestion;
 
-/// A [`StateMachine`] for a group of a host; [`Group::start_machine`](super::Group::start_machine)
+/// A [`StateMachine`] for a group of a host; [`Group::start_machine`](crate::host::Group::start_machine)
 /// starts it. It embeds a table of [`Sessions`], which also keeps the group's active version.
 ///
 /// The groups of a host share a few threads, so a machine that waits delays others. They also share
@@ -54,9 +54,9 @@ pub trait HostedMachine: StateMachine<Response = Answer> {
 
 /// This host's replica of a group that runs a [`HostedMachine`]. Clones are cheap. It dereferences to
 /// a [`Handle`], for the status, the members and backups.
-pub struct MachineNode<M: HostedMachine>(Arc<Shared<M::Reader>>);
+pub struct MachineNode<M: HostedMachine>(Arc<Parts<M::Reader>>);
 
-struct Shared<R> {
+struct Parts<R> {
     handle: Handle<Answer>,
     session: Session,
     reader: R,
@@ -72,7 +72,7 @@ impl<M: HostedMachine> MachineNode<M> {
         let _answer: Arc<AnswerFn> = Arc::new(move |_, _| Box::pin(std::future::ready(version())));
         handle.link().questions.answer_for_replica(&_answer);
         let session = Session::idle(handle.link());
-        Self(Arc::new(Shared { handle, session, reader, active: 1.into(), _answer }))
+        Self(Arc::new(Parts { handle, session, reader, active: 1.into(), _answer }))
     }
 
     /// Executes a command exactly once, like [`Session::execute`], if its version is active.

@@ -21,7 +21,7 @@ pub(in crate::host) struct PackedRun {
 }
 
 impl PackedRun {
-    pub(super) fn new(entries: &[Bytes], patience: Duration) -> Self {
+    pub(in crate::host) fn new(entries: &[Bytes], patience: Duration) -> Self {
         Self {
             patience_micros: patience.as_micros() as u32,
             lengths: entries.iter().map(|entry| entry.len() as u32).collect(),
@@ -29,12 +29,16 @@ impl PackedRun {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::host) fn len(&self) -> usize {
         self.lengths.len()
     }
 
+    pub(in crate::host) fn size_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Returns the entries and their patience. `None` if no session can have sent them.
-    pub(super) fn unpack(self) -> Option<(Vec<Bytes>, Duration)> {
+    pub(in crate::host) fn unpack(self) -> Option<(Vec<Bytes>, Duration)> {
         let Self { patience_micros, lengths, mut bytes } = self;
         let total: u64 = lengths.iter().copied().map(u64::from).sum();
         if lengths.len() as u64 > RESPONSES_MAX || total != bytes.len() as u64 {
@@ -46,7 +50,7 @@ impl PackedRun {
 }
 
 /// Returns the first results, as many as one reply takes.
-pub(super) fn fitting(mut attempts: Vec<Attempt>) -> Vec<Attempt> {
+pub(in crate::host) fn fitting(mut attempts: Vec<Attempt>) -> Vec<Attempt> {
     let mut bytes = 0;
     let fits = attempts.iter().skip(1).take_while(|attempt| {
         if let Attempt::Answered(Answer { outcome: Outcome::Executed(response), .. }) = attempt {

@@ -10,14 +10,14 @@ use kontiki_driver::transfer::{PATIENCE, Sender};
 use kontiki_platform::Boxed;
 use tokio::sync::oneshot;
 
-use super::question::{Address, Question, Reply};
-use super::sending;
-use super::shared::Shared;
+use crate::host::cluster::Cluster;
+use crate::host::messages::{Address, Question, Reply};
+use crate::host::transfer::sending::{self, NotSent};
 use crate::peers::{AskError, Asking, OutgoingSnapshot, Peers};
 use crate::sync::lock;
 
 pub(super) struct GroupPeers {
-    shared: Arc<Shared>,
+    cluster: Arc<Cluster>,
     group: GroupId,
     member: NodeId,
     fingerprint: u64,
@@ -26,10 +26,10 @@ pub(super) struct GroupPeers {
 }
 
 impl GroupPeers {
-    pub(super) fn new(shared: &Arc<Shared>, id: ReplicaId, founding: &Founding) -> Self {
+    pub(super) fn new(cluster: Arc<Cluster>, id: ReplicaId, founding: &Founding) -> Self {
         let ReplicaId { group, member } = id;
-        let (shared, fingerprint) = (Arc::clone(shared), founding.fingerprint());
-        Self { shared, group, member, fingerprint, transfers: Mutex::default() }
+        let fingerprint = founding.fingerprint();
+        Self { cluster, group, member, fingerprint, transfers: Mutex::default() }
     }
 
     fn address(&self, to: NodeId) -> Address {
@@ -43,13 +43,13 @@ impl Transport for GroupPeers {
     }
 
     fn is_reachable(&self, peer: NodeId) -> bool {
-        self.shared.is_reachable(peer.host())
+        self.cluster.is_reachable(peer.host())
     }
 }
 
 impl Peers for GroupPeers {
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
-        let (shared, address) = (Arc::clone(&self.shared), self.address(outgoing.peer));
+        let (cluster, address) = (Arc::clone(&self.cluster), self.address(outgoing.peer));
         let (running, cancelled) = oneshot::channel();
         lock(&self.transfers).insert(outgoing.peer.host(), running);
         let source = Arc::clone(&outgoing.source);
@@ -58,11 +58,11 @@ impl Peers for GroupPeers {
         kontiki_platform::spawn(async move {
             let sent = tokio::select! {
                 biased;
-                _ = cancelled => Err("it was cancelled".to_owned()),
-                sent = sending::send_snapshot(&shared, address, sender) => sent,
+                _ = cancelled => Err(NotSent::Cancelled),
+                sent = sending::send_snapshot(&cluster, address, sender) => sent,
             };
             if let Err(reason) = &sent {
-                tracing::warn!(group = %address.group, peer = %address.to.host(), reason, "a snapshot transfer failed");
+                tracing::warn!(group = %address.group, peer = %address.to.host(), %reason, "a snapshot transfer failed");
             }
             let last = outgoing.source.snapshot().last;
             outgoing.end(sent.ok().map(|()| last));
@@ -70,12 +70,12 @@ impl Peers for GroupPeers {
     }
 
     fn takes_streams(&self, peer: NodeId) -> bool {
-        let transport = self.shared.transport().upgrade();
+        let transport = self.cluster.transport.upgrade();
         transport.is_some_and(|transport| transport.takes_streams(peer.host()))
     }
 
     fn pace_snapshot(&self, bytes: usize) -> Boxed<'static, ()> {
-        self.shared.pace(bytes)
+        self.cluster.pace(bytes)
     }
 
     fn cancel_snapshots(&self) {
@@ -83,12 +83,14 @@ impl Peers for GroupPeers {
     }
 
     fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
-        let (shared, address) = (Arc::clone(&self.shared), self.address(peer));
+        let (cluster, address) = (Arc::clone(&self.cluster), self.address(peer));
         Box::pin(async move {
-            match shared.ask(peer.host(), Question::ForReplica { address, question }).await {
+            match cluster.ask(peer.host(), Question::ForReplica { address, question }).await {
                 Ok(Reply::OfReplica(reply)) => Ok(reply),
                 Ok(_) => Err(AskError::NotAnswering(peer)),
-                Err(reason) => Err(AskError::Unreachable { leader: peer, reason }),
+                Err(error) => {
+                    Err(AskError::Unreachable { leader: peer, reason: error.to_string() })
+                }
             }
         })
     }

@@ -20,14 +20,15 @@ use tokio::sync::oneshot;
 use super::machine::{HostedMachine, MachineNode};
 use super::peers::GroupPeers;
 use super::rules::GroupRules;
-use super::shared::{Running, Shared};
-use super::state_files::{REBUILD, lacks_snapshot};
 use crate::app::relay::AnyNode;
 use crate::app::{Home, Node};
 use crate::database::Loss;
 use crate::engine::replica::{Facilities, Replica, Seed};
 use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use crate::handle::{Handle, launch};
+use crate::host::cluster::Cluster;
+use crate::host::files::{Files, REBUILD, lacks_snapshot};
+use crate::host::table::{ReplicaTable, Running, StartFailure};
 use crate::sync::watch;
 
 const OTHER_GROUP: &str = "the function of start_host returned another group";
@@ -36,7 +37,7 @@ const OTHER_GROUP: &str = "the function of start_host returned another group";
 pub(crate) type Factory = dyn Fn(Group) -> Result<Started, StartError> + Send + Sync;
 
 /// A replica that is about to start: after its creation, after a move to this host, or after a
-/// restart of the host. [`Host::restore`](super::Host::restore) also passes one to check its backup
+/// restart of the host. [`Host::restore`](crate::Host::restore) also passes one to check its backup
 /// with the group's `App`; that one never runs.
 pub struct Group(Purpose, Options);
 
@@ -62,10 +63,10 @@ enum Outcome {
 }
 
 /// A backup that the `App` of a future group must be able to read.
-pub(super) struct Trial {
-    pub(super) group: GroupId,
-    pub(super) kind: String,
-    pub(super) state: Box<dyn Read + Send + Sync>,
+pub(in crate::host) struct Trial {
+    pub(in crate::host) group: GroupId,
+    pub(in crate::host) kind: String,
+    pub(in crate::host) state: Box<dyn Read + Send + Sync>,
 }
 
 /// The parts of a replica besides its `App`.
@@ -73,7 +74,9 @@ pub(super) struct Launch {
     pub(super) saved: SavedReplica,
     pub(super) config: kontiki_core::Config,
     pub(super) facilities: Arc<Facilities>,
-    pub(super) shared: Arc<Shared>,
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) table: Arc<ReplicaTable>,
+    pub(super) files: Arc<Files>,
 }
 
 pub(super) struct Launched {
@@ -107,7 +110,7 @@ impl Group {
         }
     }
 
-    /// Returns the kind with which the group was [created](super::Host::create).
+    /// Returns the kind with which the group was [created](crate::Host::create).
     pub fn kind(&self) -> &str {
         match &self.0 {
             Purpose::Launch(launch) => launch.saved.founding.kind(),
@@ -158,7 +161,7 @@ impl Group {
     ) -> Result<Started, StartError> {
         let Purpose::Launch(launch) = self.0 else { return Ok(Started(Outcome::Tried(Ok(())))) };
         let dir = launch
-            .shared
+            .files
             .states
             .create_dir(launch.saved.id)
             .map_err(|it| Kind::Storage.error(it))?;
@@ -170,10 +173,13 @@ impl Group {
         let reader = machine.reader();
         if launch.has_lost_state(machine.applied()) {
             return Err(Kind::StateLost.error(format!(
-"the state machine in {} lacks commands that the log no longer has; put its files back, \
-                 restore a backup, or create the file {REBUILD} there to get the state of other voters", dir.display())));
+                "the state machine in {} lacks commands that the log no longer has; put its files \
+                 back, restore a backup, or create the file {REBUILD} there to get the state of \
+                 other voters",
+                dir.display()
+            )));
         }
-        let snapshots = launch.shared.files.snapshots(launch.saved.id);
+        let snapshots = launch.files.log.snapshots(launch.saved.id);
         let (handle, complete) = launch.create(machine, snapshots, self.1)?;
         let node = MachineNode::<M>::new(handle, reader);
         Ok(Started(Outcome::Launched(Box::new(complete(Box::new(node))))))
@@ -181,59 +187,62 @@ impl Group {
 }
 
 impl Purpose {
-    /// Calls the application's function. Returns its error or its panic as text.
-    fn call(self, factory: &Factory) -> Result<Outcome, String> {
+    /// Calls the application's function.
+    fn call(self, factory: &Factory) -> Result<Outcome, StartFailure> {
         match panic::catch_unwind(AssertUnwindSafe(|| factory(Group(self, Options::default())))) {
             Ok(Ok(Started(outcome))) => Ok(outcome),
-            Ok(Err(error)) => Err(format!("{:?}", crate::error::Error::from(error))),
-            Err(panic) => Err(describe(&*panic)),
+            Ok(Err(error)) => Err(StartFailure(format!("{:?}", crate::error::Error::from(error)))),
+            Err(panic) => Err(StartFailure(describe(&*panic))),
         }
     }
 }
 
 impl Trial {
     /// Returns whether the `App` reads the backup, or the reason why there is no `App`.
-    pub(super) fn call(self, factory: &Factory) -> Result<Result<(), CodecError>, String> {
+    pub(in crate::host) fn call(
+        self,
+        factory: &Factory,
+    ) -> Result<Result<(), CodecError>, StartFailure> {
         match Purpose::Trial(self).call(factory)? {
             Outcome::Tried(verdict) => Ok(verdict),
-            Outcome::Launched(_) => Err(OTHER_GROUP.to_owned()),
+            Outcome::Launched(_) => Err(StartFailure(OTHER_GROUP.to_owned())),
         }
     }
 }
 
 impl Launch {
-    pub(super) fn call(self, factory: &Factory) -> Result<Launched, String> {
+    pub(super) fn call(self, factory: &Factory) -> Result<Launched, StartFailure> {
         let id = self.saved.id;
         match Purpose::Launch(Box::new(self)).call(factory)? {
             Outcome::Launched(launched) if launched.running.id == id => Ok(*launched),
-            _ => Err(OTHER_GROUP.to_owned()),
+            _ => Err(StartFailure(OTHER_GROUP.to_owned())),
         }
     }
 
     fn start<A: App>(self, app: A, options: Options) -> Result<Launched, StartError> {
         let id = self.saved.id;
-        let shared = Arc::clone(&self.shared);
+        let files = Arc::clone(&self.files);
         let home = Home::Hosted {
             group: id.group,
             kind: self.saved.founding.kind().into(),
-            root: shared.registry().clone(),
+            root: self.cluster.registry().clone(),
         };
         let mut completion = None;
         let node = Node::launch(app, home, |machine| {
             let view = machine.view();
-            view.load(&shared.states.database, id, Use::Replica)
+            view.load(&files.states.database, id, Use::Replica)
                 .map_err(|it| Kind::State.error(it))?;
             if self.has_lost_state(machine.applied()) {
                 let SavedReplica { saved, knowledge, .. } = &self.saved;
                 let is_current = saved.repair_target.is_none() && !knowledge.is_restored;
                 let members = saved.memberships.last().filter(|_| is_current).map(|(_, it)| &**it);
-                let data_dir = &shared.states.data_dir;
+                let data_dir = &files.states.data_dir;
                 Loss { data_dir, member: id.member, members, index: saved.snapshot.index }
                     .rebuild(&view)?;
             }
-            let mut snapshots = shared.files.snapshots(id);
+            let mut snapshots = files.log.snapshots(id);
             if view.look(|replica| replica.has_tables()) {
-                snapshots = shared.states.database.snapshots(id, snapshots);
+                snapshots = files.states.database.snapshots(id, snapshots);
             }
             let (handle, complete) = self.create(machine, snapshots, options)?;
             completion = Some(complete);
@@ -243,8 +252,7 @@ impl Launch {
     }
 
     fn has_lost_state(&self, applied: Index) -> bool {
-        applied < self.saved.saved.log.base().index
-            && lacks_snapshot(&self.shared.files, &self.saved)
+        applied < self.saved.saved.log.base().index && lacks_snapshot(&self.files.log, &self.saved)
     }
 
     /// Creates the replica. Returns its handle, and the function that adds the node around that.
@@ -254,16 +262,16 @@ impl Launch {
         snapshots: Arc<dyn SnapshotStore>,
         options: Options,
     ) -> Result<(Handle<Answer>, Complete), StartError> {
-        let Self { saved, config, facilities, shared } = self;
+        let Self { saved, config, facilities, cluster, table, files } = self;
         let SavedReplica { id, founding, mut saved, knowledge, .. } = saved;
         saved.applied = machine.applied();
         let seed = Seed {
             raft: config,
             saved,
             knowledge,
-            reader: shared.files.reader(id),
+            reader: files.log.reader(id),
             snapshots,
-            transport: Arc::new(GroupPeers::new(&shared, id, &founding)),
+            transport: Arc::new(GroupPeers::new(Arc::clone(&cluster), id, &founding)),
             machine,
             hosted: Some(id),
         };
@@ -271,7 +279,7 @@ impl Launch {
         if let Some(sink) = options.trace {
             replica.driver.observe(Box::new(Recorder::new(launch::run(link.clock, None), sink)));
         }
-        let mut rules = GroupRules::new(&shared, id.group);
+        let mut rules = GroupRules::new(&table, cluster.root().clone(), id.group);
         rules.names_group = options.names_group;
         link.metrics.group.get_or_init(|| id.group);
         link.host.get_or_init(|| Box::new(rules));

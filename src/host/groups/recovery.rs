@@ -10,11 +10,13 @@ use std::sync::Arc;
 use kontiki_core::{GroupId, NodeId};
 use tokio::time::{sleep, timeout};
 
-use super::HostError;
-use super::question::{Question, Reply};
-use super::shared::{Running, Shared};
 use crate::engine::completion::Completion;
 use crate::error::ReplicaDown;
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::messages::{Question, Reply};
+use crate::host::replicas::LocalHost;
+use crate::host::table::Running;
 use crate::status::Status;
 use crate::sync::lock;
 
@@ -22,8 +24,21 @@ use crate::sync::lock;
 /// members that a replica knows usually help it within the first.
 const PAUSE_TIMEOUTS: (u32, u32) = (3, 24);
 
-/// Looks after a replica that has just started, for as long as it is in doubt.
-pub(super) fn watch(shared: &Arc<Shared>, replica: &Arc<Running>) {
+/// The searches of one host.
+pub(in crate::host) struct Recovery {
+    local: Arc<LocalHost>,
+    /// Held during a search, so that only one waits for silent hosts.
+    searching: tokio::sync::Mutex<()>,
+}
+
+impl Recovery {
+    pub(in crate::host) fn new(local: Arc<LocalHost>) -> Arc<Self> {
+        Arc::new(Self { local, searching: tokio::sync::Mutex::default() })
+    }
+}
+
+/// Looks after a replica that has just started, for as long as it may lack entries.
+pub(in crate::host) fn watch(recovery: &Arc<Recovery>, replica: &Arc<Running>) {
     let status = replica.link.current_status();
     if !status.is_in_doubt() {
         return;
@@ -35,32 +50,35 @@ pub(super) fn watch(shared: &Arc<Shared>, replica: &Arc<Running>) {
     if is_alone && status.repair_target.is_some() {
         judge(replica, &[]);
     }
-    let shared = Arc::clone(shared);
+    let recovery = Arc::clone(recovery);
     let replica = Arc::clone(replica);
     kontiki_platform::spawn(async move {
         tokio::select! {
             biased;
             _ = replica.link.stopped() => {}
-            () = search_while_in_doubt(&shared, &replica) => {}
+            () = search_until_recovered(&recovery, &replica) => {}
         }
     });
 }
 
 /// Lets a restored sole voter resume, and waits until that is durable.
-pub(super) async fn accept_loss(shared: &Shared, group: GroupId) -> Result<(), HostError> {
-    shared.wait_for_lost_groups().await?;
+pub(in crate::host) async fn accept_loss(
+    local: &LocalHost,
+    group: GroupId,
+) -> Result<(), HostError> {
+    local.wait_for_lost_groups().await?;
     loop {
         // The replica is deleted if its group has moved away.
-        let replica = shared.started(group).await?;
+        let replica = local.started(group).await?;
         let status = replica.link.current_status();
         if !status.is_in_doubt() {
-            return shared.change(|_| ()).await;
+            return local.change(|_| ()).await;
         }
         if let Some(down) = replica.link.down().filter(|it| !can_accept_loss(it, &status)) {
             return Err(HostError::ReplicaDown(down));
         }
         replica.completions.send(Completion::LossAccepted);
-        shared.pause().await;
+        local.cluster.pause().await;
     }
 }
 
@@ -69,20 +87,21 @@ pub(super) fn can_accept_loss(down: &ReplicaDown, status: &Status) -> bool {
     down.awaits_repair && is_sole_voter(status) && status.repair_target.is_none()
 }
 
-async fn search_while_in_doubt(shared: &Shared, replica: &Running) {
+async fn search_until_recovered(recovery: &Recovery, replica: &Running) {
+    let Recovery { local, searching } = recovery;
     // The root may know that this replica was removed.
-    let Ok(()) = shared.wait_for_lost_groups().await else { return };
+    let Ok(()) = local.wait_for_lost_groups().await else { return };
     let status = || replica.link.current_status();
     let mut timeouts = if is_sole_voter(&status()) { 0 } else { PAUSE_TIMEOUTS.0 };
     while status().is_in_doubt() {
-        sleep(shared.election_timeout * timeouts).await;
+        sleep(local.cluster.election_timeout * timeouts).await;
         timeouts = (2 * timeouts).clamp(PAUSE_TIMEOUTS.0, PAUSE_TIMEOUTS.1);
-        let turn = shared.searching.lock().await;
+        let turn = searching.lock().await;
         if status().is_unaided() {
-            let members = members_elsewhere(shared, replica.id.group).await;
+            let members = members_elsewhere(&local.cluster, replica.id.group).await;
             drop(turn);
             replica.completions.send(Completion::AwaitedMembers(members.clone()));
-            shared.pause().await;
+            local.cluster.pause().await;
             judge(replica, &members);
         }
     }
@@ -112,33 +131,43 @@ fn is_sole_voter(status: &Status) -> bool {
 }
 
 /// Returns the group's members on the other hosts, once all of those have answered.
-async fn members_elsewhere(shared: &Shared, group: GroupId) -> Vec<NodeId> {
+async fn members_elsewhere(cluster: &Cluster, group: GroupId) -> Vec<NodeId> {
     let mut earlier = None;
     let mut logged = None;
     loop {
-        match ask_for_members(shared, group).await {
+        match ask_for_members(cluster, group).await {
             // A replica may move between two answers, so two rounds must agree.
             Ok(members) if earlier.as_ref() == Some(&members) => return members,
             Ok(members) => earlier = Some(members),
             Err(reason) => {
                 if logged.as_ref() != Some(&reason) {
-                    tracing::warn!(%group, reason, "a restored or damaged replica waits for all other hosts");
+                    tracing::warn!(%group, %reason, "a restored or damaged replica waits for all other hosts");
                 }
                 logged = Some(reason);
-                sleep(shared.election_timeout).await;
+                sleep(cluster.election_timeout).await;
             }
         }
     }
 }
 
-async fn ask_for_members(shared: &Shared, group: GroupId) -> Result<Vec<NodeId>, String> {
-    let hosts =
-        shared.root().link().newest_members().await.map_err(|_| "the root has no leader")?;
+/// The reason why the members on other hosts are unknown.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Unanswered {
+    #[error("the root has no leader")]
+    Root,
+    #[error("host {} does not answer", .0.get())]
+    Host(NodeId),
+}
+
+async fn ask_for_members(cluster: &Cluster, group: GroupId) -> Result<Vec<NodeId>, Unanswered> {
+    let hosts = cluster.root().link().newest_members().await.map_err(|_| Unanswered::Root)?;
     let mut members = Vec::new();
-    for host in hosts.membership.members().iter().map(|it| it.id).filter(|id| *id != shared.id) {
-        match timeout(shared.election_timeout, shared.ask(host, Question::Member(group))).await {
+    for host in
+        hosts.membership.members().iter().map(|it| it.id).filter(|id| *id != cluster.this_host)
+    {
+        match timeout(cluster.election_timeout, cluster.ask(host, Question::Member(group))).await {
             Ok(Ok(Reply::Member(member))) => members.extend(member),
-            _ => return Err(format!("host {} does not answer", host.get())),
+            _ => return Err(Unanswered::Host(host)),
         }
     }
     Ok(members)

@@ -4,56 +4,24 @@ use std::sync::{Arc, Weak};
 
 use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, NodeId};
 use kontiki_platform::Boxed;
-use tokio::time::timeout_at;
 
-use super::departure;
-use super::shared::Shared;
 use crate::engine::link::{HostRules, Link};
 use crate::error::ChangeMembershipError;
 use crate::handle::sessions::{Answer, Session};
+use crate::host::table::ReplicaTable;
 use crate::status::Members;
 
-/// The rules for the root of a host.
-pub(super) struct RootRules(pub(super) Weak<Shared>);
-
-/// The rules for any other group.
+/// The rules for any group but the root.
 pub(super) struct GroupRules {
-    shared: Weak<Shared>,
+    table: Weak<ReplicaTable>,
     root: Session,
     group: GroupId,
     pub(super) names_group: bool,
 }
 
-impl HostRules for RootRules {
-    fn clock_ms(&self) -> Option<u64> {
-        None
-    }
-
-    fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
-        Box::pin(async move {
-            let shared = self.0.upgrade().ok_or(ChangeMembershipError::Stopped)?;
-            let checks = async {
-                for change in &set.changes {
-                    if let Change::Remove(host) = change {
-                        departure::check(&shared, *host, &set).await?;
-                    }
-                }
-                Ok(())
-            };
-            let checked = timeout_at(shared.root().link().deadline(), checks).await;
-            checked.unwrap_or(Err(ChangeMembershipError::Busy)).map(|()| set)
-        })
-    }
-}
-
 impl GroupRules {
-    pub(super) fn new(shared: &Arc<Shared>, group: GroupId) -> Self {
-        Self {
-            shared: Arc::downgrade(shared),
-            root: shared.root().clone(),
-            group,
-            names_group: false,
-        }
+    pub(super) fn new(table: &Arc<ReplicaTable>, root: Session, group: GroupId) -> Self {
+        Self { table: Arc::downgrade(table), root, group, names_group: false }
     }
 }
 
@@ -72,7 +40,7 @@ impl HostRules for GroupRules {
 
     fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
         Box::pin(async move {
-            match self.shared.upgrade().and_then(|it| it.replica(self.group)?.ok()) {
+            match self.table.upgrade().and_then(|table| table.running(self.group)) {
                 Some(replica) => check_placement(&self.root, &replica.link, set).await,
                 None => Ok(set), // The replica has stopped, and refuses the request itself.
             }

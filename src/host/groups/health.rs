@@ -1,37 +1,28 @@
 //! Finds out whether an existing group is down, so that its repeated creation does not hide that.
 
 use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::HostError;
-use super::question::{Question, Reply};
-use super::shared::Shared;
 use super::status::could_not_start;
 use crate::error::ReplicaDown;
-
-/// The state of a host's replica of a group.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Health {
-    Absent,
-    Sound,
-    /// The host is still [looking](super::doubt) for a member that can help the replica.
-    InDoubt,
-    Down(String),
-}
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::messages::{Health, Question, Reply};
+use crate::host::replicas::LocalHost;
 
 /// Fails if a replica of the group is down, and no reachable host has a sound one.
 pub(super) async fn check(
-    shared: &Shared,
+    cluster: &Cluster,
     group: GroupId,
     founding: &Founding,
 ) -> Result<(), HostError> {
     loop {
         let mut down = None;
         let mut is_undecided = false;
-        let hosts = reachable_hosts(shared, founding);
+        let hosts = reachable_hosts(cluster, founding);
         for &host in &hosts {
-            match timeout(shared.election_timeout, shared.ask(host, Question::Health(group))).await
+            match timeout(cluster.election_timeout, cluster.ask(host, Question::Health(group)))
+                .await
             {
                 Ok(Ok(Reply::Health(Health::Absent))) => {}
                 Ok(Ok(Reply::Health(Health::Down(reason)))) => {
@@ -44,16 +35,16 @@ pub(super) async fn check(
             }
         }
         // The only replica may be on a host that is still connecting.
-        is_undecided |= down.is_none() && hosts.len() < shared.hosts().members().len();
+        is_undecided |= down.is_none() && hosts.len() < cluster.hosts().members().len();
         if !is_undecided {
             return down.map_or(Ok(()), |down| Err(HostError::ReplicaDown(down)));
         }
-        shared.pause().await;
+        cluster.pause().await;
     }
 }
 
-pub(super) async fn of_replica(shared: &Shared, group: GroupId) -> Health {
-    match shared.started(group).await {
+pub(in crate::host) async fn of_replica(local: &LocalHost, group: GroupId) -> Health {
+    match local.started(group).await {
         Ok(replica) => match replica.link.down() {
             Some(down) => Health::Down(down.reason),
             None if replica.link.current_status().is_unaided() => Health::InDoubt,
@@ -65,8 +56,8 @@ pub(super) async fn of_replica(shared: &Shared, group: GroupId) -> Health {
 }
 
 /// Returns this host, the founders, and then the others.
-fn reachable_hosts(shared: &Shared, founding: &Founding) -> Vec<NodeId> {
-    let mut hosts = shared.reachable_hosts();
-    hosts.sort_by_key(|id| (*id != shared.id, !founding.founders().contains(id)));
+fn reachable_hosts(cluster: &Cluster, founding: &Founding) -> Vec<NodeId> {
+    let mut hosts = cluster.reachable_hosts();
+    hosts.sort_by_key(|id| (*id != cluster.this_host, !founding.founders().contains(id)));
     hosts
 }

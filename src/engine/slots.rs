@@ -1,0 +1,54 @@
+//! Lets the snapshots of a host's groups wait for the slots that [`Sending`] assigns.
+
+use std::sync::{Arc, Mutex};
+
+use kontiki_core::NodeId;
+use kontiki_driver::host::transfers::Sending;
+use tokio::sync::oneshot;
+
+use crate::sync::lock;
+
+/// The slots of a host for sending snapshots. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Slots(Arc<Mutex<Sending<oneshot::Sender<Slot>>>>);
+
+/// The slot of one transfer, which is freed when it is dropped.
+pub(crate) struct Slot {
+    /// `None` once the slot is freed.
+    slots: Option<Slots>,
+    host: NodeId,
+}
+
+impl Slots {
+    /// Queues a transfer to a host.
+    pub(crate) fn request(&self, host: NodeId) -> oneshot::Receiver<Slot> {
+        let (waiter, slot) = oneshot::channel();
+        lock(&self.0).request(host, waiter);
+        self.grant();
+        slot
+    }
+
+    fn grant(&self) {
+        loop {
+            let Some((host, waiter)) = lock(&self.0).grant() else { return };
+            // Dropping the slot would recurse once for each waiter that is gone.
+            if let Err(mut unused) = waiter.send(Slot { slots: Some(self.clone()), host }) {
+                unused.free();
+            }
+        }
+    }
+}
+
+impl Slot {
+    fn free(&mut self) -> Option<Slots> {
+        self.slots.take().inspect(|slots| lock(&slots.0).release(self.host))
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        if let Some(slots) = self.free() {
+            slots.grant();
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! [`Host`], and its calls for single groups.
+
+mod disaster;
+mod metrics;
+mod placement;
+
+use std::any::{Any, type_name};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use kontiki_core::{Founding, GroupId, NodeId};
+use kontiki_driver::App;
+use kontiki_platform::JoinSet;
+
+use super::error::HostError;
+use super::groups::arranging::arrange;
+use super::groups::creating::{self, ChosenBy, founding};
+use super::groups::recovery;
+use super::groups::status::{Counts, GroupStatus};
+use super::messages::Arrangement;
+use super::placement::create as create_with_placement;
+use super::remote::{CallerService, Origin, Remote, RemoteMachine};
+use super::replicas::machine::{HostedMachine, MachineNode};
+use super::service::HostService;
+use crate::app::identity::AppId;
+use crate::app::relay::AnyNode;
+use crate::app::{Node, RootRegistry};
+use crate::error::StopReason;
+
+/// A process with replicas of many groups; [`Builder::start_host`](crate::Builder::start_host)
+/// starts it. Clones are cheap and share it. It stops with its [root](Self::root), which stops when
+/// the last clone of both is dropped. Dropping the handles of other groups stops nothing.
+///
+/// Hosts are named by the numbers that their builders were given. All calls can be repeated, and
+/// end within the call timeout unless they say otherwise.
+pub struct Host<R> {
+    root: Node<R>,
+    service: Arc<HostService>,
+}
+
+impl<R: App> Host<R> {
+    pub(crate) fn new(
+        root: Node<R>,
+        service: Arc<HostService>,
+        callers: Option<&CallerService>,
+    ) -> Self {
+        service.on_root_started(root.relay().session().clone(), RootRegistry::of(&root));
+        if let Some(callers) = callers {
+            callers.on_host_started(root.weak_relay(), &service.local);
+        }
+        Self { root, service }
+    }
+
+    /// Returns the id of this host.
+    pub fn id(&self) -> NodeId {
+        self.service.local.cluster.this_host
+    }
+
+    /// Returns this host's node of the root group. Change its members to add or remove a host. A
+    /// host that answers and has replicas is not removed; move them first. A silent one is
+    /// [not removed](crate::membership::ChangeMembershipError::HostSilent) with a group's only replica.
+    pub fn root(&self) -> &Node<R> {
+        &self.root
+    }
+
+    /// Creates a group with a voter on each of these hosts, which need not include this one. The
+    /// function of [`start_host`](crate::Builder::start_host) gets `kind` to select the `App`.
+    ///
+    /// With [placement](crate::Builder::placement), pass no hosts: `create(group, [], kind)`. A group
+    /// with a list of hosts is [pinned](Self::pin). For a group from a [backup](Self::backup) of all
+    /// groups, the list is ignored.
+    ///
+    /// The call returns once a majority of the hosts has stored the group; the others follow when
+    /// they are reachable. Repeating it with the same arguments, on any host, changes nothing.
+    /// The root registers the id, so the call also needs a majority of the root.
+    ///
+    /// # Errors
+    /// [`HostError::Conflict`] if the id was registered with other arguments,
+    /// [`HostError::Lost`] if no host has the group any more, [`HostError::ReplicaDown`] if the
+    /// group exists and all its reachable replicas are down, [`HostError::TooManyGroups`], and others.
+    pub async fn create(
+        &self,
+        group: GroupId,
+        hosts: impl IntoIterator<Item = u64>,
+        kind: &str,
+    ) -> Result<(), HostError> {
+        let local = &self.service.local;
+        let hosts: Vec<_> = hosts.into_iter().take(Founding::FOUNDERS_MAX + 1).collect();
+        if let Some(controller) = self.service.controller.as_ref().filter(|_| hosts.is_empty()) {
+            let creation = create_with_placement(local, &controller.settings, group, kind);
+            return local.in_time(group, Box::pin(creation)).await;
+        }
+        let founding = founding(group, hosts, kind)?;
+        local.in_time(group, creating::create(local, group, &founding, ChosenBy::Application)).await
+    }
+
+    /// Returns the node of this host's replica of a group. Waits while the replica is starting.
+    ///
+    /// # Errors
+    /// [`HostError::NoReplica`], [`HostError::OtherApp`], or [`HostError::Failed`] if the replica
+    /// could not start, or has failed with another `App`. If it has stopped since, the calls of the node fail with
+    /// [`ReplicaDown`](crate::ReplicaDown).
+    pub async fn open<A: App>(&self, group: GroupId) -> Result<Node<A>, HostError> {
+        self.open_as(group, type_name::<A>()).await
+    }
+
+    /// Works like [`open`](Self::open) for a group that runs a [state machine](crate::host::Group::start_machine).
+    ///
+    /// # Errors
+    /// See `open`.
+    pub async fn open_machine<M: HostedMachine>(
+        &self,
+        group: GroupId,
+    ) -> Result<MachineNode<M>, HostError> {
+        self.open_as(group, type_name::<M>()).await
+    }
+
+    async fn open_as<N: Clone + 'static>(
+        &self,
+        group: GroupId,
+        requested: &'static str,
+    ) -> Result<N, HostError> {
+        let local = &self.service.local;
+        let replica = local.in_time(group, local.started(group)).await?;
+        if let Some(node) = (&*replica.service as &dyn Any).downcast_ref::<N>() {
+            return Ok(node.clone());
+        }
+        // The caller may have the right type, and the replica may have failed for the wrong one. It
+        // is shown as down before it has stopped.
+        if replica.link.down().is_some_and(|down| !down.awaits_repair)
+            && let StopReason::StateMachine(_) = replica.link.stopped().await
+        {
+            return Err(HostError::of_stopped(&replica.link).await);
+        }
+        let kind = replica.founding.kind().to_owned();
+        Err(HostError::OtherApp { group, kind, requested })
+    }
+
+    /// Returns a caller for a group whose replicas may be on other hosts. It tries `hosts` first,
+    /// then all others. Keep it for later calls, because each one opens a session in the group.
+    ///
+    /// The replicas refuse a caller with another `App`. In one [version](App::VERSION), it must be
+    /// the same type in the same module. Across versions, it must have the same name for serde.
+    pub fn remote<A: App>(
+        &self,
+        group: GroupId,
+        hosts: impl IntoIterator<Item = u64>,
+    ) -> Remote<A> {
+        Remote::new(Origin::Host(Arc::clone(&self.service.remotes)), group, AppId::of::<A>(), hosts)
+    }
+
+    /// Works like [`remote`](Self::remote) for a group that runs a [state machine](crate::host::Group::start_machine).
+    /// Across versions, its type must have the same name.
+    pub fn remote_machine<M: HostedMachine>(
+        &self,
+        group: GroupId,
+        hosts: impl IntoIterator<Item = u64>,
+    ) -> RemoteMachine {
+        RemoteMachine(Remote::new(
+            Origin::Host(Arc::clone(&self.service.remotes)),
+            group,
+            AppId::of_machine::<M>(M::VERSION),
+            hosts,
+        ))
+    }
+
+    /// Replaces the replica on the host `from` by one on the host `to`. An old voter leaves, and is
+    /// deleted, once the new one has caught up; a learner leaves at once. Any host takes the call.
+    /// With placement, it [pins](Self::pin) the group, and so needs a majority of the root.
+    ///
+    /// A group moves one voter at a time. To cancel a pending move, swap `from` and `to`.
+    ///
+    /// # Errors
+    /// [`HostError::TooManyGroups`] if `to` has no room; the members are then as before.
+    /// [`HostError::MoveCancelled`] if another call cancels the move. After
+    /// [`HostError::TimedOut`] the move may continue; repeat the call to wait for it.
+    pub async fn move_replica(&self, group: GroupId, from: u64, to: u64) -> Result<(), HostError> {
+        let local = &self.service.local;
+        local.in_time(group, arrange(local, group, Arrangement::Move { from, to })).await
+    }
+
+    /// Lets the replica on this `host` lead the group whenever it is up to date. Any host takes the
+    /// call. Without it, the leaders spread over the hosts. Placement moves this replica only off a host
+    /// that is gone or drained.
+    ///
+    /// # Errors
+    /// See [`HostError`].
+    pub async fn prefer_leader(&self, group: GroupId, host: u64) -> Result<(), HostError> {
+        let local = &self.service.local;
+        local.in_time(group, arrange(local, group, Arrangement::Leader(host))).await
+    }
+
+    /// Deletes this host's replica of a group **permanently**, without asking the other members. To
+    /// delete a group, call this on each of its hosts. Once the last replica is gone,
+    /// [`create`](Self::create) refuses the id. For a [lost](HostError::Lost) group, one call on any
+    /// host suffices.
+    ///
+    /// The host refuses every replica of the group from then on, even if the group was never created.
+    /// Without a majority of the root, nothing is deleted.
+    ///
+    /// # Errors
+    /// The host has stopped, its disk is stalled, the root has no majority, or only hosts that do not
+    /// answer may have a replica. Repeat the call.
+    pub async fn remove(&self, group: GroupId) -> Result<(), HostError> {
+        if group == GroupId::ROOT {
+            return Err(HostError::Root);
+        }
+        let local = &self.service.local;
+        local.in_time(group, creating::remove(local, group)).await
+    }
+
+    /// Lets a group continue with the state on this [restored](crate::Builder::restored) host, which
+    /// has its only voter. **The commands since the copy of the disk are lost**, and a group that was
+    /// created after the copy begins empty. Until this call, such a replica is
+    /// [down](crate::ReplicaDown). The call does nothing if the replica has lost nothing.
+    ///
+    /// # Errors
+    /// The errors of [`open`](Self::open), and the reason why the replica is down if it cannot continue
+    /// alone. The call times out while a host does not answer, because the group may have moved there.
+    pub async fn accept_loss(&self, group: GroupId) -> Result<(), HostError> {
+        let local = &self.service.local;
+        local.in_time(group, recovery::accept_loss(local, group)).await
+    }
+
+    /// Returns the replicas of this host, without the root, by ascending id.
+    ///
+    /// # Errors
+    /// The host has stopped.
+    pub async fn groups(&self) -> Result<Vec<GroupStatus>, HostError> {
+        self.service.groups().await
+    }
+
+    /// Returns a page in the text format of Prometheus, with the numbers of this host's groups, the
+    /// [metrics](crate::machine::Handle::metrics) of the root, and those of its replicas of `groups`.
+    ///
+    /// # Errors
+    /// The host has stopped.
+    pub async fn metrics(
+        &self,
+        groups: impl IntoIterator<Item = GroupId>,
+    ) -> Result<String, HostError> {
+        let groups: BTreeSet<GroupId> = groups.into_iter().collect();
+        let counts = Counts::of(&self.groups().await?);
+        let replicas =
+            groups.into_iter().filter_map(|group| self.service.local.table.running(group));
+        let links = [self.root.link()].into_iter().chain(replicas.map(|it| it.link.clone()));
+        let placement = self.service.controller.as_ref().and_then(|it| it.last_status());
+        let log_bytes = self.service.local.files.log.live_bytes();
+        Ok(metrics::page(&counts, log_bytes, placement.as_deref(), links))
+    }
+
+    /// Stops all groups, then the root. Leaders transfer their leadership first, and open calls
+    /// have an election timeout to complete.
+    pub async fn shutdown(&self) -> StopReason {
+        let mut stopping = JoinSet::new();
+        for link in self.service.local.table.begin_shutdown() {
+            stopping.spawn(async move {
+                link.request_shutdown().await;
+                link.stopped().await
+            });
+        }
+        while stopping.join_next().await.is_some() {}
+        self.root.shutdown().await
+    }
+}
+
+impl<R> Clone for Host<R> {
+    fn clone(&self) -> Self {
+        Self { root: self.root.clone(), service: Arc::clone(&self.service) }
+    }
+}
+
+impl<R> fmt::Debug for Host<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Host").field("root", &self.root).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,70 @@
+//! The calls that direct and show placement.
+
+use kontiki_core::GroupId;
+use kontiki_driver::App;
+use kontiki_driver::host::planner::PlacementStatus;
+use kontiki_driver::protocol::Directive;
+use tokio::time::sleep;
+
+use super::Host;
+use crate::host::error::HostError;
+use crate::host::messages::Freshness;
+
+/// [`Placement`](crate::Placement). Any host takes these calls. They need a majority of the root, which
+/// remembers their effects, and they fail with [`HostError::NoPlacement`] without the setting.
+impl<R: App> Host<R> {
+    /// Returns the hosts, the moves in flight, and the groups in danger, from a survey of all hosts
+    /// that begins after this call.
+    pub async fn placement(&self) -> Result<PlacementStatus, HostError> {
+        self.service.placement(Freshness::Next).await
+    }
+
+    /// Moves all replicas off a host, and gives its vote in the root to a learner if there is one. The
+    /// host can then be removed from the root. Until [`undrain`](Self::undrain), it gets only the new groups
+    /// that would otherwise have too few replicas.
+    ///
+    /// The call waits until the host is empty, without a timeout. The moves continue if the future is
+    /// dropped, and [`placement`](Self::placement) shows their progress.
+    ///
+    /// # Errors
+    /// [`HostError::CannotDrain`] if only replicas are left that cannot move.
+    pub async fn drain(&self, host: u64) -> Result<(), HostError> {
+        let host = self.service.present_id(host);
+        self.service.direct(Directive::Drain(host)).await?;
+        loop {
+            let found = self.placement().await?.hosts.into_iter().find(|it| it.id == host);
+            let Some(state) = found.filter(|it| !it.is_drained) else { return Ok(()) };
+            let cancelled = (!state.is_draining).then(|| "undrain was called".to_owned());
+            if let Some(reason) = cancelled.or(state.obstacle) {
+                return Err(HostError::CannotDrain { host, reason });
+            }
+            sleep(self.service.local.cluster.election_timeout / 4).await;
+        }
+    }
+
+    /// Lets a host take replicas again.
+    pub async fn undrain(&self, host: u64) -> Result<(), HostError> {
+        self.service.direct(Directive::Undrain(self.service.present_id(host))).await
+    }
+
+    /// Lets placement leave a group alone, also when one of its hosts is gone.
+    pub async fn pin(&self, group: GroupId) -> Result<(), HostError> {
+        self.service.direct(Directive::Pin(group.0)).await
+    }
+
+    /// Lets placement move a group that was pinned, created with a list of hosts, or
+    /// [moved](Self::move_replica).
+    pub async fn unpin(&self, group: GroupId) -> Result<(), HostError> {
+        self.service.direct(Directive::Unpin(group.0)).await
+    }
+
+    /// Lets placement begin no further moves, not even repairs. Those that it has decided still end.
+    pub async fn pause_placement(&self) -> Result<(), HostError> {
+        self.service.direct(Directive::Pause).await
+    }
+
+    /// Ends a [pause](Self::pause_placement).
+    pub async fn resume_placement(&self) -> Result<(), HostError> {
+        self.service.direct(Directive::Resume).await
+    }
+}

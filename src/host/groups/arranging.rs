@@ -1,0 +1,82 @@
+//! Moves a replica or prefers a leader, through any host that has a replica of the group.
+
+use kontiki_core::{ChangeError, ChangeSet, GroupId};
+use kontiki_driver::host::placement::{on_host, plan_priority};
+use kontiki_driver::host::planner::CHOSEN_PRIORITY;
+
+use super::moving;
+use crate::error::ChangeMembershipError;
+use crate::host::error::HostError;
+use crate::host::messages::{Arrangement, Question, Reply};
+use crate::host::replicas::LocalHost;
+
+/// Has no timeout. Each arrangement can be repeated, so a failed connection leads to the next host.
+pub(in crate::host) async fn arrange(
+    local: &LocalHost,
+    group: GroupId,
+    arrangement: Arrangement,
+) -> Result<(), HostError> {
+    let result = arrange_here(local, group, arrangement).await;
+    let mut may_have_replica = lacks_replica(local, group, &result);
+    while may_have_replica {
+        may_have_replica = false;
+        for host in local.cluster.reachable_hosts() {
+            match local.cluster.ask(host, Question::Arrange(group, arrangement)).await {
+                Ok(Reply::Done) => return Ok(()),
+                Ok(Reply::NotArranged(error)) => return Err(error.into_error(group, host)),
+                Ok(Reply::Busy) | Err(_) => may_have_replica = true,
+                Ok(_) => {}
+            }
+        }
+        local.cluster.pause().await;
+    }
+    result
+}
+
+pub(in crate::host) async fn answer(
+    local: &LocalHost,
+    group: GroupId,
+    arrangement: Arrangement,
+) -> Reply {
+    let link = match local.started(group).await {
+        Ok(replica) => replica.link.clone(),
+        Err(error) => return Reply::Refused(error.to_string()),
+    };
+    if link.down().is_some() || link.leadership().current().leader.is_none() {
+        link.requests.ring();
+        return Reply::Busy;
+    }
+    match arrange_here(local, group, arrangement).await {
+        result if lacks_replica(local, group, &result) => Reply::Busy,
+        result => result.map_or_else(|error| Reply::NotArranged(error.into()), |()| Reply::Done),
+    }
+}
+
+async fn arrange_here(
+    local: &LocalHost,
+    group: GroupId,
+    arrangement: Arrangement,
+) -> Result<(), HostError> {
+    match arrangement {
+        Arrangement::Move { from, to } => moving::move_replica(local, group, from, to).await,
+        Arrangement::Leader(host) => prefer_leader(local, group, host).await,
+    }
+}
+
+fn lacks_replica(local: &LocalHost, group: GroupId, result: &Result<(), HostError>) -> bool {
+    *result == Err(HostError::NoReplica { group, host: local.cluster.this_host.get() })
+        && local.table.get(group).is_none()
+}
+
+async fn prefer_leader(local: &LocalHost, group: GroupId, host: u64) -> Result<(), HostError> {
+    local.cluster.known_host(host)?;
+    let link = local.started(group).await?.link.clone();
+    let membership = link.newest_members().await?.membership;
+    let preferred = on_host(&membership, host).ok_or(HostError::NoReplica { group, host })?.id;
+    let priority = if local.cluster.has_placement { CHOSEN_PRIORITY } else { 1 };
+    let changes = plan_priority(&membership, preferred, priority);
+    match link.change_membership(ChangeSet { changes, ..ChangeSet::default() }).await {
+        Ok(_) | Err(ChangeMembershipError::Refused(ChangeError::NothingChanges)) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}

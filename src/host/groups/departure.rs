@@ -1,0 +1,139 @@
+//! Keeps a host from leaving the root with replicas, because it would stop for good.
+//!
+//! 1. Before a removal, every host asks the leaving one for its replicas. If it has any, the removal
+//!    is refused. If it has none, it promises to take none while the request may be on its way.
+//! 2. From the request on, the root's members show the host as leaving, and it takes no replica.
+//! 3. A host that does not answer may be alive. It leaves only if a majority of the root's voters has
+//!    no answer either, and other hosts show a replica of every group.
+//! 4. Otherwise a group may be [lost](HostError::Lost) with it. That takes a forced change, or
+//!    the host's own answer with another disk. A refused connection proves no more than silence,
+//!    because a firewall or a proxy may refuse it.
+
+use std::collections::BTreeSet;
+use std::sync::Weak;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use kontiki_core::{Change, ChangeSet, NodeId};
+use kontiki_platform::Boxed;
+use tokio::time::{timeout, timeout_at};
+
+use super::lost;
+use crate::engine::link::HostRules;
+use crate::error::ChangeMembershipError;
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::messages::{Question, Reply};
+use crate::host::replicas::LocalHost;
+
+/// The time that a host has to connect, and to delete the replicas that were moved away, in election
+/// timeouts. Those who ask it have one more for their own answer.
+const LEAVING_TIMEOUTS: u32 = 2;
+
+/// The rules for the membership changes of the root.
+pub(in crate::host) struct RootRules(pub(in crate::host) Weak<Cluster>);
+
+impl HostRules for RootRules {
+    fn clock_ms(&self) -> Option<u64> {
+        None
+    }
+
+    fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {
+        Box::pin(async move {
+            let cluster = self.0.upgrade().ok_or(ChangeMembershipError::Stopped)?;
+            let checks = async {
+                for change in &set.changes {
+                    if let Change::Remove(host) = change {
+                        check(&cluster, *host, &set).await?;
+                    }
+                }
+                Ok(())
+            };
+            let checked = timeout_at(cluster.root().link().deadline(), checks).await;
+            checked.unwrap_or(Err(ChangeMembershipError::Busy)).map(|()| set)
+        })
+    }
+}
+
+/// Fails unless the host has no replicas, or may leave without an answer. `set` removes it.
+async fn check(
+    cluster: &Cluster,
+    host: NodeId,
+    set: &ChangeSet,
+) -> Result<(), ChangeMembershipError> {
+    let root = cluster.root().link().newest_members().await?.membership;
+    if root.member(host).is_none() {
+        return Ok(()); // The core refuses the request.
+    }
+    let ask = |asked| {
+        let patience = cluster.election_timeout * (LEAVING_TIMEOUTS + 1);
+        timeout(patience, async move {
+            loop {
+                match cluster.ask(asked, Question::ReplicasOn(host)).await {
+                    Ok(reply) => return (asked, reply),
+                    Err(_) => cluster.pause().await,
+                }
+            }
+        })
+    };
+    let mut replies: FuturesUnordered<_> =
+        root.members().iter().map(|member| ask(member.id)).collect();
+    let mut without_answer = BTreeSet::new();
+    while let Some(reply) = replies.next().await {
+        match reply {
+            Ok((_, Reply::Replicas(None))) => return Ok(()),
+            Ok((_, Reply::Replicas(Some((replicas, first))))) => {
+                return Err(ChangeMembershipError::HostInUse { host: host.get(), replicas, first });
+            }
+            Ok((asked, _)) => _ = without_answer.insert(asked),
+            Err(_) => {}
+        }
+    }
+    if !root.has_quorum(|id| without_answer.contains(&id)) {
+        return Err(ChangeMembershipError::Busy);
+    }
+    if is_given_up(cluster, host, set) {
+        return Ok(());
+    }
+    without_answer.remove(&host);
+    match lost::first_lacking(cluster, &Vec::from_iter(without_answer)).await {
+        Some(group) => Err(ChangeMembershipError::HostSilent { host: host.get(), group }),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether a host that does not answer may take groups with it.
+fn is_given_up(cluster: &Cluster, host: NodeId, set: &ChangeSet) -> bool {
+    set.force || cluster.transport.upgrade().is_some_and(|peers| peers.has_other_disk(host))
+}
+
+/// Answers with the replicas that `host` keeps. Refuses if it does not answer.
+pub(in crate::host) async fn lasting_replicas(cluster: &Cluster, host: NodeId) -> Reply {
+    let mut known = Reply::Refused(format!("host {} does not answer", host.get()));
+    let asking = async {
+        loop {
+            if let Ok(Reply::Replicas(replicas)) = cluster.ask(host, Question::Replicas).await {
+                known = Reply::Replicas(replicas);
+                if replicas.is_none() {
+                    return;
+                }
+            }
+            cluster.pause().await;
+        }
+    };
+    // Either outcome leaves the last answer.
+    let _ = timeout(cluster.election_timeout * LEAVING_TIMEOUTS, asking).await;
+    known
+}
+
+/// Answers with the number of this host's replicas, and the first of their groups.
+pub(in crate::host) async fn own_replicas(local: &LocalHost) -> Result<Reply, HostError> {
+    let replicas = local.call(|groups| {
+        let first = groups.host.replicas().next().map(|(id, _)| id.group);
+        if first.is_none() {
+            groups.stay_empty();
+        }
+        Reply::Replicas(first.map(|first| (groups.host.replicas().count() as u64, first)))
+    });
+    replicas.await
+}

@@ -1,0 +1,115 @@
+//! Asks the hosts where replicas are. The root knows only where each group was founded.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kontiki_core::{Founding, GroupId, NodeId};
+use tokio::time::timeout;
+
+use crate::host::cluster::Cluster;
+use crate::host::messages::{Presence, Question, Reply};
+
+/// The result of asking all hosts for a group.
+pub(in crate::host) enum Search {
+    /// A host has a replica with this encoded founding.
+    Found(Vec<u8>),
+    /// All hosts have given these answers, and none has a replica.
+    Nowhere(Vec<(NodeId, Presence)>),
+    /// Some hosts have not answered, and the others have no replica.
+    Undecided,
+}
+
+pub(in crate::host) async fn search(cluster: &Cluster, group: GroupId) -> Search {
+    match search_once(cluster, group).await {
+        // A replica may have moved between two answers, or to a host that has just joined.
+        Search::Nowhere(_) => match cluster.root().link().newest_members().await {
+            Ok(_) => search_once(cluster, group).await,
+            Err(_) => Search::Undecided,
+        },
+        result => result,
+    }
+}
+
+async fn search_once(cluster: &Cluster, group: GroupId) -> Search {
+    let all = cluster.hosts();
+    let hosts = cluster.reachable_hosts();
+    let answers =
+        ask_all(cluster, &hosts, cluster.election_timeout, || Question::Find(group)).await;
+    let founding = answers.iter().find_map(|(_, presence)| match presence {
+        Presence::Replica(founding) => Some(founding.clone()),
+        Presence::Absent { .. } => None,
+    });
+    match founding {
+        Some(founding) => Search::Found(founding),
+        None if answers.len() == all.members().len() => Search::Nowhere(answers),
+        None => Search::Undecided,
+    }
+}
+
+/// Returns whether another host than its founders has a replica of a group.
+pub(super) async fn has_spread(cluster: &Cluster, group: GroupId, founding: &Founding) -> bool {
+    let mut hosts = cluster.reachable_hosts();
+    hosts.retain(|id| !founding.founders().contains(id));
+    let answers =
+        ask_all(cluster, &hosts, cluster.election_timeout, || Question::Find(group)).await;
+    answers.iter().any(|(_, presence)| matches!(presence, Presence::Replica(_)))
+}
+
+/// Returns whether the founders can no longer store a group: one has given its replica away, or
+/// most have left the root.
+pub(super) fn is_past_founding(
+    cluster: &Cluster,
+    founding: &Founding,
+    answers: &[(NodeId, Presence)],
+) -> bool {
+    let has_given_away = |(host, presence): &(NodeId, Presence)| {
+        founding.founders().contains(host)
+            && matches!(presence, Presence::Absent { was_removed: true, .. })
+    };
+    answers.iter().any(has_given_away) || is_majority(founding, departed(cluster, founding))
+}
+
+/// Returns whether no host has a replica of a registered group, and none will get one. `None` if
+/// that depends on a host that has not answered.
+pub(in crate::host) async fn is_lost(
+    cluster: &Cluster,
+    group: GroupId,
+    founding: &[u8],
+) -> Option<bool> {
+    match search(cluster, group).await {
+        Search::Found(_) => Some(false),
+        Search::Nowhere(_) if cluster.is_restored(group).await => Some(true),
+        Search::Nowhere(answers) => Some(
+            Founding::decode(founding).is_some_and(|it| is_past_founding(cluster, &it, &answers)),
+        ),
+        Search::Undecided => None,
+    }
+}
+
+/// Returns the replies that arrive in time.
+pub(super) async fn ask_all(
+    cluster: &Cluster,
+    hosts: &[NodeId],
+    patience: Duration,
+    question: impl Fn() -> Question,
+) -> Vec<(NodeId, Presence)> {
+    let mut asking = Vec::new();
+    for &host in hosts {
+        asking.push(timeout(patience, cluster.ask(host, question())));
+    }
+    let replies = hosts.iter().zip(join_all(asking).await);
+    let found = replies.filter_map(|(host, reply)| match reply {
+        Ok(Ok(Reply::Found(presence))) => Some((*host, presence)),
+        _ => None,
+    });
+    found.collect()
+}
+
+/// Returns the number of founders that are no longer hosts.
+pub(super) fn departed(cluster: &Cluster, founding: &Founding) -> usize {
+    founding.founders().iter().filter(|id| cluster.known_host(id.get()).is_err()).count()
+}
+
+pub(super) fn is_majority(founding: &Founding, count: usize) -> bool {
+    count > founding.founders().len() / 2
+}

@@ -1,0 +1,274 @@
+//! The requests that one host makes of another. They travel as questions of the root.
+//!
+//! Requests are part of the peer protocol, in bincode. Append variants, and never change one: a host
+//! that cannot decode a question replies [`Reply::Refused`], and so, in effect, does a node that is
+//! not a host. The transport limits their size.
+
+mod bodies;
+pub(super) mod run;
+
+use std::error::Error;
+
+use bytes::Bytes;
+use kontiki_core::{ChangeSet, GroupId, NodeId};
+use kontiki_driver::codec::{CodecError, decode, encode};
+use kontiki_driver::host::planner::Survey;
+use kontiki_driver::transfer::Incident;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::bodies::Freshness;
+pub(super) use self::bodies::{
+    Address, Arrangement, BackupStep, Health, Mark, NotArranged, Offer, Piece, Presence,
+};
+use self::run::PackedRun;
+use super::error::HostError;
+use crate::app::identity::AppId;
+use crate::app::querying::{Queried, QueryCall};
+use crate::app::relay::Attempt;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Question {
+    /// Asks what the host knows of a group.
+    Find(GroupId),
+    Create {
+        group: GroupId,
+        founding: Vec<u8>,
+    },
+    /// Asks the host's replica to propose an entry of a session.
+    Propose {
+        group: GroupId,
+        app: AppId,
+        entry: Bytes,
+    },
+    /// Passes a question of one replica to another.
+    ForReplica {
+        address: Address,
+        question: Bytes,
+    },
+    Offer {
+        address: Address,
+        offer: Offer,
+    },
+    Chunk {
+        transfer: u64,
+        offset: u64,
+        bytes: Bytes,
+    },
+    /// Asks for the replicas of the host.
+    Replicas,
+    /// Asks the host to ask another one for the replicas that it keeps.
+    ReplicasOn(NodeId),
+    /// Asks of which of these groups the host has no replica.
+    Lacking(Vec<GroupId>),
+    /// Asks for the id of the host's member of a group.
+    Member(GroupId),
+    /// Asks whether the host refuses all further replicas of a group.
+    HasBanned(GroupId),
+    /// An offer whose chunks do not wait for each other's replies, and may arrive in any order.
+    PipelinedOffer {
+        address: Address,
+        offer: Offer,
+    },
+    /// Asks whether the host's replica of a group is down.
+    Health(GroupId),
+    Remote(Request),
+    /// Asks the host's replica for a move or a preferred leader.
+    Arrange(GroupId, Arrangement),
+    /// Asks for the state of all replicas, for placement.
+    Survey,
+    /// Asks the host's replica to take a step of placement.
+    Step(GroupId, ChangeSet),
+    /// Asks the leader of the root for the state of placement.
+    Placement(Freshness),
+    /// A step of the backup with this random id.
+    Backup(u64, BackupStep),
+    /// The pipelined offer of a stream. [`Reply::Done`] says that its snapshot is durable.
+    StreamOffer {
+        address: Address,
+        offer: Offer,
+    },
+    /// A chunk of a stream, with its CRC-32C.
+    StreamChunk {
+        transfer: u64,
+        offset: u64,
+        check: u32,
+        bytes: Bytes,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Reply {
+    /// The question had no effect, for this reason.
+    Refused(String),
+    Found(Presence),
+    /// The result of the proposal, and the leader that the replica knows.
+    Proposed(Attempt, Option<NodeId>),
+    OfReplica(Bytes),
+    /// The question had no effect, and may succeed later.
+    Busy,
+    /// The host has this many bytes of the snapshot. If that is all, the snapshot is durable.
+    Received(u64),
+    /// The number of a host's replicas and the first of their groups, if it has any.
+    Replicas(Option<(u64, GroupId)>),
+    Lacking(Vec<GroupId>),
+    Member(Option<NodeId>),
+    HasBanned(bool),
+    Health(Health),
+    /// The result of the query, and the leader that the replica knows.
+    Queried(Queried, Option<NodeId>),
+    Absence(Option<Absence>),
+    /// The request of a caller that is no member had no effect, and a retry would have none.
+    Invalid(String),
+    Done,
+    NotArranged(NotArranged),
+    Survey(Survey),
+    /// A `PlacementStatus` in MessagePack, or `None` if the host has no placement.
+    Placement(Option<Bytes>),
+    Marks(Vec<(GroupId, Mark)>),
+    Piece(Piece),
+    /// The results of the first entries of a run, and the leader that the replica knows. The other
+    /// entries were proposed too, but their results are too large for one reply.
+    ProposedRun(Vec<Attempt>, Option<NodeId>),
+}
+
+/// All that a process which is no member can ask. It travels in bincode, so append variants, and never
+/// change one.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    Propose { group: GroupId, app: AppId, entry: Bytes },
+    Query { group: GroupId, app: AppId, call: QueryCall },
+    Absence(GroupId),
+    ProposeRun { group: GroupId, app: AppId, run: PackedRun },
+}
+
+/// The reason why no host has a replica of a group.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Absence {
+    NoGroup,
+    Lost,
+}
+
+/// The reason why a question had no effect. It travels as the text of [`Reply::Refused`].
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("node {0} is not a host; start it with start_host")]
+    NotAHost(NodeId),
+    #[error("the host does not know this question ({0}); upgrade it")]
+    UnknownQuestion(CodecError),
+    #[error("ask for at most {0} groups")]
+    TooManyIds(usize),
+    #[error("the replica does not run")]
+    NotRunning,
+    #[error("the offer is outdated or invalid")]
+    InvalidOffer,
+    #[error("a chunk has a wrong checksum")]
+    WrongChecksum,
+    #[error("{0}")]
+    Transfer(Incident),
+    #[error("its captured state is gone")]
+    NotCaptured,
+    #[error(transparent)]
+    Host(#[from] HostError),
+    /// A job of the disk or the state machine has failed.
+    #[error(transparent)]
+    Failed(Box<dyn Error + Send + Sync>),
+}
+
+impl From<Refusal> for Reply {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal.to_string())
+    }
+}
+
+impl Request {
+    pub(super) fn encode(&self) -> Bytes {
+        encode(self).expect("a request is plain data")
+    }
+
+    /// Returns the number of calls that an encoded request counts as, in the limits of callers.
+    pub(super) fn count_calls(request: &[u8]) -> usize {
+        match decode(request) {
+            Ok(Self::ProposeRun { run, .. }) => run.len().max(1),
+            _ => 1,
+        }
+    }
+
+    pub(super) fn group(&self) -> GroupId {
+        let (Self::Propose { group, .. }
+        | Self::Query { group, .. }
+        | Self::Absence(group)
+        | Self::ProposeRun { group, .. }) = self;
+        *group
+    }
+
+    /// Returns the size of the entries that the request proposes.
+    pub(super) fn entry_bytes(&self) -> usize {
+        match self {
+            Self::Propose { entry, .. } => entry.len(),
+            Self::ProposeRun { run, .. } => run.size_bytes(),
+            Self::Query { .. } | Self::Absence(_) => 0,
+        }
+    }
+
+    pub(super) fn reply_if_down(&self, reason: String) -> Reply {
+        match self {
+            Self::Propose { .. } | Self::ProposeRun { .. } => {
+                Reply::Proposed(Attempt::Down(reason), None)
+            }
+            _ => Reply::Queried(Queried::Failed(format!("the replica is down: {reason}")), None),
+        }
+    }
+}
+
+impl Reply {
+    pub(super) fn encode(&self) -> Bytes {
+        encode(self).expect("a reply is plain data")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_byte_in_a_question_or_a_reply_makes_its_decoder_panic() {
+        let questions: [&[u8]; 9] = [
+            &[0, 7],
+            &[1, 7, 1, 8],
+            &[2, 7, 1, 2, 3, 1, 8],
+            &[3, 7, 9, 1, 2, 1, 8],
+            &[4, 7, 9, 1, 2, 3, 4, 4, 5, 1, 8, 0, 6, 7],
+            &[5, 3, 0, 1, 8],
+            &[7, 4],
+            &[8, 2, 7, 9],
+            &[9, 7],
+        ];
+        let replies: [&[u8]; 9] = [
+            &[0, 1, b'x'],
+            &[1, 1, 0, 1],
+            &[2, 0, 5, 1, 1, 8, 1, 2],
+            &[3, 1, 8],
+            &[4],
+            &[5, 6],
+            &[6, 1, 2, 7],
+            &[7, 1, 9],
+            &[8, 1, 2],
+        ];
+        for (question, reply) in questions.into_iter().zip(replies) {
+            mutate::<Question>(question);
+            mutate::<Reply>(reply);
+        }
+    }
+
+    /// Checks that a message keeps its encoding, then decodes it with every value of every byte.
+    fn mutate<T: Serialize + serde::de::DeserializeOwned>(message: &[u8]) {
+        assert_eq!(encode(&decode::<T>(message).expect("valid")).expect("encodable"), message);
+        for at in 0..message.len() {
+            assert!(decode::<T>(&message[..at]).is_err());
+            for (byte, filling) in (0..=u8::MAX).flat_map(|byte| [0, 4, 8].map(|it| (byte, it))) {
+                let bytes = [&message[..at], &[byte], &[0x7f; 8][..filling], &message[at + 1..]];
+                drop(decode::<T>(&bytes.concat()));
+            }
+        }
+    }
+}

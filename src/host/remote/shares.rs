@@ -1,0 +1,145 @@
+//! Shares the connection to each host among the groups that call it.
+//!
+//! A call counts as its size. A group may hold three times as many bytes as are free. So a single group gets
+//! three quarters, and one whose calls hang leaves the rest to others.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+
+use kontiki_core::{GroupId, NodeId};
+use tokio::sync::oneshot;
+
+use crate::sync::lock;
+
+/// The size of the calls in flight to one host. The host answers 64 MiB at a time, so this leaves room for
+/// other questions.
+const BYTES_MAX: usize = 32 << 20;
+/// The size that a call counts as, at least. That is more than the host counts for a small one.
+const CALL_BYTES_MIN: usize = 8 << 10;
+const HELD_PER_FREE: usize = 3;
+
+/// The calls of this host to each host.
+#[derive(Default)]
+pub(super) struct Shares(Mutex<BTreeMap<NodeId, Arc<Mutex<Connection>>>>);
+
+/// The right to one call in flight.
+pub(super) struct Permit {
+    /// `None` if the permit was never handed over.
+    connection: Option<Arc<Mutex<Connection>>>,
+    group: GroupId,
+    bytes: usize,
+}
+
+#[derive(Default)]
+struct Connection {
+    /// The size of the calls in flight, in each group that has any, and in total.
+    held: BTreeMap<GroupId, usize>,
+    total: usize,
+    waiting: BTreeMap<GroupId, VecDeque<Waiter>>,
+    /// The keys of `waiting`, in the order in which they are served.
+    turns: VecDeque<GroupId>,
+}
+
+struct Waiter {
+    bytes: usize,
+    caller: oneshot::Sender<Permit>,
+}
+
+impl Shares {
+    /// Waits until a call may be sent. Groups take turns, and the calls of one group keep their order.
+    pub(super) async fn acquire(&self, host: NodeId, group: GroupId, bytes: usize) -> Permit {
+        let connection = Arc::clone(lock(&self.0).entry(host).or_default());
+        let (caller, granted) = oneshot::channel();
+        lock(&connection).enqueue(group, Waiter { bytes: bytes.max(CALL_BYTES_MIN), caller });
+        grant(&connection);
+        granted.await.expect("the queue keeps the sender until it is used")
+    }
+}
+
+impl Connection {
+    fn enqueue(&mut self, group: GroupId, waiter: Waiter) {
+        let queue = self.waiting.entry(group).or_default();
+        if queue.is_empty() {
+            self.turns.push_back(group);
+        }
+        queue.push_back(waiter);
+    }
+
+    /// Removes the next call that may be sent. The last one may exceed the free bytes.
+    fn next(&mut self) -> Option<(GroupId, Waiter)> {
+        let free = BYTES_MAX.checked_sub(self.total).filter(|free| *free > 0)?;
+        let held = |group| self.held.get(group).copied().unwrap_or(0);
+        let at = self.turns.iter().position(|group| held(group) < HELD_PER_FREE * free)?;
+        let group = self.turns.remove(at)?;
+        let queue = self.waiting.get_mut(&group)?;
+        let waiter = queue.pop_front()?;
+        if queue.is_empty() {
+            self.waiting.remove(&group);
+        } else {
+            self.turns.push_back(group);
+        }
+        Some((group, waiter))
+    }
+
+    fn hold(&mut self, group: GroupId, bytes: usize) {
+        *self.held.entry(group).or_default() += bytes;
+        self.total += bytes;
+    }
+
+    fn release(&mut self, group: GroupId, bytes: usize) {
+        let held = self.held.get_mut(&group).expect("the permit was counted");
+        *held -= bytes;
+        if *held == 0 {
+            self.held.remove(&group);
+        }
+        self.total -= bytes;
+    }
+}
+
+fn grant(connection: &Arc<Mutex<Connection>>) {
+    let mut locked = lock(connection);
+    while let Some((group, Waiter { bytes, caller })) = locked.next() {
+        match caller.send(Permit { connection: Some(Arc::clone(connection)), group, bytes }) {
+            Ok(()) => locked.hold(group, bytes),
+            Err(mut unwanted) => unwanted.connection = None,
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let Some(connection) = self.connection.take() else { return };
+        lock(&connection).release(self.group, self.bytes);
+        grant(&connection);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_whose_calls_hang_leaves_a_share_to_others() {
+        let shares = Shares::default();
+        let host = NodeId::new(1).expect("not zero");
+        let take_all = async |group, bytes| {
+            let mut taken = Vec::new();
+            let acquire = || shares.acquire(host, GroupId(group), bytes);
+            while let Ok(permit) = timeout(Duration::from_secs(1), acquire()).await {
+                taken.push(permit);
+            }
+            taken
+        };
+        let mut taken = Vec::new();
+        for group in 1..=4 {
+            taken.push(take_all(group, 1 << 20).await);
+        }
+        assert_eq!(Vec::from_iter(taken.iter().map(Vec::len)), [24, 6, 2, 0]);
+        drop(taken);
+        assert_eq!(take_all(4, 16).await.len(), 3072, "all bytes were returned");
+    }
+}

@@ -1,0 +1,103 @@
+//! The way from any task to the replicas of this host, and to the engine that runs them.
+
+use std::sync::Arc;
+
+use kontiki_core::GroupId;
+use kontiki_driver::host;
+use kontiki_driver::sessions::Answer;
+use tokio::sync::{mpsc, oneshot};
+
+use super::engine::{Call, HostGroups};
+use crate::engine::link::Link;
+use crate::host::cluster::Cluster;
+use crate::host::error::HostError;
+use crate::host::files::Files;
+use crate::host::table::{ReplicaTable, Running, StartFailure};
+
+/// This host. It does not keep the engine running.
+pub(in crate::host) struct LocalHost {
+    pub(in crate::host) cluster: Arc<Cluster>,
+    pub(in crate::host) table: Arc<ReplicaTable>,
+    pub(in crate::host) files: Arc<Files>,
+    pub(in crate::host) calls: mpsc::Sender<Call>,
+}
+
+impl LocalHost {
+    /// Returns whether the engine has ended, also without a reason, because its runtime is gone.
+    pub(in crate::host) fn has_stopped(&self) -> bool {
+        self.calls.is_closed()
+    }
+
+    /// Returns the link of the root, or of a replica that has started.
+    pub(in crate::host) fn link_of(&self, group: GroupId) -> Option<Link<Answer>> {
+        match group {
+            GroupId::ROOT => Some(self.cluster.root().link().clone()),
+            _ => Some(self.table.running(group)?.link.clone()),
+        }
+    }
+
+    /// Ends a call for a group at the call timeout.
+    pub(in crate::host) async fn in_time<T>(
+        &self,
+        group: GroupId,
+        call: impl Future<Output = Result<T, HostError>>,
+    ) -> Result<T, HostError> {
+        let result = self.cluster.in_time(group, call).await;
+        result.map_err(|error| match (error, self.table.running(group)) {
+            (HostError::Members(error), Some(replica)) => replica.link.name_group(error).into(),
+            (error, _) => error,
+        })
+    }
+
+    /// Waits until a restored host knows which groups it lacks.
+    pub(in crate::host) async fn wait_for_lost_groups(&self) -> Result<(), HostError> {
+        while self.call(|it| it.host.lacks_groups()).await? {
+            self.cluster.pause().await;
+        }
+        Ok(())
+    }
+
+    /// Calls a function in the engine's next turn, unless this future is dropped before.
+    pub(in crate::host) async fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut HostGroups) -> T + Send + 'static,
+    ) -> Result<T, HostError> {
+        let (answer, answered) = oneshot::channel();
+        let call = move |groups: &mut HostGroups| {
+            if !answer.is_closed() {
+                drop(answer.send(call(groups)));
+            }
+        };
+        self.calls.send(Box::new(call)).await.map_err(|_| HostError::Stopped)?;
+        answered.await.map_err(|_| HostError::Stopped)
+    }
+
+    /// Changes the replicas of the host, and waits until that is durable.
+    pub(in crate::host) async fn change<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut host::Host) -> T + Send + 'static,
+    ) -> Result<T, HostError> {
+        let (result, durable) =
+            self.call(|groups| (change(&mut groups.host), groups.durable())).await?;
+        durable.await.map(|()| result).map_err(|_| HostError::Stopped)
+    }
+
+    /// Returns the replica of a group, as soon as it has started.
+    pub(in crate::host) async fn started(&self, group: GroupId) -> Result<Arc<Running>, HostError> {
+        if group == GroupId::ROOT {
+            return Err(HostError::Root);
+        }
+        loop {
+            if let Some(replica) = self.table.get(group) {
+                return replica.map_err(|StartFailure(reason)| HostError::Failed { group, reason });
+            }
+            let start = self.call(move |groups| groups.start_of(group)).await?;
+            // The sender is dropped when the start has ended, in whichever way.
+            drop(
+                start
+                    .ok_or(HostError::NoReplica { group, host: self.cluster.this_host.get() })?
+                    .await,
+            );
+        }
+    }
+}

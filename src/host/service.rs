@@ -1,0 +1,227 @@
+//! Puts the parts of a host together, and passes each question to the part that answers it.
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use kontiki_core::{Founding, GroupId, HostMessage, NodeId, ReplicaId, SnapshotSource};
+use kontiki_driver::host::HostLimits;
+use kontiki_driver::host::planner::PlacementStatus;
+use kontiki_driver::protocol::Directive;
+use kontiki_driver::transfer::{Extent, checksum};
+use kontiki_platform::Boxed;
+use kontiki_storage::{GroupFiles, SavedGroups};
+use tokio::sync::mpsc;
+
+use super::backup::{self, Backups};
+use super::cluster::{Answers, Cluster};
+use super::error::HostError;
+use super::files::{Files, StateFiles};
+use super::groups::departure::{self, RootRules};
+use super::groups::recovery::{self, Recovery};
+use super::groups::status::{self, GroupStatus};
+use super::groups::{arranging, creating, health, lost, restored};
+use super::messages::{Address, Freshness, Question, Refusal, Reply, Request};
+use super::placement::{self, Controller, Placement};
+use super::remote::{OnHost, answer_on_host};
+use super::replicas::factory::Factory;
+use super::replicas::{CALLS_MAX, LocalHost, Setup};
+use super::table::Running;
+use super::transfer::receiving::Receiving;
+use crate::app::RootRegistry;
+use crate::app::relay::Sender;
+use crate::handle::sessions::Session;
+use crate::peers::HostPeers;
+
+/// The settings of a host that a node lacks.
+pub(crate) struct Hosting {
+    pub(crate) factory: Arc<Factory>,
+    pub(crate) limits: HostLimits,
+    pub(crate) placement: Option<Placement>,
+    pub(crate) states: StateFiles,
+}
+
+/// All that a host gets from the node of its root: its identity, its log and its transport.
+pub(crate) struct RootParts {
+    pub(crate) cluster: u64,
+    pub(crate) id: NodeId,
+    pub(crate) election_timeout: Duration,
+    pub(crate) log: GroupFiles,
+    pub(crate) saved: SavedGroups,
+    pub(crate) is_restored: bool,
+    pub(crate) transport: Weak<dyn HostPeers>,
+    pub(crate) control: mpsc::Receiver<Vec<HostMessage>>,
+    pub(crate) bulk: mpsc::Receiver<Vec<HostMessage>>,
+}
+
+/// The parts of a host besides its engine. It keeps neither the engine running nor its connections open.
+pub(crate) struct HostService {
+    pub(super) local: Arc<LocalHost>,
+    pub(super) remotes: Arc<OnHost>,
+    pub(super) controller: Option<Arc<Controller>>,
+    backups: Backups,
+    recovery: Arc<Recovery>,
+    receiving: Receiving,
+}
+
+impl HostService {
+    /// Returns the service, and the setup of its engine, which keeps the service for as long as it runs.
+    pub(crate) fn new(hosting: Hosting, root: RootParts) -> (Arc<Self>, Setup) {
+        let cluster = Arc::new(Cluster {
+            id: root.cluster,
+            this_host: root.id,
+            election_timeout: root.election_timeout,
+            has_placement: hosting.placement.is_some(),
+            transport: root.transport,
+            root: OnceLock::new(),
+        });
+        let files = Arc::new(Files { log: root.log, states: hosting.states });
+        let (calls, called) = mpsc::channel(CALLS_MAX);
+        let local = Arc::new(LocalHost { cluster, table: Arc::default(), files, calls });
+        let service = Arc::new(Self {
+            remotes: OnHost::new(Arc::clone(&local)),
+            controller: hosting.placement.map(Controller::new),
+            backups: Backups::default(),
+            recovery: Recovery::new(Arc::clone(&local)),
+            receiving: Receiving::default(),
+            local: Arc::clone(&local),
+        });
+        let kept = Arc::clone(&service);
+        let setup = Setup {
+            cluster: Arc::clone(&local.cluster),
+            table: Arc::clone(&local.table),
+            files: Arc::clone(&local.files),
+            on_started: Box::new(move |replica| recovery::watch(&kept.recovery, replica)),
+            calls: called,
+            factory: hosting.factory,
+            limits: hosting.limits,
+            saved: root.saved,
+            is_restored: root.is_restored,
+            control: root.control,
+            bulk: root.bulk,
+        };
+        (service, setup)
+    }
+
+    /// Begins to answer questions, and starts the tasks of the host.
+    pub(super) fn on_root_started(self: &Arc<Self>, session: Session, registry: RootRegistry) {
+        let cluster = &self.local.cluster;
+        cluster.on_root_started(session, registry, Arc::<Self>::downgrade(self));
+        let root = cluster.root().link();
+        root.host.get_or_init(|| Box::new(RootRules(Arc::downgrade(cluster))));
+        // Its first call also causes the turn in which the replicas start, which wait for the root.
+        root.platform.spawn(restored::catch_up(Arc::clone(&self.local)));
+        if let Some(controller) = &self.controller {
+            root.platform.spawn(Arc::clone(controller).run(Arc::clone(cluster)));
+        }
+    }
+
+    /// Lets a replica take another snapshot.
+    pub(crate) fn on_snapshot_damaged(&self, id: ReplicaId) {
+        self.local.table.on_snapshot_damaged(id);
+    }
+
+    async fn reply(&self, from: NodeId, question: Question) -> Result<Reply, Refusal> {
+        let Self { local, backups, receiving, .. } = self;
+        let cluster = &*local.cluster;
+        Ok(match question {
+            Question::Find(group) => Reply::Found(creating::find(local, group).await?),
+            Question::Create { group, founding } => {
+                let founding = Founding::decode(&founding).ok_or(HostError::InvalidGroup(group))?;
+                Reply::Found(creating::create_here(local, group, founding).await?)
+            }
+            Question::Propose { group, app, entry } => {
+                answer_on_host(local, Sender::Host, Request::Propose { group, app, entry }).await
+            }
+            Question::Remote(request) => answer_on_host(local, Sender::Host, request).await,
+            Question::Arrange(group, arrangement) => {
+                Box::pin(arranging::answer(local, group, arrangement)).await
+            }
+            Question::Survey => Reply::Survey(placement::survey(local, backups).await?),
+            Question::Step(group, set) => {
+                Box::pin(placement::take_step(local, backups, group, set)).await?
+            }
+            Question::Placement(freshness) => match &self.controller {
+                Some(controller) => placement::answer(cluster, controller, freshness).await,
+                None => Reply::Placement(None),
+            },
+            Question::Backup(id, step) => {
+                Box::pin(backup::answer(local, backups, id, step)).await?
+            }
+            Question::ForReplica { address, question } => {
+                let answerer = self.receiver(from, address)?.answerer().clone();
+                Reply::OfReplica(answerer.answer(address.from, question).await)
+            }
+            Question::Offer { address, offer } | Question::PipelinedOffer { address, offer } => {
+                let replica = self.receiver(from, address)?;
+                receiving.on_offer(replica, address.from, offer, Extent::File).await?
+            }
+            Question::StreamOffer { address, offer } => {
+                let replica = self.receiver(from, address)?;
+                receiving.on_offer(replica, address.from, offer, Extent::Stream).await?
+            }
+            Question::StreamChunk { check, bytes, .. } if checksum(&bytes) != check => {
+                return Err(Refusal::WrongChecksum);
+            }
+            Question::Chunk { transfer, offset, bytes }
+            | Question::StreamChunk { transfer, offset, bytes, .. } => {
+                receiving.on_chunk(from, transfer, offset, bytes).await?
+            }
+            Question::Replicas => departure::own_replicas(local).await?,
+            Question::ReplicasOn(host) => departure::lasting_replicas(cluster, host).await,
+            Question::HasBanned(group) => {
+                Reply::HasBanned(local.call(move |groups| groups.host.has_banned(group)).await?)
+            }
+            Question::Health(group) => Reply::Health(health::of_replica(local, group).await),
+            Question::Lacking(groups) => lost::lacking(local, groups).await?,
+            Question::Member(group) => {
+                let member = local.call(move |groups| Some(groups.host.replica(group)?.0.member));
+                Reply::Member(member.await?)
+            }
+        })
+    }
+
+    /// Returns the replica to which a member on the host `from` has addressed a question.
+    fn receiver(&self, from: NodeId, address: Address) -> Result<Arc<Running>, Refusal> {
+        let id = ReplicaId { group: address.group, member: address.to };
+        let replica = self.local.table.member(id, address.fingerprint);
+        replica.filter(|_| address.from.host() == from).ok_or(Refusal::NotRunning)
+    }
+}
+
+/// The calls of the admin service.
+impl HostService {
+    /// Returns whether the root has started. The other calls need that.
+    pub(crate) fn has_root(&self) -> bool {
+        self.local.cluster.has_root()
+    }
+
+    pub(crate) async fn groups(&self) -> Result<Vec<GroupStatus>, HostError> {
+        status::groups(&self.local).await
+    }
+
+    pub(crate) async fn lost_groups(&self) -> Vec<(GroupId, String)> {
+        lost::lost_groups(&self.local.cluster).await
+    }
+
+    pub(crate) fn present_id(&self, host: u64) -> u64 {
+        self.local.cluster.present_id(host)
+    }
+
+    pub(crate) async fn direct(&self, directive: Directive) -> Result<(), HostError> {
+        placement::direct(&self.local.cluster, directive).await
+    }
+
+    pub(crate) async fn placement(&self, round: Freshness) -> Result<PlacementStatus, HostError> {
+        placement::status(&self.local, round).await
+    }
+
+    pub(crate) async fn backup_to_send(&self) -> Result<Arc<dyn SnapshotSource>, HostError> {
+        backup::to_send(&self.local.cluster, &self.local.files.states.data_dir).await
+    }
+}
+
+impl Answers for HostService {
+    fn answer(&self, from: NodeId, question: Question) -> Boxed<'_, Result<Reply, Refusal>> {
+        Box::pin(self.reply(from, question))
+    }
+}

@@ -1,0 +1,102 @@
+//! The replicas of this host that have started, as other tasks than the engine see them.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use kontiki_core::{Founding, GroupId, ReplicaId};
+use kontiki_driver::Applied;
+use kontiki_driver::sessions::Answer;
+use kontiki_driver::transfer::Receiver;
+
+use crate::app::relay::AnyNode;
+use crate::engine::callers::Caller;
+use crate::engine::completion::{Completion, Completions};
+use crate::engine::link::Link;
+use crate::error::{ReplicaDown, StopReason};
+use crate::peers::{Answerer, Notice};
+use crate::sync::lock;
+
+/// The replicas by their groups. Only the engine changes it.
+#[derive(Default)]
+pub(super) struct ReplicaTable {
+    replicas: Mutex<BTreeMap<GroupId, Listed>>,
+    is_shutting_down: AtomicBool,
+}
+
+/// A replica that has started, or the reason why it could not.
+pub(super) type Listed = Result<Arc<Running>, StartFailure>;
+
+/// The description of a failed start, for the operator.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct StartFailure(pub(super) String);
+
+/// A replica that has started.
+pub(super) struct Running {
+    pub(super) id: ReplicaId,
+    pub(super) founding: Founding,
+    pub(super) link: Link<Answer>,
+    pub(super) completions: Completions<(Caller, Option<Applied<Answer>>)>,
+    pub(super) service: Box<dyn AnyNode>,
+    /// Locked while the disk works.
+    pub(super) receiver: Mutex<Receiver>,
+}
+
+impl Running {
+    pub(super) fn answerer(&self) -> &Answerer {
+        self.link.questions.answerer()
+    }
+}
+
+impl ReplicaTable {
+    pub(super) fn get(&self, group: GroupId) -> Option<Listed> {
+        lock(&self.replicas).get(&group).cloned()
+    }
+
+    /// Returns the replica of a group if it has started.
+    pub(super) fn running(&self, group: GroupId) -> Option<Arc<Running>> {
+        self.get(group)?.ok()
+    }
+
+    /// Returns exactly this replica, if it belongs to the group with this fingerprint.
+    pub(super) fn member(&self, id: ReplicaId, fingerprint: u64) -> Option<Arc<Running>> {
+        let replica = self.running(id.group)?;
+        (replica.id == id && replica.founding.fingerprint() == fingerprint).then_some(replica)
+    }
+
+    /// Lets a replica take another snapshot.
+    pub(super) fn on_snapshot_damaged(&self, id: ReplicaId) {
+        if let Some(replica) = self.running(id.group).filter(|it| it.id == id) {
+            replica.completions.send(Completion::Notice(Notice::SnapshotDamaged));
+        }
+    }
+
+    /// Leaves the reason for the callers of a replica that stops while its host runs.
+    pub(super) fn on_stopping(&self, group: GroupId, reason: &StopReason) {
+        if let Some(replica) = self.running(group)
+            && !self.is_shutting_down.load(Ordering::Relaxed)
+        {
+            *lock(&replica.link.down) = Some(ReplicaDown::stopped(replica.id, reason));
+        }
+    }
+
+    /// Records that all replicas are asked to stop, and returns their links.
+    pub(super) fn begin_shutdown(&self) -> Vec<Link<Answer>> {
+        self.is_shutting_down.store(true, Ordering::Relaxed);
+        lock(&self.replicas).values().flatten().map(|replica| replica.link.clone()).collect()
+    }
+
+    pub(super) fn set(&self, group: GroupId, replica: Option<Listed>) {
+        let mut replicas = lock(&self.replicas);
+        let _old = match replica {
+            Some(replica) => replicas.insert(group, replica),
+            None => replicas.remove(&group),
+        };
+        drop(replicas); // Before the old state is dropped, which may take long.
+    }
+
+    pub(super) fn clear(&self) {
+        let _old = std::mem::take(&mut *lock(&self.replicas));
+    }
+}
