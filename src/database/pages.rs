@@ -25,7 +25,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Buf;
 use crc_fast::crc32_iscsi;
-use kontiki_storage::{DiskFile, read_stored, write_full};
+use kontiki_storage::DiskFile;
+use kontiki_storage::internal::{read_stored, write_full};
 
 use super::Fault;
 use crate::sync::lock;

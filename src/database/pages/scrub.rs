@@ -3,7 +3,7 @@
 //! Only redb knows which pages are free. So this covers the pages that were used since the file was opened,
 //! and all rows must have been read once before.
 
-use kontiki_storage::OnDevice;
+use kontiki_storage::internal::OnDevice;
 
 use super::sums::{checksum, offset_of, wrong_checksum};
 use super::{Fault, PAGE_BYTES, Pages, read_exact};

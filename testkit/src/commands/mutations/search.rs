@@ -53,7 +53,11 @@ const HOSTS: Paths = &[
     "raft-driver/src/host",
     "raft-core/src/raft/sleep.rs",
     "raft-core/src/leader/quiet.rs",
-    "raft-storage/src/shared",
+    "raft-storage/src/logs/shared",
+    "raft-storage/src/repair/scrub/snapshots.rs",
+    "raft-storage/src/repair/shared",
+    "raft-storage/src/snapshots/groups.rs",
+    "raft-storage/src/wal/groups.rs",
 ];
 const ENGINE: Paths = &["src/", "raft-grpc/", "raft-driver/src/app/"];
 const TABLES: Paths = &["raft-driver/src/tables", "src/database"];
@@ -86,8 +90,8 @@ const BEGINNINGS: Paths = &[
 const RUNS: Paths = &[
     "raft-core/src/run.rs",
     "raft-driver/src/sessions",
-    "raft-storage/src/reader.rs",
-    "raft-storage/src/replay.rs",
+    "raft-storage/src/logs/single/reader.rs",
+    "raft-storage/src/repair/single/replay.rs",
     "src/engine/proposing.rs",
     "src/handle/sessions",
     "src/host/remote",
@@ -128,7 +132,7 @@ const WORLD: Code = Code {
             "raft-core/src/transfer/",
             "raft-driver/src/driver/reports.rs",
             "raft-driver/src/transfer/",
-            "raft-storage/src/store.rs",
+            "raft-storage/src/files/store.rs",
         ],
     ],
     except: &[PLACEMENT],
