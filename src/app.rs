@@ -1,10 +1,10 @@
-//! A node that runs an [`App`].
+//! A node that runs an [`App`]: the typed [`Node`] around a [`Service`], which is the same code for every app.
 
 mod decode_test;
+mod deployment;
 mod executing;
-mod home;
 mod host;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 pub(crate) mod identity;
 mod maintenance;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -14,31 +14,26 @@ mod registry;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) mod relay;
 mod service;
+pub(crate) mod typed;
 mod versions;
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
-use kontiki_driver::protocol::Control;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{App, Runner};
-use tokio::time::timeout;
-use tracing::Instrument;
 
-use crate::error::{ExecuteError, NotExecuted, StartError, StopReason};
+use crate::error::{ExecuteError, StartError, StopReason};
 use crate::handle::Handle;
+pub(crate) use deployment::{Deployment, OldEntries};
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) use executing::conclude;
-pub(crate) use home::{Home, OldEntries};
 pub use reading::Changes;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) use registry::RootRegistry;
-use service::Service;
-
-/// The longest time that a shutdown waits for the last comparison.
-const LAST_CHECK_MAX: Duration = Duration::from_secs(1);
+pub(crate) use service::Service;
 
 /// A running node of a replicated service. Clones are cheap and share it; when the last one is
 /// dropped, the node stops.
@@ -53,7 +48,8 @@ const LAST_CHECK_MAX: Duration = Duration::from_secs(1);
 /// [shutdown](Handle::shutdown), and the [reason](Handle::stopped) of a node that stops by itself.
 pub struct Node<A> {
     handle: Handle<Answer>,
-    service: Arc<Service<A>>,
+    service: Arc<Service>,
+    app: PhantomData<fn() -> A>,
 }
 
 impl<A: App> Node<A> {
@@ -70,55 +66,36 @@ impl<A: App> Node<A> {
         app: A,
         start: impl FnOnce(Runner<A>) -> Result<Handle<Answer>, StartError>,
     ) -> Result<Self, StartError> {
-        Self::launch(app, Home::Own(OldEntries::Retained), start)
+        let machine = Runner::new(app).map_err(StartError::State)?;
+        let deployment = Deployment::Node(OldEntries::Retained);
+        let unstarted = Service::prepare(typed::of::<A>(), machine.erased_view(), deployment);
+        let handle = start(machine)?;
+        let service = unstarted.start(handle.link());
+        Ok(Self::new(handle, service))
     }
 
-    pub(crate) fn launch(
-        app: A,
-        home: Home,
-        start: impl FnOnce(Runner<A>) -> Result<Handle<Answer>, StartError>,
-    ) -> Result<Self, StartError> {
-        let machine = Runner::new(app).map_err(StartError::State)?;
-        let has_tables = machine.view().look(|replica| replica.has_tables());
-        let connect = Service::prepare(&machine, home);
-        let handle = start(machine)?;
-        let service = Arc::new(connect(handle.link()));
-        if has_tables {
-            service.follow_tables();
-        }
-        service.link.platform.spawn(maintenance::run(Arc::clone(&service)).in_current_span());
-        Ok(Self { handle, service })
+    /// `service` must run an `A`.
+    pub(crate) fn new(handle: Handle<Answer>, service: Arc<Service>) -> Self {
+        Self { handle, service, app: PhantomData }
     }
 
     /// Declares the state of this node to be the state of the group. All other nodes replace theirs
     /// by it, so everything in which they differ is lost.
     ///
-    /// Use this only if no node serves, because all states [differ](NotExecuted::Diverged), and
+    /// Use this only if no node serves, because all states [differ](crate::NotExecuted::Diverged), and
     /// after you have corrected the cause.
     ///
     /// # Errors
     /// The group did not answer, and the call can be retried. Or this node has lost its state.
     pub async fn force_state(&self) -> Result<(), ExecuteError> {
-        if self.service.look(|replica| replica.is_lost()).await {
-            return Err(NotExecuted::Diverged(
-                "this node has lost its state; choose another one".into(),
-            )
-            .into());
-        }
-        let force = Control::Force { node: self.service.id.get() };
-        match self.service.propose(&force, self.service.link.deadline()).await? {
-            true => self.service.publish().await,
-            false => return Err(NotExecuted::Unavailable.into()), // The group is not founded yet.
-        }
-        Ok(())
+        self.service.force_state().await
     }
 
     /// Stops the node like [`Handle::shutdown`]. First it records a digest of its state in the log,
     /// for at most a second, so that the next release is compared with this one up to the last
     /// command.
     pub async fn shutdown(&self) -> StopReason {
-        // Ignore the error: the group may have lost its majority already.
-        let _ = timeout(LAST_CHECK_MAX, self.service.last_check()).await;
+        self.service.check_before_shutdown().await;
         self.handle.shutdown().await
     }
 }
@@ -132,7 +109,7 @@ impl<A> Deref for Node<A> {
 
 impl<A> Clone for Node<A> {
     fn clone(&self) -> Self {
-        Self { handle: self.handle.clone(), service: Arc::clone(&self.service) }
+        Self { handle: self.handle.clone(), service: Arc::clone(&self.service), app: PhantomData }
     }
 }
 

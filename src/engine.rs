@@ -10,6 +10,7 @@ pub(crate) mod callers;
 pub(crate) mod commits;
 pub(crate) mod completion;
 pub(crate) mod config;
+pub(crate) mod erased;
 pub(crate) mod link;
 pub(crate) mod mailbox;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -30,8 +31,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use kontiki_core::{Envelope, Instant, Knowledge, LogReader, NodeId, Raft};
-use kontiki_driver::StateMachine;
+use kontiki_core::{Envelope, Instant, Knowledge, NodeId, Raft};
 use kontiki_platform::Threads;
 use tokio::sync::{mpsc, oneshot};
 use tokio::{task, time};
@@ -40,7 +40,7 @@ use crate::engine::persist::{Job, Writes};
 use crate::engine::replica::Replica;
 use crate::error::StopReason;
 use crate::peers::Inbox;
-use crate::peers::{Notice, Peers};
+use crate::peers::Notice;
 
 /// The maximum number of items that are taken from each channel in one turn.
 const DRAIN_MAX: usize = 1024;
@@ -49,8 +49,8 @@ const TIMER_SLACK: Duration = Duration::from_micros(50);
 /// The time between two checks that an idle log is still in its place.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) struct Engine<S: StateMachine, L, T> {
-    pub(crate) root: Replica<S, L, T>,
+pub(crate) struct Engine<R> {
+    pub(crate) root: Replica<R>,
     pub(crate) groups: Option<Box<dyn Groups>>,
     /// Closes when the last handle of the root is dropped.
     pub(crate) handles: oneshot::Receiver<Infallible>,
@@ -97,7 +97,7 @@ struct Drained {
     gone: Vec<NodeId>,
 }
 
-impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
+impl<R: Send + 'static> Engine<R> {
     /// Runs until the root stops, then waits for the threads.
     pub(crate) async fn run(mut self, threads: [Threads; 2]) -> StopReason {
         let mut drained = Drained::default();

@@ -79,9 +79,20 @@ error_from!(
     ReadError,
     ChangeMembershipError,
     TransferLeadershipError,
+    NotExecuted,
+    Refused,
+    ReplicaDown,
+    SnapshotError,
     StopReason,
+    CodecError,
+    ChangeError,
+    kontiki_core::ConfigError,
+    Rejected,
+    kontiki_driver::sessions::DamagedSessions,
     std::io::Error,
 );
+#[cfg(feature = "wal")]
+error_from!(kontiki_storage::BackupError);
 
 pub(crate) use error_from;
 
@@ -368,7 +379,7 @@ pub enum ChangeMembershipError {
         /// The lowest id of the groups that no answering host has.
         group: GroupId,
     },
-    /// A call of a hosted group has failed. Only replicas with `host::Group::named_errors` use this
+    /// A call of a hosted group has failed. Only replicas with the deprecated `named_errors` use this
     /// variant, and they use it for all errors that do not name the group themselves.
     #[error("in group {group}: {error}{}", hosted::place(*.host))]
     InGroup {
@@ -422,7 +433,7 @@ pub enum TransferLeadershipError {
     /// On a host, the replica of this group is down, perhaps since the transfer began.
     #[error(transparent)]
     ReplicaDown(Box<ReplicaDown>),
-    /// A call of a hosted group has failed. Only replicas with `host::Group::named_errors` use this
+    /// A call of a hosted group has failed. Only replicas with the deprecated `named_errors` use this
     /// variant, and they use it for all errors that do not name the group themselves.
     #[error("in group {group}: {error}{}", hosted::place(*.host))]
     InGroup {

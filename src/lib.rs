@@ -194,23 +194,21 @@ pub use error::{
 };
 pub use former_names::*;
 pub use handle::backup::BackupError;
-#[doc(hidden)]
-pub use handle::metrics;
 pub use handle::sessions;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-pub use host::{Caller, Host, Placement};
+pub use host::{Caller, Host, HostError, Placement};
 pub use kontiki_core::{GroupId, Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::tables::{Table, Tables};
 pub use kontiki_driver::{App, Queries, Query, Rejected, TimerId, Timers, codec, trace};
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use start::Builder;
+// Former names too. They stay here, because `tests/releases/check-api` does not follow globs.
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 #[doc(hidden)]
-pub use start::admin;
-// A former name too. It stays here, because `tests/releases/check-api` does not follow globs.
+pub use internal::admin;
 #[doc(hidden)]
-pub use transport::Peers;
+pub use {internal::metrics, transport::Peers};
 
 pub use kontiki_core;
 #[cfg(feature = "tls")]
@@ -219,6 +217,14 @@ pub use kontiki_grpc::PeerTls;
 pub use kontiki_grpc::{self, CallerLimits, PeerPort};
 #[cfg(feature = "wal")]
 pub use kontiki_storage;
+
+/// Items for the store. Other programs should not use them.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::handle::metrics;
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+    pub use crate::start::admin;
+}
 
 /// The members of a group, and how to change them.
 pub mod membership {

@@ -25,11 +25,11 @@ use std::time::Duration;
 
 use kontiki_core::{Index, Lease};
 use kontiki_driver::trace::Sink;
-use kontiki_driver::{App, StateMachine};
+use kontiki_driver::{App, Runner, StateMachine};
 use kontiki_grpc::{CallerLimits, PeerPort, PeerTls};
-use kontiki_platform::Platform;
+use kontiki_platform::{Boxed, Platform};
 
-use crate::app::{Home, Node, OldEntries};
+use crate::app::{Node, typed};
 use crate::engine::config::{Callers, Config};
 use crate::error::StartError;
 use crate::handle::Handle;
@@ -342,8 +342,8 @@ impl Builder {
         self
     }
 
-    /// Lets a batch wait up to 2 ms for the clients that were just answered. The store uses this.
-    #[doc(hidden)]
+    /// Lets a batch wait up to 2 ms for the callers that were just answered. Use this if they are clients
+    /// in other processes, whose next calls take a round trip to arrive.
     #[must_use]
     pub fn remote_callers(mut self) -> Self {
         self.config.callers = Callers::Remote;
@@ -352,6 +352,7 @@ impl Builder {
 
     /// Reports failures of the directory, the address and joining as [`StartError::Failed`], which
     /// contains their kind, instead of as the variants that contain only a message.
+    #[deprecated(note = "call `StartError::kind`, which needs no setting")]
     #[must_use]
     pub fn typed_errors(mut self) -> Self {
         self.report = std::convert::identity;
@@ -369,12 +370,9 @@ impl Builder {
     /// Outside of a tokio runtime.
     pub async fn start<A: App>(self, app: A) -> Result<Node<A>, StartError> {
         let opened = self.open_for(Program::App).await?;
-        let callers = opened.callers.clone();
-        let node = Node::launch(app, Home::Own(OldEntries::Removed), |machine| {
-            opened.load(&machine)?.start(machine)
-        })?;
-        callers.inspect(|it| it.on_started(node.weak_relay()));
-        Ok(node)
+        let machine = Runner::new(app).map_err(StartError::State)?.erase();
+        let started = opened.start_app(typed::of::<A>(), machine, None)?;
+        Ok(Node::new(started.handle, started.service))
     }
 
     /// Starts the node with a state machine that you have implemented yourself.
@@ -401,9 +399,12 @@ impl Builder {
         self.open_for(Program::Machine).await
     }
 
-    async fn open_for(self, program: Program) -> Result<Opened, StartError> {
+    /// The future is boxed, so that it is compiled here and not in each program.
+    fn open_for(self, program: Program) -> Boxed<'static, Result<Opened, StartError>> {
         let report = self.report;
-        self.platform.clone().scope(Box::pin(open::open(self, program))).await.map_err(report)
+        let platform = self.platform.clone();
+        let opening = Box::pin(open::open(self, program));
+        Box::pin(async move { platform.scope(opening).await.map_err(report) })
     }
 }
 

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use kontiki_core::NodeId;
-use kontiki_grpc::wire;
+use kontiki_grpc::internal::wire;
 
 /// Runs each decoder on the input.
 pub fn run(bytes: &[u8]) {

@@ -61,7 +61,6 @@ mod report;
 mod retention;
 pub mod run;
 mod saved;
-#[doc(hidden)]
 pub mod transfer;
 mod untracked;
 mod view;
@@ -81,7 +80,6 @@ pub use membership::{
     MembershipDecodeError, NewMember,
 };
 pub use message::{Append, AppendReply, Envelope, Lane, Message};
-#[doc(hidden)]
 pub use pauses::Pauses;
 pub use ports::{
     LogReader, LogStore, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,

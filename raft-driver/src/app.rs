@@ -18,6 +18,7 @@
 //!
 //! A replica only reacts to entries. The engine proposes them; see [`protocol`].
 
+mod any;
 mod command;
 mod comparison;
 mod completeness;
@@ -52,6 +53,7 @@ pub use timers::{TimerId, Timers};
 
 /// The interface between a [`Runner`] and the engine or the simulator. It is not a stable API.
 pub mod protocol {
+    pub use super::any::{AnyApp, AppType};
     pub use super::command::{Prepared, Response, command_of, decode_command, decode_response};
     pub use super::comparison::{Divergence, Remedy, Standing};
     pub use super::digest::Fingerprint;

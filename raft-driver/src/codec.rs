@@ -148,6 +148,14 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, CodecError> {
 /// # Errors
 /// The bytes are not a value of this type, or more bytes follow it.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    match decode_first(bytes)? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(CodecError::decoding(format!("{} bytes follow it", rest.len()))),
+    }
+}
+
+/// Decodes the value in bincode with which `bytes` begin. Also returns the bytes after it.
+pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
     // A 16-byte number may be encoded in one byte, so a value is at most 16 times as large.
     let decoded = match bytes.len() {
         0..0x1_0000 => within::<{ 0x1_0000 * 16 }, T>(bytes),
@@ -155,11 +163,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
         _ => within::<{ u32::MAX as usize }, T>(bytes),
     };
     let (value, read) = decoded.map_err(CodecError::decoding)?;
-    if read == bytes.len() {
-        Ok(value)
-    } else {
-        Err(CodecError::decoding(format!("{} bytes follow it", bytes.len() - read)))
-    }
+    Ok((value, &bytes[read..]))
 }
 
 /// Decodes a value of at most `BYTES_MAX` bytes in memory. Without the limit, an entry that claims

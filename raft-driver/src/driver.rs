@@ -342,13 +342,11 @@ impl<W> Driver<W> {
     }
 
     /// Returns the last entry of the snapshot file that peers get, if there is one.
-    #[doc(hidden)]
     pub fn snapshot_file(&self) -> Option<LogPosition> {
         self.snapshots.file()
     }
 
     /// Returns whether the log or a peer waits for a snapshot, or an attempt at one has just failed.
-    #[doc(hidden)]
     pub fn needs_snapshot(&self, now: Instant) -> bool {
         let base = self.raft.base().index;
         let peer_waits = self.raft.peers().any(|peer| peer.is_live && peer.matched < base);

@@ -15,27 +15,24 @@
 //!            └──────────────────────────────────────────────┘
 //! ```
 //!
-//! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions.
+//! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions. The
+//! modules [`host`], [`protocol`], [`start`] and [`transfer`] are for the authors of an engine.
 
 mod app;
 mod applier;
 pub mod codec;
 mod driver;
-#[doc(hidden)]
 pub mod host;
 mod machine;
 pub mod sessions;
 mod snapshot;
 mod source_reader;
-#[doc(hidden)]
 pub mod start;
 pub mod tables;
 pub mod trace;
-#[doc(hidden)]
 pub mod transfer;
 mod waiters;
 
-#[doc(hidden)]
 pub use app::protocol;
 pub use app::{App, Queries, Query, Rejected, Runner, TimerId, Timers, View};
 pub use applier::{

@@ -11,7 +11,6 @@
 //!     └─────────────────────────────────────────────────────────┘ known: the first response
 //! ```
 
-#[doc(hidden)]
 pub mod client;
 mod commands;
 mod frame;

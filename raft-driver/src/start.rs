@@ -27,10 +27,15 @@ pub enum ReplicaKind {
 /// The durable state and the settings of a replica.
 #[derive(Debug)]
 pub struct Start {
+    /// The place of the replica in its process.
     pub kind: ReplicaKind,
+    /// The settings of the core.
     pub config: Config,
+    /// The state that the log has recovered.
     pub saved: Saved,
+    /// The log's knowledge of its own past.
     pub knowledge: Knowledge,
+    /// The sizes at which snapshots are taken.
     pub policy: SnapshotPolicy,
     /// The time for which callers wait.
     pub call_timeout: Duration,
@@ -43,7 +48,14 @@ pub struct Start {
 pub enum StartFailed {
     /// The state machine needs a snapshot that cannot be read.
     #[error("{reason}")]
-    Snapshot { applied: Index, base: Index, reason: String },
+    Snapshot {
+        /// The applied index of the state machine.
+        applied: Index,
+        /// The index after which the log begins.
+        base: Index,
+        /// The problem with the snapshot.
+        reason: String,
+    },
     /// The settings or the saved state are invalid.
     #[error(transparent)]
     Restore(#[from] RestoreError),

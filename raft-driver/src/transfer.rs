@@ -20,5 +20,5 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns the checksum with which a chunk of a stream travels.
 pub fn checksum(chunk: &[u8]) -> u32 {
-    crc32c::crc32c(chunk)
+    crc_fast::crc32_iscsi(chunk)
 }

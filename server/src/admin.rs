@@ -1,6 +1,6 @@
 //! Operator calls beyond the etcd API, as an extension of [`Client`].
 
-use kontiki::kontiki_grpc::operator::{MemberView, NodeState};
+use kontiki::kontiki_grpc::internal::operator::{MemberView, NodeState};
 use kontiki_client::{Client, ClientError, Retry};
 
 use crate::proto::kontiki::admin_client::AdminClient;

@@ -10,9 +10,8 @@ use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki_driver::App;
-use kontiki_driver::protocol::{Prepared, decode_command};
-use kontiki_platform::JoinSet;
+use kontiki_driver::protocol::Prepared;
+use kontiki_platform::{Boxed, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::service::Service;
@@ -50,7 +49,7 @@ impl DecodeTests {
     }
 }
 
-impl<A: App> Service<A> {
+impl Service {
     /// Fails if a member cannot read the command.
     #[inline]
     pub(super) async fn test_decoding(
@@ -62,8 +61,17 @@ impl<A: App> Service<A> {
         if self.decode_tests.is_accepted(command, starts) {
             return Ok(());
         }
-        let asking = Box::pin(timeout_at(deadline, self.ask_members(command, starts)));
-        Ok(asking.await.map_err(|_| self.session.delay())??)
+        Ok(self.test_until(command, starts, deadline).await?)
+    }
+
+    fn test_until<'a>(
+        &'a self,
+        command: &'a Prepared,
+        starts: u64,
+        deadline: Instant,
+    ) -> Boxed<'a, Result<(), NotExecuted>> {
+        let asking = timeout_at(deadline, self.ask_members(command, starts));
+        Box::pin(async { asking.await.map_err(|_| self.session.delay())? })
     }
 
     async fn ask_members(&self, command: &Prepared, starts: u64) -> Result<(), NotExecuted> {
@@ -72,7 +80,7 @@ impl<A: App> Service<A> {
         if self.decode_tests.is_accepted(command, starts) {
             return Ok(());
         }
-        let is_sample_accepted = match command.sample::<A>() {
+        let is_sample_accepted = match self.app.sample(command) {
             Some(sample) => self.show(&sample, patience).await.is_ok(),
             None => false,
         };
@@ -97,14 +105,15 @@ impl<A: App> Service<A> {
         }
         while let Some(answer) = answers.join_next().await {
             if let Ok(Some((node, reason))) = answer {
-                return Err(self.home.unreadable(node, String::from_utf8_lossy(&reason)));
+                return Err(self.deployment.unreadable(node, String::from_utf8_lossy(&reason)));
             }
         }
         Ok(())
     }
-}
 
-/// Answers a decode test.
-pub(super) fn answer<A: App>(command: &Bytes) -> Bytes {
-    decode_command::<A>(command).err().map(|error| error.to_string().into()).unwrap_or_default()
+    /// Answers the decode test of another member.
+    pub(super) fn answer_decode_test(&self, command: &Bytes) -> Bytes {
+        let error = self.app.check_command(command).err();
+        error.map(|error| error.to_string().into()).unwrap_or_default()
+    }
 }

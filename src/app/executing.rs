@@ -5,6 +5,7 @@ use kontiki_core::Index;
 use kontiki_driver::protocol::{Control, Format, Prepared, Response, is_active};
 use kontiki_driver::sessions::RESPONSES_MAX;
 use kontiki_driver::{App, Rejected};
+use kontiki_platform::Boxed;
 use tokio::time::Instant;
 
 use super::Node;
@@ -31,17 +32,17 @@ impl<A: App> Node<A> {
         let ticket = {
             let mut prepared = Prepared::default();
             service
-                .encode(command, &mut prepared, &group, deadline)
+                .encode::<A>(command, &mut prepared, &group, deadline)
                 .await
                 .map_err(|reason| *reason)?;
             service.session.batches.submit(prepared.encoded(), deadline)
         };
         let end = &ticket.ends().await[0];
-        let panicked = match service.decode(group.format, end, service.has_diverged()) {
+        let panicked = match service.decode::<A>(group.format, end, service.has_diverged()) {
             Ok(outcome) => return outcome,
             Err(panicked) => panicked,
         };
-        Err(Box::pin(service.reject(panicked, deadline)).await)
+        Err(service.reject(panicked, deadline).await)
     }
 
     /// Executes many commands, each exactly once, and returns their outcomes in the order of the
@@ -70,12 +71,12 @@ impl<A: App> Node<A> {
         commands: I,
     ) -> impl Future<Output = Vec<Result<A::Response, ExecuteError>>> + use<'_, A, I> {
         // An iterator with closures would often keep the future from being `Send`.
-        self.service.execute_many(Vec::from_iter(commands))
+        self.service.execute_many::<A>(Vec::from_iter(commands))
     }
 }
 
-impl<A: App> Service<A> {
-    async fn execute_many(
+impl Service {
+    async fn execute_many<A: App>(
         &self,
         commands: Vec<A::Command>,
     ) -> Vec<Result<A::Response, ExecuteError>> {
@@ -96,7 +97,7 @@ impl<A: App> Service<A> {
             let count = commands.len().min(RESPONSES_MAX as usize);
             let mut refusals = Vec::with_capacity(count);
             for (following, command) in (0..count).rev().zip(&mut commands) {
-                let encoded = self.encode(command, &mut prepared, &group, deadline).await;
+                let encoded = self.encode::<A>(command, &mut prepared, &group, deadline).await;
                 refusals.push(encoded.map(|()| many.push(prepared.encoded(), following)).err());
             }
             let mut ends = many.ends().await;
@@ -106,11 +107,13 @@ impl<A: App> Service<A> {
                     outcomes.push(Err((*reason).into()));
                     continue;
                 }
-                match self.decode(group.format, ends.next().expect("one for each"), has_diverged) {
+                match self.decode::<A>(
+                    group.format,
+                    ends.next().expect("one for each"),
+                    has_diverged,
+                ) {
                     Ok(outcome) => outcomes.push(outcome),
-                    Err(panicked) => {
-                        outcomes.push(Err(Box::pin(self.reject(panicked, deadline)).await))
-                    }
+                    Err(panicked) => outcomes.push(Err(self.reject(panicked, deadline).await)),
                 }
             }
         }
@@ -120,7 +123,7 @@ impl<A: App> Service<A> {
     /// Encodes a command, if the group has activated its version and the members can read it. The error
     /// is boxed, so that success is quick to pass on.
     #[inline]
-    async fn encode(
+    async fn encode<A: App>(
         &self,
         command: A::Command,
         prepared: &mut Prepared,
@@ -129,7 +132,7 @@ impl<A: App> Service<A> {
     ) -> Result<(), Box<NotExecuted>> {
         let needed = A::version_of(&command);
         if !is_active(needed, group.active_version) {
-            Box::pin(self.check_active(needed, deadline)).await?;
+            self.check_active(needed, deadline).await?;
         }
         let decoded = prepared.encode::<A>(&command, group.format).map_err(NotExecuted::Encode)?;
         drop(command); // Do not keep both while the call waits.
@@ -141,18 +144,21 @@ impl<A: App> Service<A> {
     }
 
     #[inline]
-    fn decode(&self, format: Format, end: &End, has_diverged: bool) -> Concluded<A> {
+    fn decode<A: App>(&self, format: Format, end: &End, has_diverged: bool) -> Concluded<A> {
         if has_diverged && end.is_ok() {
             return Ok(Err(ExecuteError::Unknown)); // The group may have responded differently.
         }
         conclude::<A>(format, end)
     }
 
-    async fn reject(&self, panicked: Panicked, deadline: Instant) -> ExecuteError {
-        if self.propose(&panicked.rejection(), deadline).await != Ok(true) {
-            return ExecuteError::Unknown;
-        }
-        NotExecuted::Rejected(self.look(|replica| replica.cause_of_panic(panicked.0)).await).into()
+    fn reject(&self, panicked: Panicked, deadline: Instant) -> Boxed<'_, ExecuteError> {
+        Box::pin(async move {
+            if self.propose(&panicked.rejection(), deadline).await != Ok(true) {
+                return ExecuteError::Unknown;
+            }
+            NotExecuted::Rejected(self.look(|replica| replica.cause_of_panic(panicked.0)).await)
+                .into()
+        })
     }
 }
 

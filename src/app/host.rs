@@ -9,7 +9,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kontiki_driver::View;
-use kontiki_driver::protocol::{Host, Replica};
+use kontiki_driver::protocol::{AnyApp, Host, Replica};
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
@@ -51,13 +51,23 @@ impl TokioHost {
     }
 
     /// Calls `look` with the replica as soon as it is not being changed.
-    pub(super) async fn look<A, T>(
+    pub(super) async fn look<T>(
         &self,
-        view: &View<A>,
-        look: impl FnOnce(&Replica<A>) -> T,
+        view: &View<dyn AnyApp>,
+        look: impl FnOnce(&Replica<dyn AnyApp>) -> T,
     ) -> T {
+        self.look_and_keep_turn(view, look).await.0
+    }
+
+    /// Works like [`look`](Self::look). Also returns the ticket of the turn in which it has looked, if it had
+    /// to wait for one.
+    pub(super) async fn look_and_keep_turn<T>(
+        &self,
+        view: &View<dyn AnyApp>,
+        look: impl FnOnce(&Replica<dyn AnyApp>) -> T,
+    ) -> (T, Option<Ticket<'_>>) {
         let mut look = match view.try_look(look) {
-            Ok(seen) => return seen,
+            Ok(seen) => return (seen, None),
             Err(look) => look,
         };
         let mut ticket = None;
@@ -66,7 +76,7 @@ impl TokioHost {
             // The ticket of the current turn is returned only after the attempt.
             let current = ticket.replace(self.register());
             look = match view.try_look(look) {
-                Ok(seen) => return seen,
+                Ok(seen) => return (seen, current.or(ticket)),
                 Err(look) => look,
             };
             drop(current);

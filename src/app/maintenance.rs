@@ -8,21 +8,23 @@ mod repair;
 mod saving;
 mod source;
 
+use std::io;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::Index;
-use kontiki_driver::App;
+use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{Control, Format, Overview, Phase, Response, Standing};
 use kontiki_driver::sessions::Outcome;
 use kontiki_platform::JoinSet;
+use tokio::task::JoinError;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::home::{Home, OldEntries};
+use super::deployment::{Deployment, OldEntries};
 use super::service::{Facts, Service};
-use super::{decode_test, versions};
 use crate::engine::reads::Consistency;
+use crate::error::ExecuteError;
 use crate::peers::AnswerFn;
 use crate::peers::wire::ReplicaQuestion;
 use source::Source;
@@ -34,55 +36,19 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The longest pause between the snapshots that the maintenance task asks for. It doubles with each one.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Performs all duties until the node stops.
-pub(super) async fn run<A: App>(service: Arc<Service<A>>) {
-    let source = Arc::new(Source::default());
-    let answer = answerer(&service, &source);
-    service.link.questions.answer_for_replica(&answer);
-    let duties = async {
-        let id = service.id.get();
-        if let Home::Own(_) = service.home {
-            // Ignore the error: the runtime is shutting down.
-            let _ = service.blocking(move |view| view.change(|replica| replica.identify(id))).await;
-            return Box::pin(service.perform_duties()).await;
-        }
-        Box::pin(service.replay()).await; // Halfway, the replica seems to have duties that are done.
-        loop {
-            tokio::select! {
-                biased;
-                () = service.until(|facts| service.has_duties(facts).then_some(())) => {}
-                () = service.must_found() => {}
-            }
-            Box::pin(async {
-                tokio::select! {
-                    biased;
-                    () = service.perform_duties() => {}
-                    () = service.idle() => {}
-                }
-            })
-            .await;
-        }
-    };
-    tokio::select! {
-        biased;
-        _ = async { tokio::join!(service.follow(), source.expire(), duties) } => {}
-        _ = service.link.stopped() => {}
-    }
-}
-
-/// Returns the function that answers the questions of other replicas.
-fn answerer<A: App>(service: &Arc<Service<A>>, source: &Arc<Source>) -> Arc<AnswerFn> {
-    let (service, source) = (Arc::clone(service), Arc::clone(source));
-    Arc::new(move |from, question: Bytes| {
-        let (service, source) = (Arc::clone(&service), Arc::clone(&source));
-        Box::pin(async move {
-            match ReplicaQuestion::decode(question) {
-                Some(ReplicaQuestion::DecodeTest(command)) => decode_test::answer::<A>(&command),
-                Some(ReplicaQuestion::Version) => versions::answer::<A>(),
-                other => source.answer(&service, from, other).await,
-            }
-        })
-    })
+/// The reason why the first state of a group was not proposed.
+#[derive(Debug, thiserror::Error)]
+enum NotFounded {
+    #[error("the host has stopped")]
+    Stopped,
+    #[error(transparent)]
+    State(#[from] CodecError),
+    #[error(transparent)]
+    Read(#[from] io::Error),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+    #[error(transparent)]
+    Proposal(#[from] ExecuteError),
 }
 
 /// Returns the time between two checks. Digests take a hundredth of the time, or up to a twentieth
@@ -92,7 +58,63 @@ fn check_interval(digest_time: Duration) -> Duration {
     usual.max(20 * digest_time)
 }
 
-impl<A: App> Service<A> {
+impl Service {
+    /// Performs all duties until the node stops.
+    pub(super) async fn maintain(self: Arc<Self>) {
+        let source = Arc::new(Source::default());
+        let answer = self.answerer(&source);
+        self.link.questions.answer_for_replica(&answer);
+        let duties = async {
+            let id = self.id.get();
+            if let Deployment::Node(_) = self.deployment {
+                // Ignore the error: the runtime is shutting down.
+                let _ =
+                    self.blocking(move |view| view.change(|replica| replica.identify(id))).await;
+                return Box::pin(self.perform_duties()).await;
+            }
+            Box::pin(self.replay()).await; // Halfway, the replica seems to have duties that are done.
+            loop {
+                tokio::select! {
+                    biased;
+                    () = self.until(|facts| self.has_duties(facts).then_some(())) => {}
+                    () = self.must_found() => {}
+                }
+                Box::pin(async {
+                    tokio::select! {
+                        biased;
+                        () = self.perform_duties() => {}
+                        () = self.idle() => {}
+                    }
+                })
+                .await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = async { tokio::join!(self.follow(), source.expire(), duties) } => {}
+            _ = self.link.stopped() => {}
+        }
+    }
+
+    /// Returns the function that answers the questions of other replicas.
+    fn answerer(self: &Arc<Self>, source: &Arc<Source>) -> Arc<AnswerFn> {
+        let service = Arc::clone(self);
+        let source = Arc::clone(source);
+        Arc::new(move |from, question: Bytes| {
+            let service = Arc::clone(&service);
+            let source = Arc::clone(&source);
+            Box::pin(async move {
+                match ReplicaQuestion::decode(question) {
+                    Some(ReplicaQuestion::DecodeTest(command)) => {
+                        service.answer_decode_test(&command)
+                    }
+                    Some(ReplicaQuestion::Version) => service.answer_version(),
+                    other => source.answer(&service, from, other).await,
+                }
+            })
+        })
+    }
+
     async fn perform_duties(self: &Arc<Self>) {
         let duties = async {
             let has_joined = self.facts.borrow().has_joined;
@@ -139,7 +161,7 @@ impl<A: App> Service<A> {
         let it = &facts.overview;
         // After a rollback, the group must not activate the version that this node ran before.
         let is_misreported =
-            it.phase != Phase::New && it.versions.get(&self.id.get()) != Some(&A::VERSION);
+            it.phase != Phase::New && it.versions.get(&self.id.get()) != Some(&self.version());
         (!facts.has_joined && (facts.is_wanted || is_misreported))
             || it.needs_check
             || it.unreported.is_some()
@@ -207,7 +229,7 @@ impl<A: App> Service<A> {
             loop {
                 self.wait_as_leader(|_| true).await;
                 if let Err(reason) = self.found().await {
-                    tracing::warn!(reason, "cannot replicate the first state");
+                    tracing::warn!(%reason, "cannot replicate the first state");
                 }
                 sleep(RETRY_AFTER).await;
             }
@@ -220,20 +242,19 @@ impl<A: App> Service<A> {
     }
 
     /// Proposes the state of this node as the first state of the group.
-    async fn found(&self) -> Result<(), String> {
-        let version = Box::pin(self.first_version()).await.ok_or("the host has stopped")?;
+    async fn found(&self) -> Result<(), NotFounded> {
+        let version = Box::pin(self.first_version()).await.ok_or(NotFounded::Stopped)?;
         let format = Box::pin(self.first_format()).await;
         let attempt = kontiki_platform::random();
         let founding =
             self.blocking(move |view| view.look(|it| it.founding(attempt, format))).await?;
-        let founding = founding.map_err(|error| error.to_string())?.with_version(version);
+        let founding = founding?.with_version(version);
         let mut entries = founding.entries(self.link.entry_bytes_max);
         loop {
             let next;
             (next, entries) = self.blocking(move |_| (entries.next(), entries)).await?;
-            let Some(entry) = next.transpose().map_err(|it| it.to_string())? else { return Ok(()) };
-            let proposed = self.propose(&entry, self.link.deadline()).await;
-            let is_accepted = proposed.map_err(|error| error.to_string())?;
+            let Some(entry) = next.transpose()? else { return Ok(()) };
+            let is_accepted = self.propose(&entry, self.link.deadline()).await?;
             if !is_accepted || self.link.fencing_token().is_none() {
                 return Ok(());
             }
@@ -261,7 +282,7 @@ impl<A: App> Service<A> {
         loop {
             self.wait(|it| it.undigested.is_some()).await;
             if let Err(reason) = self.blocking(|view| view.digest_copy()).await {
-                tracing::error!(reason, "cannot compute the digest of the state");
+                tracing::error!(%reason, "cannot compute the digest of the state");
             }
             self.publish().await;
         }
@@ -395,7 +416,7 @@ impl<A: App> Service<A> {
                     self.uncompacted(&facts.overview)
                 })
                 .await;
-            if let Home::Own(OldEntries::Removed) = self.home {
+            if let Deployment::Node(OldEntries::Removed) = self.deployment {
                 self.link.release_log(changed_at).await;
             }
             // Ignore the error: it is logged, and the entries are still not covered then.
@@ -409,11 +430,11 @@ impl<A: App> Service<A> {
     fn uncompacted(&self, overview: &Overview) -> Option<Index> {
         let Overview { changed_at, founded_at, .. } = *overview;
         let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
-        let covered = match self.home {
-            Home::Own(OldEntries::Removed) => status.base,
-            Home::Own(OldEntries::Retained) => status.snapshot,
+        let covered = match self.deployment {
+            Deployment::Node(OldEntries::Removed) => status.base,
+            Deployment::Node(OldEntries::Retained) => status.snapshot,
             // No release without versions can open a host, so a new group needs no file.
-            Home::Hosted { .. } => status.snapshot.max(founded_at),
+            Deployment::Hosted { .. } => status.snapshot.max(founded_at),
         };
         (changed_at > covered).then_some(changed_at)
     }

@@ -5,23 +5,21 @@
 //!
 //! The function of a query may compute for long, so it runs on a blocking thread, and not in a task.
 
-use std::any::type_name;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use kontiki_core::Index;
+use kontiki_driver::View;
 use kontiki_driver::codec::encode;
-use kontiki_driver::protocol::{AnyQuery, Replica};
-use kontiki_driver::{App, View};
+use kontiki_driver::protocol::{AnyApp, Replica};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::identity::AppId;
 use super::reading::{Admission, is_sound};
-use super::relay::Sender;
 use super::service::Service;
+use super::typed::Typed;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::ReadError;
 
@@ -65,8 +63,9 @@ pub(crate) enum Queried {
 }
 
 /// A query on this replica.
-struct Run<A: 'static> {
-    query: &'static dyn AnyQuery<A>,
+struct Run {
+    /// The position among the queries of the app.
+    query: usize,
     argument: Bytes,
     /// The last change of the state that had no answer.
     seen: Option<Index>,
@@ -81,36 +80,23 @@ enum Trial {
     LeaseExpired,
 }
 
-impl<A: App> Service<A> {
-    pub(super) async fn answer_query(
-        &self,
-        sender: Sender,
-        app: AppId,
-        call: QueryCall,
-    ) -> Queried {
-        if !sender.accepts(app, AppId::of::<A>()) {
-            return Queried::OtherApp(type_name::<A>().to_owned());
-        }
+impl Service {
+    pub(super) async fn answer_query(&self, call: QueryCall) -> Queried {
         if let (CAUSE_OF_PANIC, Consistency::Stale { at_least }) = (&*call.name, call.consistency) {
             let cause = self.look(|replica| replica.cause_of_panic(at_least)).await;
             return Queried::Answered(encode(&cause).expect("it is plain data"));
         }
-        let mut named = A::QUERIES.iter().filter(|it| it.name() == call.name);
-        let (Some(query), None) = (named.next(), named.next()) else {
+        let Some(query) = self.app.find_query(&call.name) else {
             return Queried::Refused(format!(
                 "version {} of the App does not have exactly one query of this name; list it in \
                  App::QUERIES, or upgrade the nodes",
-                A::VERSION
+                self.version()
             ));
         };
-        self.run_query(*query, &call).await.unwrap_or_else(|it| Queried::Failed(it.to_string()))
+        self.run_query(query, &call).await.unwrap_or_else(|it| Queried::Failed(it.to_string()))
     }
 
-    async fn run_query(
-        &self,
-        query: &'static dyn AnyQuery<A>,
-        call: &QueryCall,
-    ) -> Result<Queried, ReadError> {
+    async fn run_query(&self, query: usize, call: &QueryCall) -> Result<Queried, ReadError> {
         let mut applied = *self.link.applied.borrow();
         let mut leadership = self.link.leadership();
         let before = leadership.current();
@@ -140,7 +126,7 @@ impl<A: App> Service<A> {
     /// because another replica would only repeat the work. `None` if the state has no answer yet.
     async fn ask(
         &self,
-        run: &mut Run<A>,
+        run: &mut Run,
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<Option<Queried>, ReadError> {
@@ -172,8 +158,11 @@ impl<A: App> Service<A> {
             if run.seen == Some(changed_at) {
                 return Ok(None);
             }
-            let (view, query, argument) = (self.view.clone(), run.query, run.argument.clone());
-            let job = move || (try_query(&view, query, &argument, permit, decided), slot);
+            let view = self.view.clone();
+            let Run { query, ref argument, .. } = *run;
+            let argument = argument.clone();
+            let app = self.app;
+            let job = move || (try_query(app, &view, query, &argument, permit, decided), slot);
             match thread.run(job).await.map_err(|_| ReadError::Stopped)?.0 {
                 Trial::Ended(end) => return Ok(Some(end)),
                 Trial::NoAnswerAt(changed_at) => {
@@ -192,14 +181,15 @@ impl<A: App> Service<A> {
 }
 
 /// Runs the function of a query on the calling thread, unless the state has just become unfit.
-fn try_query<A: App>(
-    view: &View<A>,
-    query: &dyn AnyQuery<A>,
+fn try_query(
+    app: &dyn Typed,
+    view: &View<dyn AnyApp>,
+    query: usize,
     argument: &[u8],
     permit: ReadPermit,
     decided: Index,
 ) -> Trial {
-    let run = |replica: &Replica<A>| {
+    let run = |replica: &Replica<dyn AnyApp>| {
         // The state cannot change while it is locked, so a lease need not outlast the query.
         if !permit.still_valid() {
             return Trial::LeaseExpired;
@@ -207,7 +197,7 @@ fn try_query<A: App>(
         if !is_sound(replica, decided) {
             return Trial::Unready;
         }
-        match replica.guarded(|replica| query.answer(replica.state(), argument)) {
+        match replica.guarded(|replica| app.answer(query, replica.state(), argument)) {
             Ok(Ok(Some(answer))) => Trial::Ended(Queried::Answered(answer.into())),
             Ok(Ok(None)) => Trial::NoAnswerAt(replica.changed_at()),
             Ok(Err(reason)) => Trial::Ended(Queried::Refused(reason.to_string())),

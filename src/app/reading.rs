@@ -1,15 +1,18 @@
 //! Reads the state of an [`App`], and follows its changes.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_core::Index;
-use kontiki_driver::protocol::{Replica, Standing};
+use kontiki_driver::protocol::{AnyApp, Replica, Standing};
 use kontiki_driver::{App, ReadKind};
+use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
+use super::host::Ticket;
 use super::service::Service;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::{NotExecuted, ReadError};
@@ -25,7 +28,7 @@ impl<A: App> Node<A> {
     /// # Errors
     /// See [`ReadError`]. Reads change nothing, so they can always be tried again.
     pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
-        self.service.read(|replica| read(replica.state())).await
+        self.service.read(|replica| read(replica.state().typed())).await
     }
 
     /// Reads the state under another [`Consistency`]. `read` may be called twice, and the last
@@ -39,7 +42,7 @@ impl<A: App> Node<A> {
         consistency: Consistency,
         mut read: impl FnMut(&A) -> T,
     ) -> Result<T, ReadError> {
-        self.service.read_with(consistency, |replica| read(replica.state())).await
+        self.service.read_with(consistency, |replica| read(replica.state().typed())).await
     }
 
     /// Waits until `holds` returns true for the state of this node, without a timeout. The first
@@ -58,15 +61,16 @@ impl<A: App> Node<A> {
 
     /// Follows the state of this node. The result does not keep the node running.
     pub fn changes(&self) -> Changes<A> {
-        Changes { service: Arc::clone(&self.service), seen: None }
+        Changes { service: Arc::clone(&self.service), seen: None, app: PhantomData }
     }
 }
 
 /// Follows the state of a node; see [`Node::changes`].
 pub struct Changes<A> {
-    service: Arc<Service<A>>,
+    service: Arc<Service>,
     /// The last entry whose effect was seen.
     seen: Option<Index>,
+    app: PhantomData<fn() -> A>,
 }
 
 impl<A: App> Changes<A> {
@@ -78,15 +82,15 @@ impl<A: App> Changes<A> {
     /// The node has [stopped](ReadError::Stopped) or [diverged](ReadError::Diverged), or is a
     /// replica of a host that is [down](ReadError::ReplicaDown).
     pub async fn next<T>(&mut self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
-        let Self { service, seen } = self;
+        let Self { service, seen, .. } = self;
         let mut applied = service.link.applied.clone();
         let mut read = Some(read);
         loop {
             applied.mark_unchanged();
             let is_first = seen.is_none();
-            let look = |replica: &Replica<A>| {
+            let look = |replica: &Replica<dyn AnyApp>| {
                 let is_new = seen.replace(replica.changed_at()) != Some(replica.changed_at());
-                read.take_if(|_| is_new).map(|read| read(replica.state()))
+                read.take_if(|_| is_new).map(|read| read(replica.state().typed()))
             };
             let looking = async {
                 match is_first {
@@ -132,14 +136,14 @@ pub(super) struct Admission {
 
 /// Returns whether the replica agrees with its group, and has no undecided panic up to `decided`:
 /// another node may have executed that command.
-pub(super) fn is_sound<A>(replica: &Replica<A>, decided: Index) -> bool {
+pub(super) fn is_sound(replica: &Replica<dyn AnyApp>, decided: Index) -> bool {
     *replica.standing() == Standing::Sound
         && replica.first_undecided().is_none_or(|index| index > decided)
 }
 
-impl<A: App> Service<A> {
+impl Service {
     /// Performs a linearizable read.
-    async fn read<T>(&self, read: impl FnOnce(&Replica<A>) -> T) -> Result<T, ReadError> {
+    async fn read<T>(&self, read: impl FnOnce(&Replica<dyn AnyApp>) -> T) -> Result<T, ReadError> {
         let deadline = self.link.deadline();
         let permit = self.link.read_until(ReadKind::Confirmed, deadline).await?;
         self.readable(deadline).await?;
@@ -149,7 +153,7 @@ impl<A: App> Service<A> {
     async fn read_with<T>(
         &self,
         consistency: Consistency,
-        mut read: impl FnMut(&Replica<A>) -> T,
+        mut read: impl FnMut(&Replica<dyn AnyApp>) -> T,
     ) -> Result<T, ReadError> {
         let Admission { permit, decided, deadline } = self.admit_read(consistency).await?;
         let seen = self.look_at_sound(decided, deadline, &mut read).await?;
@@ -191,35 +195,38 @@ impl<A: App> Service<A> {
         &self,
         decided: Index,
         deadline: Instant,
-        read: impl FnOnce(&Replica<A>) -> T,
+        read: impl FnOnce(&Replica<dyn AnyApp>) -> T,
     ) -> Result<T, ReadError> {
-        if let Ok(seen) = self.wait_and_look(decided, deadline, |it| it.guarded(read)).await? {
-            return Ok(seen);
+        let mut read = Some(read);
+        let mut ticket = None;
+        loop {
+            let attempt = |replica: &Replica<dyn AnyApp>| {
+                read.take_if(|_| is_sound(replica, decided)).map(|read| replica.guarded(read))
+            };
+            let seen = self.view.try_look(attempt).ok().flatten();
+            match seen {
+                Some(Ok(seen)) => return Ok(seen),
+                Some(Err(_)) => break,
+                None => drop(ticket),
+            }
+            ticket = self.wait_until_sound(decided, deadline).await?;
         }
-        // The tables have failed, which stops the replica.
-        self.host.news.notify_one();
-        drop(Box::pin(timeout_at(deadline, self.link.stopped())).await);
-        Err(self.link.explain(ReadError::Stopped))
+        drop(ticket);
+        Err(self.on_tables_failed(deadline).await)
     }
 
-    async fn wait_and_look<T>(
+    /// Waits until the replica is sound and unlocked. A reader that had to wait for the lock gets its
+    /// ticket, which holds the next change back for a moment.
+    fn wait_until_sound(
         &self,
         decided: Index,
         deadline: Instant,
-        read: impl FnOnce(&Replica<A>) -> T,
-    ) -> Result<T, ReadError> {
-        let mut read = Some(read);
-        let is_sound = |replica: &Replica<A>| is_sound(replica, decided);
-        let at_once =
-            |replica: &Replica<A>| read.take_if(|_| is_sound(replica)).map(|it| it(replica));
-        if let Ok(Some(seen)) = self.view.try_look(at_once) {
-            return Ok(seen);
-        }
-        let attempts = async {
+    ) -> Boxed<'_, Result<Option<Ticket<'_>>, ReadError>> {
+        let attempts = async move {
             loop {
                 let mut facts = None;
-                let attempt = |replica: &Replica<A>| match replica.standing() {
-                    _ if is_sound(replica) => read.take().map(|read| Ok(read(replica))),
+                let attempt = |replica: &Replica<dyn AnyApp>| match replica.standing() {
+                    _ if is_sound(replica, decided) => Some(Ok(())),
                     Standing::Diverged(reason) => {
                         Some(Err(ReadError::Diverged(reason.to_string())))
                     }
@@ -228,9 +235,11 @@ impl<A: App> Service<A> {
                         None
                     }
                 };
-                if let Some(result) = self.look(attempt).await {
-                    return result;
+                let (result, ticket) = self.host.look_and_keep_turn(&self.view, attempt).await;
+                if let Some(result) = result {
+                    return result.map(|()| ticket);
                 }
+                drop(ticket);
                 let mut facts = facts.expect("set unless there is a result");
                 tokio::select! {
                     biased;
@@ -239,8 +248,16 @@ impl<A: App> Service<A> {
                 }
             }
         };
-        Box::pin(timeout_at(deadline, attempts)).await.unwrap_or_else(|_| {
-            Err(self.facts.borrow().doubt().map_or(ReadError::TimedOut, ReadError::Diverged))
+        let late = |_| self.facts.borrow().doubt().map_or(ReadError::TimedOut, ReadError::Diverged);
+        Box::pin(async move { timeout_at(deadline, attempts).await.map_err(late)? })
+    }
+
+    /// Waits until the failure has stopped the replica.
+    fn on_tables_failed(&self, deadline: Instant) -> Boxed<'_, ReadError> {
+        self.host.news.notify_one();
+        Box::pin(async move {
+            drop(timeout_at(deadline, self.link.stopped()).await);
+            self.link.explain(ReadError::Stopped)
         })
     }
 }

@@ -1,28 +1,21 @@
 //! Proposes the entries of a session in another process.
 
-use std::any::{Any, type_name};
-use std::sync::{Arc, Weak};
+use std::any::{Any, TypeId};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_core::{Index, NodeId};
-use kontiki_driver::App;
-use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{
-    Control, Format, Prepared, Response, Stamp, command_of, is_active, rewrite_entry,
-};
+use kontiki_driver::protocol::{Control, Format, Response, Stamp, is_active};
 use kontiki_driver::sessions::client::NoAnswer;
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Node;
 use super::identity::AppId;
 use super::querying::{Queried, QueryCall};
 use super::service::Service;
-use crate::engine::link::Link;
 use crate::error::NotExecuted;
 use crate::handle::sessions::Session;
 
@@ -80,13 +73,13 @@ impl From<NotExecuted> for Attempt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sender {
     Host,
-    /// A process that is no member. Its entries are [rewritten](rewrite_entry).
+    /// A process that is no member. Its entries are [rewritten](kontiki_driver::protocol::rewrite_entry).
     Outside,
 }
 
 impl Sender {
     /// Returns whether a call for `app` is meant for `own`. Another program has other modules.
-    pub(crate) fn accepts(self, app: AppId, own: AppId) -> bool {
+    fn accepts(self, app: AppId, own: AppId) -> bool {
         match self {
             Self::Host => app.is_like(own),
             Self::Outside => app.is_named_like(own),
@@ -103,90 +96,133 @@ pub(crate) struct Relayed {
     pub(crate) patience: Duration,
 }
 
-/// The node of a replica, of any `App`.
-pub(crate) trait AnyNode: Any + Send + Sync {
-    fn relay(&self) -> &dyn Relay;
-}
+/// The entry to propose, or the reason why it is refused.
+pub(crate) type Admitted = Result<Bytes, NotExecuted>;
 
-/// A replica that takes the calls of other processes.
-pub(crate) trait Relay: Send + Sync {
+/// A replica of an `App` or of a state machine, as other processes call it.
+pub(crate) trait Relay: Any + Send + Sync {
     fn session(&self) -> &Session;
 
-    fn stamp(&self) -> Stamp {
-        Stamp { clock_ms: self.session().clock_ms(), random: kontiki_platform::random }
+    fn app_id(&self) -> AppId;
+
+    /// Returns the type that the replica runs, and its name.
+    fn rust_type(&self) -> (TypeId, &'static str);
+
+    /// Checks the commands in the entries like its own.
+    fn admit_all(
+        &self,
+        sender: Sender,
+        entries: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Boxed<'_, Vec<Admitted>>;
+
+    /// Corrects the results that the sender may not be told as they are.
+    fn review<'a>(
+        &'a self,
+        _sender: Sender,
+        _attempts: &'a mut [Attempt],
+        _deadline: Instant,
+    ) -> Boxed<'a, ()> {
+        Box::pin(async {})
     }
 
-    /// Checks the commands in the entries like its own, and proposes those that pass once. Returns a
-    /// result for each entry.
-    fn propose(&self, relayed: Relayed) -> Boxed<'_, Vec<Attempt>>;
-
-    fn query(&self, sender: Sender, app: AppId, call: QueryCall) -> Boxed<'_, Queried>;
+    fn answer(&self, call: QueryCall) -> Boxed<'_, Queried>;
 }
 
-impl<A: App> AnyNode for Node<A> {
-    fn relay(&self) -> &dyn Relay {
-        &*self.service
+impl dyn Relay {
+    /// Proposes the entries that pass their checks, once. Returns a result for each entry.
+    pub(crate) async fn propose(&self, relayed: Relayed) -> Vec<Attempt> {
+        let Relayed { sender, app, entries, patience } = relayed;
+        if !sender.accepts(app, self.app_id()) {
+            return vec![Attempt::OtherApp(self.rust_type().1.to_owned()); entries.len()];
+        }
+        let link = self.session().link();
+        let deadline = link.deadline();
+        let mut admitted = self.admit_all(sender, entries, deadline).await;
+        let entries = admitted.iter_mut().flatten().map(std::mem::take).collect();
+        let mut results = link.propose_entries(entries, patience, deadline).await;
+        let attempts = admitted.into_iter().map(|admitted| match admitted {
+            Ok(_) => match results.next().expect("each entry has a result") {
+                Ok(answer) => Attempt::Answered(answer),
+                Err(failure) => Attempt::Failed(failure),
+            },
+            Err(refusal) => refusal.into(),
+        });
+        let mut attempts: Vec<_> = attempts.collect();
+        self.review(sender, &mut attempts, deadline).await;
+        attempts
+    }
+
+    pub(crate) async fn query(&self, sender: Sender, app: AppId, call: QueryCall) -> Queried {
+        if !sender.accepts(app, self.app_id()) {
+            return Queried::OtherApp(self.rust_type().1.to_owned());
+        }
+        self.answer(call).await
     }
 }
 
-impl<A: App> Node<A> {
-    pub(crate) fn weak_relay(&self) -> Weak<dyn Relay> {
-        Arc::<Service<A>>::downgrade(&self.service)
-    }
+/// Returns the time and the randomness with which a replica rewrites the entries of callers outside.
+pub(crate) fn stamp(session: &Session) -> Stamp {
+    Stamp { clock_ms: session.clock_ms(), random: kontiki_platform::random }
 }
 
-impl<A: App> Relay for Service<A> {
+impl Relay for Service {
     fn session(&self) -> &Session {
         &self.session
     }
 
-    fn propose(&self, relayed: Relayed) -> Boxed<'_, Vec<Attempt>> {
-        let Relayed { sender, app, entries, patience } = relayed;
-        Box::pin(async move {
-            if !sender.accepts(app, AppId::of::<A>()) {
-                return vec![Attempt::OtherApp(type_name::<A>().to_owned()); entries.len()];
-            }
-            let deadline = self.link.deadline();
-            // A check may wait for the group, so all run at once.
-            let checks = entries.into_iter().map(|entry| self.admit(sender, entry, deadline));
-            let checked = join_all(checks).await;
-            let mut attempts = propose_admitted(&self.link, checked, patience, deadline).await;
-            let answered =
-                attempts.iter_mut().filter(|attempt| matches!(attempt, Attempt::Answered(_)));
-            if self.has_diverged() {
-                // The group may have responded differently.
-                answered.for_each(|attempt| *attempt = Attempt::Failed(NoAnswer::Unknown));
-            } else if sender == Sender::Outside {
-                let panicked =
-                    answered.filter_map(|attempt| Some((attempt.panicked_at()?, attempt)));
-                let rejections: Vec<_> = panicked
-                    .map(|(index, attempt)| self.make_final(index, attempt, deadline))
-                    .collect();
-                join_all(rejections).await;
-            }
-            attempts
-        })
+    fn app_id(&self) -> AppId {
+        self.app.id()
     }
 
-    fn query(&self, sender: Sender, app: AppId, call: QueryCall) -> Boxed<'_, Queried> {
-        Box::pin(self.answer_query(sender, app, call))
+    fn rust_type(&self) -> (TypeId, &'static str) {
+        self.app.rust_type()
+    }
+
+    fn admit_all(
+        &self,
+        sender: Sender,
+        entries: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Boxed<'_, Vec<Admitted>> {
+        // A check may wait for the group, so all run at once.
+        Box::pin(join_all(entries.into_iter().map(|entry| self.admit(sender, entry, deadline))))
+    }
+
+    fn review<'a>(
+        &'a self,
+        sender: Sender,
+        attempts: &'a mut [Attempt],
+        deadline: Instant,
+    ) -> Boxed<'a, ()> {
+        let answered =
+            attempts.iter_mut().filter(|attempt| matches!(attempt, Attempt::Answered(_)));
+        let mut rejections = Vec::new();
+        if self.has_diverged() {
+            // The group may have responded differently.
+            answered.for_each(|attempt| *attempt = Attempt::Failed(NoAnswer::Unknown));
+        } else if sender == Sender::Outside {
+            let panicked = answered.filter_map(|attempt| Some((attempt.panicked_at()?, attempt)));
+            rejections
+                .extend(panicked.map(|(index, attempt)| self.make_final(index, attempt, deadline)));
+        }
+        Box::pin(async { _ = join_all(rejections).await })
+    }
+
+    fn answer(&self, call: QueryCall) -> Boxed<'_, Queried> {
+        Box::pin(self.answer_query(call))
     }
 }
 
-impl<A: App> Service<A> {
-    /// Makes the checks of [`Node::execute`], and returns the entry to propose. The caller may run
+impl Service {
+    /// Makes the checks of [`Node::execute`](crate::Node::execute), and returns the entry to propose. The caller may run
     /// another release, and a command that the replicas cannot read would stop all of them.
-    async fn admit(
-        &self,
-        sender: Sender,
-        entry: Bytes,
-        deadline: Instant,
-    ) -> Result<Bytes, NotExecuted> {
+    async fn admit(&self, sender: Sender, entry: Bytes, deadline: Instant) -> Admitted {
         let group = self.serving(deadline).await?;
         let (entry, command) = match sender {
             Sender::Host => {
-                let command = prepare::<A>(&entry, group.format);
-                (entry, command.map_err(|error| self.home.unreadable(self.id, error))?)
+                let command = self.app.prepare(&entry, group.format);
+                (entry, command.map_err(|error| self.deployment.unreadable(self.id, error))?)
             }
             Sender::Outside if group.format < Format::Three => {
                 let reason =
@@ -194,12 +230,19 @@ impl<A: App> Service<A> {
                 return Err(NotExecuted::Refused(reason.to_owned()));
             }
             Sender::Outside => {
-                rewrite_entry::<A>(&entry, group.format, self.stamp()).map_err(unreadable::<A>)?
+                let rewritten = self.app.rewrite(&entry, group.format, stamp(&self.session));
+                rewritten.map_err(|error| {
+                    NotExecuted::Refused(format!(
+                        "version {} of the App cannot read it ({error}); give the caller and the \
+                         nodes the same commands",
+                        self.version()
+                    ))
+                })?
             }
         };
         let Some((needed, prepared)) = command else { return Ok(entry) };
         if !is_active(needed, group.active_version) {
-            Box::pin(self.check_active(needed, deadline)).await?;
+            self.check_active(needed, deadline).await?;
         }
         self.test_decoding(&prepared, group.starts, deadline).await.map_err(|reason| *reason)?;
         Ok(entry)
@@ -214,37 +257,4 @@ impl<A: App> Service<A> {
             (_, attempt) => *attempt = Attempt::Failed(NoAnswer::Unknown),
         }
     }
-}
-
-/// Proposes the entries that have passed their checks, and returns a result for all.
-pub(crate) async fn propose_admitted(
-    link: &Link<Answer>,
-    mut checked: Vec<Result<Bytes, NotExecuted>>,
-    patience: Duration,
-    deadline: Instant,
-) -> Vec<Attempt> {
-    let entries = checked.iter_mut().flatten().map(std::mem::take).collect();
-    let mut results = link.propose_entries(entries, patience, deadline).await;
-    let attempts = checked.into_iter().map(|checked| match checked {
-        Ok(_) => match results.next().expect("each entry has a result") {
-            Ok(answer) => Attempt::Answered(answer),
-            Err(failure) => Attempt::Failed(failure),
-        },
-        Err(refusal) => refusal.into(),
-    });
-    attempts.collect()
-}
-
-fn unreadable<A: App>(error: CodecError) -> NotExecuted {
-    NotExecuted::Refused(format!(
-        "version {} of the App cannot read it ({error}); give the caller and the nodes the same \
-         commands",
-        A::VERSION
-    ))
-}
-
-/// Returns the version that the command in an entry needs, and the command as this release encodes it.
-fn prepare<A: App>(entry: &Bytes, format: Format) -> Result<Option<(u32, Prepared)>, CodecError> {
-    let Some(command) = command_of::<A>(entry)? else { return Ok(None) };
-    Ok(Some((A::version_of(&command), Prepared::new::<A>(&command, format)??)))
 }

@@ -2,17 +2,24 @@
 
 use std::mem;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use kontiki_core::NodeId;
-use kontiki_driver::protocol::{Control, Format, Overview, Replica, Roster, Standing};
+use kontiki_driver::View;
+use kontiki_driver::protocol::{
+    AnyApp, Control, Divergence, Format, Overview, Replica, Roster, Standing,
+};
 use kontiki_driver::sessions::{Answer, Outcome};
-use kontiki_driver::{App, Runner, View};
+use kontiki_platform::Boxed;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout_at};
+use tokio::task::JoinError;
+use tokio::time::{Instant, timeout, timeout_at};
+use tracing::Instrument;
 
 use super::decode_test::DecodeTests;
-use super::home::Home;
+use super::deployment::Deployment;
 use super::host::TokioHost;
+use super::typed::Typed;
 use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Session;
@@ -22,19 +29,23 @@ use crate::sync::watch;
 /// The most queries that run on one replica at once, so that other groups find threads too.
 const QUERIES_MAX: usize = 8;
 
+/// The longest time that a shutdown waits for the last comparison.
+const LAST_CHECK_MAX: Duration = Duration::from_secs(1);
+
 /// A replica and its connection to the group. It does not keep the node running.
-pub(super) struct Service<A> {
+pub(crate) struct Service {
+    pub(super) app: &'static dyn Typed,
     pub(super) id: NodeId,
     pub(super) link: Link<Answer>,
     pub(super) session: Session,
-    pub(super) view: View<A>,
+    pub(super) view: View<dyn AnyApp>,
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
     pub(super) decode_tests: DecodeTests,
     /// A permit for each query that may still run.
     #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     pub(super) queries: Arc<Semaphore>,
-    pub(super) home: Home,
+    pub(super) deployment: Deployment,
 }
 
 /// The state of the replica, shortly after it has changed.
@@ -57,14 +68,14 @@ pub(super) struct Serving {
 
 impl Facts {
     /// Returns whether the node serves, or `None` while that is undecided.
-    pub(super) fn serving(&self) -> Option<Result<Serving, String>> {
+    pub(super) fn serving(&self) -> Option<Result<Serving, Divergence>> {
         let Overview { format, active_version, starts, ref standing, .. } = self.overview;
         match standing {
             Standing::Sound => {
                 self.has_joined.then_some(Ok(Serving { format, active_version, starts }))
             }
             Standing::Disputed(_) => None,
-            Standing::Diverged(reason) => Some(Err(reason.to_string())),
+            Standing::Diverged(reason) => Some(Err(reason.clone())),
         }
     }
 
@@ -77,50 +88,75 @@ impl Facts {
     }
 }
 
-impl<A: App> Service<A> {
-    /// Prepares a state machine for its start. Returns the function that completes the service.
-    pub(super) fn prepare(
-        machine: &Runner<A>,
-        home: Home,
-    ) -> impl FnOnce(Link<Answer>) -> Self + use<A> {
-        let (view, host) = (machine.view(), Arc::new(TokioHost::new()));
-        view.change(|replica| replica.set_host(host.clone()));
-        move |link| {
-            let mut status = link.status.lock().unwrap_or_else(PoisonError::into_inner);
-            status.app = Some(AppStatus { version: A::VERSION, ..AppStatus::default() });
-            let id = status.id;
-            drop(status);
-            if let Home::Hosted { .. } = home {
-                // Its host does not run it yet.
-                view.change(|replica| replica.identify_on_host(id.get()));
-            }
-            let session = Session::idle(link.clone());
-            let facts = watch::Sender::default();
-            Self {
-                id,
-                link,
-                session,
-                view,
-                host,
-                facts,
-                decode_tests: DecodeTests::default(),
-                queries: Arc::new(Semaphore::new(QUERIES_MAX)),
-                home,
-            }
+/// A service whose state machine has not started yet.
+pub(crate) struct Unstarted {
+    app: &'static dyn Typed,
+    view: View<dyn AnyApp>,
+    host: Arc<TokioHost>,
+    deployment: Deployment,
+    has_tables: bool,
+}
+
+impl Unstarted {
+    /// Starts the tasks of the service, once its state machine runs behind this link.
+    pub(crate) fn start(self, link: Link<Answer>) -> Arc<Service> {
+        let Self { app, view, host, deployment, has_tables } = self;
+        let mut status = link.status.lock().unwrap_or_else(PoisonError::into_inner);
+        status.app = Some(AppStatus { version: app.constants().version, ..AppStatus::default() });
+        let id = status.id;
+        drop(status);
+        if let Deployment::Hosted { .. } = deployment {
+            // Its host does not run it yet.
+            view.change(|replica| replica.identify_on_host(id.get()));
         }
+        let service = Arc::new(Service {
+            app,
+            id,
+            session: Session::idle(link.clone()),
+            link,
+            view,
+            host,
+            facts: watch::Sender::default(),
+            decode_tests: DecodeTests::default(),
+            queries: Arc::new(Semaphore::new(QUERIES_MAX)),
+            deployment,
+        });
+        if has_tables {
+            service.follow_tables();
+        }
+        service.link.platform.spawn(Arc::clone(&service).maintain().in_current_span());
+        service
+    }
+}
+
+impl Service {
+    /// Prepares the replica behind a view for the start of its state machine.
+    pub(crate) fn prepare(
+        app: &'static dyn Typed,
+        view: View<dyn AnyApp>,
+        deployment: Deployment,
+    ) -> Unstarted {
+        let host = Arc::new(TokioHost::new());
+        view.change(|replica| replica.set_host(host.clone()));
+        Unstarted { app, has_tables: view.look(Replica::has_tables), view, host, deployment }
     }
 
-    pub(super) async fn look<T>(&self, look: impl FnOnce(&Replica<A>) -> T) -> T {
+    /// Returns the version of this release.
+    pub(super) fn version(&self) -> u32 {
+        self.app.constants().version
+    }
+
+    pub(super) async fn look<T>(&self, look: impl FnOnce(&Replica<dyn AnyApp>) -> T) -> T {
         self.host.look(&self.view, look).await
     }
 
     /// Runs a job that may block.
     pub(super) async fn blocking<T: Send + 'static>(
         &self,
-        job: impl FnOnce(&View<A>) -> T + Send + 'static,
-    ) -> Result<T, String> {
+        job: impl FnOnce(&View<dyn AnyApp>) -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
         let view = self.view.clone();
-        self.link.locking.run(move || job(&view)).await.map_err(|error| error.to_string())
+        self.link.locking.run(move || job(&view)).await
     }
 
     /// Brings the facts and the status up to date.
@@ -132,7 +168,7 @@ impl<A: App> Service<A> {
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;
                 let app = AppStatus {
-                    version: A::VERSION,
+                    version: self.version(),
                     active_version,
                     divergence: facts.doubt(),
                     repairs,
@@ -162,12 +198,12 @@ impl<A: App> Service<A> {
         let known = self.facts.borrow().serving();
         let serving = match known {
             Some(serving) => serving,
-            None => Box::pin(self.wait_for_serving(deadline))
-                .await
-                .map_err(|error| self.link.explain(error))?,
+            None => {
+                self.wait_for_serving(deadline).await.map_err(|error| self.link.explain(error))?
+            }
         };
-        let mut serving = serving.map_err(NotExecuted::Diverged)?;
-        if let Home::Hosted { root, .. } = &self.home {
+        let mut serving = serving.map_err(|reason| NotExecuted::Diverged(reason.to_string()))?;
+        if let Deployment::Hosted { root, .. } = &self.deployment {
             // The replicas of a host announce their starts late, but its root does at once.
             serving.starts += root.starts();
             serving.format = serving.format.max(root.format());
@@ -177,24 +213,28 @@ impl<A: App> Service<A> {
 
     /// Returns the format of the host's root, which all hosts can read.
     pub(super) fn root_format(&self) -> Option<Format> {
-        match &self.home {
-            Home::Own(_) => None,
-            Home::Hosted { root, .. } => Some(root.format()),
+        match &self.deployment {
+            Deployment::Node(_) => None,
+            Deployment::Hosted { root, .. } => Some(root.format()),
         }
     }
 
-    async fn wait_for_serving(
+    fn wait_for_serving(
         &self,
         deadline: Instant,
-    ) -> Result<Result<Serving, String>, NotExecuted> {
+    ) -> Boxed<'_, Result<Result<Serving, Divergence>, NotExecuted>> {
         self.facts.send_if_modified(|facts| !mem::replace(&mut facts.is_wanted, true));
-        tokio::select! {
-            biased;
-            _ = self.link.stopped() => Err(NotExecuted::Stopped),
-            serving = timeout_at(deadline, self.until(Facts::serving)) => serving.map_err(|_| {
-                self.facts.borrow().doubt().map_or_else(|| self.session.delay(), NotExecuted::Diverged)
-            }),
-        }
+        let late = |_| match self.facts.borrow().doubt() {
+            Some(reason) => NotExecuted::Diverged(reason),
+            None => self.session.delay(),
+        };
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = self.link.stopped() => Err(NotExecuted::Stopped),
+                serving = timeout_at(deadline, self.until(Facts::serving)) => serving.map_err(late),
+            }
+        })
     }
 
     pub(super) fn has_diverged(&self) -> bool {
@@ -218,8 +258,30 @@ impl<A: App> Service<A> {
         self.propose(&check, self.link.deadline()).await
     }
 
+    /// See [`Node::force_state`](super::Node::force_state).
+    pub(super) fn force_state(&self) -> Boxed<'_, Result<(), ExecuteError>> {
+        Box::pin(async {
+            if self.look(Replica::is_lost).await {
+                let reason = "this node has lost its state; choose another one";
+                return Err(NotExecuted::Diverged(reason.into()).into());
+            }
+            let force = Control::Force { node: self.id.get() };
+            if !self.propose(&force, self.link.deadline()).await? {
+                return Err(NotExecuted::Unavailable.into()); // The group is not founded yet.
+            }
+            self.publish().await;
+            Ok(())
+        })
+    }
+
+    /// Records a digest of the state in the log, unless that takes long.
+    pub(super) fn check_before_shutdown(&self) -> Boxed<'_, ()> {
+        // Ignore the error: the group may have lost its majority already.
+        Box::pin(async { _ = timeout(LAST_CHECK_MAX, self.last_check()).await })
+    }
+
     /// Waits until the log has a report of this node that covers all commands.
-    pub(super) async fn last_check(&self) {
+    async fn last_check(&self) {
         let is_running = self.link.stopped.borrow().is_none();
         let has_leader = self.link.leadership().current().leader.is_some();
         if !is_running || !has_leader || !matches!(self.facts.borrow().serving(), Some(Ok(_))) {

@@ -8,11 +8,11 @@ use kontiki_driver::App;
 use kontiki_driver::protocol::{
     Activation, Control, Format, Overview, Phase, Registration, Registry, is_active,
 };
-use kontiki_platform::JoinSet;
+use kontiki_platform::{Boxed, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Node;
-use super::home::Home;
+use super::deployment::Deployment;
 use super::service::Service;
 use crate::engine::reads::Consistency;
 use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
@@ -36,53 +36,59 @@ impl<A: App> Node<A> {
     /// The call is refused, with their ids, while members have not reported this version or a later
     /// one. See [`ActivateError`].
     pub async fn activate_version(&self, version: u32) -> Result<(), ActivateError> {
-        let service = &self.service;
-        let deadline = service.link.deadline();
-        service.serving(deadline).await.map_err(ExecuteError::from)?;
+        self.service.activate_version(version).await
+    }
+}
+
+impl Service {
+    /// Answers [`ReplicaQuestion::Version`].
+    pub(super) fn answer_version(&self) -> Bytes {
+        [&self.version().to_le_bytes()[..], &[Format::NEWEST as u8]].concat().into()
+    }
+
+    fn activate_version(&self, version: u32) -> Boxed<'_, Result<(), ActivateError>> {
+        Box::pin(self.activate(version))
+    }
+
+    async fn activate(&self, version: u32) -> Result<(), ActivateError> {
+        let deadline = self.link.deadline();
+        self.serving(deadline).await.map_err(ExecuteError::from)?;
         // This brings the node up to date, and lets the running members report.
-        service.check(false).await?;
-        service.publish().await;
-        let is_decided = |it: &Overview| match service.activation(version, it) {
+        self.check(false).await?;
+        self.publish().await;
+        let is_decided = |it: &Overview| match self.activation(version, it) {
             Activation::Done | Activation::Superseded => true,
             Activation::Behind(_) => false,
             Activation::Due => it.phase == Phase::Founded,
         };
-        let digest_time = service.facts.borrow().overview.digest_time;
+        let digest_time = self.facts.borrow().overview.digest_time;
         let patience = deadline.min(Instant::now() + REPORTS_MAX + 2 * digest_time);
         // Either outcome ends the wait for reports.
-        let _ =
-            timeout_at(patience, service.until(|it| is_decided(&it.overview).then_some(()))).await;
-        let activation = service.activation(version, &service.facts.borrow().overview);
-        let active = service.facts.borrow().overview.active_version;
+        let _ = timeout_at(patience, self.until(|it| is_decided(&it.overview).then_some(()))).await;
+        let activation = self.activation(version, &self.facts.borrow().overview);
+        let active = self.facts.borrow().overview.active_version;
         match activation {
-            Activation::Done => return service.raise_kind(version, deadline).await,
+            Activation::Done => return self.raise_kind(version, deadline).await,
             Activation::Superseded => return Err(ActivateError::Superseded { active }),
             Activation::Behind(members) => return Err(ActivateError::Behind { version, members }),
             Activation::Due => {}
         }
-        if !service.propose(&Control::Activate { version }, deadline).await? {
+        if !self.propose(&Control::Activate { version }, deadline).await? {
             // The group is still being converted from bincode.
             return Err(ExecuteError::from(NotExecuted::Unavailable).into());
         }
-        service.publish().await;
-        service.raise_kind(version, deadline).await
+        self.publish().await;
+        self.raise_kind(version, deadline).await
     }
-}
 
-/// Answers [`ReplicaQuestion::Version`].
-pub(super) fn answer<A: App>() -> Bytes {
-    [&A::VERSION.to_le_bytes()[..], &[Format::NEWEST as u8]].concat().into()
-}
-
-impl<A: App> Service<A> {
     /// Returns the version with which this leader founds its group. Hosts create groups also during
     /// a rolling upgrade, so there it is at most the version of the group's kind, and of each member
     /// that answers. Returns `None` if the host stops.
     pub(super) async fn first_version(&self) -> Option<u32> {
-        let Home::Hosted { kind: name, root: registry, .. } = &self.home else {
-            return Some(A::VERSION);
+        let Deployment::Hosted { kind: name, root: registry, .. } = &self.deployment else {
+            return Some(self.version());
         };
-        let version = if A::VERSION == 1 { 1 } else { self.oldest_release().await.0 };
+        let version = if self.version() == 1 { 1 } else { self.oldest_release().await.0 };
         let of_kind = |registry: &Registry| registry.version(name);
         if registry.look(of_kind).await.is_some_and(|known| known < version) {
             // An activation on another host may have just returned. Without a majority of the root,
@@ -118,7 +124,7 @@ impl<A: App> Service<A> {
             })
         };
         let mut answers: JoinSet<_> = self.peers().into_iter().map(ask).collect();
-        let mut version = A::VERSION;
+        let mut version = self.version();
         let mut format = Format::NEWEST;
         while let Some(answer) = answers.join_next().await {
             if let Ok(Ok(Some(mut answer))) = answer {
@@ -132,14 +138,17 @@ impl<A: App> Service<A> {
     fn activation(&self, version: u32, overview: &Overview) -> Activation {
         let members = self.link.members.borrow();
         let ids = members.membership.members().iter().map(|member| member.id);
-        let reported =
-            |id: NodeId| (self.home.process_of(id), overview.versions.get(&id.get()).copied());
+        let reported = |id: NodeId| {
+            (self.deployment.process_of(id), overview.versions.get(&id.get()).copied())
+        };
         Activation::of(version, overview.active_version, ids.map(reported))
     }
 
     /// Lets new groups of this group's kind start with a version that this group has activated.
     async fn raise_kind(&self, version: u32, deadline: Instant) -> Result<(), ActivateError> {
-        let Home::Hosted { kind: name, root: registry, .. } = &self.home else { return Ok(()) };
+        let Deployment::Hosted { kind: name, root: registry, .. } = &self.deployment else {
+            return Ok(());
+        };
         let activated = Registration::Activated { kind: name.to_string(), version };
         let raised = |registry: &Registry| registry.version(name).filter(|it| *it >= version);
         match timeout_at(deadline, registry.register(activated, raised)).await {
@@ -149,20 +158,22 @@ impl<A: App> Service<A> {
     }
 
     /// Fails unless this version is active, also by a call on another node that has just returned.
-    pub(super) async fn check_active(
+    pub(super) fn check_active(
         &self,
         needed: u32,
         deadline: Instant,
-    ) -> Result<(), NotExecuted> {
-        let caught_up = async {
-            self.link.read(Consistency::Linearizable).await?;
-            Ok(self.look(|replica| replica.overview().active_version).await)
-        };
-        let active = timeout_at(deadline, caught_up).await.unwrap_or(Err(ReadError::TimedOut));
-        let active = active.map_err(|error| match error {
-            ReadError::Stopped => NotExecuted::Stopped,
-            _ => self.link.explain(self.session.delay()),
-        })?;
-        is_active(needed, active).then_some(()).ok_or(NotExecuted::Inactive { needed, active })
+    ) -> Boxed<'_, Result<(), NotExecuted>> {
+        Box::pin(async move {
+            let caught_up = async {
+                self.link.read(Consistency::Linearizable).await?;
+                Ok(self.look(|replica| replica.overview().active_version).await)
+            };
+            let active = timeout_at(deadline, caught_up).await.unwrap_or(Err(ReadError::TimedOut));
+            let active = active.map_err(|error| match error {
+                ReadError::Stopped => NotExecuted::Stopped,
+                _ => self.link.explain(self.session.delay()),
+            })?;
+            is_active(needed, active).then_some(()).ok_or(NotExecuted::Inactive { needed, active })
+        })
     }
 }

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use kontiki_core::{Index, Membership, NodeId};
-use kontiki_driver::{App, View};
+use kontiki_driver::View;
+use kontiki_driver::protocol::AnyApp;
 
 use super::FILE_NAME;
 use crate::error::{StartError, StartErrorKind as Kind};
@@ -19,7 +20,7 @@ pub(crate) struct Loss<'a> {
 
 impl Loss<'_> {
     /// Lets the replica refuse calls until it has fetched the state. Fails if it is alone.
-    pub(crate) fn rebuild<A: App>(self, view: &View<A>) -> Result<(), StartError> {
+    pub(crate) fn rebuild(self, view: &View<dyn AnyApp>) -> Result<(), StartError> {
         let finding = match view.look(|replica| replica.has_tables()) {
             true => format!(
                 "{} is missing, outdated or was set aside as damaged",

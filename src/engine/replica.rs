@@ -18,8 +18,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use kontiki_core::{Index, Instant, LogReader, NodeId, RoleKind, SnapshotStore};
-use kontiki_driver::{Answer, Driver, Input, RequestResult, StateMachine, Work};
+use kontiki_core::{Index, Instant, NodeId, RoleKind, SnapshotStore};
+use kontiki_driver::{Applied, Driver, Input, RequestResult, Work};
 use tokio::sync::oneshot;
 
 use crate::engine::batching::Batching;
@@ -27,6 +27,7 @@ use crate::engine::callers::Caller;
 use crate::engine::commits::CommitTimer;
 use crate::engine::completion::{Completion, Completions};
 use crate::engine::config::Config;
+use crate::engine::erased::AnyReader;
 use crate::engine::link::Request;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::proposing::OpenRuns;
@@ -40,22 +41,22 @@ use forwarded::Forwarded;
 pub(crate) use start::{Facilities, Seed};
 use tasks::Worker;
 
-pub(crate) type AnswerOf<S> = Answer<Caller, S>;
+pub(crate) type AnswerOf<R> = (Caller, Option<Applied<R>>);
 
-pub(crate) struct Replica<S: StateMachine, L, T> {
+pub(crate) struct Replica<R> {
     pub(crate) driver: Driver<Caller>,
     pub(crate) work: Work<Caller>,
     pub(crate) facilities: Arc<Facilities>,
-    pub(crate) transport: Arc<T>,
+    pub(crate) transport: Arc<dyn Peers>,
     /// False while too many entries of its host wait for the disk.
     pub(crate) has_room: bool,
-    requests: Arc<Mailbox<Request<S::Response>>>,
-    reader: L,
-    worker: Arc<Worker<S, L>>,
+    requests: Arc<Mailbox<Request<R>>>,
+    reader: AnyReader,
+    worker: Arc<Worker<R>>,
     jobs_ended: Option<oneshot::Receiver<Infallible>>,
     /// The number of tasks in the pool.
     queued: usize,
-    runs: OpenRuns<S::Response>,
+    runs: OpenRuns<R>,
     /// Decides when `proposed` and `forwarded` go to the driver.
     proposals: Batching,
     proposed: Vec<(Bytes, Caller)>,
@@ -88,7 +89,7 @@ struct Views {
     status: Arc<Mutex<Status>>,
 }
 
-impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+impl<R: Send + 'static> Replica<R> {
     pub(crate) fn config(&self) -> &Config {
         &self.facilities.config
     }
@@ -97,7 +98,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         self.facilities.clock.now()
     }
 
-    pub(crate) fn completions(&self) -> &Completions<AnswerOf<S>> {
+    pub(crate) fn completions(&self) -> &Completions<AnswerOf<R>> {
         &self.worker.completions
     }
 
@@ -164,7 +165,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     }
 
     /// Drops the replica. The future waits until its jobs have ended.
-    pub(crate) fn end(mut self) -> impl Future<Output = ()> + Send + use<S, L, T> {
+    pub(crate) fn end(mut self) -> impl Future<Output = ()> + Send + use<R> {
         self.dispatch();
         let jobs_ended = self.jobs_ended.take();
         async {
@@ -215,7 +216,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
 
 /// A replica is also dropped with its runtime. Its callers, its snapshot and its leadership must not
 /// outlive it.
-impl<S: StateMachine, L, T> Drop for Replica<S, L, T> {
+impl<R> Drop for Replica<R> {
     fn drop(&mut self) {
         self.worker.is_stopping.store(true, Ordering::Relaxed);
         self.facilities.room.add_permits(self.requests.close().len());

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{Instant, LogReader, Raft};
-use kontiki_driver::{Questions, StateMachine};
+use kontiki_core::{Instant, Raft};
+use kontiki_driver::Questions;
 use tokio::time::timeout;
 
 use super::{Drained, Engine};
@@ -12,7 +12,7 @@ use crate::engine::persist::Job;
 use crate::error::StopReason;
 use crate::peers::{Notice, Peers, ask_for_report};
 
-impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
+impl<R: Send + 'static> Engine<R> {
     /// Passes the inputs to the root. Returns the reason if it must stop.
     pub(super) fn root_turn(&mut self, now: Instant, drained: &mut Drained) -> Option<StopReason> {
         let root = &mut self.root;
@@ -88,7 +88,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Engine<S, L, T> {
 }
 
 /// Returns whether all members run this release. A node that catches up may not know all of them yet.
-fn is_upgraded(raft: &Raft, transport: &impl Peers) -> bool {
+fn is_upgraded(raft: &Raft, transport: &dyn Peers) -> bool {
     let members = raft.membership().members();
     let mut peers = members.iter().map(|member| member.id).filter(|id| *id != raft.id());
     raft.membership().member(raft.id()).is_some() && peers.all(|peer| transport.is_upgraded(peer))

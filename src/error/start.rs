@@ -13,7 +13,6 @@ pub(crate) use textual::advice;
 /// The reason why a node cannot start. [`kind`](Self::kind) tells the causes apart.
 ///
 /// Matching on `Storage`, `Transport` and `Join` is deprecated, because each stands for many causes.
-/// With [`typed_errors`](crate::Builder::typed_errors), [`Failed`](Self::Failed) takes their place.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {

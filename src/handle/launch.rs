@@ -1,17 +1,20 @@
 //! Starts the threads of a node and the task that runs its driver.
 
+use std::io;
 use std::sync::Arc;
 
-use kontiki_core::{Incarnation, LogStore, Saved, SnapshotStore};
+use kontiki_core::{Incarnation, Knowledge, LogStore, Saved, SnapshotStore};
 use kontiki_driver::StateMachine;
 use kontiki_driver::trace::{Recorder, Run};
-use kontiki_platform::Platform;
+use kontiki_platform::{Boxed, Platform, Threads};
 use tokio::sync::oneshot;
 
 use crate::clock::Clock;
+use crate::engine::completion::Completions;
 use crate::engine::config::Config;
+use crate::engine::erased::{AnyMachine, AnyReader};
 use crate::engine::persist::{Persist, Writes};
-use crate::engine::replica::{Facilities, Replica, Seed};
+use crate::engine::replica::{AnswerOf, Facilities, Replica, Seed};
 use crate::engine::{Engine, Groups};
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
@@ -50,56 +53,99 @@ where
     T: Peers,
     S: StateMachine,
 {
-    let persist: Persist<L> = |store, writes, _| store.persist(writes);
-    start_with(config, saved, parts, persist, |_| Ok(None), async {})
+    let Parts { store, snapshots, transport, inbox, machine } = parts;
+    let launch = Launch {
+        config,
+        saved,
+        log: OpenLog::new(store, |store, writes, _| store.persist(writes)),
+        snapshots,
+        transport,
+        inbox,
+        machine: AnyMachine::new(machine),
+        groups: None,
+        close: Box::pin(async {}),
+    };
+    launch.start()
 }
 
-/// Starts an engine. `groups` gets the facilities of the root. The node counts as stopped only after
-/// `close` has completed.
-pub(crate) fn start_with<L: LogStore, T: Peers, S: StateMachine>(
-    config: Config,
-    saved: Saved,
-    parts: Parts<L, T, S>,
-    persist: Persist<L>,
-    groups: impl FnOnce(&Facilities) -> Result<Option<Box<dyn Groups>>, StartError>,
-    close: impl Future<Output = ()> + Send + 'static,
-) -> Result<Handle<S::Response>, StartError> {
-    let clock = Clock::start();
-    config.validate()?;
-    let Parts { store, snapshots, transport, inbox, machine } = parts;
-    let (raft, knowledge, reader) = (config.raft.clone(), store.knowledge(), store.reader());
-    let (id, disk) = (raft.id, raft.incarnation.map(Incarnation::get));
-    let recorder = config.trace.clone().map(|sink| Recorder::new(run(clock, disk), sink));
-    let (facilities, apply_threads) = Facilities::start(config, clock, Arc::default(), 1, None)?;
-    let seed = Seed { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
-    let (mut root, link, stopped) = Replica::new(&facilities, seed)?;
-    if let Some(voters) = root.driver.raft().awaited_voters() {
-        tracing::warn!(voters = ?voters.collect::<Vec<_>>(), "this node was restored from a copy; it \
+/// All that an engine begins with. Only the type of the responses is left of the types of its parts.
+pub(crate) struct Launch<R> {
+    pub(crate) config: Config,
+    pub(crate) saved: Saved,
+    pub(crate) log: OpenLog<R>,
+    pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) transport: Arc<dyn Peers>,
+    pub(crate) inbox: Inbox,
+    pub(crate) machine: AnyMachine<R>,
+    /// Starts the other groups of a host, with the facilities of the root.
+    pub(crate) groups: Option<StartGroups>,
+    /// The node counts as stopped only after this has completed.
+    pub(crate) close: Boxed<'static, ()>,
+}
+
+pub(crate) type StartGroups = Box<dyn FnOnce(&Facilities) -> Result<Box<dyn Groups>, StartError>>;
+
+/// A log store whose type is erased.
+pub(crate) struct OpenLog<R> {
+    knowledge: Knowledge,
+    reader: AnyReader,
+    start: StartWrites<R>,
+}
+
+type StartWrites<R> = Box<dyn FnOnce(Completions<AnswerOf<R>>) -> io::Result<(Writes, Threads)>>;
+
+impl<R: Send + 'static> OpenLog<R> {
+    pub(crate) fn new<L: LogStore>(store: L, persist: Persist<L>) -> Self {
+        Self {
+            knowledge: store.knowledge(),
+            reader: AnyReader::new(store.reader()),
+            start: Box::new(move |root| Writes::start(store, persist, root)),
+        }
+    }
+}
+
+impl<R: Send + 'static> Launch<R> {
+    pub(crate) fn start(self) -> Result<Handle<R>, StartError> {
+        let Self { config, saved, log, snapshots, transport, inbox, machine, groups, close } = self;
+        let OpenLog { knowledge, reader, start: start_writes } = log;
+        let clock = Clock::start();
+        config.validate()?;
+        let raft = config.raft.clone();
+        let (id, disk) = (raft.id, raft.incarnation.map(Incarnation::get));
+        let recorder = config.trace.clone().map(|sink| Recorder::new(run(clock, disk), sink));
+        let (facilities, apply_threads) =
+            Facilities::start(config, clock, Arc::default(), 1, None)?;
+        let seed =
+            Seed { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
+        let (mut root, link, stopped) = Replica::new(&facilities, seed)?;
+        if let Some(voters) = root.driver.raft().awaited_voters() {
+            tracing::warn!(voters = ?voters.collect::<Vec<_>>(), "this node was restored from a copy; it \
             takes no part until these voters have reported");
-    }
-    let groups = groups(&facilities)?;
-    let storage = Writes::start(store, persist, Arc::clone(root.completions()));
-    let (writes, storage_thread) = storage.map_err(StartError::Thread)?;
-    if let Some(mut recorder) = recorder.clone() {
-        recorder.start(clock.now(), root.driver.raft());
-        root.driver.observe(Box::new(recorder));
-    }
-    let (running, handles) = oneshot::channel();
-    let engine =
-        Engine { root, groups, handles, inbox, writes, withheld: None, is_upgraded: false };
-    kontiki_platform::spawn(async move {
-        let reason = engine.run([apply_threads, storage_thread]).await;
-        if let Some(recorder) = recorder {
-            recorder.stop(clock.now(), id);
         }
-        close.await;
-        match &reason {
-            StopReason::Shutdown => tracing::info!("stopped"),
-            failed => tracing::error!("stopped: {failed}"),
+        let groups = groups.map(|start| start(&facilities)).transpose()?;
+        let storage = start_writes(Arc::clone(root.completions()));
+        let (writes, storage_thread) = storage.map_err(StartError::Thread)?;
+        if let Some(mut recorder) = recorder.clone() {
+            recorder.start(clock.now(), root.driver.raft());
+            root.driver.observe(Box::new(recorder));
         }
-        stopped.send_replace(Some(reason));
-    });
-    Ok(Handle::new(link, running))
+        let (running, handles) = oneshot::channel();
+        let engine =
+            Engine { root, groups, handles, inbox, writes, withheld: None, is_upgraded: false };
+        kontiki_platform::spawn(async move {
+            let reason = engine.run([apply_threads, storage_thread]).await;
+            if let Some(recorder) = recorder {
+                recorder.stop(clock.now(), id);
+            }
+            close.await;
+            match &reason {
+                StopReason::Shutdown => tracing::info!("stopped"),
+                failed => tracing::error!("stopped: {failed}"),
+            }
+            stopped.send_replace(Some(reason));
+        });
+        Ok(Handle::new(link, running))
+    }
 }
 
 /// Returns the identity of this run for the trace: the time of day at its start.

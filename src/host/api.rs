@@ -1,31 +1,25 @@
 //! [`Host`], and its calls for single groups.
 
 mod disaster;
+mod erased;
 mod metrics;
 mod placement;
 
-use std::any::{Any, type_name};
-use std::collections::BTreeSet;
+use std::any::{TypeId, type_name};
 use std::fmt;
 use std::sync::Arc;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::App;
-use kontiki_platform::JoinSet;
 
 use super::error::HostError;
-use super::groups::arranging::arrange;
-use super::groups::creating::{self, ChosenBy, founding};
-use super::groups::recovery;
-use super::groups::status::{Counts, GroupStatus};
+use super::groups::status::GroupStatus;
 use super::messages::Arrangement;
-use super::placement::create as create_with_placement;
-use super::remote::{CallerService, Origin, Remote, RemoteMachine};
+use super::remote::{Origin, Remote, RemoteMachine};
 use super::replicas::machine::{HostedMachine, MachineNode};
 use super::service::HostService;
+use crate::app::Node;
 use crate::app::identity::AppId;
-use crate::app::relay::AnyNode;
-use crate::app::{Node, RootRegistry};
 use crate::error::StopReason;
 
 /// A process with replicas of many groups; [`Builder::start_host`](crate::Builder::start_host)
@@ -40,15 +34,7 @@ pub struct Host<R> {
 }
 
 impl<R: App> Host<R> {
-    pub(crate) fn new(
-        root: Node<R>,
-        service: Arc<HostService>,
-        callers: Option<&CallerService>,
-    ) -> Self {
-        service.on_root_started(root.relay().session().clone(), RootRegistry::of(&root));
-        if let Some(callers) = callers {
-            callers.on_host_started(root.weak_relay(), &service.local);
-        }
+    pub(crate) fn new(root: Node<R>, service: Arc<HostService>) -> Self {
         Self { root, service }
     }
 
@@ -85,14 +71,8 @@ impl<R: App> Host<R> {
         hosts: impl IntoIterator<Item = u64>,
         kind: &str,
     ) -> Result<(), HostError> {
-        let local = &self.service.local;
-        let hosts: Vec<_> = hosts.into_iter().take(Founding::FOUNDERS_MAX + 1).collect();
-        if let Some(controller) = self.service.controller.as_ref().filter(|_| hosts.is_empty()) {
-            let creation = create_with_placement(local, &controller.settings, group, kind);
-            return local.in_time(group, Box::pin(creation)).await;
-        }
-        let founding = founding(group, hosts, kind)?;
-        local.in_time(group, creating::create(local, group, &founding, ChosenBy::Application)).await
+        let hosts = hosts.into_iter().take(Founding::FOUNDERS_MAX + 1).collect();
+        self.service.create(group, hosts, kind).await
     }
 
     /// Returns the node of this host's replica of a group. Waits while the replica is starting.
@@ -102,7 +82,9 @@ impl<R: App> Host<R> {
     /// could not start, or has failed with another `App`. If it has stopped since, the calls of the node fail with
     /// [`ReplicaDown`](crate::ReplicaDown).
     pub async fn open<A: App>(&self, group: GroupId) -> Result<Node<A>, HostError> {
-        self.open_as(group, type_name::<A>()).await
+        let (handle, service) =
+            self.service.open(group, TypeId::of::<A>(), type_name::<A>()).await?;
+        Ok(Node::new(handle, service))
     }
 
     /// Works like [`open`](Self::open) for a group that runs a [state machine](crate::host::Group::start_machine).
@@ -113,28 +95,8 @@ impl<R: App> Host<R> {
         &self,
         group: GroupId,
     ) -> Result<MachineNode<M>, HostError> {
-        self.open_as(group, type_name::<M>()).await
-    }
-
-    async fn open_as<N: Clone + 'static>(
-        &self,
-        group: GroupId,
-        requested: &'static str,
-    ) -> Result<N, HostError> {
-        let local = &self.service.local;
-        let replica = local.in_time(group, local.started(group)).await?;
-        if let Some(node) = (&*replica.service as &dyn Any).downcast_ref::<N>() {
-            return Ok(node.clone());
-        }
-        // The caller may have the right type, and the replica may have failed for the wrong one. It
-        // is shown as down before it has stopped.
-        if replica.link.down().is_some_and(|down| !down.awaits_repair)
-            && let StopReason::StateMachine(_) = replica.link.stopped().await
-        {
-            return Err(HostError::of_stopped(&replica.link).await);
-        }
-        let kind = replica.founding.kind().to_owned();
-        Err(HostError::OtherApp { group, kind, requested })
+        let (_, service) = self.service.open(group, TypeId::of::<M>(), type_name::<M>()).await?;
+        Ok(MachineNode::new(service))
     }
 
     /// Returns a caller for a group whose replicas may be on other hosts. It tries `hosts` first,
@@ -176,8 +138,7 @@ impl<R: App> Host<R> {
     /// [`HostError::MoveCancelled`] if another call cancels the move. After
     /// [`HostError::TimedOut`] the move may continue; repeat the call to wait for it.
     pub async fn move_replica(&self, group: GroupId, from: u64, to: u64) -> Result<(), HostError> {
-        let local = &self.service.local;
-        local.in_time(group, arrange(local, group, Arrangement::Move { from, to })).await
+        self.service.arrange(group, Arrangement::Move { from, to }).await
     }
 
     /// Lets the replica on this `host` lead the group whenever it is up to date. Any host takes the
@@ -187,8 +148,7 @@ impl<R: App> Host<R> {
     /// # Errors
     /// See [`HostError`].
     pub async fn prefer_leader(&self, group: GroupId, host: u64) -> Result<(), HostError> {
-        let local = &self.service.local;
-        local.in_time(group, arrange(local, group, Arrangement::Leader(host))).await
+        self.service.arrange(group, Arrangement::Leader(host)).await
     }
 
     /// Deletes this host's replica of a group **permanently**, without asking the other members. To
@@ -203,11 +163,7 @@ impl<R: App> Host<R> {
     /// The host has stopped, its disk is stalled, the root has no majority, or only hosts that do not
     /// answer may have a replica. Repeat the call.
     pub async fn remove(&self, group: GroupId) -> Result<(), HostError> {
-        if group == GroupId::ROOT {
-            return Err(HostError::Root);
-        }
-        let local = &self.service.local;
-        local.in_time(group, creating::remove(local, group)).await
+        self.service.remove(group).await
     }
 
     /// Lets a group continue with the state on this [restored](crate::Builder::restored) host, which
@@ -219,8 +175,7 @@ impl<R: App> Host<R> {
     /// The errors of [`open`](Self::open), and the reason why the replica is down if it cannot continue
     /// alone. The call times out while a host does not answer, because the group may have moved there.
     pub async fn accept_loss(&self, group: GroupId) -> Result<(), HostError> {
-        let local = &self.service.local;
-        local.in_time(group, recovery::accept_loss(local, group)).await
+        self.service.accept_loss(group).await
     }
 
     /// Returns the replicas of this host, without the root, by ascending id.
@@ -240,27 +195,13 @@ impl<R: App> Host<R> {
         &self,
         groups: impl IntoIterator<Item = GroupId>,
     ) -> Result<String, HostError> {
-        let groups: BTreeSet<GroupId> = groups.into_iter().collect();
-        let counts = Counts::of(&self.groups().await?);
-        let replicas =
-            groups.into_iter().filter_map(|group| self.service.local.table.running(group));
-        let links = [self.root.link()].into_iter().chain(replicas.map(|it| it.link.clone()));
-        let placement = self.service.controller.as_ref().and_then(|it| it.last_status());
-        let log_bytes = self.service.local.files.log.live_bytes();
-        Ok(metrics::page(&counts, log_bytes, placement.as_deref(), links))
+        self.service.metrics(groups.into_iter().collect()).await
     }
 
     /// Stops all groups, then the root. Leaders transfer their leadership first, and open calls
     /// have an election timeout to complete.
     pub async fn shutdown(&self) -> StopReason {
-        let mut stopping = JoinSet::new();
-        for link in self.service.local.table.begin_shutdown() {
-            stopping.spawn(async move {
-                link.request_shutdown().await;
-                link.stopped().await
-            });
-        }
-        while stopping.join_next().await.is_some() {}
+        self.service.stop_replicas().await;
         self.root.shutdown().await
     }
 }

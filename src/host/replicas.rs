@@ -8,6 +8,7 @@ mod local;
 pub(super) mod machine;
 mod peers;
 mod rules;
+mod turn;
 
 pub(super) use engine::CALLS_MAX;
 pub(crate) use engine::{HostGroups, Setup};

@@ -27,12 +27,11 @@ use super::replicas::factory::Factory;
 use super::replicas::{CALLS_MAX, LocalHost, Setup};
 use super::table::Running;
 use super::transfer::receiving::Receiving;
-use crate::app::RootRegistry;
-use crate::app::relay::Sender;
-use crate::handle::sessions::Session;
+use crate::app::relay::{Relay, Sender};
+use crate::app::{RootRegistry, Service};
 use crate::peers::HostPeers;
 
-/// The settings of a host that a node lacks.
+/// The parts of a host that a node lacks.
 pub(crate) struct Hosting {
     pub(crate) factory: Arc<Factory>,
     pub(crate) limits: HostLimits,
@@ -103,9 +102,10 @@ impl HostService {
     }
 
     /// Begins to answer questions, and starts the tasks of the host.
-    pub(super) fn on_root_started(self: &Arc<Self>, session: Session, registry: RootRegistry) {
+    pub(crate) fn on_root_started(self: &Arc<Self>, root: &Arc<Service>) {
         let cluster = &self.local.cluster;
-        cluster.on_root_started(session, registry, Arc::<Self>::downgrade(self));
+        let registry = RootRegistry::of(Arc::clone(root));
+        cluster.on_root_started(root.session().clone(), registry, Arc::<Self>::downgrade(self));
         let root = cluster.root().link();
         root.host.get_or_init(|| Box::new(RootRules(Arc::downgrade(cluster))));
         // Its first call also causes the turn in which the replicas start, which wait for the root.
@@ -113,6 +113,10 @@ impl HostService {
         if let Some(controller) = &self.controller {
             root.platform.spawn(Arc::clone(controller).run(Arc::clone(cluster)));
         }
+    }
+
+    pub(crate) fn local(&self) -> &Arc<LocalHost> {
+        &self.local
     }
 
     /// Lets a replica take another snapshot.

@@ -9,11 +9,12 @@ use kontiki_driver::Applied;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::transfer::Receiver;
 
-use crate::app::relay::AnyNode;
+use crate::app::relay::Relay;
 use crate::engine::callers::Caller;
 use crate::engine::completion::{Completion, Completions};
 use crate::engine::link::Link;
 use crate::error::{ReplicaDown, StopReason};
+use crate::handle::Handle;
 use crate::peers::{Answerer, Notice};
 use crate::sync::lock;
 
@@ -37,8 +38,9 @@ pub(super) struct Running {
     pub(super) id: ReplicaId,
     pub(super) founding: Founding,
     pub(super) link: Link<Answer>,
+    pub(super) handle: Handle<Answer>,
     pub(super) completions: Completions<(Caller, Option<Applied<Answer>>)>,
-    pub(super) service: Box<dyn AnyNode>,
+    pub(super) service: Arc<dyn Relay>,
     /// Locked while the disk works.
     pub(super) receiver: Mutex<Receiver>,
 }

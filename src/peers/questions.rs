@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::Peers;
 use super::reports::ReportReceiver;
 use super::wire::{Answer, Question, Refusal, ReplicaQuestion};
+use crate::error::error_from;
 use crate::status::LeadershipWatch;
 use crate::sync::lock;
 
@@ -68,6 +69,8 @@ pub enum AskError {
     #[error("the node has stopped")]
     Stopped,
 }
+
+error_from!(AskError);
 
 /// The reply to a question that [`Peers::ask`] has sent.
 pub type Asking = Pin<Box<dyn Future<Output = Result<Bytes, AskError>> + Send>>;
@@ -157,9 +160,9 @@ pub(crate) struct Questions {
 
 impl Questions {
     /// Connects the transport to a new answerer.
-    pub(crate) fn start<T: Peers>(
+    pub(crate) fn start(
         id: NodeId,
-        transport: &Arc<T>,
+        transport: &Arc<dyn Peers>,
         leadership: LeadershipWatch,
         call_timeout: Duration,
         reports: ReportReceiver,
@@ -317,12 +320,12 @@ mod tests {
         questions: Questions,
         leadership: watch::Sender<Leadership>,
         delivered: Arc<AtomicUsize>,
-        kept: (Arc<Plain>, Arc<AnswerFn>),
+        kept: (Arc<dyn Peers>, Arc<AnswerFn>),
     }
 
     fn node(leader: u64, call_timeout: Duration) -> Node {
         let (leadership, seen) = watch::channel(led_by(leader));
-        let transport = Arc::new(Plain);
+        let transport: Arc<dyn Peers> = Arc::new(Plain);
         let (seen, reports) = (LeadershipWatch(seen), ReportReceiver::new(drop));
         let questions = Questions::start(id(1), &transport, seen, call_timeout, reports);
         let delivered = Arc::new(AtomicUsize::new(0));

@@ -41,11 +41,11 @@ impl ReportReceiver {
 }
 
 /// Sends this node's report to `peer`, and returns that of the peer.
-pub(crate) fn ask_for_report<T: Peers>(
-    transport: &T,
+pub(crate) fn ask_for_report(
+    transport: &dyn Peers,
     peer: NodeId,
     own: &PeerReport,
-) -> impl Future<Output = Option<PeerReport>> + use<T> {
+) -> impl Future<Output = Option<PeerReport>> + use<> {
     let asking = transport.ask(peer, Question::LogSummary(own.encode().into()).encode());
     async move { decode(peer, &asking.await.ok()?) }
 }

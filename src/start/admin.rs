@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use kontiki_core::{
     AfterLeaving, ChangeError, ChangeSet, Index, Member, MemberState, NodeId, SnapshotSource,
 };
-use kontiki_grpc::operator::{
+use kontiki_grpc::internal::operator::{
     AppState, Failure, MemberView, NodeState, Operated, PlaceAction, PlacementState, Replication,
     async_trait,
 };

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use kontiki_core::NodeId;
+use kontiki_grpc::internal::Standing;
 use kontiki_grpc::{
-    Config, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerPort, Refused, Standing,
+    Config, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerPort, Refused,
 };
 use kontiki_storage::Recovered;
 use tokio::sync::mpsc;

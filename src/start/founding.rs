@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use kontiki_core::{Change, Membership, NodeId};
-use kontiki_grpc::{Discovered, Found, Standing};
+use kontiki_grpc::Discovered;
+use kontiki_grpc::internal::{Found, Standing};
 use kontiki_storage::is_successor;
 
 use super::Builder;

@@ -4,11 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use kontiki_core::{GroupId, NodeId};
-use kontiki_driver::App;
+use kontiki_driver::{App, Runner};
 
 use super::Builder;
 use super::open::Program;
-use crate::app::{Home, Node, OldEntries};
+use super::opened::HostSettings;
+use crate::app::{Node, typed};
 use crate::error::StartError;
 use crate::host::{Group, Host, HostLimits, OnRemoved, Placement, Started};
 
@@ -66,23 +67,16 @@ impl Builder {
                 "a host cannot have the id {id}; choose one up to {max}"
             )));
         }
-        let limits = self.host_limits;
-        let on_removed = self.on_removed.clone();
-        let placement = self.placement.clone();
+        let settings = HostSettings {
+            factory: Arc::new(start_group),
+            limits: self.host_limits,
+            placement: self.placement.clone(),
+            on_removed: self.on_removed.clone(),
+        };
         let opened = self.open_for(Program::Host).await?;
-        let callers = opened.callers.clone();
-        let mut service = None;
-        let root = Node::launch(root, Home::Own(OldEntries::Removed), |machine| {
-            let (root, host) = opened.load(&machine)?.start_host(
-                machine,
-                Arc::new(start_group),
-                limits,
-                placement,
-                on_removed,
-            )?;
-            service = Some(host);
-            Ok(root)
-        })?;
-        Ok(Host::new(root, service.expect("the root has started"), callers.as_deref()))
+        let machine = Runner::new(root).map_err(StartError::State)?.erase();
+        let started = opened.start_app(typed::of::<R>(), machine, Some(settings))?;
+        let root = Node::new(started.handle, started.service);
+        Ok(Host::new(root, started.host.expect("a host was requested")))
     }
 }

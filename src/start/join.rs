@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use kontiki_core::{Index, Membership, NodeId, RestoreError};
-use kontiki_grpc::{ClusterId, DiscoverError, Discovered, Found, find_groups};
+use kontiki_grpc::internal::{Found, find_groups};
+use kontiki_grpc::{ClusterId, DiscoverError, Discovered};
 use tokio::time::{Instant, sleep};
 
 use super::Builder;

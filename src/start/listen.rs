@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use kontiki_core::{Membership, NodeId};
-use kontiki_grpc::listen_on_platform;
+use kontiki_grpc::internal::listen_on_platform;
 use kontiki_platform::Listener;
 use tokio::time::{Instant, sleep};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use kontiki_core::{GroupId, Index, ReplicaId};
-use kontiki_driver::protocol::{Replica, Use};
-use kontiki_driver::{App, Runner, StateMachine};
+use kontiki_driver::protocol::{AnyApp, Replica, Use};
+use kontiki_driver::{Runner, StateMachine};
 use kontiki_storage::{Identity, SavedGroups, SnapshotError, StateKept, Wal};
 
 use super::Opened;
@@ -48,7 +48,7 @@ impl Opened {
     }
 
     /// Lets an app continue from its saved tables. If they are lost, it fetches them from another member.
-    pub(super) fn load<A: App>(mut self, machine: &Runner<A>) -> Result<Self, StartError> {
+    pub(super) fn load(mut self, machine: &Runner<dyn AnyApp>) -> Result<Self, StartError> {
         let report = self.report;
         let Identity { node_id, incarnation, .. } = self.recovered.identity;
         let disk = Arc::clone(&self.options.disk);

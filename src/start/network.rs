@@ -1,7 +1,8 @@
 //! The settings of a node's connections: its addresses, its port and its certificates.
 
 use kontiki_core::NodeId;
-use kontiki_grpc::{CallerLimits, PeerPort, PeerTls, is_address};
+use kontiki_grpc::internal::is_address;
+use kontiki_grpc::{CallerLimits, PeerPort, PeerTls};
 
 use super::Builder;
 use crate::error::StartError;

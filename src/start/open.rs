@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki_core::{Incarnation, Index, LogPosition, LogStore, Membership, NodeId, RepairTarget};
-use kontiki_grpc::{CallerLimits, Standing};
+use kontiki_grpc::CallerLimits;
+use kontiki_grpc::internal::Standing;
 use kontiki_storage::{
     Archive, Identity, OpenError, Options, Owner, Recovered, StateKept, Wal, is_successor,
 };
@@ -53,7 +54,7 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
     let id = node_id(builder.id)?;
     let mut config = builder.config.config(id)?;
     builder.transport(id)?;
-    builder.check_for(program, config.raft.election_timeout).map_err(StartError::Settings)?;
+    builder.check_for(program, config.raft.election_timeout)?;
     if builder.platform.simulated().is_none() {
         // The program may change its working directory later.
         builder.data_dir = std::path::absolute(&builder.data_dir).unwrap_or(builder.data_dir);
@@ -231,22 +232,21 @@ impl Builder {
 
 impl Builder {
     /// Checks the settings that only some programs may have.
-    fn check_for(&self, program: Program, election_timeout: Duration) -> Result<(), String> {
+    fn check_for(&self, program: Program, election_timeout: Duration) -> Result<(), StartError> {
+        let refuse = |reason: &str| Err(StartError::Settings(reason.to_owned()));
         if let Some(CallerLimits { connections, calls, calls_per_second, call_bytes, .. }) =
             self.caller_limits
         {
             if program == Program::Machine {
-                return Err("serve_callers needs an App or a host; use start or start_host".into());
+                return refuse("serve_callers needs an App or a host; use start or start_host");
             }
             if [connections, calls, calls_per_second, call_bytes].contains(&0) {
-                return Err(
-                    "a limit of callers is zero; raise it, or leave out serve_callers".into()
-                );
+                return refuse("a limit of callers is zero; raise it, or leave out serve_callers");
             }
         }
         match &self.placement {
             Some(placement) if program == Program::Host => placement.validate(election_timeout),
-            Some(_) => Err("placement needs a host; use start_host".into()),
+            Some(_) => refuse("placement needs a host; use start_host"),
             None => Ok(()),
         }
     }

@@ -4,8 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use kontiki_core::{GroupId, Incarnation, LogStore, ReplicaId, SnapshotStore};
-use kontiki_driver::StateMachine;
-use kontiki_grpc::operator::Access;
+use kontiki_driver::protocol::AnyApp;
+use kontiki_driver::sessions::Answer;
+use kontiki_driver::{Runner, StateMachine};
+use kontiki_grpc::internal::operator::Access;
 use kontiki_grpc::{ClusterId, GrpcTransport, HostInbound, Identity, Inbound};
 use kontiki_platform::Platform;
 use kontiki_storage::{Options, Recovered, Wal};
@@ -17,14 +19,15 @@ use super::connect::{Network, pass_on};
 use super::lost_state::usable_groups;
 use super::provisional::Newcomer;
 use super::servers::Servers;
+use crate::app::typed::Typed;
+use crate::app::{Deployment, OldEntries, Service};
 use crate::database::OpenDatabase;
-use crate::engine::Groups;
 use crate::engine::config::Config;
+use crate::engine::erased::AnyMachine;
 use crate::engine::meters::Meters;
-use crate::engine::replica::Facilities;
 use crate::error::StartError;
 use crate::handle::Handle;
-use crate::handle::launch::{self, Parts};
+use crate::handle::launch::{Launch, OpenLog, StartGroups};
 use crate::host::{
     CallerService, Factory, HostGroups, HostLimits, HostService, Hosting, OnRemoved, Placement,
     RootParts, StateFiles,
@@ -43,7 +46,22 @@ const EVENTS_MAX: usize = 256;
 const GROUP_BATCHES_MAX: usize = 16;
 
 /// A node, its meters, and the state of its host.
-type Running<S> = (Handle<<S as StateMachine>::Response>, Meters, Option<Arc<HostService>>);
+type Running<R> = (Handle<R>, Meters, Option<Arc<HostService>>);
+
+/// The parts of a [`Node`](crate::Node), and of its host.
+pub(super) struct StartedApp {
+    pub(super) handle: Handle<Answer>,
+    pub(super) service: Arc<Service>,
+    pub(super) host: Option<Arc<HostService>>,
+}
+
+/// The settings of a host that a node lacks.
+pub(super) struct HostSettings {
+    pub(super) factory: Arc<Factory>,
+    pub(super) limits: HostLimits,
+    pub(super) placement: Option<Placement>,
+    pub(super) on_removed: OnRemoved,
+}
 
 /// A node that has opened its log and bound its address, but does not take part in the group yet.
 #[derive(Debug)]
@@ -101,7 +119,8 @@ impl Opened {
         machine: S,
     ) -> Result<(Handle<S::Response>, Meters), StartError> {
         let access = self.access();
-        self.start_for(machine, Some(access), None, None).map(|(node, meters, _)| (node, meters))
+        self.start_for(AnyMachine::new(machine), Some(access), None, None)
+            .map(|(node, meters, _)| (node, meters))
     }
 
     /// Starts the node like [`start`](Self::start), but without the admin service on its peer port,
@@ -117,7 +136,7 @@ impl Opened {
         self,
         machine: S,
     ) -> Result<Handle<S::Response>, StartError> {
-        self.start_for(machine, None, None, None).map(|(node, ..)| node)
+        self.start_for(AnyMachine::new(machine), None, None, None).map(|(node, ..)| node)
     }
 
     /// Returns the snapshot files beside the log.
@@ -142,19 +161,36 @@ impl Opened {
         machine: S,
         snapshots: Arc<dyn SnapshotStore>,
     ) -> Result<Handle<S::Response>, StartError> {
-        self.start_for(machine, None, None, Some(snapshots)).map(|(node, ..)| node)
+        self.start_for(AnyMachine::new(machine), None, None, Some(snapshots)).map(|(node, ..)| node)
     }
 
-    /// Starts the node, with an admin service for these operators.
-    pub(super) fn start_host<S: StateMachine>(
+    /// Starts the node of an app, or the root of a host.
+    pub(super) fn start_app(
         self,
-        machine: S,
-        factory: Arc<Factory>,
-        limits: HostLimits,
-        placement: Option<Placement>,
-        on_removed: OnRemoved,
-    ) -> Result<(Handle<S::Response>, Arc<HostService>), StartError> {
-        let access = self.access();
+        app: &'static dyn Typed,
+        machine: Runner<dyn AnyApp>,
+        host: Option<HostSettings>,
+    ) -> Result<StartedApp, StartError> {
+        let deployment = Deployment::Node(OldEntries::Removed);
+        let unstarted = Service::prepare(app, machine.view(), deployment);
+        let opened = self.load(&machine)?;
+        let access = opened.access();
+        let callers = opened.callers.clone();
+        let hosting = host.map(|host| opened.hosting(host)).transpose()?;
+        let (handle, _, host) =
+            opened.start_for(AnyMachine::new(machine), Some(access), hosting, None)?;
+        let service = unstarted.start(handle.link());
+        if let Some(host) = &host {
+            host.on_root_started(&service);
+        }
+        if let Some(callers) = callers {
+            callers.on_started(&service, host.as_ref().map(|host| host.local()));
+        }
+        Ok(StartedApp { handle, service, host })
+    }
+
+    fn hosting(&self, settings: HostSettings) -> Result<Hosting, StartError> {
+        let HostSettings { factory, limits, placement, on_removed } = settings;
         let database = self.database.as_ref().expect("the root is an app").database();
         let states = StateFiles::open(
             Arc::clone(&self.options.disk),
@@ -163,9 +199,7 @@ impl Opened {
             on_removed,
         );
         let states = states.map_err(storage_error).map_err(self.report)?;
-        let host = Some(Hosting { factory, limits, placement, states });
-        let (root, _, service) = self.start_for(machine, Some(access), host, None)?;
-        Ok((root, service.expect("a host was requested")))
+        Ok(Hosting { factory, limits, placement, states })
     }
 
     fn root_snapshots(&self) -> Arc<dyn SnapshotStore> {
@@ -180,13 +214,13 @@ impl Opened {
         if self.has_open_admin { Access::Anyone } else { Access::Certified }
     }
 
-    fn start_for<S: StateMachine>(
+    fn start_for<R: Send + 'static>(
         self,
-        machine: S,
+        machine: AnyMachine<R>,
         operators: Option<Access>,
         host: Option<Hosting>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
-    ) -> Result<Running<S>, StartError> {
+    ) -> Result<Running<R>, StartError> {
         let report = self.report;
         self.platform
             .clone()
@@ -194,13 +228,13 @@ impl Opened {
             .map_err(report)
     }
 
-    fn launch<S: StateMachine>(
+    fn launch<R: Send + 'static>(
         self,
-        machine: S,
+        machine: AnyMachine<R>,
         operators: Option<Access>,
         host: Option<Hosting>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
-    ) -> Result<Running<S>, StartError> {
+    ) -> Result<Running<R>, StartError> {
         if host.is_none() && self.log.has_groups() {
             return Err(StartError::Settings(format!(
                 "{} belongs to a host with other groups; start it with start_host",
@@ -245,8 +279,6 @@ impl Opened {
         let maintaining = database.as_ref().map(OpenDatabase::maintain);
         let saved = recovered.into_saved(machine.applied());
         let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
-        let parts =
-            Parts { store: log, snapshots, transport: Arc::clone(&transport), inbox, machine };
         let admin = Arc::new(Admin::new(cluster.0, weak_host));
         if let Some(access) = operators {
             transport.serve_operators(access, admin.clone());
@@ -256,10 +288,9 @@ impl Opened {
         }
         network.port.iter().for_each(|port| transport.mount(port));
         let servers = Servers::start(&transport, network.listeners);
-        let groups = |root: &Facilities| {
-            let groups = setup.map(|setup| HostGroups::start(setup, root)).transpose()?;
-            Ok(groups.map(|groups| Box::new(groups) as Box<dyn Groups>))
-        };
+        let groups = setup.map(|setup| -> StartGroups {
+            Box::new(|root| Ok(Box::new(HostGroups::start(setup, root)?)))
+        });
         let closing = servers.clone().close();
         let close = async move {
             closing.await;
@@ -267,7 +298,18 @@ impl Opened {
                 database.close().await;
             }
         };
-        let node = launch::start_with(config, saved, parts, Wal::persist_groups, groups, close)?;
+        let launch = Launch {
+            config,
+            saved,
+            log: OpenLog::new(log, Wal::persist_groups),
+            snapshots,
+            transport: transport.clone(),
+            inbox,
+            machine,
+            groups,
+            close: Box::pin(close),
+        };
+        let node = launch.start()?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
         if opened.rejoins {

@@ -8,7 +8,8 @@
 use std::time::Duration;
 
 use kontiki_core::{Incarnation, Index, LogPosition, LogStore, NodeId};
-use kontiki_grpc::{Discovered, Found, PeerEvent, Refused, Standing};
+use kontiki_grpc::internal::{Found, Standing};
+use kontiki_grpc::{Discovered, PeerEvent, Refused};
 use kontiki_storage::{Identity, Recovered, Wal, is_successor};
 use tokio::time::sleep;
 

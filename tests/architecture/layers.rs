@@ -1,47 +1,117 @@
-//! The order of the layers in the engine and in the server.
+//! The order of the layers in the engine, the host, the transport, the log and the server.
 
 use std::fs;
 
 use crate::{root, sources};
 
-/// The layers from the top. A layer may use those after it.
-const LAYERS: [&str; 6] = ["routing", "api", "node", "observe", "net", "error"];
-/// The items of `server.rs` that layers may use, because it only exports them from the bottom.
-const EXPORTED: [&str; 1] = ["ServeError"];
+/// A folder whose modules are layers.
+struct Layers {
+    /// The source directory of the crate.
+    source: &'static str,
+    /// The module of the folder. Empty for the root of the crate.
+    folder: &'static str,
+    /// The layers from the top. A layer may use those after it.
+    order: &'static [&'static str],
+    /// The items that layers may name in the folder's own file, because it exports them from the bottom.
+    exported: &'static [&'static str],
+}
 
-/// The modules of the engine from the top. The first three only export the items of others.
-const ENGINE_LAYERS: [&str; 14] = [
-    "former_names",
-    "machine",
-    "tables",
-    "start",
-    "host",
-    "database",
-    "app",
-    "handle",
-    "engine",
-    "peers",
-    "status",
-    "error",
-    "clock",
-    "sync",
-];
+const ENGINE: Layers = Layers {
+    source: "src",
+    folder: "",
+    // The first three only export the items of others.
+    order: &[
+        "former_names",
+        "machine",
+        "tables",
+        "start",
+        "host",
+        "database",
+        "app",
+        "handle",
+        "engine",
+        "peers",
+        "status",
+        "error",
+        "clock",
+        "sync",
+    ],
+    exported: &[],
+};
+
+const HOST: Layers = Layers {
+    source: "src",
+    folder: "host",
+    order: &[
+        "api",
+        "service",
+        "placement",
+        "backup",
+        "remote",
+        "groups",
+        "replicas",
+        "transfer",
+        "table",
+        "cluster",
+        "messages",
+        "files",
+        "error",
+    ],
+    exported: &[],
+};
+
+const TRANSPORT: Layers = Layers {
+    source: "raft-grpc/src",
+    folder: "",
+    order: &[
+        "internal",
+        "transport",
+        "services",
+        "handshake",
+        "peers",
+        "net",
+        "protocol",
+        "config",
+        "stats",
+        "log_limit",
+    ],
+    exported: &[],
+};
+
+const LOG: Layers = Layers {
+    source: "raft-storage/src",
+    folder: "",
+    order: &[
+        "internal",
+        "backup",
+        "wal",
+        "repair",
+        "logs",
+        "snapshots",
+        "files",
+        "format",
+        "error",
+        "options",
+        "disk",
+    ],
+    exported: &[],
+};
+
+const SERVER: Layers = Layers {
+    source: "server/src",
+    folder: "server",
+    order: &["routing", "api", "node", "observe", "net", "error"],
+    exported: &["ServeError"],
+};
 
 #[test]
-fn the_layers_of_the_engine_use_only_those_below() {
-    check("src", "", |module, text| {
-        if let ["lib" | "former_names"] = module {
-            return Vec::new();
-        }
-        let layer = ENGINE_LAYERS.iter().position(|layer| *layer == module[0]);
-        let allowed =
-            &ENGINE_LAYERS[layer.unwrap_or_else(|| panic!("{} is no layer", module[0]))..];
-        let paths = paths(module, &tokens(text)).into_iter();
-        paths
-            .filter(|path| !path.first().is_some_and(|it| allowed.contains(it)))
-            .map(|path| path.join("::"))
-            .collect()
-    });
+fn layers_use_only_those_below() {
+    for layers in [ENGINE, HOST, TRANSPORT, LOG, SERVER] {
+        check(layers.source, layers.folder, |module, text| match module {
+            ["lib" | "former_names"] => Vec::new(),
+            _ => layers.upward_paths(module, text),
+        });
+    }
 }
 
 /// An unbiased `select!` chooses with a generator that no seed controls.
@@ -57,11 +127,6 @@ fn the_engine_and_the_transport_select_in_a_fixed_order() {
                 .collect()
         });
     }
-}
-
-#[test]
-fn the_layers_of_the_server_use_only_those_below() {
-    check("server/src", "server", upward_paths);
 }
 
 /// Fails if `forbidden` finds something in a module below this directory of a crate's source.
@@ -97,21 +162,25 @@ fn upward_paths_are_found_in_every_spelling() {
         ("pub(super) fn f() {} // crate::server::api", &[]),
         ("pub(in crate::server) fn f() {}", &[]),
     ] {
-        assert_eq!(upward_paths(&["server", "node", "lessor"], code), expected, "{code}");
+        assert_eq!(SERVER.upward_paths(&["server", "node", "lessor"], code), expected, "{code}");
     }
 }
 
-/// Returns the items above its layer that the text of a module names.
-fn upward_paths(module: &[&str], text: &str) -> Vec<String> {
-    let layer = LAYERS.iter().position(|layer| *layer == module[1]);
-    let allowed = &LAYERS[layer.unwrap_or_else(|| panic!("{} is no layer", module[1]))..];
-    let is_upward = |path: &Vec<&str>| match path[..] {
-        ["server"] => true,
-        ["server", item, ..] => !allowed.contains(&item) && !EXPORTED.contains(&item),
-        _ => false,
-    };
-    let paths = paths(module, &tokens(text)).into_iter().filter(is_upward);
-    paths.map(|path| path[..path.len().min(2)].join("::")).collect()
+impl Layers {
+    /// Returns the items above its layer that the text of a module names.
+    fn upward_paths(&self, module: &[&str], text: &str) -> Vec<String> {
+        let folder = if self.folder.is_empty() { &[][..] } else { &[self.folder] };
+        let name = module[folder.len()];
+        let layer = self.order.iter().position(|layer| *layer == name);
+        let allowed = &self.order[layer.unwrap_or_else(|| panic!("{name} is no layer"))..];
+        let is_upward = |path: &Vec<&str>| match path.strip_prefix(folder) {
+            Some([]) => true,
+            Some([item, ..]) => !allowed.contains(item) && !self.exported.contains(item),
+            None => false,
+        };
+        let paths = paths(module, &tokens(text)).into_iter().filter(is_upward);
+        paths.map(|path| path[..path.len().min(folder.len() + 1)].join("::")).collect()
+    }
 }
 
 /// Splits code without its comments into words and single signs.

@@ -155,6 +155,23 @@ fn crates_do_not_use_forbidden_apis() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// So `?` works with every call of the crate.
+#[test]
+fn the_general_error_takes_every_public_error_of_the_engine() {
+    let read = |file| fs::read_to_string(file).expect("source files are UTF-8");
+    let code: String = sources(&root().join("src")).iter().map(read).collect();
+    let lists = code.split("error_from!(").skip(1).filter_map(|rest| rest.split(");").next());
+    let converted: BTreeSet<&str> = lists.flat_map(|list| list.split(',')).map(str::trim).collect();
+    let public = code.split("thiserror::Error)]").skip(1).filter_map(|rest| {
+        let item = rest.lines().find(|line| line.contains("enum ") || line.contains("struct "))?;
+        item.strip_prefix("pub ")?.split([' ', '(']).nth(1)
+    });
+    let public: Vec<&str> = public.collect();
+    assert!(public.contains(&"SnapshotError"), "the search finds no errors: {public:?}");
+    let missing: Vec<_> = public.iter().filter(|name| !converted.contains(*name)).collect();
+    assert!(missing.is_empty(), "add these to error_from!: {missing:?}");
+}
+
 #[test]
 fn all_crates_inherit_the_workspace_lints() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the manifest is readable");

@@ -38,6 +38,7 @@ async fn start_errors_keep_their_variants_and_tell_their_causes() {
         (joining(3), "Join", Kind::Removed),
     ];
     for (builder, variant, kind) in cases {
+        #[expect(deprecated, reason = "programs of earlier releases use it")]
         let typed = refusal(builder.clone().typed_errors()).await;
         let has_kind = matches!(typed, StartError::Failed { kind: it, .. } if it == kind);
         assert!(has_kind || kind == Kind::Settings, "{typed:?}");

@@ -65,7 +65,7 @@ impl Prepared {
         let Self { encoded, survey, .. } = self;
         survey.clear();
         let summary = survey.add(0, value)?;
-        let encoding = format.encoding::<A>(&summary);
+        let encoding = format.encoding(A::ENCODING, &summary);
         let original = Original { value, survey, summary, encoding };
         let label = Label { encoding, version: A::VERSION, shape: shape(&survey.digest) }.encode();
         let label = if format == Format::One { &[][..] } else { &label };
@@ -174,7 +174,7 @@ pub(super) fn encode_response<A: App>(
     buffer: &mut Vec<u8>,
 ) -> Result<(), CodecError> {
     let start = buffer.len();
-    let mut encoding = format.encoding::<A>(summary);
+    let mut encoding = format.encoding(A::ENCODING, summary);
     loop {
         buffer.push(if format == Format::One { EXECUTED_IN_FORMAT_1 } else { encoding.tag() });
         let original = Original { value, survey, summary: *summary, encoding };

@@ -32,7 +32,7 @@ impl<T: Serialize> Original<'_, T> {
 
     /// Adds advice to the reason why the value does not come back.
     pub(super) fn refusal<A: App>(&self, reason: impl std::fmt::Display) -> CodecError {
-        refusal::<A>(self.encoding, reason)
+        refusal(self.encoding, A::ENCODING, &reason)
     }
 }
 
@@ -77,9 +77,13 @@ pub(super) fn changed(original: &Survey, decoded: &Survey) -> String {
     }
 }
 
-/// Adds advice to the reason why a value does not come back from this encoding.
-pub(super) fn refusal<A: App>(encoding: Encoding, reason: impl std::fmt::Display) -> CodecError {
-    let advice = match (encoding, A::ENCODING) {
+/// Adds advice to the reason why a value does not come back from an encoding. The app has chosen `own`.
+pub(super) fn refusal(
+    encoding: Encoding,
+    own: Encoding,
+    reason: &dyn std::fmt::Display,
+) -> CodecError {
+    let advice = match (encoding, own) {
         (Encoding::MessagePack, _) => {
             "check that the variants of an `untagged` enum do not overlap, that a skipped value \
              equals the default of its field, and that no flattened key repeats a field"

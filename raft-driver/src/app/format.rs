@@ -8,7 +8,6 @@
 //!
 //! A group moves to the next format when all of its members have reported that they know it.
 
-use super::App;
 use super::digest::{Rules, Summary};
 use crate::codec::Encoding;
 
@@ -31,20 +30,20 @@ impl Format {
         if number < Self::Three as u8 { Self::Two } else { Self::NEWEST }
     }
 
-    /// Returns the encoding of a value.
-    pub(super) fn encoding<A: App>(self, value: &Summary) -> Encoding {
+    /// Returns the encoding of a value of an app that has chosen `own`.
+    pub(super) fn encoding(self, own: Encoding, value: &Summary) -> Encoding {
         match self {
             Self::One => Encoding::Bincode,
             Self::Two if value.has_some_nothing => Encoding::Bincode,
-            Self::Two | Self::Three => A::ENCODING,
+            Self::Two | Self::Three => own,
         }
     }
 
-    /// Returns the rules by which replicas are compared.
-    pub(super) fn comparison<A: App>(self) -> Rules {
+    /// Returns the rules by which replicas of this version are compared.
+    pub(super) fn comparison(self, version: u32) -> Rules {
         match self {
             Self::One | Self::Two => Rules::Format2,
-            Self::Three => Rules::Comparison { version: A::VERSION },
+            Self::Three => Rules::Comparison { version },
         }
     }
 

@@ -13,17 +13,19 @@
 mod stream;
 
 use std::io::{Cursor, Read, Write};
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::App;
+use super::any::{AnyApp, AppType};
 use super::digest::{Digest, Identity, Survey};
 use super::fidelity::{changed, refusal};
 use super::format::Format;
 use super::group::Group;
 use super::runner::Host;
-use crate::codec::{CodecError, Encoding, decode};
+use crate::codec::{CodecError, Encoding, decode_first};
 use crate::sessions::Sessions;
 use crate::tables::Tables;
 use crate::tables::rows::Contents;
@@ -32,13 +34,14 @@ use crate::tables::stream::{Destination, Incoming};
 const MAGIC: [u8; 2] = [0xff, b'K'];
 
 /// The contents of a snapshot.
-pub struct Image<A> {
+pub struct Image<A: ?Sized = dyn AnyApp> {
     pub(super) sessions: Sessions,
     pub(super) group: Group,
-    pub(super) state: A,
+    pub(super) state: Box<dyn AnyApp>,
     pub(super) survey: Survey,
     pub(super) rows: Contents,
     identity: Identity,
+    app: PhantomData<A>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -68,37 +71,38 @@ impl Capture {
     ///
     /// A cheap copy is encoded and checked on other threads while the snapshot is read. Any other
     /// state is encoded now, and checked at the first read.
-    pub(super) fn snapshot<A: App>(
+    pub(super) fn snapshot(
         self,
-        state: &A,
+        state: &dyn AnyApp,
         host: Option<&Arc<dyn Host>>,
     ) -> Result<Box<dyn Read + Send>, CodecError> {
         if let Some(host) = host
-            && let Some(copy) = state.cheap_copy()
+            && let Some(copy) = state.copy_cheaply()
         {
             let threads = Arc::clone(host);
             return Ok(stream::produced(Arc::clone(host), move |into| {
-                let (head, written) = self.head(&copy)?;
+                let (head, written) = self.head(&*copy)?;
                 let encoding = written.encoding;
                 let encoded = stream::produced(threads, move |into| {
                     into.write_all(&head).map_err(CodecError::encoding)?;
-                    encoding.write(&copy, into)
+                    copy.write_to(encoding, into)
                 });
-                written.check::<A>(&mut stream::copying(encoded, into))
+                written.check(&mut stream::copying(encoded, into))
             }));
         }
         let (mut bytes, written) = self.head(state)?;
-        written.encoding.append(state, &mut bytes)?;
-        Ok(stream::checked(bytes, move |mut bytes| written.check::<A>(&mut bytes)))
+        state.append_to(written.encoding, &mut bytes)?;
+        Ok(stream::checked(bytes, move |mut bytes| written.check(&mut bytes)))
     }
 
     /// Returns the bytes before the state.
-    fn head<A: App>(self, state: &A) -> Result<(Vec<u8>, Written), CodecError> {
+    fn head(self, state: &dyn AnyApp) -> Result<(Vec<u8>, Written), CodecError> {
         let Self { sessions, group, first } = self;
         let format = group.format;
         let mut survey = Survey::new(format.fields());
-        let summary = survey.add(0, state)?;
-        let encoding = format.encoding::<A>(&summary);
+        let summary = state.add_to(&mut survey)?;
+        let app = state.app_type();
+        let encoding = format.encoding(app.encoding, &summary);
         let head = if format == Format::One {
             Encoding::Bincode.encode(&sessions)?
         } else {
@@ -106,32 +110,33 @@ impl Capture {
             let changed = survey.digest.used().filter(is_changed);
             let fields = changed.map(|id| (id, survey.path(id).to_owned())).collect();
             let digest = Some(survey.digest.clone());
-            let header = Header { version: A::VERSION, encoding, sessions, group, fields, digest };
+            let header = Header { version: app.version, encoding, sessions, group, fields, digest };
             let header = Encoding::MessagePack.encode(&header)?;
             let len = (header.len() as u64).to_le_bytes();
             [&MAGIC[..], &[format as u8], &len, &header].concat()
         };
-        Ok((head, Written { encoding, survey, identity: summary.identity }))
+        Ok((head, Written { app, encoding, survey, identity: summary.identity }))
     }
 }
 
 /// The state that a snapshot must give back.
 struct Written {
+    app: &'static AppType,
     encoding: Encoding,
     survey: Survey,
     identity: Identity,
 }
 
 impl Written {
-    fn check<A: App>(&self, snapshot: &mut dyn Read) -> Result<(), CodecError> {
-        let reason = match Image::<A>::try_read(snapshot) {
+    fn check(&self, snapshot: &mut dyn Read) -> Result<(), CodecError> {
+        let reason = match self.app.try_read(snapshot) {
             Ok(image) if image.identity == self.identity => return Ok(()),
             Ok(image) => changed(&self.survey, &image.survey),
             Err(Unreadable::Snapshot(error)) => error.0,
             Err(Unreadable::State { problem, .. }) => problem,
         };
         let reason = format!("the state could not be restored from its snapshot: {reason}");
-        Err(refusal::<A>(self.encoding, reason))
+        Err(refusal(self.encoding, self.app.encoding, &reason))
     }
 }
 
@@ -153,49 +158,30 @@ impl From<CodecError> for Unreadable {
 }
 
 impl<A: App> Image<A> {
-    /// Reads a snapshot without rows.
+    /// Calls [`AppType::read_image`].
     ///
     /// # Errors
-    /// The snapshot cannot be decoded, needs a later version, or has data that this release would
-    /// lose.
+    /// See there.
     pub fn read(from: &mut dyn Read) -> Result<Self, CodecError> {
-        Self::try_read(from).map_err(|reason| match reason {
-            Unreadable::Snapshot(error) => error,
-            Unreadable::State { version: None, problem, advice } => {
-                CodecError(format!("{problem}; {advice}"))
-            }
-            Unreadable::State { version: Some(version), problem, advice } => CodecError(format!(
-                "the snapshot was written by version {version}, and this node, which runs version \
-                 {}, cannot restore it: {problem}; {advice}",
-                A::VERSION
-            )),
-        })
+        AppType::of::<A>().read_image(from).map(Image::cast)
     }
 
-    /// Reads a snapshot like a restart, but keeps none of its rows.
+    /// Calls [`AppType::verify_image`].
     ///
     /// # Errors
-    /// See [`read`](Self::read).
+    /// See there.
     pub fn verify(from: &mut dyn Read) -> Result<(), CodecError> {
-        Self::read_with_rows(from, Incoming::new(Destination::Nowhere)).map(drop)
+        AppType::of::<A>().verify_image(from)
     }
+}
 
-    pub(super) fn read_with_rows(
-        from: &mut dyn Read,
-        mut rows: Incoming,
-    ) -> Result<Self, CodecError> {
-        let mut reader = rows.image_in(from);
-        let image =
-            Self::read(&mut reader).map_err(|error| reader.failure.map_or(error, CodecError))?;
-        image.with_rows(rows.finish())
-    }
-
+impl<A: ?Sized> Image<A> {
     /// Adds the rows that came with this image.
     ///
     /// # Errors
     /// The rows do not belong to the state's tables.
     pub fn with_rows(mut self, rows: Contents) -> Result<Self, CodecError> {
-        if self.state.disk_tables().map_or(0, |tables| tables.sum()) != rows.size.sum {
+        if self.state.tables().map_or(0, |tables| tables.sum()) != rows.size.sum {
             return Err(CodecError(
                 "the rows do not belong to the tables of the state; start the release that wrote \
                  them, and keep the name of the field with the `Tables`"
@@ -205,14 +191,61 @@ impl<A: App> Image<A> {
         Ok(Self { rows, ..self })
     }
 
-    fn try_read(from: &mut dyn Read) -> Result<Self, Unreadable> {
+    pub(super) fn cast<B: ?Sized>(self) -> Image<B> {
+        let Self { sessions, group, state, survey, rows, identity, .. } = self;
+        Image { sessions, group, state, survey, rows, identity, app: PhantomData }
+    }
+}
+
+/// Reading snapshots.
+impl AppType {
+    /// Reads a snapshot without rows.
+    ///
+    /// # Errors
+    /// The snapshot cannot be decoded, needs a later version, or has data that this release would
+    /// lose.
+    pub fn read_image(&self, from: &mut dyn Read) -> Result<Image, CodecError> {
+        self.try_read(from).map_err(|reason| match reason {
+            Unreadable::Snapshot(error) => error,
+            Unreadable::State { version: None, problem, advice } => {
+                CodecError(format!("{problem}; {advice}"))
+            }
+            Unreadable::State { version: Some(version), problem, advice } => CodecError(format!(
+                "the snapshot was written by version {version}, and this node, which runs version \
+                 {}, cannot restore it: {problem}; {advice}",
+                self.version
+            )),
+        })
+    }
+
+    /// Reads a snapshot like a restart, but keeps none of its rows.
+    ///
+    /// # Errors
+    /// See [`read_image`](Self::read_image).
+    pub fn verify_image(&self, from: &mut dyn Read) -> Result<(), CodecError> {
+        self.read_with_rows(from, Incoming::new(Destination::Nowhere)).map(drop)
+    }
+
+    pub(super) fn read_with_rows(
+        &self,
+        from: &mut dyn Read,
+        mut rows: Incoming,
+    ) -> Result<Image, CodecError> {
+        let mut reader = rows.image_in(from);
+        let image = self
+            .read_image(&mut reader)
+            .map_err(|error| reader.failure.map_or(error, CodecError))?;
+        image.with_rows(rows.finish())
+    }
+
+    fn try_read(&self, from: &mut dyn Read) -> Result<Image, Unreadable> {
         let mut start = Vec::new();
         from.take(3).read_to_end(&mut start).map_err(CodecError::decoding)?;
         let format = match start.strip_prefix(&MAGIC) {
             Some([2]) => Format::Two,
             Some([3]) => Format::Three,
             _ if start.first() != Some(&MAGIC[0]) => {
-                return Self::read_format_1(Cursor::new(start).chain(from));
+                return self.read_format_1(Cursor::new(start).chain(from));
             }
             _ => {
                 let reason = "the snapshot has a format that this release of Kontiki does not know";
@@ -223,11 +256,11 @@ impl<A: App> Image<A> {
         from.read_exact(&mut len).map_err(CodecError::decoding)?;
         let Header { version, encoding, sessions, mut group, fields, digest } =
             Encoding::MessagePack.read(&mut from.take(u64::from_le_bytes(len)))?;
-        check_version::<A>(group.active_version)?;
+        check_version(self.version, group.active_version)?;
         let refuse =
             |problem, advice| Unreadable::State { version: Some(version), problem, advice };
-        let state: A = encoding.read(from).map_err(|error| {
-            let advice = match (encoding, A::ENCODING) {
+        let state = (self.read)(encoding, from).map_err(|error| {
+            let advice = match (encoding, self.encoding) {
                 (Encoding::MessagePack, _) => ", or give new fields a default",
                 (Encoding::Bincode, Encoding::Bincode) => "; bincode allows no new fields",
                 (Encoding::Bincode, _) => {
@@ -238,18 +271,18 @@ impl<A: App> Image<A> {
             refuse(error.0, format!("start the release that wrote it{advice}"))
         })?;
         group.format = format;
-        let image = Self::of(sessions, group, state)?;
+        let image = Image::of(sessions, group, state)?;
         let survey = &image.survey;
         // Serde has given a default to a field that a later release has removed, with its data.
-        let written = digest.filter(|_| version > A::VERSION);
+        let written = digest.filter(|_| version > self.version);
         if let Some(id) = written.and_then(|it| survey.digest.ids().find(|id| it.lacks(*id))) {
             let problem = format!("it has removed `{}`", survey.path(id));
             return Err(refuse(problem, format!("start version {version} again")));
         }
         // A later release removes a field on purpose. An earlier one loses nothing that was
         // acknowledged if it understands all commands that have led to the state.
-        let may_drop = version < A::VERSION
-            || (version > A::VERSION && image.group.version_of_commands() <= A::VERSION);
+        let may_drop = version < self.version
+            || (version > self.version && image.group.version_of_commands() <= self.version);
         if let Some((_, path)) = fields.iter().find(|(id, _)| !may_drop && survey.digest.lacks(*id))
         {
             let advice = format!(
@@ -261,20 +294,38 @@ impl<A: App> Image<A> {
         Ok(image)
     }
 
-    fn read_format_1(mut from: impl Read) -> Result<Self, Unreadable> {
+    fn read_format_1(&self, mut from: impl Read) -> Result<Image, Unreadable> {
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes).map_err(CodecError::decoding)?;
-        let (sessions, state) = decode(&bytes).map_err(|CodecError(problem)| {
-            Unreadable::State { version: None, problem, advice: CONVERT_FIRST.into() }
+        let decoded = decode_first(&bytes)
+            .and_then(|(sessions, rest)| Ok((sessions, (self.decode)(Encoding::Bincode, rest)?)));
+        let (sessions, state) = decoded.map_err(|CodecError(problem)| Unreadable::State {
+            version: None,
+            problem,
+            advice: CONVERT_FIRST.into(),
         })?;
-        Ok(Self::of(sessions, Group::new(Format::One, 1, 0), state)?)
+        Ok(Image::of(sessions, Group::new(Format::One, 1, 0), state)?)
     }
+}
 
-    fn of(sessions: Sessions, group: Group, mut state: A) -> Result<Self, CodecError> {
-        state.disk_tables().into_iter().for_each(Tables::detach);
+impl Image {
+    fn of(
+        sessions: Sessions,
+        group: Group,
+        mut state: Box<dyn AnyApp>,
+    ) -> Result<Self, CodecError> {
+        state.tables().into_iter().for_each(Tables::detach);
         let mut survey = Survey::new(group.format.fields());
-        let identity = survey.add(0, &state)?.identity;
-        Ok(Self { sessions, group, state, survey, rows: Contents::default(), identity })
+        let identity = state.add_to(&mut survey)?.identity;
+        Ok(Self {
+            sessions,
+            group,
+            state,
+            survey,
+            rows: Contents::default(),
+            identity,
+            app: PhantomData,
+        })
     }
 }
 
@@ -282,14 +333,13 @@ impl<A: App> Image<A> {
 pub(super) const CONVERT_FIRST: &str = "this group still stores its data in bincode, which allows \
     no new fields: first upgrade Kontiki on all members without changing your types";
 
-/// Fails if this release is below the active version.
-pub(super) fn check_version<A: App>(active: u32) -> Result<(), CodecError> {
-    if active <= A::VERSION {
+/// Fails if the version of this release is below the active one.
+pub(super) fn check_version(own: u32, active: u32) -> Result<(), CodecError> {
+    if active <= own {
         return Ok(());
     }
     Err(CodecError(format!(
-        "the group has activated version {active}, but this node runs version {}; start it with \
-         version {active} or later",
-        A::VERSION
+        "the group has activated version {active}, but this node runs version {own}; start it \
+         with version {active} or later"
     )))
 }

@@ -1,4 +1,4 @@
-//! One replica of an [`App`]: applies entries, and tells the engine what to propose next.
+//! One replica of an [`App`](super::App): applies entries, and tells the engine what to propose next.
 
 mod control;
 mod execute;
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use kontiki_core::{Entry, Index, Payload};
 
-use super::App;
+use super::any::{AnyApp, AppType};
 use super::comparison::{Comparison, Naming, Standing};
 use super::digest::{Rules, Survey};
 use super::entry::{Command, Contents, Control};
@@ -43,8 +43,7 @@ const QUICK_BYTES_MAX: usize = 1 << 20;
 const QUICK_STATE_BYTES_MAX: u64 = 16 << 10;
 
 /// The state of an app, and everything that decides whether it may be served.
-pub struct Replica<A> {
-    app: Executor<A>,
+pub struct Replica<A: ?Sized> {
     sessions: Sessions,
     group: Group,
     applied: Index,
@@ -54,7 +53,7 @@ pub struct Replica<A> {
     founding: Option<FirstState>,
     comparison: Comparison,
     /// The copies of the state whose digests are still to be computed, by check.
-    copies: VecDeque<(Index, Rules, A)>,
+    copies: VecDeque<(Index, Rules, Box<dyn AnyApp>)>,
     /// The last check of each node that is known to have its report, unless it was applied. The state
     /// is not compared at other checks before them, so that a replay takes few digests.
     last_reported: BTreeMap<u64, Index>,
@@ -64,7 +63,7 @@ pub struct Replica<A> {
     /// The entry that has founded the group, if this run has applied it.
     founded_at: Index,
     host: Option<Arc<dyn Host>>,
-    home: Option<Box<saving::Home>>,
+    storage: Option<Box<saving::Storage>>,
     /// The index of the last check.
     checked: Index,
     digest_time: Duration,
@@ -74,6 +73,8 @@ pub struct Replica<A> {
     is_news: bool,
     /// True while the engine's own thread is about to apply entries, and must not wait for a reader.
     pub(super) is_reserved: bool,
+    /// The last field, so that the type of its state can be erased.
+    app: Executor<A>,
 }
 
 /// The facts from which the engine decides what to propose, and whether to serve.
@@ -127,7 +128,7 @@ pub struct Overview {
     pub failure: Option<String>,
 }
 
-impl<A> Replica<A> {
+impl<A: ?Sized> Replica<A> {
     /// Returns the state of the app.
     pub fn state(&self) -> &A {
         &self.app.state
@@ -186,9 +187,8 @@ impl<A> Replica<A> {
     }
 }
 
-impl<A: App> Replica<A> {
+impl<A: AnyApp> Replica<A> {
     pub(super) fn new(mut state: A) -> Result<Self, CodecError> {
-        const { assert!(A::VERSION > 0, "versions begin at 1") };
         let rows = saving::adopt(&mut state)?;
         let first = First::of(&state)?;
         Ok(Self {
@@ -216,7 +216,7 @@ impl<A: App> Replica<A> {
             fetched: Index::ZERO,
             founded_at: Index::ZERO,
             host: None,
-            home: None,
+            storage: None,
             checked: Index::ZERO,
             digest_time: Duration::ZERO,
             next_timers_ms: Vec::new(),
@@ -225,6 +225,18 @@ impl<A: App> Replica<A> {
             is_news: true,
             is_reserved: false,
         })
+    }
+}
+
+impl<A: AnyApp + ?Sized> Replica<A> {
+    /// Returns the constants of the app.
+    pub fn app_type(&self) -> &'static AppType {
+        self.app.state.app_type()
+    }
+
+    /// Returns the version of this release of the app.
+    fn version(&self) -> u32 {
+        self.app_type().version
     }
 
     /// Returns the facts that the engine needs.
@@ -274,7 +286,7 @@ impl<A: App> Replica<A> {
         digests.state.truncate(fields_max);
         digests.responses.truncate(fields_max);
         let node = self.comparison.node()?;
-        Some(Control::Report { node, version: A::VERSION, check: check.0, digests })
+        Some(Control::Report { node, version: self.version(), check: check.0, digests })
     }
 
     /// Returns whether these entries cause no work that grows with a large state: no new savepoint,
@@ -428,11 +440,13 @@ impl<A: App> Replica<A> {
 
     /// Notes the time of the next timer, and of those that are due already.
     fn note_timers(&mut self) {
-        let Some(timers) = self.app.state.timers() else { return };
-        let until_ms = timers.times_ms().next().unwrap_or(0).max(self.sessions.clock_ms());
-        let next = || timers.times_ms().take_while(|at_ms| *at_ms <= until_ms).take(FIRED_MAX);
-        if !next().eq(self.next_timers_ms.iter().copied()) {
-            self.next_timers_ms = next().collect();
+        let Some(times_ms) = self.app.state.timer_times_ms() else { return };
+        let mut times_ms = times_ms.peekable();
+        let until_ms = times_ms.peek().copied().unwrap_or(0).max(self.sessions.clock_ms());
+        let next: Vec<_> =
+            times_ms.take_while(|at_ms| *at_ms <= until_ms).take(FIRED_MAX).collect();
+        if next != self.next_timers_ms {
+            self.next_timers_ms = next;
             self.is_news = true;
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use kontiki_core::{Entry, Index};
 
 use super::App;
+use super::any::AnyApp;
 use super::replica::Replica;
 use crate::codec::CodecError;
 use crate::machine::StateMachine;
@@ -17,20 +18,23 @@ use crate::tables::database::URGENT_WEIGHT;
 
 /// A [`StateMachine`] that executes the commands of an [`App`], each once. The response to a frame
 /// of the [sessions](crate::sessions) is a `Result<A::Response, Rejected>` in bincode.
-pub struct Runner<A> {
+pub struct Runner<A: ?Sized> {
     view: View<A>,
+    /// The same replica, through which all of the work is done.
+    erased: View<dyn AnyApp>,
     has_tables: bool,
+    is_quick: bool,
 }
 
 /// Gives readers access to the state. Clones share it.
-pub struct View<A>(Arc<Locked<A>>);
+pub struct View<A: ?Sized>(Arc<Locked<A>>);
 
-struct Locked<A> {
-    replica: RwLock<Replica<A>>,
+struct Locked<A: ?Sized> {
     /// The number of calls of [`View::try_look`] that hold the lock. They may take long.
     reads: AtomicUsize,
     /// The number of times that [`View::look_unless_held_up`] has given up.
     skips: AtomicUsize,
+    replica: RwLock<Replica<A>>,
 }
 
 /// Counts a read until it is dropped, also in a panic.
@@ -57,20 +61,21 @@ pub trait Host: Send + Sync {
     fn now(&self) -> Duration;
 }
 
-impl<A> View<A> {
+impl<A: ?Sized> View<A> {
     /// Calls `read` with the state. Commands wait until it returns.
     pub fn read<T>(&self, read: impl FnOnce(&A) -> T) -> T {
         self.look(|replica| read(replica.state()))
     }
+}
 
+/// The methods with which an engine reaches the replica around the state.
+impl<A: ?Sized> View<A> {
     /// Calls `look` with the replica. Blocks while it is being changed.
-    #[doc(hidden)]
     pub fn look<T>(&self, look: impl FnOnce(&Replica<A>) -> T) -> T {
         look(&self.0.replica.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Calls `look` with the replica, or returns it if the replica is being changed.
-    #[doc(hidden)]
     pub fn try_look<T, F: FnOnce(&Replica<A>) -> T>(&self, look: F) -> Result<T, F> {
         let replica = match self.0.replica.try_read() {
             Ok(replica) => replica,
@@ -102,7 +107,6 @@ impl<A> View<A> {
     }
 
     /// Changes the replica. Blocks while it is being read or changed.
-    #[doc(hidden)]
     pub fn change<T>(&self, change: impl FnOnce(&mut Replica<A>) -> T) -> T {
         with_lock(self.0.replica.write().unwrap_or_else(PoisonError::into_inner), change)
     }
@@ -110,7 +114,7 @@ impl<A> View<A> {
 
 /// Calls `change`, unlocks the replica, and wakes the readers that the lock has turned away. Every
 /// lock for writing must end here.
-fn with_lock<A, T>(
+fn with_lock<A: ?Sized, T>(
     mut replica: RwLockWriteGuard<'_, Replica<A>>,
     change: impl FnOnce(&mut Replica<A>) -> T,
 ) -> T {
@@ -123,19 +127,19 @@ fn with_lock<A, T>(
     result
 }
 
-impl<A> Clone for View<A> {
+impl<A: ?Sized> Clone for View<A> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<A> fmt::Debug for View<A> {
+impl<A: ?Sized> fmt::Debug for View<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("View")
     }
 }
 
-impl<A> fmt::Debug for Runner<A> {
+impl<A: ?Sized> fmt::Debug for Runner<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Runner(applied {})", self.view.look(Replica::applied))
     }
@@ -149,51 +153,84 @@ impl<A: App> Runner<A> {
     pub fn new(state: A) -> Result<Self, CodecError> {
         let replica = Replica::new(state)?;
         let has_tables = replica.has_tables();
-        let locked = Locked { replica: RwLock::new(replica), reads: 0.into(), skips: 0.into() };
-        Ok(Self { view: View(Arc::new(locked)), has_tables })
+        let locked = Locked { reads: 0.into(), skips: 0.into(), replica: RwLock::new(replica) };
+        let locked = Arc::new(locked);
+        let erased = View(Arc::<Locked<A>>::clone(&locked) as _);
+        Ok(Self { view: View(locked), erased, has_tables, is_quick: A::IS_QUICK })
     }
+}
 
+impl<A: ?Sized> Runner<A> {
     /// Returns a view of the state for readers.
     pub fn view(&self) -> View<A> {
         self.view.clone()
     }
+
+    /// Returns a view that is the same type for every app.
+    pub fn erased_view(&self) -> View<dyn AnyApp> {
+        self.erased.clone()
+    }
+
+    /// Returns this state machine as a type that is the same for every app.
+    pub fn erase(self) -> Runner<dyn AnyApp> {
+        let Self { erased, has_tables, is_quick, .. } = self;
+        Runner { view: erased.clone(), erased, has_tables, is_quick }
+    }
 }
 
-impl<A: App> StateMachine for Runner<A> {
+impl<A: AnyApp + ?Sized> StateMachine for Runner<A> {
     type Response = Answer;
     type Error = CodecError;
 
     fn applied(&self) -> Index {
-        self.view.look(Replica::applied)
+        self.erased.look(Replica::applied)
     }
 
     fn durable(&self) -> Option<Index> {
         // The engine's own thread asks this after quick entries, and must not wait for the lock.
-        if self.has_tables { self.view.look(Replica::durable) } else { None }
+        if self.has_tables { self.erased.look(Replica::durable) } else { None }
     }
 
     fn is_quick(&self, entries: &[Entry]) -> bool {
+        self.is_quick && self.erased.reserve_if_quick(entries)
+    }
+
+    fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
+        self.erased.preview(entries);
+    }
+
+    fn apply(&mut self, entries: &[Entry], answers: &mut Vec<Answer>) -> Result<(), CodecError> {
+        self.erased.apply(entries, answers)
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
+        self.erased.snapshot()
+    }
+
+    fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), CodecError> {
+        self.erased.restore(applied, state)
+    }
+}
+
+/// The work of a [`Runner`], which is compiled once.
+impl View<dyn AnyApp> {
+    fn reserve_if_quick(&self, entries: &[Entry]) -> bool {
         // The lock for writing shows that no reader is there, and the reservation keeps it so.
-        let reserve = |replica: &mut Replica<A>| {
+        let reserve = |replica: &mut Replica<dyn AnyApp>| {
             let is_quick = replica.is_quick(entries);
             replica.is_reserved = is_quick && !entries.is_empty();
             is_quick
         };
-        A::IS_QUICK
-            && self.view.0.replica.try_write().is_ok_and(|replica| with_lock(replica, reserve))
+        self.0.replica.try_write().is_ok_and(|replica| with_lock(replica, reserve))
     }
 
-    fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
-        self.view.change(|replica| replica.preview(entries));
+    fn preview(&self, entries: &mut dyn Iterator<Item = Entry>) {
+        self.change(|replica| replica.preview(entries));
     }
 
-    fn apply(
-        &mut self,
-        mut entries: &[Entry],
-        answers: &mut Vec<Answer>,
-    ) -> Result<(), CodecError> {
+    fn apply(&self, mut entries: &[Entry], answers: &mut Vec<Answer>) -> Result<(), CodecError> {
         while !entries.is_empty() {
-            let applied = self.view.advance(|replica| {
+            let applied = self.advance(|replica| {
                 replica.is_reserved = false;
                 replica.apply(entries, answers, URGENT_WEIGHT)
             })?;
@@ -203,10 +240,6 @@ impl<A: App> StateMachine for Runner<A> {
     }
 
     fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
-        self.view.look(Replica::snapshot)
-    }
-
-    fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), CodecError> {
-        self.view.restore(applied, state)
+        self.look(Replica::snapshot)
     }
 }

@@ -7,10 +7,8 @@
 
 use std::sync::Arc;
 
-use super::App;
-use super::digest::{Rules, Survey};
-use super::fidelity::Original;
-use crate::codec::{CodecError, Encoding};
+use super::any::{AnyApp, AppType, Step, attach};
+use crate::codec::CodecError;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 
@@ -22,20 +20,9 @@ const SMALL_STEPS_BYTES_MAX: usize = 8 << 20;
 /// keeps from being freed.
 const COPY_FRACTION: usize = 64;
 
-/// A change of the state.
-#[derive(Clone, Copy)]
-pub(super) enum Step {
-    /// A command was executed.
-    Command(Encoding),
-    /// The first timer was executed.
-    Timer,
-    /// The first timer was dropped, because its command panics.
-    DroppedTimer,
-}
-
 /// An earlier state, and the steps since.
-pub(super) struct Savepoint<A> {
-    state: Saved<A>,
+pub(super) struct Savepoint {
+    state: Saved,
     /// The bytes of all commands.
     commands: Vec<u8>,
     /// Each step with its context, and the end of its bytes.
@@ -48,20 +35,23 @@ pub(super) struct Savepoint<A> {
     rows_bytes: usize,
 }
 
-enum Saved<A> {
-    Copy(A),
-    Encoded(Vec<u8>),
+enum Saved {
+    Copy(Box<dyn AnyApp>),
+    Encoded(&'static AppType, Vec<u8>),
 }
 
-impl<A: App> Savepoint<A> {
+impl Savepoint {
     /// Saves a state whose encoding has about this size, and is known to give it back.
-    pub(super) fn new(state: &A, state_bytes: u64) -> Result<Self, CodecError> {
-        let (state, bytes_max) = match state.cheap_copy() {
+    pub(super) fn new(state: &dyn AnyApp, state_bytes: u64) -> Result<Self, CodecError> {
+        let (state, bytes_max) = match state.copy_cheaply() {
             Some(copy) => (Saved::Copy(copy), state_bytes as usize / COPY_FRACTION),
             None => {
-                let bytes = A::ENCODING.encode(state)?;
+                let bytes = state.encode()?;
                 let len = bytes.len();
-                (Saved::Encoded(bytes), len.max((8 * len).min(SMALL_STEPS_BYTES_MAX)))
+                (
+                    Saved::Encoded(state.app_type(), bytes),
+                    len.max((8 * len).min(SMALL_STEPS_BYTES_MAX)),
+                )
             }
         };
         let bytes_max = bytes_max.max(BYTES_MIN);
@@ -96,14 +86,14 @@ impl<A: App> Savepoint<A> {
 
     /// Saves the current state if the steps have reached their limit.
     #[inline]
-    pub(super) fn renew(&mut self, state: &A, state_bytes: u64) {
+    pub(super) fn renew(&mut self, state: &dyn AnyApp, state_bytes: u64) {
         if !self.has_room(0) {
             self.save(state, state_bytes);
         }
     }
 
     #[cold]
-    fn save(&mut self, state: &A, state_bytes: u64) {
+    fn save(&mut self, state: &dyn AnyApp, state_bytes: u64) {
         match Self::new(state, state_bytes).and_then(|new| new.checked(state)) {
             Ok(savepoint) => {
                 // Use the memory of the steps again.
@@ -124,37 +114,31 @@ impl<A: App> Savepoint<A> {
     }
 
     /// Fails unless the saved state would come back as `value`.
-    fn checked(self, value: &A) -> Result<Self, CodecError> {
-        if let Saved::Encoded(bytes) = &self.state {
-            let survey = &Survey::without_paths(Rules::Fields);
-            let summary = survey.summarize(value)?;
-            let original = Original { value, survey, summary, encoding: A::ENCODING };
-            original.check::<A>(&A::ENCODING.decode(bytes)?)?;
+    fn checked(self, value: &dyn AnyApp) -> Result<Self, CodecError> {
+        if let Saved::Encoded(_, bytes) = &self.state {
+            value.check_encoded(bytes)?;
         }
         Ok(self)
     }
 
     /// Returns the state after the last step.
-    pub(super) fn rebuild(&self) -> Result<A, CodecError> {
-        let mut state: A = match &self.state {
-            Saved::Copy(copy) => copy.cheap_copy().ok_or_else(|| {
+    pub(super) fn rebuild(&self) -> Result<Box<dyn AnyApp>, CodecError> {
+        let mut state = match &self.state {
+            Saved::Copy(copy) => copy.copy_cheaply().ok_or_else(|| {
                 CodecError("`cheap_copy` returns `None` for a copy; return `Some` always".into())
             })?,
-            Saved::Encoded(bytes) => A::ENCODING.decode(bytes)?,
+            Saved::Encoded(app, bytes) => (app.decode)(app.encoding, bytes)?,
         };
-        self.rows.iter().for_each(|rows| rows.undo());
-        attach(&mut state, self.rows.as_ref());
+        if let Some(rows) = &self.rows {
+            rows.undo();
+            attach(&mut *state, rows);
+        }
         let mut start = 0;
         for (step, context, end) in &self.steps {
-            let command = match step {
-                Step::Command(encoding) => Some(encoding.decode(&self.commands[start..*end])?),
-                Step::Timer => pop_timer(&mut state, context),
-                Step::DroppedTimer => pop_timer(&mut state, context).and(None),
-            };
-            if let Some(command) = command {
-                state.apply(context, command);
-                attach(&mut state, self.rows.as_ref());
-                self.rows.as_deref().map(Rows::end_command);
+            let is_executed = state.repeat(*step, context, &self.commands[start..*end])?;
+            if is_executed && let Some(rows) = &self.rows {
+                attach(&mut *state, rows);
+                rows.end_command();
             }
             start = *end;
         }
@@ -166,15 +150,4 @@ impl<A: App> Savepoint<A> {
             + self.commands.len()
             + self.steps.len() * size_of::<(Step, Context, usize)>()
     }
-}
-
-/// Removes the first timer if it is due.
-pub(super) fn pop_timer<A: App>(state: &mut A, context: &Context) -> Option<A::Command> {
-    state.timers()?.pop_due(context.time)
-}
-
-/// Connects a state with the rows of its replica. Panics if its tables have other contents.
-pub(super) fn attach<A: App>(state: &mut A, rows: Option<&Arc<Rows>>) {
-    let is_attached = rows.is_none_or(|rows| state.disk_tables().is_some_and(|it| it.attach(rows)));
-    assert!(is_attached, "the `Tables` of the state were replaced; remove their rows instead");
 }

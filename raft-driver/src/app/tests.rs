@@ -176,7 +176,8 @@ fn a_command_whose_panic_does_not_repeat_is_executed() {
 
 #[test]
 fn a_savepoint_is_bounded_by_the_size_of_the_state() {
-    use savepoint::{BYTES_MIN, Savepoint, Step};
+    use any::Step;
+    use savepoint::{BYTES_MIN, Savepoint};
     let mut state = Numbers::default();
     let mut savepoint = Savepoint::new(&state, 0).expect("encodable");
     let (context, append) = (Context::default(), encoded(&Command::Append(1)));
@@ -186,5 +187,5 @@ fn a_savepoint_is_bounded_by_the_size_of_the_state() {
         savepoint.renew(&state, 0);
         assert!(savepoint.len_bytes() <= BYTES_MIN);
     }
-    assert_eq!(savepoint.rebuild().expect("decodable").numbers, state.numbers);
+    assert_eq!(savepoint.rebuild().expect("decodable").typed::<Numbers>().numbers, state.numbers);
 }

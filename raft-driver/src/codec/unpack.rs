@@ -69,6 +69,21 @@ enum Head {
     Extension(i8, u32),
 }
 
+enum Scalar {
+    Bool(bool),
+    U8(u8),
+    U16(u16),
+    U32(u32),
+    U64(u64),
+    I8(i8),
+    I16(i16),
+    I32(i32),
+    I64(i64),
+    F32(f32),
+    F64(f64),
+    Reserved,
+}
+
 /// Text or bytes, which last as long as the source, or until the next read.
 enum Data<'de, 'a> {
     Lasting(&'de [u8]),
@@ -175,25 +190,46 @@ impl<'de> Unpacker<'de> {
         data.ok_or_else(|| CodecError::decoding(io::ErrorKind::UnexpectedEof))
     }
 
+    /// Reads a number or a boolean. Unlike [`scalar`](Self::scalar), this is not compiled for each visitor.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn read_scalar(&mut self, marker: Marker) -> Result<Scalar, CodecError> {
+        let source = &mut self.source;
+        Ok(match marker {
+            Marker::False => Scalar::Bool(false),
+            Marker::True => Scalar::Bool(true),
+            Marker::FixPos(value) => Scalar::U8(value),
+            Marker::FixNeg(value) => Scalar::I8(value),
+            Marker::U8 => Scalar::U8(u8::from_be_bytes(source.array()?)),
+            Marker::U16 => Scalar::U16(u16::from_be_bytes(source.array()?)),
+            Marker::U32 => Scalar::U32(u32::from_be_bytes(source.array()?)),
+            Marker::U64 => Scalar::U64(u64::from_be_bytes(source.array()?)),
+            Marker::I8 => Scalar::I8(i8::from_be_bytes(source.array()?)),
+            Marker::I16 => Scalar::I16(i16::from_be_bytes(source.array()?)),
+            Marker::I32 => Scalar::I32(i32::from_be_bytes(source.array()?)),
+            Marker::I64 => Scalar::I64(i64::from_be_bytes(source.array()?)),
+            Marker::F32 => Scalar::F32(f32::from_be_bytes(source.array()?)),
+            Marker::F64 => Scalar::F64(f64::from_be_bytes(source.array()?)),
+            _ => Scalar::Reserved,
+        })
+    }
+
     #[inline]
     fn scalar<V: Visitor<'de>>(&mut self, marker: Marker, visitor: V) -> Visited<'de, V> {
-        let source = &mut self.source;
-        match marker {
-            Marker::False => visitor.visit_bool(false),
-            Marker::True => visitor.visit_bool(true),
-            Marker::FixPos(value) => visitor.visit_u8(value),
-            Marker::FixNeg(value) => visitor.visit_i8(value),
-            Marker::U8 => visitor.visit_u8(u8::from_be_bytes(source.array()?)),
-            Marker::U16 => visitor.visit_u16(u16::from_be_bytes(source.array()?)),
-            Marker::U32 => visitor.visit_u32(u32::from_be_bytes(source.array()?)),
-            Marker::U64 => visitor.visit_u64(u64::from_be_bytes(source.array()?)),
-            Marker::I8 => visitor.visit_i8(i8::from_be_bytes(source.array()?)),
-            Marker::I16 => visitor.visit_i16(i16::from_be_bytes(source.array()?)),
-            Marker::I32 => visitor.visit_i32(i32::from_be_bytes(source.array()?)),
-            Marker::I64 => visitor.visit_i64(i64::from_be_bytes(source.array()?)),
-            Marker::F32 => visitor.visit_f32(f32::from_be_bytes(source.array()?)),
-            Marker::F64 => visitor.visit_f64(f64::from_be_bytes(source.array()?)),
-            _ => Err(de::Error::invalid_type(Unexpected::Other("a reserved byte"), &visitor)),
+        match self.read_scalar(marker)? {
+            Scalar::Bool(value) => visitor.visit_bool(value),
+            Scalar::U8(value) => visitor.visit_u8(value),
+            Scalar::U16(value) => visitor.visit_u16(value),
+            Scalar::U32(value) => visitor.visit_u32(value),
+            Scalar::U64(value) => visitor.visit_u64(value),
+            Scalar::I8(value) => visitor.visit_i8(value),
+            Scalar::I16(value) => visitor.visit_i16(value),
+            Scalar::I32(value) => visitor.visit_i32(value),
+            Scalar::I64(value) => visitor.visit_i64(value),
+            Scalar::F32(value) => visitor.visit_f32(value),
+            Scalar::F64(value) => visitor.visit_f64(value),
+            Scalar::Reserved => {
+                Err(de::Error::invalid_type(Unexpected::Other("a reserved byte"), &visitor))
+            }
         }
     }
 

@@ -77,7 +77,6 @@ impl<W> Driver<W> {
     }
 
     /// Handles a state machine that has become durable up to `index` since its last batch.
-    #[doc(hidden)]
     pub fn on_durable(&mut self, now: Instant, index: Index, work: &mut Work<W>) {
         self.snapshots.on_durable(Some(index));
         self.follow_up(now, work);

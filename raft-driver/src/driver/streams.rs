@@ -6,7 +6,6 @@ use super::snapshots::SnapshotRequest;
 use super::{Driver, Work};
 
 /// The calls of the engine, which are not a stable API.
-#[doc(hidden)]
 impl<W> Driver<W> {
     /// Lets [`SnapshotJob::Send`](super::SnapshotJob::Send) ask for a stream where no file is needed.
     #[must_use]

@@ -13,7 +13,6 @@ const ACTIVATE: &[u8] = b"\xf5Kactivate";
 
 impl Sessions {
     /// Returns the entry that activates a version, unless a later one is active.
-    #[doc(hidden)]
     pub fn activation(version: u32) -> Bytes {
         [ACTIVATE, &version.to_le_bytes()].concat().into()
     }

@@ -11,10 +11,9 @@ use std::ops::{
 /// tuple of up to four of them. Rows are in the order of `Ord`. Do not implement it yourself.
 pub trait Key: Sized {
     /// A number that tells the types apart.
-    #[doc(hidden)]
     const TYPE: u64;
 
-    #[doc(hidden)]
+    /// Takes a key from the beginning of `bytes`.
     fn decode(bytes: &mut &[u8]) -> Option<Self>;
 }
 
@@ -22,14 +21,12 @@ pub trait Key: Sized {
 /// implement it yourself.
 pub trait AsKey<K> {
     /// Returns `bytes` followed by the key.
-    #[doc(hidden)]
     fn after(&self, bytes: Vec<u8>) -> Vec<u8>;
 }
 
 /// A range of keys, such as `..`, `"a".."b"`, or a pair of [`Bound`]s. Do not implement it yourself.
 pub trait KeyRange<K> {
     /// Returns the encoded range in the table with this prefix.
-    #[doc(hidden)]
     fn within(&self, prefix: &[u8]) -> Range<Vec<u8>>;
 }
 

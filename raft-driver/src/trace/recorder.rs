@@ -263,12 +263,16 @@ fn of_write(write: &Write) -> Persist {
 
 /// Identifies an entry by its position and checksum. Equal entries have equal marks.
 fn mark(entry: &Entry) -> EntryMark {
+    let of = |kind: &[u8], bytes: &[u8]| {
+        let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+        digest.update(kind);
+        digest.update(bytes);
+        digest.finalize() as u32
+    };
     let checksum = match &entry.payload {
-        Payload::Empty => crc32c::crc32c(b"e"),
-        Payload::Command(bytes) => crc32c::crc32c_append(crc32c::crc32c(b"c"), bytes),
-        Payload::Membership(membership) => {
-            crc32c::crc32c_append(crc32c::crc32c(b"m"), &membership.encode())
-        }
+        Payload::Empty => of(b"e", &[]),
+        Payload::Command(bytes) => of(b"c", bytes),
+        Payload::Membership(membership) => of(b"m", &membership.encode()),
     };
     EntryMark(entry.index.0, entry.term.0, checksum)
 }

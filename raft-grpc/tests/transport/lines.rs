@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::select_all;
 use kontiki_core::{Change, Index, Membership};
-use kontiki_grpc::line::{CallerTransport, LineError};
+use kontiki_grpc::internal::calls::{CallError, CallerTransport};
 use kontiki_grpc::{CallerLimits, Config};
 use tokio::sync::Barrier;
 use tokio::time::{sleep, timeout};
@@ -56,9 +56,9 @@ async fn all_callers_together_have_64_mib_in_flight() {
     let batch = Bytes::from_static(&[1]);
     for (request, count, first_end) in [
         (&mebibyte, 64, Ok(Bytes::new())),
-        (&mebibyte, 65, Err(LineError::Busy)),
+        (&mebibyte, 65, Err(CallError::Busy)),
         (&batch, 16, Ok(Bytes::new())),
-        (&batch, 17, Err(LineError::Busy)),
+        (&batch, 17, Err(CallError::Busy)),
     ] {
         let (_node, callers) = start(count, Bytes::new()).await;
         let calls = callers.iter().cycle().take(count);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kontiki_core::{Change, ChangeSet, Index, NodeId, SnapshotSource};
 use kontiki_grpc::Config;
-use kontiki_grpc::operator::{
+use kontiki_grpc::internal::operator::{
     Access, BackupRequest, Failure, NodeState, Operated, OperatorClient, async_trait,
     change_request,
 };

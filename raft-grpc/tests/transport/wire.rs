@@ -9,7 +9,8 @@ use kontiki_core::{
     Envelope, GroupId, HostMessage, Incarnation, Index, Instant, LogPosition, Membership, Message,
     NewMember, NodeId, Payload, Refusal, RequestId, Requests, Round, Term, TransferError,
 };
-use kontiki_grpc::{DecodeError, wire};
+use kontiki_grpc::DecodeError;
+use kontiki_grpc::internal::wire;
 use proptest::collection::vec;
 use proptest::prelude::*;
 

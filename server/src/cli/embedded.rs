@@ -4,7 +4,7 @@
 //! executing it, and the command then uses a [`Group`].
 
 use kontiki::kontiki_core::ChangeSet;
-use kontiki::kontiki_grpc::operator::{
+use kontiki::kontiki_grpc::internal::operator::{
     BackupPart, BackupRequest, InspectRequest, NodeState, OperatorClient, PlaceAction,
     PlaceRequest, PlacementState, ReplaceRequest, TransferRequest, change_request,
 };

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use kontiki::kontiki_grpc::operator::PlaceAction;
+use kontiki::kontiki_grpc::internal::operator::PlaceAction;
 
 use super::embedded::Group;
 use super::{Connect, Failure, block_on, show};

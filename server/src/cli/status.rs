@@ -13,7 +13,7 @@ use crate::admin::Admin;
 use crate::proto::etcdserverpb::StatusResponse;
 use crate::proto::kontiki::{InspectResponse, InspectedMember, Progress};
 use clap::Args;
-use kontiki::kontiki_grpc::operator::NodeState;
+use kontiki::kontiki_grpc::internal::operator::NodeState;
 use kontiki_client::{Client, ClientError, ClientUrl};
 use serde_json::json;
 

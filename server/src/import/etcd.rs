@@ -21,6 +21,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::bolt::{Bolt, BoltError, Row};
+use crate::checksum::{crc32c, crc32c_append};
 use crate::proto::authpb::{self, Permission};
 use crate::proto::kontiki::{AuthState, User};
 use crate::proto::mvccpb::KeyValue;
@@ -282,12 +283,12 @@ fn correct(permission: &mut Permission) -> bool {
 /// Of the versions up to the compacted revision, it covers only those that are still the newest of
 /// their key, however far the deletion of the others is.
 fn hash(bolt: &Bolt, compacted: i64, live: &LiveKeys) -> io::Result<u32> {
-    let mut hash = crc32c::crc32c(b"key");
+    let mut hash = crc32c(b"key");
     for row in rows(bolt, "key") {
         let row = row?;
         let change = change(&row)?;
         if change.revision > compacted || live.is_newest(&change) {
-            let append = |hash, bytes: &Bytes| crc32c::crc32c_append(hash, bytes);
+            let append = |hash, bytes: &Bytes| crc32c_append(hash, bytes);
             hash = append(append(hash, &row.key), &row.value);
         }
     }

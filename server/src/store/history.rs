@@ -6,6 +6,7 @@
 use super::error::StoreError;
 use super::format::{Change, Revision};
 use super::state::State;
+use crate::checksum::crc32c_append;
 
 /// Iterates over the changes that compaction keeps, oldest first.
 pub(super) struct History {
@@ -69,5 +70,5 @@ impl Iterator for History {
 
 /// Adds a change and its revision to the checksum of a history.
 pub(super) fn append_hash(hash: u32, change: &Change, row: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c_append(hash, &change.at.row()), row)
+    crc32c_append(crc32c_append(hash, &change.at.row()), row)
 }

@@ -16,6 +16,7 @@ use super::error::{Failure, KvError, StoreError};
 use super::span::Span;
 use super::state::{NEWEST, State};
 use super::write::{Writer, header};
+use crate::checksum::crc32c_append;
 use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeResponse};
 use crate::proto::kontiki::{Lease as Wire, LeaseCheckpoint, LeaseRevoke};
 
@@ -167,6 +168,6 @@ pub(super) fn hash(leases: &Leases) -> u32 {
     leases.iter().fold(0, |hash, (id, lease)| {
         let granted_at = lease.granted_at.0.cast_signed();
         let numbers = [*id, lease.ttl, lease.remaining, granted_at];
-        numbers.iter().fold(hash, |hash, n| crc32c::crc32c_append(hash, &n.to_be_bytes()))
+        numbers.iter().fold(hash, |hash, n| crc32c_append(hash, &n.to_be_bytes()))
     })
 }

@@ -16,6 +16,7 @@ use bytes::{Buf, BufMut};
 
 use super::error::StoreError;
 use super::fault::At;
+use crate::checksum::crc32c;
 
 const FILE: &str = "seal";
 
@@ -31,7 +32,7 @@ impl Seal {
             bytes => bytes.at(&path)?,
         };
         let content = bytes.split_last_chunk();
-        let content = content.filter(|(rest, sum)| crc32c::crc32c(rest).to_be_bytes() == **sum);
+        let content = content.filter(|(rest, sum)| crc32c(rest).to_be_bytes() == **sum);
         let pairs = content.map_or(&[][..], |(rest, _)| rest).chunks_exact(16);
         Ok(Self(pairs.map(|mut pair| (pair.get_u64(), pair.get_u64())).collect()))
     }
@@ -43,7 +44,7 @@ impl Seal {
             bytes.put_u64(*id);
             bytes.put_u64(*version);
         }
-        bytes.put_u32(crc32c::crc32c(&bytes));
+        bytes.put_u32(crc32c(&bytes));
         let path = store.join(FILE);
         let file = File::options().write(true).create(true).truncate(false).open(&path);
         file.and_then(|file| file.write_all_at(&bytes, 0)).at(&path)

@@ -30,6 +30,7 @@ use super::base::Base;
 use super::error::StoreError;
 use super::flusher::Shared;
 use super::tables::Tables;
+use crate::checksum::crc32c_append;
 use receive::{Receiver, Transfer};
 
 /// The snapshot store of a node. Clones share it. The store cannot be reopened until the last one is
@@ -186,7 +187,7 @@ impl SnapshotSource for Received {
 impl Sum {
     fn add(&mut self, bytes: &[u8]) {
         self.len_bytes += bytes.len() as u64;
-        self.check = crc32c::crc32c_append(self.check, bytes);
+        self.check = crc32c_append(self.check, bytes);
     }
 }
 

@@ -11,6 +11,7 @@ use super::format::{INLINE_BYTES_MAX, Value, Version};
 use super::snapshot::Outgoing;
 use super::span::Span;
 use super::state::{NEWEST, State};
+use crate::checksum::crc32c_append;
 
 /// The state of the store after one log entry. It stays readable while further entries are applied.
 ///
@@ -61,11 +62,11 @@ fn append_version(hash: u32, key: &[u8], version: &Version) -> u32 {
         .map(i64::cast_unsigned)
         .into_iter()
         .chain(lengths);
-    let hash = numbers.fold(hash, |hash, n| crc32c::crc32c_append(hash, &n.to_be_bytes()));
-    let hash = crc32c::crc32c_append(hash, key);
+    let hash = numbers.fold(hash, |hash, n| crc32c_append(hash, &n.to_be_bytes()));
+    let hash = crc32c_append(hash, key);
     match value {
         Value::Loaded(value) | Value::InBlock(value) if value.len() <= INLINE_BYTES_MAX => {
-            crc32c::crc32c_append(hash, value)
+            crc32c_append(hash, value)
         }
         Value::Loaded(_) | Value::InBlock(_) | Value::Unloaded(_) => hash,
     }

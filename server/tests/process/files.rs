@@ -37,7 +37,7 @@ pub(crate) fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 /// Changes the format number of a file to 999, as if a newer version had written it.
 pub(crate) fn make_newer(bytes: &mut [u8]) {
     bytes[8..12].copy_from_slice(&999_u32.to_le_bytes());
-    let check = crc32c::crc32c(&bytes[..12]).to_le_bytes();
+    let check = crc_fast::crc32_iscsi(&bytes[..12]).to_le_bytes();
     bytes[12..16].copy_from_slice(&check);
 }
 

@@ -64,7 +64,9 @@ pub(crate) fn digest(reader: &StoreReader) -> Result<u32, Failure> {
     let single = (0..KEYS).step_by(5).map(|at| RangeRequest { key: key(at), ..Default::default() });
     for request in [all, oldest].into_iter().chain(single) {
         let response = reader.range(&Caller::Anonymous, &request)?;
-        digest = crc32c::crc32c_append(digest, &response.encode_to_vec());
+        digest = crc_fast::crc32_iscsi(
+            &[&u32::to_le_bytes(digest)[..], &response.encode_to_vec()].concat(),
+        );
     }
     Ok(digest)
 }

@@ -4,19 +4,20 @@ use std::io::{self, Read};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, TryGetError};
 use kontiki_core::{Index, NodeId};
-use kontiki_driver::App;
-use kontiki_driver::protocol::{Image, Incoming, Remedy, Standing};
+use kontiki_driver::codec::CodecError;
+use kontiki_driver::protocol::{Incoming, Remedy, Standing};
 use kontiki_driver::transfer::{PATIENCE, Window, checksum};
+use tokio::task::JoinError;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::source::granted;
+use super::source::{Refused, granted};
 use crate::app::service::{Facts, Service};
 use crate::engine::link::Request;
-use crate::peers::QUESTION_BYTES_MAX;
-use crate::peers::transfer::{self, Asked, Chunks};
+use crate::peers::transfer::{self, Asked, Chunks, Stalled};
 use crate::peers::wire::ReplicaQuestion;
+use crate::peers::{AskError, QUESTION_BYTES_MAX};
 
 /// The pause after no member has sent its state.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -26,13 +27,38 @@ const RESUME_AFTER: Duration = Duration::from_millis(250);
 /// would give wrong answers after every repair.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
 
-impl<A: App> Service<A> {
+/// The reason why the state of a peer was not installed.
+#[derive(Debug, thiserror::Error)]
+enum NotFetched {
+    #[error(transparent)]
+    Connection(#[from] AskError),
+    #[error(transparent)]
+    Stalled(#[from] Stalled),
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    #[error("the peer's answer is too short")]
+    Short(#[from] TryGetError),
+    #[error("a chunk has a wrong checksum")]
+    Checksum,
+    #[error("the leader's snapshot has repaired this replica meanwhile")]
+    Needless,
+    #[error("{0}")]
+    Rows(String),
+    #[error(transparent)]
+    State(#[from] CodecError),
+    #[error(transparent)]
+    Thread(#[from] io::Error),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+}
+
+impl Service {
     /// Repairs this replica whenever it has diverged.
     pub(super) async fn repair(&self) {
         let mut earliest = Instant::now();
         loop {
             let reason = self.until(|facts| facts.serving()?.err()).await;
-            tracing::error!(reason, "this node has diverged, and does not serve");
+            tracing::error!(%reason, "this node has diverged, and does not serve");
             if self.link.fencing_token().is_some() {
                 // Ignore the error: a diverged leader still orders the commands of the others.
                 let _ = self.link.transfer_leadership(None).await;
@@ -58,12 +84,12 @@ impl<A: App> Service<A> {
 
     /// Returns whether the state of a member was installed.
     async fn fetch_from_any(&self) -> bool {
-        let _place = self.link.fetching.acquire().await;
+        let _permit = self.link.fetching.acquire().await;
         for member in self.peers() {
             if remedy_of(&self.facts.borrow()).is_none() {
                 break;
             }
-            let peer = self.home.process_of(member);
+            let peer = self.deployment.process_of(member);
             // The fetched state must have all entries that this replica applies, so it applies no more.
             let Some(at_least) = self.link.hold_entries().await else { break };
             let fetched = self.fetch(member, at_least).await;
@@ -74,26 +100,27 @@ impl<A: App> Service<A> {
                     self.publish().await;
                     return true;
                 }
-                Err(reason) => tracing::debug!(%peer, reason, "cannot fetch the state"),
+                Err(reason) => tracing::debug!(%peer, %reason, "cannot fetch the state"),
             }
         }
         false
     }
 
-    async fn fetch(&self, peer: NodeId, at_least: Index) -> Result<(), String> {
+    async fn fetch(&self, peer: NodeId, at_least: Index) -> Result<(), NotFetched> {
         let begin = ReplicaQuestion::BeginFetch(at_least);
         let begun = self.link.questions.ask_replica(peer, &begin).await;
-        let mut begun = granted(begun.map_err(|error| error.to_string())?)?;
-        let index = begun.try_get_u64_le().map_err(|it| it.to_string())?;
+        let mut begun = granted(begun?)?;
+        let index = begun.try_get_u64_le()?;
         let (protocol, chunks_max) = match begun[..] {
             [] => (Protocol::Parts, 1),
             [chunks_max] => (Protocol::Chunks, chunks_max),
             [chunks_max, ..] => (Protocol::CheckedChunks, chunks_max),
         };
         let (sender, parts) = mpsc::sync_channel(2);
-        let decode = move || Image::read(&mut Parts { parts, current: Bytes::new() });
+        let app = self.app.constants();
+        let decode = move || app.read_image(&mut Parts { parts, current: Bytes::new() });
         let decoder = kontiki_platform::spawn_pipe_thread("kontiki-decode", decode);
-        let decoder = decoder.map_err(|it| it.to_string())?;
+        let decoder = decoder?;
         let mut rows = Some(self.look(|replica| replica.incoming()).await);
         let fetch = Fetch {
             rows: &mut rows,
@@ -109,7 +136,7 @@ impl<A: App> Service<A> {
             biased;
             downloaded = fetch.download(chunks_max.into()) => downloaded,
             () = self.until(|facts| remedy_of(facts).is_none().then_some(())) => {
-                return Err("the leader's snapshot has repaired this replica meanwhile".to_owned());
+                return Err(NotFetched::Needless);
             }
         };
         let install = self.blocking(move |view| {
@@ -117,7 +144,7 @@ impl<A: App> Service<A> {
             let image = image.with_rows(rows.map(Incoming::finish).unwrap_or_default())?;
             view.advance(|replica| Ok(replica.repair(Index(index), image)))?
         });
-        install.await?.map_err(|error| downloaded.err().unwrap_or_else(|| error.to_string()))
+        install.await?.map_err(|error| downloaded.err().unwrap_or(error.into()))
     }
 }
 
@@ -132,8 +159,8 @@ enum Protocol {
 }
 
 /// Passes the chunks of a peer's state to the decoder.
-struct Fetch<'a, A> {
-    service: &'a Service<A>,
+struct Fetch<'a> {
+    service: &'a Service,
     peer: NodeId,
     decoder: mpsc::SyncSender<Bytes>,
     /// Takes the rows out of the chunks. `None` while it does so, and after an error.
@@ -145,13 +172,13 @@ struct Fetch<'a, A> {
 
 /// The end of one attempt at a transfer.
 enum End {
-    Ended(Result<(), String>),
+    Ended(Result<(), NotFetched>),
     /// The chunks in flight are lost.
-    Interrupted(String),
+    Interrupted(NotFetched),
 }
 
-impl<A: App> Fetch<'_, A> {
-    async fn download(mut self, chunks_max: usize) -> Result<(), String> {
+impl Fetch<'_> {
+    async fn download(mut self, chunks_max: usize) -> Result<(), NotFetched> {
         let can_resume = self.protocol == Protocol::CheckedChunks;
         let result = loop {
             let offset = self.received;
@@ -176,17 +203,17 @@ impl<A: App> Fetch<'_, A> {
     }
 }
 
-impl<A: App> Chunks for Fetch<'_, A> {
+impl Chunks for Fetch<'_> {
     /// A chunk and whether it is the last, or the peer's refusal.
-    type Answer = Result<(Bytes, bool), String>;
-    type Error = String;
+    type Answer = Result<(Bytes, bool), Refused>;
+    type Error = NotFetched;
     type End = End;
 
     async fn ask(
         &mut self,
         offset: u64,
         len: usize,
-    ) -> Result<Option<Asked<Self::Answer, String>>, End> {
+    ) -> Result<Option<Asked<Self::Answer, NotFetched>>, End> {
         let Self { protocol, peer, .. } = *self;
         let bytes = len as u32;
         let (question, sizes) = match protocol {
@@ -200,7 +227,7 @@ impl<A: App> Chunks for Fetch<'_, A> {
         let bytes = *sizes.end();
         let answer = Box::pin(async move {
             let answer = link.questions.ask_replica_without_timeout(peer, &question).await;
-            let chunk = match granted(answer.map_err(|error| error.to_string())?) {
+            let chunk = match granted(answer?) {
                 Ok(chunk) if protocol == Protocol::CheckedChunks => verified(chunk)?,
                 Ok(chunk) => chunk,
                 Err(refusal) => return Ok(Err(refusal)),
@@ -211,19 +238,19 @@ impl<A: App> Chunks for Fetch<'_, A> {
         Ok(Some(Asked { bytes, answer }))
     }
 
-    async fn on_answer(&mut self, answer: Result<Self::Answer, String>) -> Option<End> {
+    async fn on_answer(&mut self, answer: Result<Self::Answer, NotFetched>) -> Option<End> {
         let (chunk, is_last) = match answer {
             Ok(Ok(chunk)) => chunk,
-            Ok(Err(refusal)) => return Some(End::Ended(Err(refusal))),
+            Ok(Err(refusal)) => return Some(End::Ended(Err(refusal.into()))),
             Err(reason) => return Some(End::Interrupted(reason)),
         };
         self.received += chunk.len() as u64;
         let decoder = self.decoder.clone();
         let mut rows = self.rows.take()?;
         let passed = self.service.blocking(move |_| {
-            let mut image = rows.push(&chunk)?;
+            let mut image = rows.push(&chunk).map_err(NotFetched::Rows)?;
             if is_last {
-                image.extend(rows.push(&[])?);
+                image.extend(rows.push(&[]).map_err(NotFetched::Rows)?);
             }
             if !image.is_empty() {
                 // Ignore the error: the decoder has ended, and its result says why.
@@ -231,19 +258,20 @@ impl<A: App> Chunks for Fetch<'_, A> {
             }
             Ok(rows)
         });
-        let passed = passed.await.flatten().map(|rows| *self.rows = Some(rows));
+        let passed =
+            passed.await.map_err(NotFetched::from).flatten().map(|rows| *self.rows = Some(rows));
         self.advanced_at = Instant::now();
         (is_last || passed.is_err()).then_some(End::Ended(passed))
     }
 }
 
 /// Returns a chunk without the checksum at its end.
-fn verified(answer: Bytes) -> Result<Bytes, String> {
+fn verified(answer: Bytes) -> Result<Bytes, NotFetched> {
     match answer.split_last_chunk() {
         Some((chunk, check)) if checksum(chunk) == u32::from_le_bytes(*check) => {
             Ok(answer.slice(..chunk.len()))
         }
-        _ => Err("a chunk has a wrong checksum".to_owned()),
+        _ => Err(NotFetched::Checksum),
     }
 }
 
@@ -266,11 +294,5 @@ impl Read for Parts {
             self.current = self.parts.recv().unwrap_or_default();
         }
         (&mut self.current).reader().read(into)
-    }
-}
-
-impl From<transfer::Stalled> for String {
-    fn from(s: transfer::Stalled) -> Self {
-        s.to_string()
     }
 }

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use kontiki_driver::App;
 use kontiki_driver::protocol::Replica;
 
 use crate::app::service::{Facts, Service};
 use crate::engine::link::Request;
 use crate::error::StopReason;
 
-impl<A: App> Service<A> {
+impl Service {
     /// Reports every change until the replica stops.
     pub(in crate::app) fn follow_tables(self: &Arc<Self>) {
         let weak = Arc::downgrade(self);

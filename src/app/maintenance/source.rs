@@ -9,21 +9,21 @@ use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
-use kontiki_driver::App;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::transfer::{PATIENCE, STALL_TIMEOUT, Stream, Window, checksum};
 use tokio::sync::Notify;
+use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 
 use crate::app::service::Service;
 use crate::engine::reads::Consistency;
+use crate::error::ReadError;
 use crate::peers::transfer::Sequence;
 use crate::peers::wire::ReplicaQuestion;
 use crate::sync::lock;
 
 const GRANTED: u8 = 0;
 const REFUSED: u8 = 1;
-const ENDED: &str = "the transfer has ended";
 
 /// The size of a part for a replica of an earlier release, which must get it within its call timeout.
 const PART_BYTES: usize = 256 << 10;
@@ -45,18 +45,42 @@ struct Transfer {
     expires_at: Instant,
 }
 
+/// The reason why this replica does not give its state. It travels as text.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("the question is unknown")]
+    Unknown,
+    #[error("another member is fetching the state")]
+    Busy,
+    #[error("the transfer has ended")]
+    Ended,
+    #[error(transparent)]
+    Behind(#[from] ReadError),
+    #[error(transparent)]
+    State(#[from] CodecError),
+    #[error("{0}")]
+    Unreadable(String),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+}
+
+/// The text of another replica's [`Refusal`].
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Refused(String);
+
 /// Returns the contents of an answer, or the reason why there are none.
-pub(super) fn granted(mut answer: Bytes) -> Result<Bytes, String> {
+pub(super) fn granted(mut answer: Bytes) -> Result<Bytes, Refused> {
     match answer.try_get_u8() {
         Ok(GRANTED) => Ok(answer),
-        _ => Err(String::from_utf8_lossy(&answer).into_owned()),
+        _ => Err(Refused(String::from_utf8_lossy(&answer).into_owned())),
     }
 }
 
 impl Source {
-    pub(super) async fn answer<A: App>(
+    pub(super) async fn answer(
         &self,
-        service: &Service<A>,
+        service: &Service,
         from: NodeId,
         question: Option<ReplicaQuestion>,
     ) -> Bytes {
@@ -83,11 +107,11 @@ impl Source {
             Some(ReplicaQuestion::FetchPart(offset)) => {
                 self.read(service, from, offset, PART_BYTES).await.inspect(|it| end_below(1, it))
             }
-            _ => Err("the question is unknown".into()),
+            _ => Err(Refusal::Unknown),
         };
         match answer {
             Ok(answer) => [&[GRANTED], &answer[..]].concat().into(),
-            Err(reason) => [&[REFUSED], reason.as_bytes()].concat().into(),
+            Err(reason) => [&[REFUSED], reason.to_string().as_bytes()].concat().into(),
         }
     }
 
@@ -102,20 +126,20 @@ impl Source {
         }
     }
 
-    async fn begin<A: App>(
+    async fn begin(
         &self,
-        service: &Service<A>,
+        service: &Service,
         to: NodeId,
         at_least: Index,
-    ) -> Result<Vec<u8>, String> {
-        service.link.read(Consistency::Stale { at_least }).await.map_err(|it| it.to_string())?;
+    ) -> Result<Vec<u8>, Refusal> {
+        service.link.read(Consistency::Stale { at_least }).await?;
         let expires_at = service.link.deadline();
         match &mut *lock(&self.transfer) {
             Some(other) if other.to != to => {
-                return Err("another member is fetching the state".into());
+                return Err(Refusal::Busy);
             }
-            place => {
-                *place = Some(Box::new(Transfer {
+            slot => {
+                *slot = Some(Box::new(Transfer {
                     to,
                     sequence: Sequence::default(),
                     stream: None,
@@ -126,10 +150,7 @@ impl Source {
         self.has_begun.notify_one();
         let taken =
             service.blocking(|view| view.look(|it| Ok((it.applied(), it.snapshot()?)))).await?;
-        let (index, snapshot) = taken.map_err(|error: CodecError| {
-            *lock(&self.transfer) = None;
-            error.to_string()
-        })?;
+        let (index, snapshot) = taken.inspect_err(|_: &CodecError| *lock(&self.transfer) = None)?;
         self.with(to, |transfer| {
             transfer.expires_at = Instant::now() + PATIENCE;
             // Another question of that member may have taken another snapshot meanwhile.
@@ -141,13 +162,13 @@ impl Source {
         Ok([&index.0.to_le_bytes()[..], &[Window::CHUNKS_MAX as u8, 1]].concat())
     }
 
-    async fn read<A: App>(
+    async fn read(
         &self,
-        service: &Service<A>,
+        service: &Service,
         to: NodeId,
         offset: u64,
         bytes: usize,
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, Refusal> {
         let find = |transfer: &mut Transfer| {
             Some((transfer.stream.clone()?, transfer.sequence.turn_of(offset)))
         };
@@ -155,13 +176,13 @@ impl Source {
         let opened = Arc::downgrade(&stream);
         drop(stream);
         turn.await;
-        let stream = opened.upgrade().ok_or(ENDED)?;
+        let stream = opened.upgrade().ok_or(Refusal::Ended)?;
         let read = service.blocking(move |_| {
             let mut chunk = vec![0; bytes];
-            let count = stream.read_at(offset, &mut chunk)?;
+            let count = stream.read_at(offset, &mut chunk).map_err(Refusal::Unreadable)?;
             stream.release(offset.saturating_sub(IN_FLIGHT_BYTES));
             chunk.truncate(count);
-            Ok::<_, String>(chunk)
+            Ok::<_, Refusal>(chunk)
         });
         let chunk = read.await??;
         self.with(to, |transfer| {
@@ -180,11 +201,11 @@ impl Source {
         &self,
         to: NodeId,
         step: impl FnOnce(&mut Transfer) -> Option<T>,
-    ) -> Result<T, String> {
-        Ok(lock(&self.transfer)
+    ) -> Result<T, Refusal> {
+        lock(&self.transfer)
             .as_deref_mut()
             .filter(|it| it.to == to)
             .and_then(step)
-            .ok_or(ENDED)?)
+            .ok_or(Refusal::Ended)
     }
 }

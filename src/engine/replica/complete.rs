@@ -1,20 +1,20 @@
 //! Handles the reports of the worker threads and of the transport.
 
-use kontiki_core::{Instant, LogReader, PeerReport};
-use kontiki_driver::{BuildFailed, Input, StateMachine, TaskError, TaskOutput};
+use kontiki_core::{Instant, PeerReport};
+use kontiki_driver::{BuildFailed, Input, TaskError, TaskOutput};
 
 use super::{AnswerOf, Replica};
 use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
 use crate::error::{ProposeError, StopReason};
-use crate::peers::{IncomingReport, Notice, Peers};
+use crate::peers::{IncomingReport, Notice};
 
-impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+impl<R: Send + 'static> Replica<R> {
     /// Handles a completed or failed operation. Returns the reason if the node must stop.
     pub(super) fn complete(
         &mut self,
         now: Instant,
-        done: Completion<AnswerOf<S>>,
+        done: Completion<AnswerOf<R>>,
     ) -> Option<StopReason> {
         let input = match done {
             Completion::Persisted(ticket) => Input::Persisted(ticket),
@@ -76,7 +76,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
     }
 
     /// Handles the output of a task of the state machine.
-    fn on_done(&mut self, now: Instant, done: TaskOutput<AnswerOf<S>>) -> Option<StopReason> {
+    fn on_done(&mut self, now: Instant, done: TaskOutput<AnswerOf<R>>) -> Option<StopReason> {
         let input = match done {
             TaskOutput::Applied { progress, answers } => {
                 self.proposals.on_answered(answers.len());

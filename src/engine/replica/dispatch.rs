@@ -3,16 +3,15 @@
 use std::sync::Arc;
 
 use kontiki_core::{LogReader, Membership, NodeId, RoleChange};
-use kontiki_driver::{Load, MembershipUpdate, StateMachine};
+use kontiki_driver::{Load, MembershipUpdate};
 
 use super::Replica;
 use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
-use crate::peers::Peers;
 use crate::status::Status;
 use crate::sync::lock;
 
-impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+impl<R: Send + 'static> Replica<R> {
     /// Distributes the work of this turn. Take its writes and messages first.
     pub(crate) fn dispatch(&mut self) {
         let process_of = self.process_of;

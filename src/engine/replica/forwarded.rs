@@ -5,12 +5,11 @@
 
 use std::collections::VecDeque;
 
-use kontiki_core::{Envelope, Index, Instant, LogReader, Message, RoleKind};
-use kontiki_driver::{Input, StateMachine};
+use kontiki_core::{Envelope, Index, Instant, Message, RoleKind};
+use kontiki_driver::Input;
 
 use super::Replica;
 use crate::engine::batching::{Size, WAIT_MAX};
-use crate::peers::Peers;
 
 /// The proposals of other members, until they are committed.
 #[derive(Default)]
@@ -22,7 +21,7 @@ pub(super) struct Forwarded {
     uncommitted: VecDeque<(Index, usize)>,
 }
 
-impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+impl<R: Send + 'static> Replica<R> {
     /// Passes a message to the driver, or keeps a proposal for the next batch.
     pub(crate) fn receive(&mut self, now: Instant, envelope: Envelope) {
         match &envelope.message {

@@ -2,8 +2,8 @@
 
 use std::mem;
 
-use kontiki_core::{AdminRequest, Instant, LogReader, Refusal};
-use kontiki_driver::{ReadKind, RequestResult, StateMachine, TaskError};
+use kontiki_core::{AdminRequest, Instant, Refusal};
+use kontiki_driver::{ReadKind, RequestResult, TaskError};
 
 use super::Replica;
 use crate::engine::batching::{Size, WAIT_MAX};
@@ -12,11 +12,10 @@ use crate::engine::completion::Completion;
 use crate::engine::link::Request;
 use crate::engine::proposing::Run;
 use crate::error::{ProposeError, Refused};
-use crate::peers::Peers;
 
-impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+impl<R: Send + 'static> Replica<R> {
     /// Handles new requests, and those that were [gathered](crate::engine::batching) for long enough.
-    pub(super) fn request(&mut self, now: Instant, requests: Vec<Request<S::Response>>) {
+    pub(super) fn request(&mut self, now: Instant, requests: Vec<Request<R>>) {
         let is_idle = requests.is_empty() && self.proposals.is_empty() && self.reads.is_empty();
         if !is_idle || self.driver.has_pending() {
             let is_reachable = self.is_leader_reachable();
@@ -77,7 +76,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
 
     /// Adds a run to the next proposal, without its commands that are too large: the core would refuse
     /// all others with them.
-    fn gather(&mut self, now: Instant, Run { commands, patience, caller }: Run<S::Response>) {
+    fn gather(&mut self, now: Instant, Run { commands, patience, caller }: Run<R>) {
         let due_at = now + patience.min(WAIT_MAX);
         let entry_bytes_max = self.config().raft.entry_bytes_max;
         self.proposed.reserve(commands.len());
@@ -114,7 +113,7 @@ impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
         );
     }
 
-    pub(super) fn reject(&mut self, request: Request<S::Response>, result: RequestResult) {
+    pub(super) fn reject(&mut self, request: Request<R>, result: RequestResult) {
         let clock = self.facilities.clock;
         let caller = match request {
             Request::Propose(Run { commands, caller, .. }) => {

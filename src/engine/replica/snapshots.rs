@@ -3,15 +3,15 @@
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
-use kontiki_core::{Instant, LogReader, NodeId, SnapshotSource, SnapshotStore, Term};
-use kontiki_driver::{Captured, Input, SnapshotJob, StateMachine, build_snapshot, describe};
+use kontiki_core::{Instant, NodeId, SnapshotSource, SnapshotStore, Term};
+use kontiki_driver::{Captured, Input, SnapshotJob, build_snapshot, describe};
 
 use super::Replica;
 use crate::engine::completion::{Completion, Opened, Outgoing};
 use crate::engine::slots::Slot;
-use crate::peers::{OutgoingSnapshot, Peers, Sent};
+use crate::peers::{OutgoingSnapshot, Sent};
 
-impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+impl<R: Send + 'static> Replica<R> {
     pub(super) fn build(&mut self, now: Instant, captured: Result<Captured, String>) {
         let captured = captured.map_err(|reason| {
             tracing::warn!(reason, "cannot capture the state machine");

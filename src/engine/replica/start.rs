@@ -4,9 +4,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kontiki_core::{Knowledge, LogReader, NodeId, ReplicaId, Saved, SnapshotStore};
+use kontiki_core::{Knowledge, NodeId, ReplicaId, Saved, SnapshotStore};
 use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
-use kontiki_driver::{Applier, SnapshotPolicy, StateMachine};
+use kontiki_driver::{Applier, SnapshotPolicy};
 use kontiki_platform::{Platform, Pool, Threads, Work};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -18,6 +18,7 @@ use crate::engine::blocking::Blocking;
 use crate::engine::commits::CommitTimer;
 use crate::engine::completion::Completion;
 use crate::engine::config::Config;
+use crate::engine::erased::{AnyMachine, AnyReader};
 use crate::engine::link::{Link, Shared};
 use crate::engine::mailbox::{Bell, Mailbox};
 use crate::engine::pacer::Pacer;
@@ -69,21 +70,20 @@ pub(crate) struct Facilities {
 }
 
 /// The durable state of a replica, and its connections.
-pub(crate) struct Seed<S, L, T> {
+pub(crate) struct Seed<R> {
     pub(crate) raft: kontiki_core::Config,
     pub(crate) saved: Saved,
     pub(crate) knowledge: Knowledge,
-    pub(crate) reader: L,
+    pub(crate) reader: AnyReader,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
-    pub(crate) transport: Arc<T>,
-    pub(crate) machine: S,
+    pub(crate) transport: Arc<dyn Peers>,
+    pub(crate) machine: AnyMachine<R>,
     /// The id of the replica on its host, unless it is the root.
     pub(crate) hosted: Option<ReplicaId>,
 }
 
 /// A replica, its link, and the sender of the reason why it has stopped.
-pub(crate) type Created<S, L, T> =
-    (Replica<S, L, T>, Link<<S as StateMachine>::Response>, watch::Sender<Option<StopReason>>);
+pub(crate) type Created<R> = (Replica<R>, Link<R>, watch::Sender<Option<StopReason>>);
 
 impl Facilities {
     /// Starts the threads. They end when the facilities are dropped.
@@ -119,12 +119,12 @@ impl Facilities {
     }
 }
 
-impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+impl<R: Send + 'static> Replica<R> {
     /// Restores a replica. This reads from its log and its snapshots.
     pub(crate) fn new(
         facilities: &Arc<Facilities>,
-        seed: Seed<S, L, T>,
-    ) -> Result<Created<S, L, T>, StartError> {
+        seed: Seed<R>,
+    ) -> Result<Created<R>, StartError> {
         let Seed { raft, saved, knowledge, reader, snapshots, transport, mut machine, hosted } =
             seed;
         let Facilities { config, clock, bell, .. } = &**facilities;

@@ -4,18 +4,18 @@ use std::io::{Cursor, Read};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
-use kontiki_core::{Instant, LogReader, NodeId, Term};
+use kontiki_core::{Instant, NodeId, Term};
 use kontiki_driver::transfer::{Stream, StreamSource};
-use kontiki_driver::{Captured, StateMachine, describe};
+use kontiki_driver::{Captured, describe};
 
 use super::Replica;
 use crate::engine::completion::{Completion, Opened, Outgoing};
-use crate::peers::{Peers, Sent};
+use crate::peers::Sent;
 
 /// The beginning of a state, which is read before it is offered.
 const AHEAD_BYTES: u64 = 1 << 20;
 
-impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+impl<R: Send + 'static> Replica<R> {
     /// Begins a stream, or asks for a file if the peer takes none. The state is captured only once the
     /// transfer has a place, because its database cannot reuse pages while the view exists.
     pub(super) fn begin_stream(&mut self, peer: NodeId, term: Term) {

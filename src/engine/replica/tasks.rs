@@ -5,27 +5,27 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kontiki_core::{Instant, LogReader};
-use kontiki_driver::{Applier, Captured, StateMachine, Task, TaskError, TaskOutput};
+use kontiki_core::Instant;
+use kontiki_driver::{Applier, Captured, Task, TaskError, TaskOutput};
 use tokio::sync::oneshot;
 
 use super::{AnswerOf, Replica};
 use crate::engine::callers::Caller;
 use crate::engine::completion::{Completion, Completions};
+use crate::engine::erased::{AnyMachine, AnyReader};
 use crate::error::StopReason;
-use crate::peers::Peers;
 
 /// The part of a replica that its jobs on other threads share.
-pub(super) struct Worker<S: StateMachine, L> {
-    pub(super) applier: Applier<S, L>,
-    pub(super) completions: Completions<AnswerOf<S>>,
+pub(super) struct Worker<R> {
+    pub(super) applier: Applier<AnyMachine<R>, AnyReader>,
+    pub(super) completions: Completions<AnswerOf<R>>,
     pub(super) has_failed: AtomicBool,
     pub(super) is_stopping: AtomicBool,
     /// Closes when the last job has ended, and the state machine is dropped.
     pub(super) _alive: oneshot::Sender<Infallible>,
 }
 
-impl<S: StateMachine, L: LogReader> Worker<S, L> {
+impl<R: Send + 'static> Worker<R> {
     pub(super) fn is_given_up(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
     }
@@ -53,7 +53,7 @@ impl<S: StateMachine, L: LogReader> Worker<S, L> {
     }
 }
 
-impl<S: StateMachine, L: LogReader, T: Peers> Replica<S, L, T> {
+impl<R: Send + 'static> Replica<R> {
     /// Performs or hands over the tasks, in order. Returns the reason if the replica must stop.
     pub(crate) fn perform_tasks(&mut self, now: Instant) -> Option<StopReason> {
         while !self.work.tasks.is_empty() {

@@ -5,6 +5,8 @@ use std::time::Duration;
 use kontiki_core::Founding;
 use kontiki_driver::host::planner::Rules;
 
+use crate::error::StartError;
+
 const ZONE_BYTES_MAX: usize = 64;
 const MOVES_MAX: usize = 1000;
 
@@ -54,23 +56,27 @@ impl Placement {
         self
     }
 
-    pub(crate) fn validate(&self, election_timeout: Duration) -> Result<(), String> {
+    pub(crate) fn validate(&self, election_timeout: Duration) -> Result<(), StartError> {
         let Self { rules, zone, gone_after } = self;
         for (name, value, max) in [
             ("replicas", rules.replicas, Founding::FOUNDERS_MAX),
             ("moves_max", rules.moves_max, MOVES_MAX),
         ] {
             if !(1..=max).contains(&value) {
-                return Err(format!("the placement has {name} = {value}; choose 1 to {max}"));
+                return Err(StartError::Settings(format!(
+                    "the placement has {name} = {value}; choose 1 to {max}"
+                )));
             }
         }
         if zone.len() > ZONE_BYTES_MAX {
-            return Err(format!("the zone {zone:?} exceeds {ZONE_BYTES_MAX} bytes; shorten it"));
+            return Err(StartError::Settings(format!(
+                "the zone {zone:?} exceeds {ZONE_BYTES_MAX} bytes; shorten it"
+            )));
         }
         if *gone_after < election_timeout {
-            return Err(format!(
+            return Err(StartError::Settings(format!(
                 "gone_after is {gone_after:?}; set it to at least the election timeout"
-            ));
+            )));
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use kontiki_grpc::{CallerLimits, GrpcTransport};
 use kontiki_platform::Boxed;
 use tokio::time::timeout_at;
 
+use crate::app::Service;
 use crate::app::querying::Queried;
 use crate::app::relay::{Attempt, Relay, Relayed, Sender};
 use crate::engine::batching::WAIT_MAX;
@@ -33,7 +34,7 @@ pub(crate) struct CallerService {
 
 #[derive(Debug)]
 struct Served {
-    root: Weak<dyn Relay>,
+    root: Weak<Service>,
     host: Option<Weak<LocalHost>>,
 }
 
@@ -48,12 +49,9 @@ impl CallerService {
         transport.serve_callers(limits, Request::count_calls, answer);
     }
 
-    pub(crate) fn on_started(&self, root: Weak<dyn Relay>) {
-        self.node.get_or_init(|| Served { root, host: None });
-    }
-
-    pub(in crate::host) fn on_host_started(&self, root: Weak<dyn Relay>, host: &Arc<LocalHost>) {
-        self.node.get_or_init(|| Served { root, host: Some(Arc::downgrade(host)) });
+    pub(crate) fn on_started(&self, root: &Arc<Service>, host: Option<&Arc<LocalHost>>) {
+        self.node
+            .get_or_init(|| Served { root: Arc::downgrade(root), host: host.map(Arc::downgrade) });
     }
 
     fn on_request(self: &Arc<Self>, request: &[u8]) -> Boxed<'static, Bytes> {
@@ -89,7 +87,7 @@ pub(in crate::host) async fn answer_on_host(
         return Reply::Absence(Box::pin(search).await.ok().flatten());
     }
     match local.started(request.group()).await {
-        Ok(replica) => answer_with(replica.service.relay(), sender, request).await,
+        Ok(replica) => answer_with(&*replica.service, sender, request).await,
         Err(HostError::Failed { reason, .. }) => request.reply_if_down(could_not_start(&reason)),
         Err(error) => Reply::Refused(error.to_string()),
     }

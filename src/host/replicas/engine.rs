@@ -11,17 +11,19 @@ use kontiki_core::{
     GroupId, HostMessage, Instant, Membership, NodeId, Raft, ReplicaId, SavedReplica,
 };
 use kontiki_driver::host::{Host, HostLimits, ReplicaChange, ReplicaState};
+use kontiki_driver::sessions::Answer;
 use kontiki_platform::{JoinSet, Platform, Threads};
 use kontiki_storage::SavedGroups;
 use rustc_hash::FxHashMap;
 use tokio::sync::{mpsc, oneshot};
 
 use super::admission;
-use super::factory::{Factory, Hosted, Launch, Launched, span};
+use super::factory::{Factory, Launch, Launched};
+use super::turn::span;
 use crate::engine::completion::Completion;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::persist::{Job, Writes};
-use crate::engine::replica::Facilities;
+use crate::engine::replica::{Facilities, Replica};
 use crate::engine::slots::Slots;
 use crate::engine::{Groups, drain};
 use crate::error::{StartError, StopReason};
@@ -100,7 +102,7 @@ pub(crate) struct HostGroups {
 
 struct Running {
     id: ReplicaId,
-    hosted: Box<dyn Hosted>,
+    hosted: Box<Replica<Answer>>,
     stopped: watch::Sender<Option<StopReason>>,
 }
 

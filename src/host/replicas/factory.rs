@@ -1,28 +1,28 @@
 //! Starts the `App` or the state machine of a replica, with the function that the application has given.
 
+use std::any::Any;
 use std::fmt;
 use std::io::Read;
 use std::panic::{self, AssertUnwindSafe};
-use std::path::Path;
-use std::pin::Pin;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Index, Instant, ReplicaId, SavedReplica, SnapshotStore};
+use kontiki_core::{GroupId, Index, SavedReplica, SnapshotStore};
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::host::{self, ReplicaState};
-use kontiki_driver::protocol::{Image, Use};
+use kontiki_driver::protocol::{AnyApp, Use};
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::trace::{Recorder, Sink};
-use kontiki_driver::{App, StateMachine, describe};
-use kontiki_storage::GroupReader;
+use kontiki_driver::{App, Runner, StateMachine, describe};
 use tokio::sync::oneshot;
 
-use super::machine::{HostedMachine, MachineNode};
+use super::machine::{HostedMachine, MachineService, MachineType};
 use super::peers::GroupPeers;
 use super::rules::GroupRules;
-use crate::app::relay::AnyNode;
-use crate::app::{Home, Node};
+use crate::app::relay::Relay;
+use crate::app::typed::{self, Typed};
+use crate::app::{Deployment, Service};
 use crate::database::Loss;
+use crate::engine::erased::{AnyMachine, AnyReader};
 use crate::engine::replica::{Facilities, Replica, Seed};
 use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use crate::handle::{Handle, launch};
@@ -80,26 +80,12 @@ pub(super) struct Launch {
 }
 
 pub(super) struct Launched {
-    pub(super) hosted: Box<dyn Hosted>,
+    pub(super) hosted: Box<Replica<Answer>>,
     pub(super) running: Running,
     pub(super) stopped: watch::Sender<Option<StopReason>>,
 }
 
-type Complete = Box<dyn FnOnce(Box<dyn AnyNode>) -> Launched>;
-
-/// A replica of any state machine.
-pub(super) trait Hosted: Send {
-    /// Takes a turn. Returns the reason if the replica must stop.
-    fn turn(&mut self, now: Instant, id: ReplicaId, host: &mut host::Host) -> Option<StopReason>;
-
-    /// Stops the replica. The future waits for its jobs.
-    fn stop(
-        self: Box<Self>,
-        id: ReplicaId,
-        reason: &StopReason,
-        host: &mut host::Host,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
-}
+type Complete = Box<dyn FnOnce(Arc<dyn Relay>) -> Launched>;
 
 impl Group {
     /// Returns the id of the group.
@@ -121,6 +107,7 @@ impl Group {
     /// Lets the errors of this replica's membership changes and leadership transfers name the group.
     /// Each error is wrapped in [`InGroup`](crate::membership::ChangeMembershipError::InGroup), so
     /// code that matches on their variants must look inside.
+    #[deprecated(note = "the caller knows the group of its handle; add that to your own message")]
     #[must_use]
     pub fn named_errors(mut self) -> Self {
         self.1.names_group = true;
@@ -141,9 +128,15 @@ impl Group {
     /// # Errors
     /// The state cannot be encoded, or the replica's snapshot is missing or damaged.
     pub fn start<A: App>(self, app: A) -> Result<Started, StartError> {
+        let typed = typed::of::<A>();
         Ok(Started(match self.0 {
-            Purpose::Launch(launch) => Outcome::Launched(Box::new(launch.start(app, self.1)?)),
-            Purpose::Trial(mut trial) => Outcome::Tried(Image::<A>::verify(&mut trial.state)),
+            Purpose::Launch(launch) => {
+                let machine = Runner::new(app).map_err(StartError::State)?.erase();
+                Outcome::Launched(Box::new(launch.start_app(typed, machine, self.1)?))
+            }
+            Purpose::Trial(mut trial) => {
+                Outcome::Tried(typed.constants().verify_image(&mut trial.state))
+            }
         }))
     }
 
@@ -160,29 +153,17 @@ impl Group {
         open: impl FnOnce(&Path) -> Result<M, E>,
     ) -> Result<Started, StartError> {
         let Purpose::Launch(launch) = self.0 else { return Ok(Started(Outcome::Tried(Ok(())))) };
-        let dir = launch
-            .files
-            .states
-            .create_dir(launch.saved.id)
-            .map_err(|it| Kind::Storage.error(it))?;
+        let dir = launch.create_dir()?;
         let failed = |error| {
             Kind::State
                 .error(format!("cannot open the state machine in {}: {error}", dir.display()))
         };
         let machine = open(&dir).map_err(failed)?;
-        let reader = machine.reader();
-        if launch.has_lost_state(machine.applied()) {
-            return Err(Kind::StateLost.error(format!(
-                "the state machine in {} lacks commands that the log no longer has; put its files \
-                 back, restore a backup, or create the file {REBUILD} there to get the state of \
-                 other voters",
-                dir.display()
-            )));
-        }
-        let snapshots = launch.files.log.snapshots(launch.saved.id);
-        let (handle, complete) = launch.create(machine, snapshots, self.1)?;
-        let node = MachineNode::<M>::new(handle, reader);
-        Ok(Started(Outcome::Launched(Box::new(complete(Box::new(node))))))
+        let reader = Box::new(machine.reader());
+        let machine = AnyMachine::new(machine);
+        let launched =
+            launch.start_machine(MachineType::of::<M>(), machine, reader, &dir, self.1)?;
+        Ok(Started(Outcome::Launched(Box::new(launched))))
     }
 }
 
@@ -219,46 +200,71 @@ impl Launch {
         }
     }
 
-    fn start<A: App>(self, app: A, options: Options) -> Result<Launched, StartError> {
+    fn start_app(
+        self,
+        app: &'static dyn Typed,
+        machine: Runner<dyn AnyApp>,
+        options: Options,
+    ) -> Result<Launched, StartError> {
         let id = self.saved.id;
-        let files = Arc::clone(&self.files);
-        let home = Home::Hosted {
+        let Files { log, states } = &*self.files;
+        let deployment = Deployment::Hosted {
             group: id.group,
             kind: self.saved.founding.kind().into(),
             root: self.cluster.registry().clone(),
         };
-        let mut completion = None;
-        let node = Node::launch(app, home, |machine| {
-            let view = machine.view();
-            view.load(&files.states.database, id, Use::Replica)
-                .map_err(|it| Kind::State.error(it))?;
-            if self.has_lost_state(machine.applied()) {
-                let SavedReplica { saved, knowledge, .. } = &self.saved;
-                let is_current = saved.repair_target.is_none() && !knowledge.is_restored;
-                let members = saved.memberships.last().filter(|_| is_current).map(|(_, it)| &**it);
-                let data_dir = &files.states.data_dir;
-                Loss { data_dir, member: id.member, members, index: saved.snapshot.index }
-                    .rebuild(&view)?;
-            }
-            let mut snapshots = files.log.snapshots(id);
-            if view.look(|replica| replica.has_tables()) {
-                snapshots = files.states.database.snapshots(id, snapshots);
-            }
-            let (handle, complete) = self.create(machine, snapshots, options)?;
-            completion = Some(complete);
-            Ok(handle)
-        })?;
-        Ok(completion.expect("the node has started")(Box::new(node)))
+        let view = machine.view();
+        let unstarted = Service::prepare(app, view.clone(), deployment);
+        view.load(&states.database, id, Use::Replica).map_err(|error| Kind::State.error(error))?;
+        if self.has_lost_state(machine.applied()) {
+            let SavedReplica { saved, knowledge, .. } = &self.saved;
+            let is_current = saved.repair_target.is_none() && !knowledge.is_restored;
+            let members = saved.memberships.last().filter(|_| is_current).map(|(_, it)| &**it);
+            let index = saved.snapshot.index;
+            Loss { data_dir: &states.data_dir, member: id.member, members, index }
+                .rebuild(&view)?;
+        }
+        let mut snapshots = log.snapshots(id);
+        if view.look(|replica| replica.has_tables()) {
+            snapshots = states.database.snapshots(id, snapshots);
+        }
+        let (handle, complete) = self.create(AnyMachine::new(machine), snapshots, options)?;
+        Ok(complete(unstarted.start(handle.link())))
+    }
+
+    fn create_dir(&self) -> Result<PathBuf, StartError> {
+        self.files.states.create_dir(self.saved.id).map_err(|error| Kind::Storage.error(error))
+    }
+
+    fn start_machine(
+        self,
+        machine_type: MachineType,
+        machine: AnyMachine<Answer>,
+        reader: Box<dyn Any + Send + Sync>,
+        dir: &Path,
+        options: Options,
+    ) -> Result<Launched, StartError> {
+        if self.has_lost_state(machine.applied()) {
+            return Err(Kind::StateLost.error(format!(
+                "the state machine in {} lacks commands that the log no longer has; put its files \
+                 back, restore a backup, or create the file {REBUILD} there to get the state of \
+                 other voters",
+                dir.display()
+            )));
+        }
+        let snapshots = self.files.log.snapshots(self.saved.id);
+        let (handle, complete) = self.create(machine, snapshots, options)?;
+        Ok(complete(Arc::new(MachineService::new(machine_type, handle, reader))))
     }
 
     fn has_lost_state(&self, applied: Index) -> bool {
         applied < self.saved.saved.log.base().index && lacks_snapshot(&self.files.log, &self.saved)
     }
 
-    /// Creates the replica. Returns its handle, and the function that adds the node around that.
-    fn create<S: StateMachine<Response = Answer>>(
+    /// Creates the replica. Returns its handle, and the function that adds the service around that.
+    fn create(
         self,
-        machine: S,
+        machine: AnyMachine<Answer>,
         snapshots: Arc<dyn SnapshotStore>,
         options: Options,
     ) -> Result<(Handle<Answer>, Complete), StartError> {
@@ -269,7 +275,7 @@ impl Launch {
             raft: config,
             saved,
             knowledge,
-            reader: files.log.reader(id),
+            reader: AnyReader::new(files.log.reader(id)),
             snapshots,
             transport: Arc::new(GroupPeers::new(Arc::clone(&cluster), id, &founding)),
             machine,
@@ -285,51 +291,21 @@ impl Launch {
         link.host.get_or_init(|| Box::new(rules));
         // The host keeps the replica running, not its handles.
         let handle = Handle::new(link.clone(), oneshot::channel().0);
+        let listed = handle.clone();
         let complete = move |service| {
             let completions = Arc::clone(replica.completions());
-            let running =
-                Running { id, founding, link, completions, service, receiver: Default::default() };
+            let running = Running {
+                id,
+                founding,
+                link,
+                handle: listed,
+                completions,
+                service,
+                receiver: Default::default(),
+            };
             Launched { hosted: Box::new(replica), running, stopped }
         };
         Ok((handle, Box::new(complete)))
-    }
-}
-
-/// Returns the span that names a group in log messages. Its level keeps it when only errors are shown.
-pub(super) fn span(group: GroupId) -> tracing::Span {
-    tracing::error_span!("group", id = group.0)
-}
-
-impl<S: StateMachine> Hosted for Replica<S, GroupReader, GroupPeers> {
-    fn turn(&mut self, now: Instant, id: ReplicaId, host: &mut host::Host) -> Option<StopReason> {
-        let _span = span(id.group).entered();
-        host.begin_turn(now, id, &mut self.driver, &mut self.work);
-        self.has_room = host.has_room();
-        let reason = self.take_mail(now).or_else(|| self.perform_tasks(now));
-        host.end_turn(now, id, &mut self.driver, &mut self.work);
-        if let Some(reason) = reason.or_else(|| self.has_finished(now)) {
-            return Some(reason); // The callers get their errors once the host has left the reason.
-        }
-        self.dispatch();
-        if let Some(due) = self.batching_until() {
-            host.notify_at(id, due);
-        }
-        if host.state(id.group) == Some(ReplicaState::Asleep) {
-            self.work = Default::default(); // Frees the buffers.
-        }
-        None
-    }
-
-    fn stop(
-        mut self: Box<Self>,
-        id: ReplicaId,
-        reason: &StopReason,
-        host: &mut host::Host,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        self.halt(reason);
-        host.end_turn(self.now(), id, &mut self.driver, &mut self.work);
-        host.on_stopped(id);
-        Box::pin(self.end())
     }
 }
 

@@ -15,7 +15,7 @@ use crate::host::files::Files;
 use crate::host::table::{ReplicaTable, Running, StartFailure};
 
 /// This host. It does not keep the engine running.
-pub(in crate::host) struct LocalHost {
+pub(crate) struct LocalHost {
     pub(in crate::host) cluster: Arc<Cluster>,
     pub(in crate::host) table: Arc<ReplicaTable>,
     pub(in crate::host) files: Arc<Files>,

@@ -1,7 +1,9 @@
 //! Runs a state machine of the application in a group of a host.
 
-use std::any::type_name;
+use std::any::{Any, TypeId, type_name};
 use std::fmt;
+use std::future::ready;
+use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -17,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::app::identity::AppId;
 use crate::app::querying::{Queried, QueryCall};
-use crate::app::relay::{AnyNode, Attempt, Relay, Relayed, Sender, propose_admitted};
+use crate::app::relay::{Admitted, Relay, Sender, stamp};
 use crate::engine::reads::Consistency;
 use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
 use crate::handle::Handle;
@@ -54,25 +56,43 @@ pub trait HostedMachine: StateMachine<Response = Answer> {
 
 /// This host's replica of a group that runs a [`HostedMachine`]. Clones are cheap. It dereferences to
 /// a [`Handle`], for the status, the members and backups.
-pub struct MachineNode<M: HostedMachine>(Arc<Parts<M::Reader>>);
+pub struct MachineNode<M: HostedMachine>(Arc<MachineService>, PhantomData<fn() -> M>);
 
-struct Parts<R> {
+/// The type of a [`HostedMachine`].
+pub(super) struct MachineType {
+    id: AppId,
+    rust_type: (TypeId, &'static str),
+    version: u32,
+    version_of: fn(&[u8]) -> u32,
+}
+
+/// A replica of any [`HostedMachine`].
+pub(in crate::host) struct MachineService {
+    machine: MachineType,
     handle: Handle<Answer>,
     session: Session,
-    reader: R,
+    reader: Box<dyn Any + Send + Sync>,
     /// A version that is known to be active.
     active: AtomicU32,
     /// Tells the other replicas the version of this release.
     _answer: Arc<AnswerFn>,
 }
 
+impl MachineType {
+    pub(super) fn of<M: HostedMachine>() -> Self {
+        Self {
+            id: AppId::of_machine::<M>(M::VERSION),
+            rust_type: (TypeId::of::<M>(), type_name::<M>()),
+            version: M::VERSION,
+            version_of: M::version_of,
+        }
+    }
+}
+
 impl<M: HostedMachine> MachineNode<M> {
-    pub(super) fn new(handle: Handle<Answer>, reader: M::Reader) -> Self {
-        let version = || Bytes::copy_from_slice(&M::VERSION.to_le_bytes());
-        let _answer: Arc<AnswerFn> = Arc::new(move |_, _| Box::pin(std::future::ready(version())));
-        handle.link().questions.answer_for_replica(&_answer);
-        let session = Session::idle(handle.link());
-        Self(Arc::new(Parts { handle, session, reader, active: 1.into(), _answer }))
+    /// `service` must run an `M`.
+    pub(in crate::host) fn new(service: Arc<MachineService>) -> Self {
+        Self(service, PhantomData)
     }
 
     /// Executes a command exactly once, like [`Session::execute`], if its version is active.
@@ -80,10 +100,7 @@ impl<M: HostedMachine> MachineNode<M> {
     /// # Errors
     /// [`ExecuteError`] says whether the command was executed.
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
-        let command = command.into();
-        let deadline = self.link().deadline();
-        self.admit(&command, deadline).await?;
-        self.0.session.batches.execute(command, deadline).await
+        self.0.execute(command.into()).await
     }
 
     /// Returns the reader once the state on this host has this consistency. Each read needs a call.
@@ -91,7 +108,8 @@ impl<M: HostedMachine> MachineNode<M> {
     /// # Errors
     /// See [`ReadError`].
     pub async fn reader(&self, consistency: Consistency) -> Result<&M::Reader, ReadError> {
-        self.read(consistency).await.map(|_| &self.0.reader)
+        self.read(consistency).await?;
+        Ok(self.0.reader.downcast_ref().expect("the reader has this type"))
     }
 
     /// Activates a [version](HostedMachine::VERSION) for this group. **This cannot be undone.**
@@ -99,9 +117,33 @@ impl<M: HostedMachine> MachineNode<M> {
     /// # Errors
     /// The call is refused while a member runs an earlier version, or does not answer.
     pub async fn activate_version(&self, version: u32) -> Result<(), ActivateError> {
-        let deadline = self.link().deadline();
+        self.0.activate_version(version).await
+    }
+}
+
+impl MachineService {
+    pub(super) fn new(
+        machine: MachineType,
+        handle: Handle<Answer>,
+        reader: Box<dyn Any + Send + Sync>,
+    ) -> Self {
+        let version = Bytes::copy_from_slice(&machine.version.to_le_bytes());
+        let _answer: Arc<AnswerFn> = Arc::new(move |_, _| Box::pin(ready(version.clone())));
+        handle.link().questions.answer_for_replica(&_answer);
+        let session = Session::idle(handle.link());
+        Self { machine, handle, session, reader, active: 1.into(), _answer }
+    }
+
+    async fn execute(&self, command: Bytes) -> Result<Bytes, ExecuteError> {
+        let deadline = self.session.link().deadline();
+        self.admit(&command, deadline).await?;
+        self.session.batches.execute(command, deadline).await
+    }
+
+    async fn activate_version(&self, version: u32) -> Result<(), ActivateError> {
+        let deadline = self.session.link().deadline();
         let active = self.raise_to(1, deadline).await?;
-        let members = self.status().members.membership;
+        let members = self.handle.status().members.membership;
         let ids: Vec<_> = members.members().iter().map(|member| member.id).collect();
         let releases = join_all(
             ids.into_iter().map(|id| async move { (id.host(), self.release_of(id).await) }),
@@ -116,9 +158,9 @@ impl<M: HostedMachine> MachineNode<M> {
     }
 
     async fn release_of(&self, member: NodeId) -> Option<u32> {
-        let link = self.link();
-        if member == self.status().id {
-            return Some(M::VERSION);
+        let link = self.session.link();
+        if member == self.handle.status().id {
+            return Some(self.machine.version);
         }
         let asking = link.questions.ask_replica(member, &ReplicaQuestion::Version);
         timeout(link.call_timeout / 4, asking).await.ok()?.ok()?.try_get_u32_le().ok()
@@ -126,21 +168,16 @@ impl<M: HostedMachine> MachineNode<M> {
 
     /// Returns the active version, after raising it to `version` if it is lower.
     async fn raise_to(&self, version: u32, deadline: Instant) -> Result<u32, ExecuteError> {
-        match self.0.session.propose(Sessions::activation(version), deadline).await? {
-            Outcome::Active(active) => Ok(self.0.active.fetch_max(active, Relaxed).max(active)),
+        match self.session.propose(Sessions::activation(version), deadline).await? {
+            Outcome::Active(active) => Ok(self.active.fetch_max(active, Relaxed).max(active)),
             _ => Err(ExecuteError::Unknown),
         }
     }
 
     /// Checks the entry of another process, and returns the entry to propose.
-    async fn admit_entry(
-        &self,
-        sender: Sender,
-        mut entry: Bytes,
-        deadline: Instant,
-    ) -> Result<Bytes, NotExecuted> {
+    async fn admit_entry(&self, sender: Sender, mut entry: Bytes, deadline: Instant) -> Admitted {
         if sender == Sender::Outside {
-            let rewritten = rewrite_frame(&entry, self.stamp());
+            let rewritten = rewrite_frame(&entry, stamp(&self.session));
             entry = rewritten.map_err(|error| NotExecuted::Refused(error.to_string()))?;
         }
         if let Some(Frame { request: Request::Execute { command, .. }, .. }) = Frame::decode(&entry)
@@ -151,9 +188,9 @@ impl<M: HostedMachine> MachineNode<M> {
     }
 
     async fn admit(&self, command: &[u8], deadline: Instant) -> Result<(), NotExecuted> {
-        let needed = without_panic(|| Ok(M::version_of(command)))
+        let needed = without_panic(|| Ok((self.machine.version_of)(command)))
             .map_err(|error| NotExecuted::Refused(format!("version_of cannot read it: {error}")))?;
-        if needed <= self.0.active.load(Relaxed) {
+        if needed <= self.active.load(Relaxed) {
             return Ok(());
         }
         match self.raise_to(1, deadline).await {
@@ -165,32 +202,31 @@ impl<M: HostedMachine> MachineNode<M> {
     }
 }
 
-impl<M: HostedMachine> AnyNode for MachineNode<M> {
-    fn relay(&self) -> &dyn Relay {
-        self
-    }
-}
-
-impl<M: HostedMachine> Relay for MachineNode<M> {
+impl Relay for MachineService {
     fn session(&self) -> &Session {
-        &self.0.session
+        &self.session
     }
 
-    fn query(&self, _: Sender, _: AppId, _: QueryCall) -> Boxed<'_, Queried> {
-        Box::pin(async { Queried::OtherApp(type_name::<M>().to_owned()) })
+    fn app_id(&self) -> AppId {
+        self.machine.id
     }
 
-    fn propose(&self, relayed: Relayed) -> Boxed<'_, Vec<Attempt>> {
-        let Relayed { sender, app, entries, patience } = relayed;
-        Box::pin(async move {
-            if !sender.accepts(app, AppId::of_machine::<M>(M::VERSION)) {
-                return vec![Attempt::OtherApp(type_name::<M>().to_owned()); entries.len()];
-            }
-            let link = self.link();
-            let deadline = link.deadline();
-            let checks = entries.into_iter().map(|entry| self.admit_entry(sender, entry, deadline));
-            propose_admitted(&link, join_all(checks).await, patience, deadline).await
-        })
+    fn rust_type(&self) -> (TypeId, &'static str) {
+        self.machine.rust_type
+    }
+
+    fn admit_all(
+        &self,
+        sender: Sender,
+        entries: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Boxed<'_, Vec<Admitted>> {
+        let checks = entries.into_iter().map(|entry| self.admit_entry(sender, entry, deadline));
+        Box::pin(join_all(checks))
+    }
+
+    fn answer(&self, _: QueryCall) -> Boxed<'_, Queried> {
+        Box::pin(ready(Queried::OtherApp(self.machine.rust_type.1.to_owned())))
     }
 }
 
@@ -204,7 +240,7 @@ impl<M: HostedMachine> Deref for MachineNode<M> {
 
 impl<M: HostedMachine> Clone for MachineNode<M> {
     fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
+        Self::new(Arc::clone(&self.0))
     }
 }
 

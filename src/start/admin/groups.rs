@@ -1,7 +1,7 @@
 //! Describes the groups of a host for the command line.
 
 use kontiki_core::GroupId;
-use kontiki_grpc::operator::{GroupState, HostState, PlacementState};
+use kontiki_grpc::internal::operator::{GroupState, HostState, PlacementState};
 
 use crate::host::{Counts, GroupStatus};
 

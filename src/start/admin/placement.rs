@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use kontiki_core::GroupId;
 use kontiki_driver::protocol::Directive;
-use kontiki_grpc::operator::{GroupIds, PlaceAction, PlacedHost, PlacementState, ReplicaMove};
+use kontiki_grpc::internal::operator::{
+    GroupIds, PlaceAction, PlacedHost, PlacementState, ReplicaMove,
+};
 use tokio::time::timeout;
 
 use super::groups::LISTED_MAX;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kontiki::host::{ConnectError, QueryError};
 use kontiki::kontiki_grpc::Config;
-use kontiki::kontiki_grpc::line::CallerTransport;
+use kontiki::kontiki_grpc::internal::calls::CallerTransport;
 use kontiki::{
     Caller, CallerLimits, Consistency, ExecuteError, GroupId, Host, Index, Node, NotExecuted,
     Query, Rejected,

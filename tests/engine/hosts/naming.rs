@@ -52,6 +52,7 @@ fn logs_name_a_member_by_its_group_and_its_host() {
 }
 
 #[test]
+#[expect(deprecated, reason = "programs of earlier releases use it")]
 fn named_errors_have_the_group_and_the_host() {
     for refusal in World::run(0, async |world| refusals(&world, Group::named_errors).await) {
         assert!(refusal.starts_with("in group 7: member 3 ") && refusal.ends_with("(on host 3)"));

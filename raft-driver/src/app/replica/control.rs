@@ -3,7 +3,7 @@
 use kontiki_core::{Entry, Index};
 
 use super::Replica;
-use crate::app::App;
+use crate::app::any::AnyApp;
 use crate::app::comparison::{Own, Remedy};
 use crate::app::digest::{Rules, Survey};
 use crate::app::entry::{Control, Digests, Roster};
@@ -23,7 +23,7 @@ pub(super) const IGNORED: Outcome = Outcome::Forgotten;
 /// and the newest one.
 const COPIES_MAX: usize = 8;
 
-impl<A: App> Replica<A> {
+impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns [`Outcome::Ticked`] if the entry has taken effect.
     pub(super) fn control(
         &mut self,
@@ -49,7 +49,7 @@ impl<A: App> Replica<A> {
             (Phase::Unconverted, Control::Convert) => self.group = Group::new(Format::Two, 1, at.0),
             (Phase::Founded, Control::BeginFormat3) => self.group.format = Format::Three,
             (Phase::Founded, Control::Activate { version }) => {
-                check_version::<A>(version)?;
+                check_version(self.version(), version)?;
                 if version > self.group.active_version {
                     self.group.active_version = version;
                     self.group.changed_at = at.0;
@@ -76,7 +76,7 @@ impl<A: App> Replica<A> {
         }
         self.group.versions.retain(|node, _| roster.members().any(|member| member == *node));
         self.checked = entry.index;
-        let rules = self.group.format.comparison::<A>();
+        let rules = self.group.format.comparison(self.version());
         let responses = self.app.responses.replace(Survey::for_responses(rules));
         let responses = responses.unwrap_or_default().completed();
         let state = self.take_digest(entry.index, rules);
@@ -89,7 +89,7 @@ impl<A: App> Replica<A> {
         if reported().any(|last| *last > check) && !reported().any(|last| *last == check) {
             return Own::Skipped;
         }
-        if let Some(copy) = self.host.as_ref().and_then(|_| self.app.state.cheap_copy()) {
+        if let Some(copy) = self.host.as_ref().and_then(|_| self.app.state.copy_cheaply()) {
             if self.copies.len() == COPIES_MAX
                 && let Some((replaced, ..)) = self.copies.pop_back()
             {
@@ -100,7 +100,7 @@ impl<A: App> Replica<A> {
         }
         let now = || self.host.as_ref().map(|host| host.now()).unwrap_or_default();
         let start = now();
-        let survey = survey(&self.app.state, rules);
+        let survey = survey(self.app.state.erased(), rules);
         self.digest_time = now().saturating_sub(start);
         self.app.state_bytes = survey.bytes;
         Own::Taken(survey)
@@ -137,14 +137,13 @@ impl<A: App> Replica<A> {
     }
 }
 
-impl<A: App> View<A> {
+impl<A: AnyApp + ?Sized> View<A> {
     /// Computes the digest of the first copy that waits for one. The replica is not locked meanwhile.
-    #[doc(hidden)]
     pub fn digest_copy(&self) {
         let taken = self.change(|it| it.copies.pop_front().zip(it.host.clone()));
         let Some(((check, rules, copy), host)) = taken else { return };
         let start = host.now();
-        let survey = survey(&copy, rules);
+        let survey = survey(&*copy, rules);
         drop(copy);
         let digest_time = host.now().saturating_sub(start);
         self.change(|replica| {
@@ -157,6 +156,6 @@ impl<A: App> View<A> {
 }
 
 /// Surveys a state. One that cannot be serialized is not compared; its snapshots report the error.
-fn survey<A: App>(state: &A, rules: Rules) -> Survey {
-    Survey::of(state, rules).unwrap_or_default()
+fn survey(state: &dyn AnyApp, rules: Rules) -> Survey {
+    state.survey(rules).unwrap_or_default()
 }

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kontiki_core::Index;
 
-use crate::app::command::{check_complete, encode_response, panic_response};
-use crate::app::digest::{Rules, Summary, Survey};
+use crate::app::Rejected;
+use crate::app::any::{AnyApp, Call, Execution, Step};
+use crate::app::command::panic_response;
+use crate::app::digest::{Rules, Survey};
 use crate::app::entry::Label;
 use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
 use crate::app::image::CONVERT_FIRST;
-use crate::app::savepoint::{Savepoint, Step, attach, pop_timer};
-use crate::app::{App, Rejected};
+use crate::app::savepoint::Savepoint;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding, encode};
 use crate::sessions::Context;
@@ -26,11 +27,10 @@ const SHAPES_MAX: usize = 1024;
 const EXCEEDED_MAX: usize = 4096;
 
 /// The state of the app, and the records of its execution.
-pub(super) struct Executor<A> {
-    pub(super) state: A,
+pub(super) struct Executor<A: ?Sized> {
     /// The rows of the state's tables.
     pub(super) rows: Option<Arc<Rows>>,
-    pub(super) savepoint: Savepoint<A>,
+    pub(super) savepoint: Savepoint,
     pub(super) state_bytes: u64,
     /// The last entry that has executed a command or replaced the state.
     pub(super) changed_at: Index,
@@ -44,9 +44,11 @@ pub(super) struct Executor<A> {
     /// The newest commands that have exceeded a limit of the tables. Their replicated response only says
     /// that they have panicked, as in every release.
     pub(super) exceeded: BTreeMap<Index, Rejected>,
+    /// The last field, so that its type can be erased.
+    pub(super) state: A,
 }
 
-impl<A: App> Executor<A> {
+impl<A: AnyApp + ?Sized> Executor<A> {
     /// Executes a command, and appends the encoded response to `responses`.
     ///
     /// # Errors
@@ -64,18 +66,10 @@ impl<A: App> Executor<A> {
         let encoding = label.map_or(Encoding::Bincode, |label| label.encoding);
         let is_new = |it: &Label| !self.complete_shapes.contains(&(it.version, it.shape));
         let unchecked = label.filter(is_new);
-        let decode = |_: &mut A| {
-            let command = encoding.decode(bytes)?;
-            unchecked.map_or(Ok(()), |label| check_complete::<A>(label, bytes, &command))?;
-            Ok(command)
-        };
         let format = label.map_or(Format::One, |_| group.format.max(Format::Two));
         let start = responses.len();
-        let respond = |response: &A::Response, survey: &Survey, summary: &Summary| {
-            responses.truncate(start); // The first attempt may have panicked halfway.
-            encode_response::<A>(response, (survey, summary), format, responses)
-        };
-        let reason = match self.run(context, decode, respond)? {
+        let call = Call { encoding, command: bytes, unchecked, format, responses };
+        let reason = match self.run(context, Some(call))? {
             Run::Executed => {
                 match label {
                     Some(label) => group.on_command(label),
@@ -94,7 +88,10 @@ impl<A: App> Executor<A> {
             Run::Undecodable(_) if label.is_none() && group.phase == Phase::Founded => {
                 Rejected::Undecodable
             }
-            Run::Undecodable(error) => return Err(undecodable::<A>(context.index, label, &error)),
+            Run::Undecodable(error) => {
+                let own = self.state.app_type().version;
+                return Err(undecodable(own, context.index, label, &error));
+            }
         };
         self.reject(group, context.index);
         responses.truncate(start);
@@ -117,68 +114,62 @@ impl<A: App> Executor<A> {
         context: &Context,
     ) -> Result<Option<Bytes>, CodecError> {
         let context = &context.with_version(group.active_version);
-        let first_ms = self.state.timers().and_then(|timers| timers.times_ms().next());
+        let first_ms = self.state.timer_times_ms().and_then(|mut times_ms| times_ms.next());
         if first_ms.is_none_or(|at_ms| u128::from(at_ms) > context.time.as_millis()) {
             return Ok(None);
         }
-        let pop = |state: &mut A| Ok(pop_timer(state, context).expect("the timer is due"));
-        if let Run::Executed = self.run(context, pop, |_, _, _| Ok(()))? {
+        if let Run::Executed = self.run(context, None)? {
             self.record(Step::Timer, context, &[]);
             return Ok(None);
         }
-        pop_timer(&mut self.state, context);
+        self.state.repeat(Step::DroppedTimer, context, &[])?;
         self.record(Step::DroppedTimer, context, &[]);
         self.reject(group, context.index);
         Ok(Some(panic_response(context.index)))
     }
 
-    /// Executes the command that `take` returns. Leaves the state unchanged unless it is executed.
+    /// Executes the command of a caller, or else the first timer. Leaves the state unchanged unless it is
+    /// executed.
     #[inline]
-    fn run(
-        &mut self,
-        context: &Context,
-        take: impl Fn(&mut A) -> Result<A::Command, CodecError>,
-        mut respond: impl FnMut(&A::Response, &Survey, &Summary) -> Result<(), CodecError>,
-    ) -> Result<Run, CodecError> {
+    fn run(&mut self, context: &Context, mut call: Option<Call<'_>>) -> Result<Run, CodecError> {
         let index = context.index;
         if !self.doomed.is_empty() && self.doomed.remove(&index) {
             return Ok(Run::Panicked);
         }
+        let start = call.as_ref().map_or(0, |call| call.responses.len());
         // A panic that does not repeat has a local cause: the other nodes execute the command.
         for _ in 0..2 {
-            let mut is_responding = false;
-            let run = panic::catch_unwind(AssertUnwindSafe(|| {
-                let command = match take(&mut self.state) {
-                    Ok(command) => command,
-                    Err(error) => return Run::Undecodable(error),
-                };
-                let response = self.state.apply(context, command);
-                attach(&mut self.state, self.rows.as_ref());
-                is_responding = true;
-                let mut unused;
-                let survey = match &mut self.responses {
-                    Some(survey) => survey,
-                    None => {
-                        unused = Survey::for_responses(Rules::Fields);
-                        &mut unused
-                    }
-                };
-                let added = survey.add(index.0, &response);
-                if let Err(error) = added.and_then(|summary| respond(&response, survey, &summary)) {
-                    panic!("its response: {error}");
+            let mut unused;
+            let survey = match &mut self.responses {
+                Some(survey) => survey,
+                None => {
+                    unused = Survey::for_responses(Rules::Fields);
+                    &mut unused
                 }
-                Run::Executed
-            }));
+            };
+            let mut execution = Execution {
+                context,
+                call: call.as_mut().map(|call| Call { responses: call.responses, ..*call }),
+                rows: self.rows.as_ref(),
+                survey,
+                is_responding: false,
+            };
+            let run = panic::catch_unwind(AssertUnwindSafe(|| self.state.execute(&mut execution)));
+            let is_responding = execution.is_responding;
             // A failure of the tables is one of this node, and says nothing about the command.
             self.rows.as_deref().map_or(Ok(()), Rows::check)?;
             match run {
-                Ok(run) => return Ok(run),
+                Ok(Ok(())) => return Ok(Run::Executed),
+                Ok(Err(error)) => return Ok(Run::Undecodable(error)),
                 Err(panic) => {
                     let reason = describe(&*panic);
                     tracing::error!(%index, reason, "a command panicked; rebuilding the state");
                     self.note_exceeded(index);
                     self.responses.take_if(|_| is_responding);
-                    self.state = self.savepoint.rebuild()?;
+                    if let Some(call) = &mut call {
+                        call.responses.truncate(start); // The response may be written halfway.
+                    }
+                    self.state.replace(self.savepoint.rebuild()?);
                 }
             }
         }
@@ -189,7 +180,7 @@ impl<A: App> Executor<A> {
     fn record(&mut self, step: Step, context: &Context, command: &[u8]) {
         self.changed_at = context.index;
         self.savepoint.add(step, context, command);
-        self.savepoint.renew(&self.state, self.state_bytes);
+        self.savepoint.renew(self.state.erased(), self.state_bytes);
     }
 
     fn note_exceeded(&mut self, index: Index) {
@@ -216,8 +207,7 @@ enum Run {
     Undecodable(CodecError),
 }
 
-fn undecodable<A: App>(index: Index, label: Option<Label>, error: &CodecError) -> CodecError {
-    let own = A::VERSION;
+fn undecodable(own: u32, index: Index, label: Option<Label>, error: &CodecError) -> CodecError {
     let advice = match label.map(|label| label.version) {
         Some(needed) if needed > own => {
             format!("this node runs version {own}, and needs version {needed}")

@@ -8,7 +8,7 @@ use kontiki_core::Index;
 
 use super::Replica;
 use super::control::{EFFECTIVE, IGNORED};
-use crate::app::App;
+use crate::app::any::AnyApp;
 use crate::app::digest::{Digest, Rules, Survey};
 use crate::app::entry::FirstPart;
 use crate::app::format::Format;
@@ -28,18 +28,18 @@ pub(super) struct First {
 
 impl First {
     /// Surveys a first state. Fails unless a snapshot would give it back.
-    pub(super) fn of<A: App>(state: &A) -> Result<Self, CodecError> {
+    pub(super) fn of(state: &dyn AnyApp) -> Result<Self, CodecError> {
         let group = Group::new(Format::NEWEST, 1, 0);
         let capture = Capture { sessions: Sessions::default(), group, first: Digest::default() };
         io::copy(&mut capture.snapshot(state, None)?, &mut io::sink())
             .map_err(|error| CodecError(error.to_string()))?;
-        let Survey { digest: fields, bytes, .. } = Survey::of(state, Rules::Fields)?;
-        let total = Survey::of(state, Rules::Format2)?.total;
+        let Survey { digest: fields, bytes, .. } = state.survey(Rules::Fields)?;
+        let total = state.survey(Rules::Format2)?.total;
         Ok(Self { fields, bytes, total, whole: whole(state)? })
     }
 
     /// Returns whether `state`, of which `survey` was made, equals the first state.
-    pub(super) fn equals<A: App>(&self, state: &A, survey: &Survey) -> Result<bool, CodecError> {
+    pub(super) fn equals(&self, state: &dyn AnyApp, survey: &Survey) -> Result<bool, CodecError> {
         // The sizes spare a pass over a large state.
         Ok(survey.bytes == self.bytes && whole(state)? == self.whole)
     }
@@ -49,8 +49,8 @@ impl First {
     }
 }
 
-fn whole<A: App>(state: &A) -> Result<u64, CodecError> {
-    Ok(Survey::of(state, Format::NEWEST.comparison::<A>())?.whole)
+fn whole(state: &dyn AnyApp) -> Result<u64, CodecError> {
+    Ok(state.survey(Format::NEWEST.comparison(state.app_type().version))?.whole)
 }
 
 /// The parts of a first state that have arrived.
@@ -61,7 +61,7 @@ pub(super) struct FirstState {
     bytes: Vec<u8>,
 }
 
-impl<A: App> Replica<A> {
+impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns the entries that found the group in this format, with the state of this replica.
     /// `attempt` tells them from those of another leader.
     ///
@@ -70,7 +70,7 @@ impl<A: App> Replica<A> {
     pub fn founding(&self, attempt: u64, format: Format) -> Result<Founding, CodecError> {
         let image = self.capture(format)?;
         let state = self.first.hash(format);
-        Ok(Founding { image, format, attempt, version: A::VERSION, state, offset: 0 })
+        Ok(Founding { image, format, attempt, version: self.version(), state, offset: 0 })
     }
 
     /// Adds a part of the first state if it begins an attempt, or continues the last one.
@@ -94,17 +94,17 @@ impl<A: App> Replica<A> {
         if !is_last {
             return Ok(EFFECTIVE);
         }
-        check_version::<A>(version)?;
+        check_version(self.version(), version)?;
         if let Some(first) = self.founding.take().filter(|_| !is_own) {
             let Image { state, survey, rows, .. } =
-                Image::read_with_rows(&mut Cursor::new(first.bytes), self.incoming())?;
+                self.app_type().read_with_rows(&mut Cursor::new(first.bytes), self.incoming())?;
             self.replace_state(at, state, rows, &survey)?;
             if self.app.changed_at == at {
                 tracing::info!("the group was founded with another first state; using that one");
             }
         }
         self.group = Group::new(format, version, at.0);
-        self.app.responses = Some(Survey::for_responses(format.comparison::<A>()));
+        self.app.responses = Some(Survey::for_responses(format.comparison(self.version())));
         self.founded_at = at;
         Ok(EFFECTIVE)
     }

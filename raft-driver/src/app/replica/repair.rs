@@ -6,14 +6,14 @@
 use kontiki_core::Index;
 
 use super::Replica;
-use crate::app::App;
+use crate::app::any::AnyApp;
 use crate::app::comparison::{Remedy, Standing};
 use crate::app::format::Format;
 use crate::app::group::Group;
 use crate::app::image::Image;
 use crate::codec::CodecError;
 
-impl<A: App> Replica<A> {
+impl<A: AnyApp + ?Sized> Replica<A> {
     /// Continues after `applied` without a state, until a repair or a snapshot brings one.
     ///
     /// The log stays as it is. So the node still votes and replicates, and its files can be put back.
@@ -40,7 +40,7 @@ impl<A: App> Replica<A> {
         }
         let had_diverged = !self.is_lost();
         self.app.changed_at = applied; // Even a first state that seems equal is replaced.
-        self.restore(index, image)?;
+        self.restore(index, image.cast())?;
         self.fetched = index;
         self.applied = applied;
         self.repairs += u64::from(had_diverged);

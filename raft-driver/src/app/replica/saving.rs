@@ -13,12 +13,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kontiki_core::{Index, ReplicaId};
 
 use super::Replica;
+use crate::app::any::AnyApp;
 use crate::app::comparison::Standing;
 use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
-use crate::app::image::Image;
 use crate::app::runner::Host;
-use crate::app::{App, Rejected, View};
+use crate::app::{Rejected, View};
 use crate::codec::CodecError;
 use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};
 use crate::tables::rows::{Contents, Rows};
@@ -31,8 +31,8 @@ const UNSAVED_WEIGHT_MAX: usize = 1 << 30;
 /// The largest state that is encoded at once, rather than from a cheap copy on other threads.
 const SMALL_STATE_BYTES: u64 = 256 << 10;
 
-/// The place of a replica in a database.
-pub(super) struct Home {
+/// The database of a replica, and its id there.
+pub(super) struct Storage {
     database: Arc<Database>,
     id: ReplicaId,
     durable: Durable,
@@ -43,7 +43,7 @@ pub(super) struct Home {
 struct Durable(Arc<Mutex<Option<Index>>>);
 
 /// A replica as its database knows it. The result of a saving reaches it without its lock.
-struct Saver<A> {
+struct Saver<A: ?Sized> {
     view: View<A>,
     rows: Arc<Rows>,
     durable: Durable,
@@ -57,21 +57,21 @@ impl Durable {
 }
 
 /// Takes over the rows of a first state, if it has tables.
-pub(super) fn adopt<A: App>(state: &mut A) -> Result<Option<Arc<Rows>>, CodecError> {
-    let Some(mut tables) = state.disk_tables().map(mem::take) else { return Ok(None) };
+pub(super) fn adopt(state: &mut dyn AnyApp) -> Result<Option<Arc<Rows>>, CodecError> {
+    let Some(mut tables) = state.tables().map(mem::take) else { return Ok(None) };
     // The new tables in its place refuse to be serialized.
-    if A::ENCODING.encode(state).is_ok() {
+    if state.encode().is_ok() {
         return Err(CodecError(
             "serde skips the tables of the state; remove that attribute".into(),
         ));
     }
     let copied = || CodecError("the tables are a copy without rows; use a backup instead".into());
     let rows = tables.adopt().ok_or_else(copied)?;
-    state.disk_tables().into_iter().for_each(|place| mem::swap(place, &mut tables));
+    state.tables().into_iter().for_each(|place| mem::swap(place, &mut tables));
     Ok(Some(rows))
 }
 
-impl<A> Replica<A> {
+impl<A: ?Sized> Replica<A> {
     /// Returns whether the app declares tables.
     pub fn has_tables(&self) -> bool {
         self.app.rows.is_some()
@@ -79,12 +79,12 @@ impl<A> Replica<A> {
 
     /// Returns the index up to which the database has the state, once that has had a row.
     pub fn durable(&self) -> Option<Index> {
-        *self.home.as_ref()?.durable.index()
+        *self.storage.as_ref()?.durable.index()
     }
 
     /// Returns the database, if it keeps this state.
     pub fn database(&self) -> Option<Arc<Database>> {
-        self.durable().and(self.home.as_ref()).map(|home| Arc::clone(&home.database))
+        self.durable().and(self.storage.as_ref()).map(|storage| Arc::clone(&storage.database))
     }
 
     /// Calls the application's code with the replica.
@@ -97,8 +97,8 @@ impl<A> Replica<A> {
 
     /// Returns the receiver of the rows in a snapshot.
     pub fn incoming(&self) -> Incoming {
-        Incoming::new(match &self.home {
-            Some(home) => Destination::Store(home.database.new_space()),
+        Incoming::new(match &self.storage {
+            Some(storage) => Destination::Store(storage.database.new_space()),
             None if self.has_tables() => Destination::Memory,
             None => Destination::Nowhere,
         })
@@ -118,8 +118,8 @@ impl<A> Replica<A> {
     }
 }
 
-#[doc(hidden)]
-impl<A: App> View<A> {
+/// The methods with which an engine keeps the tables in its database.
+impl<A: AnyApp + ?Sized> View<A> {
     /// Continues from the state that the database has for this replica, if any.
     ///
     /// # Errors
@@ -134,7 +134,8 @@ impl<A: App> View<A> {
         self.change(|replica| {
             if replica.has_tables() && purpose == Use::Replica {
                 let durable = Durable(Arc::new(loaded.as_ref().map(|it| it.index).into()));
-                replica.home = Some(Box::new(Home { database: Arc::clone(database), id, durable }));
+                replica.storage =
+                    Some(Box::new(Storage { database: Arc::clone(database), id, durable }));
             }
             let Some(Loaded { index, image, rows }) = loaded else { return Ok(()) };
             if !replica.has_tables() {
@@ -143,30 +144,8 @@ impl<A: App> View<A> {
                         .into(),
                 ));
             }
-            replica.restore(index, Image::read(&mut &image[..])?.with_rows(rows)?)
-        })
-    }
-
-    /// Replaces the state by the snapshot at `applied`. Reads `bytes` only if the database has not
-    /// received that snapshot.
-    pub(in crate::app) fn restore(
-        &self,
-        applied: Index,
-        bytes: &mut dyn Read,
-    ) -> Result<(), CodecError> {
-        let received = self.look(|replica| {
-            let home = replica.home.as_ref()?;
-            Some((home.database.received_at(home.id, applied)?, home.durable.clone()))
-        });
-        let Some((received, durable)) = received else {
-            let image = Image::read_with_rows(bytes, self.look(Replica::incoming))?;
-            return self.advance(|replica| replica.restore(applied, image));
-        };
-        let image = Image::read(&mut &received.image[..])?.with_rows(received.rows())?;
-        self.advance(|replica| {
-            // No file has this state, so the database must keep it even without rows.
-            durable.index().get_or_insert(Index::ZERO);
-            replica.restore(applied, image)
+            let image = replica.app_type().read_image(&mut &image[..])?;
+            replica.restore(index, image.with_rows(rows)?)
         })
     }
 
@@ -187,12 +166,13 @@ impl<A: App> View<A> {
             let result = result.inspect_err(|error| rows.fail(error.to_string()))?;
             let weight = rows.take_unreported();
             let has_rows = rows.size().bytes > 0 && replica.phase() != Phase::New;
-            let home = replica.home.as_ref().filter(|_| has_rows || replica.durable().is_some());
-            let changed = home.map(|home| {
-                home.durable.index().get_or_insert(Index::ZERO);
-                let durable = home.durable.clone();
+            let storage =
+                replica.storage.as_ref().filter(|_| has_rows || replica.durable().is_some());
+            let changed = storage.map(|storage| {
+                storage.durable.index().get_or_insert(Index::ZERO);
+                let durable = storage.durable.clone();
                 let saver = Saver { view: self.clone(), rows, durable, host: replica.host.clone() };
-                (Arc::clone(&home.database), home.id, saver, weight)
+                (Arc::clone(&storage.database), storage.id, saver, weight)
             });
             Ok::<_, CodecError>((result, changed))
         })?;
@@ -219,18 +199,44 @@ impl<A: App> View<A> {
     /// The function has panicked, or the tables have failed.
     pub fn edit<T>(&self, edit: impl FnOnce(&mut A) -> T) -> Result<T, CodecError> {
         self.advance(|replica| {
-            replica.group = Group::new(Format::NEWEST, A::VERSION, 0);
+            replica.group = Group::new(Format::NEWEST, replica.version(), 0);
             replica.app.rows.iter().for_each(|rows| rows.set_savepoint());
             Ok(edit(&mut replica.app.state))
         })
     }
 }
 
-impl<A: App> Saveable for Saver<A> {
+impl View<dyn AnyApp> {
+    /// Replaces the state by the snapshot at `applied`. Reads `bytes` only if the database has not
+    /// received that snapshot.
+    pub(in crate::app) fn restore(
+        &self,
+        applied: Index,
+        bytes: &mut dyn Read,
+    ) -> Result<(), CodecError> {
+        let app = self.look(Replica::app_type);
+        let received = self.look(|replica| {
+            let storage = replica.storage.as_ref()?;
+            Some((storage.database.received_at(storage.id, applied)?, storage.durable.clone()))
+        });
+        let Some((received, durable)) = received else {
+            let image = app.read_with_rows(bytes, self.look(Replica::incoming))?;
+            return self.advance(|replica| replica.restore(applied, image));
+        };
+        let image = app.read_image(&mut &received.image[..])?.with_rows(received.rows())?;
+        self.advance(|replica| {
+            // No file has this state, so the database must keep it even without rows.
+            durable.index().get_or_insert(Index::ZERO);
+            replica.restore(applied, image)
+        })
+    }
+}
+
+impl<A: AnyApp + ?Sized> Saveable for Saver<A> {
     fn checkpoint(&self, weight: usize, image_bytes_max: usize) -> Option<Checkpoint> {
         self.view.look_unless_held_up(|replica| {
             let rows = replica.app.rows.as_ref().filter(|rows| rows.failure().is_none())?;
-            let home = replica.home.as_ref()?;
+            let storage = replica.storage.as_ref()?;
             if weight > UNSAVED_WEIGHT_MAX {
                 rows.fail(format!(
                     "the state is in doubt or cannot be encoded, and its unsaved writes exceed \
@@ -242,7 +248,7 @@ impl<A: App> Saveable for Saver<A> {
             Some(Checkpoint {
                 index: replica.applied,
                 image,
-                rows: rows.freeze(|| home.database.new_space()),
+                rows: rows.freeze(|| storage.database.new_space()),
             })
         })?
     }
@@ -261,7 +267,7 @@ impl<A: App> Saveable for Saver<A> {
     }
 }
 
-impl<A: App> Replica<A> {
+impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns the image if the state may replace the log, like a [snapshot](Self::snapshot).
     fn image_to_save(&self, weight: usize, bytes_max: usize) -> Option<Box<dyn Read + Send>> {
         let bytes = self.app.state_bytes;

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use kontiki_core::Index;
 
 use super::Replica;
-use crate::app::App;
+use crate::app::any::{AnyApp, attach};
 use crate::app::comparison::Standing;
 use crate::app::digest::Survey;
 use crate::app::format::Format;
 use crate::app::image::{Capture, Image};
 use crate::app::runner::Host;
-use crate::app::savepoint::{Savepoint, attach};
+use crate::app::savepoint::Savepoint;
 use crate::codec::CodecError;
 use crate::tables::rows::Contents;
 use crate::tables::stream;
 
-impl<A: App> Replica<A> {
+impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns a snapshot.
     ///
     /// # Errors
@@ -60,13 +60,13 @@ impl<A: App> Replica<A> {
         group.format = format;
         let capture =
             Capture { sessions: self.sessions.clone(), group, first: self.first.fields.clone() };
-        capture.snapshot(&self.app.state, threads)
+        capture.snapshot(self.app.state.erased(), threads)
     }
 
     pub(in crate::app) fn restore(
         &mut self,
         applied: Index,
-        image: Image<A>,
+        image: Image,
     ) -> Result<(), CodecError> {
         let Image { sessions, group, state, survey, rows, .. } = image;
         self.replace_state(applied, state, rows, &survey)?;
@@ -86,21 +86,23 @@ impl<A: App> Replica<A> {
     pub(super) fn replace_state(
         &mut self,
         at: Index,
-        mut state: A,
+        mut state: Box<dyn AnyApp>,
         rows: Contents,
         survey: &Survey,
     ) -> Result<(), CodecError> {
         // An equal first state is kept, with its fields that serde skips.
-        let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&state, survey)?;
-        let savepoint = (!is_kept).then(|| Savepoint::new(&state, survey.bytes)).transpose()?;
+        let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, survey)?;
+        let savepoint = (!is_kept).then(|| Savepoint::new(&*state, survey.bytes)).transpose()?;
         if let Some(own) = &self.app.rows {
             own.replace(rows);
             own.set_savepoint();
         }
         if let Some(savepoint) = savepoint {
-            attach(&mut state, self.app.rows.as_ref());
+            if let Some(rows) = &self.app.rows {
+                attach(&mut *state, rows);
+            }
             self.app.savepoint = savepoint.with_rows(self.app.rows.clone());
-            self.app.state = state;
+            self.app.state.replace(state);
             self.app.state_bytes = survey.bytes;
             self.app.changed_at = at;
         }

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use kontiki::NodeId;
-use kontiki::kontiki_grpc::operator::NodeState;
+use kontiki::kontiki_grpc::internal::operator::NodeState;
 use kontiki::membership::{Change, ChangeSet, NewMember};
 use serde_json::json;
 

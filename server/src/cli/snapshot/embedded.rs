@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use kontiki::GroupId;
-use kontiki::kontiki_grpc::operator::BackupPart;
+use kontiki::kontiki_grpc::internal::operator::BackupPart;
 use kontiki::kontiki_storage::{
     Archive, Backup, BackupError, BackupWriter, Disk, RealDisk, SnapshotFile, list_or_empty,
 };

@@ -1,6 +1,6 @@
 //! The status of the nodes of an embedded group.
 
-use kontiki::kontiki_grpc::operator::{AppState, NodeState};
+use kontiki::kontiki_grpc::internal::operator::{AppState, NodeState};
 use kontiki_client::ClientUrl;
 use serde_json::json;
 

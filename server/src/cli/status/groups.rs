@@ -1,6 +1,6 @@
 //! The groups of embedded hosts.
 
-use kontiki::kontiki_grpc::operator::{GroupState, HostState};
+use kontiki::kontiki_grpc::internal::operator::{GroupState, HostState};
 use serde_json::json;
 
 use super::Answer;

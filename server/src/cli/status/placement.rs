@@ -1,6 +1,8 @@
 //! The placement of embedded hosts. Each host passes on the view of the root's leader.
 
-use kontiki::kontiki_grpc::operator::{GroupIds, PlacedHost, PlacementState, ReplicaMove};
+use kontiki::kontiki_grpc::internal::operator::{
+    GroupIds, PlacedHost, PlacementState, ReplicaMove,
+};
 use serde_json::json;
 
 use super::Answer;

@@ -91,7 +91,8 @@ impl Admin for Api {
         request: Request<InspectRequest>,
     ) -> Result<Response<InspectResponse>, Status> {
         self.require_user(&request).await?;
-        let mut node = inspected(&kontiki::admin::describe(self.cluster_id, &self.node.status()));
+        let mut node =
+            inspected(&kontiki::internal::admin::describe(self.cluster_id, &self.node.status()));
         let alarms = self.reader.alarms();
         for member in &mut node.members {
             let said = self.reader.members().get(&member.id).cloned().unwrap_or_default();

@@ -57,8 +57,9 @@ impl Origin {
             // The settings say where the members are now.
             Self::Log(id) => {
                 let own = UrlList(config.initial_advertise_peer_urls.clone()).to_string();
-                let is_usable =
-                    |url: &String| kontiki_grpc::is_address(url, config.peer_tls.is_some());
+                let is_usable = |url: &String| {
+                    kontiki_grpc::internal::is_address(url, config.peer_tls.is_some())
+                };
                 let builder =
                     Node::builder(id.get()).join(others(config).into_iter().filter(is_usable));
                 if is_usable(&own) { builder.address(own) } else { builder }
@@ -164,19 +165,20 @@ async fn discover_id(addresses: &[String], config: &ServeConfig) -> Result<NodeI
     let own = &config.initial_advertise_peer_urls;
     let deadline = Instant::now() + JOIN_TIMEOUT.max(config.election_timeout * 10);
     loop {
-        let failed = match kontiki_grpc::survey(&addresses.join(","), &transport(config)).await {
-            Ok(clusters) => {
-                for found in &clusters {
-                    if let Some(id) = find(&found.membership, own).await {
-                        return Ok(id);
+        let failed =
+            match kontiki_grpc::internal::survey(&addresses.join(","), &transport(config)).await {
+                Ok(clusters) => {
+                    for found in &clusters {
+                        if let Some(id) = find(&found.membership, own).await {
+                            return Ok(id);
+                        }
                     }
+                    not_added(&clusters[0], own, &config.name)
                 }
-                not_added(&clusters[0], own, &config.name)
-            }
-            Err(error) => ServeError::Join(format!(
-                "cannot join the cluster: {error}; list running members in --initial-cluster"
-            )),
-        };
+                Err(error) => ServeError::Join(format!(
+                    "cannot join the cluster: {error}; list running members in --initial-cluster"
+                )),
+            };
         if Instant::now() >= deadline {
             return Err(failed);
         }

@@ -19,8 +19,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use kontiki::NodeId;
+use kontiki::internal::metrics::certificates;
 use kontiki::machine::Handle;
-use kontiki::metrics::certificates;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntGauge, Registry};

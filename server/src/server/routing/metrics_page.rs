@@ -2,7 +2,7 @@
 //! [counted metrics](crate::server::observe::metrics).
 
 use http::{Response, StatusCode};
-use kontiki::metrics::family::{family, gauge, gauged, pair};
+use kontiki::internal::metrics::family::{family, gauge, gauged, pair};
 use prometheus::proto::{MetricFamily, MetricType};
 use prometheus::{Encoder, TextEncoder};
 use tonic::body::Body;

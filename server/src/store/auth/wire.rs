@@ -6,6 +6,7 @@ use prost::Message;
 
 use super::change::permission;
 use super::{Auth, Role, Secret, User};
+use crate::checksum::crc32c;
 use crate::proto::authpb::{Permission, Role as RoleWire};
 use crate::proto::kontiki::{AuthState, User as UserWire};
 use crate::store::error::StoreError;
@@ -79,7 +80,7 @@ impl Auth {
 
     /// Returns a checksum, or 0 for the initial state.
     pub(in crate::store) fn hash(&self) -> u32 {
-        self.encode().map_or(0, |state| crc32c::crc32c(&state.encode_to_vec()))
+        self.encode().map_or(0, |state| crc32c(&state.encode_to_vec()))
     }
 }
 

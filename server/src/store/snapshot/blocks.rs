@@ -7,6 +7,7 @@ use bytes::{Buf, Bytes};
 
 use super::super::error::SnapshotError;
 use super::{FORMAT, MAGIC};
+use crate::checksum::crc32c_append;
 
 /// The maximum size of a block.
 pub(super) const BLOCK_BYTES: usize = 64 << 10;
@@ -38,7 +39,7 @@ impl BlockWriter {
     }
 
     fn add(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
-        self.sum = crc32c::crc32c_append(self.sum, bytes);
+        self.sum = crc32c_append(self.sum, bytes);
         out.extend_from_slice(bytes);
     }
 }
@@ -122,7 +123,7 @@ impl<'a> BlockReader<'a> {
         }
         let mut block = vec![0; length];
         self.read_exact(&mut block)?;
-        self.sum = crc32c::crc32c_append(self.sum, &block);
+        self.sum = crc32c_append(self.sum, &block);
         self.verify_checksum()?;
         self.block = block.into();
         Ok(())
@@ -144,7 +145,7 @@ impl<'a> BlockReader<'a> {
     fn read_array<const N: usize>(&mut self) -> Result<[u8; N], SnapshotError> {
         let mut bytes = [0; N];
         self.read_exact(&mut bytes)?;
-        self.sum = crc32c::crc32c_append(self.sum, &bytes);
+        self.sum = crc32c_append(self.sum, &bytes);
         Ok(bytes)
     }
 

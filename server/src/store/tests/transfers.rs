@@ -12,6 +12,7 @@ use kontiki::{Index, Term};
 use super::restore::wait_for_three_tables;
 use super::snapshot::{read, sample};
 use super::{Fixture, lazy};
+use crate::checksum::crc32c;
 use crate::store::{SnapshotError, StateHash, Store, StoreError, Transfers};
 
 /// A log without snapshot files. Writing one is a failure.
@@ -54,7 +55,7 @@ fn offer(source: &mut Fixture) -> (SnapshotOffer, Vec<u8>) {
         transfer: last.index.0,
         snapshot: Snapshot { last, membership, membership_index: Index::ZERO },
         len_bytes: bytes.len() as u64,
-        check: crc32c::crc32c(&bytes),
+        check: crc32c(&bytes),
     };
     (offer, bytes)
 }
@@ -196,7 +197,7 @@ fn a_snapshot_that_is_invalid_or_not_as_offered_is_not_published() {
     let changed = |at: usize| {
         let mut bytes = bytes.clone();
         bytes[at] ^= 2;
-        (SnapshotOffer { check: crc32c::crc32c(&bytes), ..offer.clone() }, bytes)
+        (SnapshotOffer { check: crc32c(&bytes), ..offer.clone() }, bytes)
     };
     let mut other_index = offer.clone();
     other_index.snapshot.last.index = Index(99);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use kontiki::kontiki_core::Envelope;
-use kontiki::kontiki_grpc::wire;
+use kontiki::kontiki_grpc::internal::wire;
 use prost::Message as _;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;

@@ -3,8 +3,8 @@
 use prometheus::proto::{LabelPair, MetricFamily, MetricType};
 
 use kontiki::NodeId;
+use kontiki::internal::metrics::family::{gauge, gauged, pair};
 use kontiki::machine::Handle;
-use kontiki::metrics::family::{gauge, gauged, pair};
 
 use crate::store::Response;
 
@@ -30,7 +30,7 @@ const OF_PEERS: [(&str, &str, &str); 4] = [
 /// Returns the metrics of the engine that etcd has too, and those of its certificates.
 pub(super) fn families(id: NodeId, node: &Handle<Response>) -> Vec<MetricFamily> {
     let own = id.to_string();
-    let families = kontiki::metrics::families(node).into_iter();
+    let families = kontiki::internal::metrics::families(node).into_iter();
     families.flat_map(|family| translated(family, &own)).collect()
 }
 
@@ -53,7 +53,7 @@ fn translated(family: MetricFamily, own: &str) -> Vec<MetricFamily> {
         "kontiki_peer_connected" => {
             let active = relabelled(family, |peer| vec![pair("Local", own), pair("Remote", peer)]);
             let known = active.get_metric().iter().map(|it| gauged(1.0, it.get_label().to_vec()));
-            let known = kontiki::metrics::family::family(
+            let known = kontiki::internal::metrics::family::family(
                 "etcd_network_known_peers",
                 "The other members.",
                 MetricType::GAUGE,

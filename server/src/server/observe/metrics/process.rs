@@ -1,7 +1,7 @@
 //! Process metrics under the usual Prometheus names, and etcd's names for file descriptors. Only
 //! Linux has them.
 
-use kontiki::metrics::family::counter;
+use kontiki::internal::metrics::family::counter;
 use prometheus::core::Collector;
 use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;

@@ -57,7 +57,7 @@ pub(super) fn describe(api: &Api, status: &Status) -> Vec<Value> {
 /// Returns the ids of the members to which this node has a connection. The engine tells that only
 /// in its metrics.
 fn connected(api: &Api) -> Vec<String> {
-    let families = kontiki::metrics::families(&api.node);
+    let families = kontiki::internal::metrics::families(&api.node);
     let family = families.iter().filter(|family| family.name() == "kontiki_peer_connected");
     let open = family.flat_map(|it| it.get_metric()).filter(|it| it.get_gauge().get_value() > 0.0);
     open.flat_map(|it| it.get_label()).map(|peer| peer.value().to_owned()).collect()

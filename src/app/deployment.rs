@@ -9,19 +9,19 @@ use crate::error::NotExecuted;
 
 /// The surroundings of a replica of an `App`.
 #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
-pub(crate) enum Home {
+pub(crate) enum Deployment {
     /// The replica is a node, or the root of a host.
-    Own(OldEntries),
+    Node(OldEntries),
     /// The replica shares a host. It sleeps while it is idle, and follows the root's format, and
     /// the root's version of its kind.
     Hosted { group: GroupId, kind: Box<str>, root: RootRegistry },
 }
 
-impl Home {
+impl Deployment {
     /// Returns the id by which an operator knows the process of a member.
     pub(super) fn process_of(&self, member: NodeId) -> NodeId {
         match self {
-            Self::Own(_) => member,
+            Self::Node(_) => member,
             Self::Hosted { .. } => member.host(),
         }
     }
@@ -29,7 +29,7 @@ impl Home {
     /// Returns the error for a member that cannot decode a command.
     pub(super) fn unreadable(&self, member: NodeId, reason: impl Display) -> NotExecuted {
         let reason = match self {
-            Self::Own(_) => reason.to_string(),
+            Self::Node(_) => reason.to_string(),
             Self::Hosted { group, .. } => format!("in group {group}: {reason}"),
         };
         NotExecuted::Unreadable { node: self.process_of(member), reason }

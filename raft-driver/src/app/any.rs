@@ -1,0 +1,246 @@
+//! An [`App`] whose type is erased.
+//!
+//! A replica and the engine around it are compiled once, for `dyn AnyApp`. Only the functions in this file, and
+//! the serde code that they call, are compiled again for each `App`.
+
+use std::any::Any;
+use std::io::{Read, Write};
+use std::sync::Arc;
+
+use super::App;
+use super::command::{check_complete, encode_response};
+use super::digest::{Rules, Summary, Survey};
+use super::entry::Label;
+use super::fidelity::Original;
+use super::format::Format;
+use crate::codec::{CodecError, Encoding};
+use crate::sessions::Context;
+use crate::tables::Tables;
+use crate::tables::rows::Rows;
+
+/// The state of any [`App`].
+#[expect(private_interfaces, reason = "only this crate calls the methods")]
+pub trait AnyApp: Any + Send + Sync {
+    /// Returns the constants of the type.
+    fn app_type(&self) -> &'static AppType;
+
+    /// Returns this state as a trait object.
+    fn erased(&self) -> &dyn AnyApp;
+
+    /// Replaces this state by one of the same type.
+    fn replace(&mut self, other: Box<dyn AnyApp>);
+
+    /// Calls [`App::cheap_copy`].
+    fn copy_cheaply(&self) -> Option<Box<dyn AnyApp>>;
+
+    /// Calls [`App::disk_tables`].
+    fn tables(&mut self) -> Option<&mut Tables>;
+
+    /// Returns the times of the [timers](App::timers), the earliest first.
+    fn timer_times_ms(&mut self) -> Option<Box<dyn Iterator<Item = u64> + '_>>;
+
+    /// Returns the survey with which this state is compared.
+    fn survey(&self, rules: Rules) -> Result<Survey, CodecError>;
+
+    /// Adds this state to a survey.
+    fn add_to(&self, survey: &mut Survey) -> Result<Summary, CodecError>;
+
+    /// Appends the encoded state to `bytes`.
+    fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError>;
+
+    /// Writes the encoded state.
+    fn write_to(&self, encoding: Encoding, into: &mut dyn Write) -> Result<(), CodecError>;
+
+    /// Fails unless `bytes`, in the encoding of the app, decode to this state.
+    fn check_encoded(&self, bytes: &[u8]) -> Result<(), CodecError>;
+
+    /// Executes a command, and records its response. Panics if the response cannot be encoded.
+    ///
+    /// # Errors
+    /// The command cannot be decoded. The state is then unchanged.
+    fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError>;
+
+    /// Makes a step that was made before, or drops a timer. Returns whether it has executed a command.
+    fn repeat(&mut self, step: Step, context: &Context, command: &[u8])
+    -> Result<bool, CodecError>;
+}
+
+/// The constants of an [`App`], and the functions that decode its states.
+#[derive(Debug)]
+pub struct AppType {
+    /// See [`App::VERSION`].
+    pub version: u32,
+    pub(super) encoding: Encoding,
+    pub(super) decode: fn(Encoding, &[u8]) -> Decoded,
+    pub(super) read: fn(Encoding, &mut dyn Read) -> Decoded,
+}
+
+type Decoded = Result<Box<dyn AnyApp>, CodecError>;
+
+/// A change of the state.
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    /// A command was executed.
+    Command(Encoding),
+    /// The first timer was executed.
+    Timer,
+    /// The first timer was dropped, because its command panics.
+    DroppedTimer,
+}
+
+/// One attempt to execute a command.
+pub(super) struct Execution<'a> {
+    pub(super) context: &'a Context,
+    /// `None` executes the first timer, which must be due.
+    pub(super) call: Option<Call<'a>>,
+    pub(super) rows: Option<&'a Arc<Rows>>,
+    /// The survey to which the response is added.
+    pub(super) survey: &'a mut Survey,
+    /// Set once the command has been applied.
+    pub(super) is_responding: bool,
+}
+
+/// The command of a caller, and the destination of its response.
+pub(super) struct Call<'a> {
+    pub(super) encoding: Encoding,
+    pub(super) command: &'a [u8],
+    /// The label, unless commands of its shape are known to be decoded without a loss.
+    pub(super) unchecked: Option<Label>,
+    pub(super) format: Format,
+    pub(super) responses: &'a mut Vec<u8>,
+}
+
+impl AppType {
+    /// Returns the constants of `A`.
+    pub const fn of<A: App>() -> &'static Self {
+        const {
+            assert!(A::VERSION > 0, "versions begin at 1");
+            &Self {
+                version: A::VERSION,
+                encoding: A::ENCODING,
+                decode: |encoding, bytes| Ok(Box::new(encoding.decode::<A>(bytes)?)),
+                read: |encoding, from| Ok(Box::new(encoding.read::<A>(from)?)),
+            }
+        }
+    }
+}
+
+impl dyn AnyApp {
+    /// Returns the state with its type.
+    ///
+    /// # Panics
+    /// The state has another type.
+    pub fn typed<A: App>(&self) -> &A {
+        (self as &dyn Any).downcast_ref().expect("the state has this type")
+    }
+
+    /// Returns the state in the encoding of its app.
+    pub(super) fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        let mut bytes = Vec::with_capacity(64);
+        self.append_to(self.app_type().encoding, &mut bytes).map(|()| bytes)
+    }
+}
+
+#[expect(private_interfaces, reason = "only this crate calls the methods")]
+impl<A: App> AnyApp for A {
+    fn app_type(&self) -> &'static AppType {
+        AppType::of::<A>()
+    }
+
+    fn erased(&self) -> &dyn AnyApp {
+        self
+    }
+
+    fn replace(&mut self, other: Box<dyn AnyApp>) {
+        *self = *(other as Box<dyn Any>).downcast().expect("the state has this type");
+    }
+
+    fn copy_cheaply(&self) -> Option<Box<dyn AnyApp>> {
+        Some(Box::new(self.cheap_copy()?))
+    }
+
+    fn tables(&mut self) -> Option<&mut Tables> {
+        self.disk_tables()
+    }
+
+    fn timer_times_ms(&mut self) -> Option<Box<dyn Iterator<Item = u64> + '_>> {
+        Some(Box::new(self.timers()?.times_ms()))
+    }
+
+    fn survey(&self, rules: Rules) -> Result<Survey, CodecError> {
+        Survey::of(self, rules)
+    }
+
+    fn add_to(&self, survey: &mut Survey) -> Result<Summary, CodecError> {
+        survey.add(0, self)
+    }
+
+    fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
+        encoding.append(self, bytes)
+    }
+
+    fn write_to(&self, encoding: Encoding, into: &mut dyn Write) -> Result<(), CodecError> {
+        encoding.write(self, into)
+    }
+
+    fn check_encoded(&self, bytes: &[u8]) -> Result<(), CodecError> {
+        let survey = &Survey::without_paths(Rules::Fields);
+        let summary = survey.summarize(self)?;
+        let original = Original { value: self, survey, summary, encoding: A::ENCODING };
+        original.check::<A>(&A::ENCODING.decode(bytes)?)
+    }
+
+    fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError> {
+        let Execution { context, call, rows, survey, is_responding } = execution;
+        let command = match call {
+            Some(Call { encoding, command: bytes, unchecked, .. }) => {
+                let command = encoding.decode(bytes)?;
+                if let Some(label) = unchecked {
+                    check_complete::<A>(*label, bytes, &command)?;
+                }
+                command
+            }
+            None => pop_timer(self, context).expect("the timer is due"),
+        };
+        let response = self.apply(context, command);
+        if let Some(rows) = rows {
+            attach(self, rows);
+        }
+        *is_responding = true;
+        let recorded = survey.add(context.index.0, &response).and_then(|summary| match call {
+            Some(Call { format, responses, .. }) => {
+                encode_response::<A>(&response, (survey, &summary), *format, responses)
+            }
+            None => Ok(()),
+        });
+        if let Err(error) = recorded {
+            panic!("its response: {error}");
+        }
+        Ok(())
+    }
+
+    fn repeat(
+        &mut self,
+        step: Step,
+        context: &Context,
+        command: &[u8],
+    ) -> Result<bool, CodecError> {
+        let command = match step {
+            Step::Command(encoding) => Some(encoding.decode(command)?),
+            Step::Timer => pop_timer(self, context),
+            Step::DroppedTimer => pop_timer(self, context).and(None),
+        };
+        Ok(command.map(|command| self.apply(context, command)).is_some())
+    }
+}
+
+/// Connects a state with the rows of its replica. Panics if its tables have other contents.
+pub(super) fn attach(state: &mut dyn AnyApp, rows: &Arc<Rows>) {
+    let is_attached = state.tables().is_some_and(|tables| tables.attach(rows));
+    assert!(is_attached, "the `Tables` of the state were replaced; remove their rows instead");
+}
+
+/// Removes the first timer if it is due.
+fn pop_timer<A: App>(state: &mut A, context: &Context) -> Option<A::Command> {
+    state.timers()?.pop_due(context.time)
+}

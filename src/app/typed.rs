@@ -1,0 +1,112 @@
+//! The functions of the engine that need the type of an [`App`]. All else in this folder is compiled once.
+
+use std::any::{TypeId, type_name};
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use kontiki_driver::App;
+use kontiki_driver::codec::CodecError;
+use kontiki_driver::protocol::{
+    AnyApp, AppType, Format, Prepared, Stamp, command_of, decode_command, rewrite_entry,
+};
+
+use super::identity::AppId;
+
+/// The version that a command needs, and the command as this release encodes it.
+pub(super) type Command = (u32, Prepared);
+
+/// The type of an [`App`].
+#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
+pub(crate) trait Typed: Sync {
+    fn constants(&self) -> &'static AppType;
+
+    fn id(&self) -> AppId;
+
+    /// Returns the type, and its name.
+    fn rust_type(&self) -> (TypeId, &'static str);
+
+    /// Fails unless this release reads all of a command with its label.
+    fn check_command(&self, labelled: &Bytes) -> Result<(), CodecError>;
+
+    /// Returns a short command with the fields of a long one.
+    fn sample(&self, command: &Prepared) -> Option<Prepared>;
+
+    /// Returns the command in the entry of another host, if it has one.
+    fn prepare(&self, entry: &Bytes, format: Format) -> Result<Option<Command>, CodecError>;
+
+    /// Calls [`rewrite_entry`].
+    fn rewrite(
+        &self,
+        entry: &Bytes,
+        format: Format,
+        stamp: Stamp,
+    ) -> Result<(Bytes, Option<Command>), CodecError>;
+
+    /// Returns the position of the only query with this name.
+    fn find_query(&self, name: &str) -> Option<usize>;
+
+    /// Returns the answer of the query at this position, or `None` if it waits.
+    fn answer(
+        &self,
+        query: usize,
+        state: &dyn AnyApp,
+        argument: &[u8],
+    ) -> Result<Option<Vec<u8>>, CodecError>;
+}
+
+/// Returns the type of `A`.
+pub(crate) fn of<A: App>() -> &'static dyn Typed {
+    &TypeOf::<A>(PhantomData)
+}
+
+struct TypeOf<A>(PhantomData<fn() -> A>);
+
+impl<A: App> Typed for TypeOf<A> {
+    fn constants(&self) -> &'static AppType {
+        AppType::of::<A>()
+    }
+
+    fn id(&self) -> AppId {
+        AppId::of::<A>()
+    }
+
+    fn rust_type(&self) -> (TypeId, &'static str) {
+        (TypeId::of::<A>(), type_name::<A>())
+    }
+
+    fn check_command(&self, labelled: &Bytes) -> Result<(), CodecError> {
+        decode_command::<A>(labelled).map(drop)
+    }
+
+    fn sample(&self, command: &Prepared) -> Option<Prepared> {
+        command.sample::<A>()
+    }
+
+    fn prepare(&self, entry: &Bytes, format: Format) -> Result<Option<Command>, CodecError> {
+        let Some(command) = command_of::<A>(entry)? else { return Ok(None) };
+        Ok(Some((A::version_of(&command), Prepared::new::<A>(&command, format)??)))
+    }
+
+    fn rewrite(
+        &self,
+        entry: &Bytes,
+        format: Format,
+        stamp: Stamp,
+    ) -> Result<(Bytes, Option<Command>), CodecError> {
+        rewrite_entry::<A>(entry, format, stamp)
+    }
+
+    fn find_query(&self, name: &str) -> Option<usize> {
+        let mut named = (0..A::QUERIES.len()).filter(|at| A::QUERIES[*at].name() == name);
+        named.next().filter(|_| named.next().is_none())
+    }
+
+    fn answer(
+        &self,
+        query: usize,
+        state: &dyn AnyApp,
+        argument: &[u8],
+    ) -> Result<Option<Vec<u8>>, CodecError> {
+        A::QUERIES[query].answer(state.typed(), argument)
+    }
+}
