@@ -44,9 +44,11 @@ pub mod transport;
 pub mod wal;
 pub mod writes;
 
-#[doc(hidden)]
-pub use Nonconformance as Violation;
 pub use model::Model;
+
+/// The earlier name of [`Nonconformance`].
+#[deprecated(note = "use `Nonconformance`")]
+pub type Violation<Rule> = Nonconformance<Rule>;
 
 /// The rule of a suite that an implementation violates, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -253,8 +253,9 @@ impl Cores {
         self.cluster.take_news().into_iter().map(|(id, effect)| (id.get(), effect)).collect()
     }
 
-    /// Returns the simulation below, for the faults that only Kontiki's own tests need.
-    #[doc(hidden)]
+    /// Returns the simulation below these cores, which can also delay their disks and state machines
+    /// and change the rates of their clocks. Its type belongs to the tools that verify Kontiki
+    /// itself, and is documented in the source code.
     pub fn cluster(&mut self) -> &mut CoreCluster {
         &mut self.cluster
     }

@@ -43,10 +43,12 @@ use std::hash::Hash;
 
 pub use check::{Checked, Failure, GaveUp, STEPS_MAX, check, check_within};
 pub use explain::NotLinearizable;
-#[doc(hidden)]
-pub use explain::NotLinearizable as Violation;
 pub use list::ListAppend;
 pub use register::Register;
+
+/// The earlier name of [`NotLinearizable`].
+#[deprecated(note = "use `NotLinearizable`")]
+pub type Violation = NotLinearizable;
 
 /// A sequential model of the data of one key.
 pub trait Model: Sized {

@@ -35,5 +35,6 @@ pub mod world;
 
 pub use dice::Dice;
 use verify::oracles;
+// The tools in `verify` are for Kontiki's own crates, which reach them at these paths.
 #[doc(hidden)]
 pub use verify::{cluster, cuts, fuzz, hunt, model, mutations, rot};

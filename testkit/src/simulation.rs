@@ -49,7 +49,6 @@
 
 mod calls;
 mod diagram;
-mod faults;
 mod finding;
 mod group;
 pub mod hosts;
@@ -58,6 +57,7 @@ mod outcome;
 mod release;
 mod search;
 mod service;
+mod steps;
 mod wall_clock;
 mod world;
 

@@ -15,8 +15,6 @@ mod read;
 pub(crate) mod recording;
 mod saved;
 
-#[doc(hidden)]
-pub use check::InvalidRecord as Violation;
 pub use check::{Checker, Figures, InvalidRecord};
 pub use description::Description;
 pub use kontiki_driver::trace::{
@@ -25,6 +23,10 @@ pub use kontiki_driver::trace::{
 };
 pub use read::{Line, Merged, Unreadable, merge};
 pub use saved::SavedRun;
+
+/// The earlier name of [`InvalidRecord`].
+#[deprecated(note = "use `InvalidRecord`")]
+pub type Violation = InvalidRecord;
 
 /// Formats records as lines of JSON.
 pub fn to_lines<'a>(records: impl IntoIterator<Item = &'a Record>) -> String {

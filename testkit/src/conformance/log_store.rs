@@ -90,7 +90,8 @@ mod rules;
 
 pub use harness::{Failure, Harness, WrongOwner};
 
-#[doc(hidden)]
+/// The earlier name of [`Nonconformance`].
+#[deprecated(note = "use `Nonconformance<Rule>`")]
 pub type Violation = Nonconformance<Rule>;
 
 rules! {

@@ -184,7 +184,8 @@ pub trait Harness {
     }
 }
 
-#[doc(hidden)]
+/// The earlier name of [`Nonconformance`].
+#[deprecated(note = "use `Nonconformance<Rule>`")]
 pub type Violation = Nonconformance<Rule>;
 
 rules! {

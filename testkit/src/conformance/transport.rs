@@ -146,7 +146,8 @@ pub struct Who {
     pub node: NodeId,
 }
 
-#[doc(hidden)]
+/// The earlier name of [`Nonconformance`].
+#[deprecated(note = "use `Nonconformance<Rule>`")]
 pub type Violation = Nonconformance<Rule>;
 
 rules! {

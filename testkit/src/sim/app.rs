@@ -1,6 +1,5 @@
 //! Runs an [`App`] in one random run of the simulator.
 
-use std::any::Any;
 use std::fmt::Debug;
 use std::ops::ControlFlow::Break;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use kontiki_driver::sessions::Outcome;
 use kontiki_driver::sessions::client::{Call, Client};
 use kontiki_driver::{App, Rejected, Runner};
 
+use super::checked::CheckedMachine;
 use super::workload::{CallOutcome, Request, Workload};
 use super::{Cluster, Dice};
 
@@ -47,13 +47,13 @@ impl<A: App> Cluster<Runner<A>> {
             rejected: None,
         };
         let cluster = Cluster::new(seed, runner).with_clients(Box::new(clients));
-        cluster.hashes.compare_by(fields::<A>);
+        cluster.run.hashes.compare_by(fields::<A>);
         cluster
     }
 }
 
-fn fields<A: App>(runner: &dyn Any) -> Result<Fingerprint, CodecError> {
-    let runner: &Runner<A> = runner.downcast_ref().expect("the machine runs this app");
+fn fields<A: App>(machine: &CheckedMachine) -> Result<Fingerprint, CodecError> {
+    let runner: &Runner<A> = machine.typed();
     runner.view().read(|state| Fingerprint::of_state(state, A::VERSION))
 }
 

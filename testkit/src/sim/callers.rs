@@ -1,15 +1,16 @@
-//! Routes client calls to nodes, with a timeout, and checks that every call is answered exactly
-//! once.
+//! The clients of a plan. Each sends one call at a time to some node, and waits with a timeout.
 
 use core::time::Duration;
 
-use kontiki_core::{Index, NodeId};
-use kontiki_driver::{Applied, RequestResult, StateMachine};
+use kontiki_core::{Index, Instant, NodeId, Refusal};
+use kontiki_driver::{ReadKind, RequestResult, StateMachine as _};
 
-use super::manual::SCRIPT;
-use super::node::Waiter;
+use super::checked::CheckedMachine;
+use super::phases::{Due, PlanRun};
+use super::replica::Submission;
+use super::simulator::ROOT;
 use super::workload::{CallOutcome, Request};
-use super::{Cluster, NodeEvent, Scheduled};
+use super::{Dice, Mark};
 
 /// The time a client waits for an answer.
 const CALL_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -17,217 +18,129 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The state of one client.
 #[derive(Debug, Default)]
 pub(super) struct Caller {
-    /// The number of the newest attempt.
-    tries: u64,
-    is_waiting: bool,
+    /// The number of the call for which the client waits.
+    pub(super) awaited: Option<u64>,
     /// The node that received the last call, unless that call timed out.
     at: Option<NodeId>,
 }
 
-impl Caller {
-    pub(super) fn is_busy(&self) -> bool {
-        self.is_waiting
-    }
-}
-
-impl<S: StateMachine> Cluster<S> {
-    pub(super) fn begin_calls(&mut self) {
-        for client in 0..self.callers.len() as u64 {
-            let after = self.think_time();
-            self.schedule(after, Scheduled::Client(client), None);
-        }
-    }
-
-    fn think_time(&mut self) -> Duration {
+impl PlanRun {
+    pub(super) fn schedule_client(&mut self, client: usize) {
+        let least = Duration::from_millis(1);
         let most = Duration::from_millis(self.plan.settings.think_ms);
-        self.dice.clients.within((Duration::from_millis(1), most.max(Duration::from_millis(1))))
+        let after = self.dice().within((least, most));
+        self.schedule(after, Due::Client(client));
     }
 
     /// Sends the next call of a client.
-    pub(super) fn on_client(&mut self, client: u64) {
-        let (now, is_draining) = (self.now, self.is_draining);
-        let Some(request) =
-            self.workload.next_request(client, now, is_draining, &mut self.dice.clients)
+    pub(super) fn on_client(&mut self, client: usize) {
+        let (now, dice) = (self.simulator.now, &mut self.simulator.dice.clients);
+        let Some(request) = self.workload.next_request(client as u64, now, self.is_draining, dice)
         else {
-            if !is_draining {
-                let after = self.think_time();
-                self.schedule(after, Scheduled::Client(client), None);
+            if !self.is_draining {
+                self.schedule_client(client);
             }
             return;
         };
-        let id = self.choose_node(client);
-        let caller = &mut self.callers[client as usize];
-        caller.tries += 1;
-        caller.is_waiting = true;
-        caller.at = Some(id);
-        let attempt = caller.tries;
-        self.schedule(CALL_TIMEOUT, Scheduled::CallTimeout(client, attempt), None);
-        let latency = self.request_latency();
-        self.schedule(
-            latency,
-            Scheduled::Node(id, NodeEvent::Request(client, attempt, request)),
-            None,
-        );
-    }
-
-    fn choose_node(&mut self, client: u64) -> NodeId {
-        let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
-        let random = self.dice.clients.pick(&ids);
-        let known = self.callers[client as usize].at;
-        match self.dice.clients.below(10) {
-            0..6 => self.leader().unwrap_or(random),
-            6..8 => known.unwrap_or(random),
-            _ => random,
-        }
-    }
-
-    fn request_latency(&mut self) -> Duration {
-        self.dice.clients.within((Duration::ZERO, Duration::from_millis(2)))
+        let (id, call) = (self.choose_node(client), self.simulator.next_number());
+        self.callers[client] = Caller { awaited: Some(call), at: Some(id) };
+        self.schedule(CALL_TIMEOUT, Due::CallTimeout(call));
+        let latency = self.dice().within((Duration::ZERO, Duration::from_millis(2)));
+        self.schedule(latency, Due::Request(call, id, request));
     }
 
     /// Handles a call that has arrived at a node.
-    pub(super) fn on_request(&mut self, id: NodeId, client: u64, attempt: u64, request: Request) {
-        let now = self.now;
-        let Some(node) = self.nodes.get_mut(&id) else { return };
-        let (local, run) = (node.clock.local(now), node.run);
-        let Some(running) = &mut node.running else {
-            return self.refuse_call(client, attempt);
+    pub(super) fn on_request(&mut self, call: u64, id: NodeId, request: Request) {
+        let submission = match request {
+            Request::Propose(bytes) => Submission::Propose(bytes),
+            Request::Read { lease: true } => Submission::Read(ReadKind::Leased),
+            Request::Read { lease: false } => Submission::Read(ReadKind::Confirmed),
         };
-        self.open.insert((client, attempt), (id, run));
-        let mut work = Default::default();
-        match request {
-            Request::Propose(bytes) => {
-                let mut proposals = vec![(bytes, (client, attempt))];
-                running.driver.propose(local, &mut proposals, &mut work);
-            }
-            Request::Read { lease } => {
-                let kind = if lease {
-                    kontiki_driver::ReadKind::Leased
-                } else {
-                    kontiki_driver::ReadKind::Confirmed
-                };
-                running.driver.read(local, kind, &mut vec![(client, attempt)], &mut work);
-            }
-        }
-        self.dispatch(id, work);
-    }
-
-    /// Refuses a call because the node is down. The client may have timed out already.
-    pub(super) fn refuse_call(&mut self, client: u64, attempt: u64) {
-        let caller = &self.callers[client as usize];
-        if caller.is_waiting && caller.tries == attempt {
+        if self.simulator.is_running(id) {
+            self.simulator.submit(ROOT, id, call, submission);
+        } else if let Some(client) = self.client_of(call) {
             self.end_call(client, CallOutcome::Refused);
         }
     }
 
-    /// Handles the timeout of a call.
-    pub(super) fn on_call_timeout(&mut self, client: u64, attempt: u64) {
-        let caller = &mut self.callers[client as usize];
-        if caller.is_waiting && caller.tries == attempt {
-            caller.at = None;
+    pub(super) fn on_call_timeout(&mut self, call: u64) {
+        if let Some(client) = self.client_of(call) {
+            self.callers[client].at = None;
             self.end_call(client, CallOutcome::Unknown);
         }
     }
 
-    /// Answers a proposal. `applied` is `None` if the response of the state machine was lost.
-    pub(super) fn answer_applied(&mut self, waiter: Waiter, applied: Option<Applied<S::Response>>) {
-        if waiter.0 == SCRIPT {
-            return self.end_submission(waiter, applied.ok_or(RequestResult::Unknown));
-        }
-        if !self.close_attempt(waiter) {
-            return;
-        }
-        self.figures.answered += u64::from(applied.is_some());
-        match applied {
-            Some(applied) => self.end_call(waiter.0, CallOutcome::Applied(applied.response)),
-            None => self.end_call(waiter.0, CallOutcome::Unknown),
-        }
-    }
-
-    /// Answers a call that was not applied by the state machine.
-    pub(super) fn answer_end(&mut self, waiter: Waiter, result: RequestResult) {
-        if waiter.0 == SCRIPT {
-            return self.end_submission(waiter, Err(result));
-        }
-        let at = self.open.get(&waiter).map(|(id, _)| *id);
-        if !self.close_attempt(waiter) {
-            return;
-        }
-        match result {
-            RequestResult::Readable { index, until } => self.read(waiter.0, at, index, until),
-            RequestResult::Refused(_) | RequestResult::Superseded | RequestResult::Stopped => {
-                if matches!(result, RequestResult::Refused(kontiki_core::Refusal::NotLeader { .. }))
-                {
-                    self.mark(super::Mark::CallRefused);
+    /// Passes the results of the calls that have ended to the clients that still wait for them.
+    pub(super) fn answer_calls(&mut self) {
+        for (call, result) in self.simulator.take_ended(ROOT) {
+            let Some(client) = self.client_of(call) else { continue };
+            match result {
+                Ok(applied) => {
+                    self.report.answered += 1;
+                    self.end_call(client, CallOutcome::Applied(applied.response));
                 }
-                self.end_call(waiter.0, CallOutcome::Refused);
-            }
-            RequestResult::Unknown
-            | RequestResult::Changed(_)
-            | RequestResult::Transferred(_)
-            | RequestResult::Snapshot(_) => {
-                self.end_call(waiter.0, CallOutcome::Unknown);
+                Err(RequestResult::Readable { index, until }) => self.read(client, index, until),
+                Err(RequestResult::Refused(Refusal::NotLeader { .. })) => {
+                    self.simulator.mark(Mark::CallRefused);
+                    self.end_call(client, CallOutcome::Refused);
+                }
+                Err(
+                    RequestResult::Refused(_) | RequestResult::Superseded | RequestResult::Stopped,
+                ) => self.end_call(client, CallOutcome::Refused),
+                Err(_) => self.end_call(client, CallOutcome::Unknown),
             }
         }
     }
 
-    fn read(
-        &mut self,
-        client: u64,
-        at: Option<NodeId>,
-        index: Index,
-        until: Option<kontiki_core::Instant>,
-    ) {
-        self.figures.reads += 1;
-        let node = at.and_then(|id| self.nodes.get(&id));
-        let Some(node) = node else { return };
-        let local = node.clock.local(self.now);
-        let Some(running) = &node.running else { return };
-        if until.is_some_and(|until| local >= until) {
-            return self.end_call(client, CallOutcome::Refused); // The lease has expired.
+    fn read(&mut self, client: usize, index: Index, until: Option<Instant>) {
+        self.report.reads += 1;
+        let id = self.callers[client].at.expect("a client that waits has a node");
+        let is_valid = |(_, local): &(u64, Instant)| until.is_none_or(|until| *local < until);
+        if self.simulator.run(ROOT, id).filter(is_valid).is_none() {
+            // The node has stopped, or the lease has expired.
+            return self.end_call(client, CallOutcome::Refused);
         }
-        let (workload, now) = (&mut self.workload, self.now);
-        let state = running.applier.look(|checked| {
-            workload.on_outcome(client, now, CallOutcome::Readable(checked.machine()));
-            StateMachine::applied(checked)
+        let now = self.simulator.now;
+        let applied = self.simulator.look(ROOT, id, |machine| {
+            self.workload.on_outcome(client as u64, now, CallOutcome::Readable(machine));
+            machine.applied()
         });
-        if state < index {
-            let reason = format!("read served at applied index {state}, but it needs {index}");
-            self.report_violation(reason);
+        if let Some(applied) = applied.filter(|applied| *applied < index) {
+            let reason = format!("read served at applied index {applied}, but it needs {index}");
+            self.simulator.report_violation(ROOT, reason);
         }
-        self.schedule_next_call(client);
+        self.on_call_ended(client);
     }
 
-    /// Closes the attempt and returns whether the client still waits for it. Each attempt must end
-    /// exactly once.
-    fn close_attempt(&mut self, waiter: Waiter) -> bool {
-        let (client, attempt) = waiter;
-        let caller = &self.callers[client as usize];
-        let is_awaited = caller.is_waiting && caller.tries == attempt;
-        if self.open.remove(&waiter).is_none() && !is_awaited {
-            self.report_violation(format!("client {client} got two answers to attempt {attempt}"));
-        }
-        is_awaited
+    fn end_call(&mut self, client: usize, end: CallOutcome<'_, CheckedMachine>) {
+        self.workload.on_outcome(client as u64, self.simulator.now, end);
+        self.on_call_ended(client);
     }
 
-    fn end_call(&mut self, client: u64, end: CallOutcome<'_, S>) {
-        self.workload.on_outcome(client, self.now, end);
-        self.schedule_next_call(client);
-    }
-
-    fn schedule_next_call(&mut self, client: u64) {
-        self.callers[client as usize].is_waiting = false;
+    fn on_call_ended(&mut self, client: usize) {
+        self.callers[client].awaited = None;
         for mark in self.workload.take_marks() {
-            self.mark(mark);
+            self.simulator.mark(mark);
         }
-        let after = self.think_time();
-        self.schedule(after, Scheduled::Client(client), None);
+        self.schedule_client(client);
     }
 
-    /// Drops the open calls of a node whose process has died. Only a script learns of that.
-    pub(super) fn forget_calls(&mut self, id: NodeId) {
-        let lost = self.open.extract_if(.., |_, (at, _)| *at == id);
-        let of_script = lost.filter(|((client, _), _)| *client == SCRIPT);
-        self.ended.extend(of_script.map(|((_, number), _)| (number, Err(RequestResult::Unknown))));
+    /// Returns the client that waits for a call. It may have timed out already.
+    fn client_of(&self, call: u64) -> Option<usize> {
+        self.callers.iter().position(|caller| caller.awaited == Some(call))
+    }
+
+    fn choose_node(&mut self, client: usize) -> NodeId {
+        let ids = self.simulator.ids();
+        let random = self.dice().pick(&ids);
+        match self.dice().below(10) {
+            0..6 => self.simulator.leader(ROOT).map_or(random, |leader| leader.id()),
+            6..8 => self.callers[client].at.unwrap_or(random),
+            _ => random,
+        }
+    }
+
+    fn dice(&mut self) -> &mut Dice {
+        &mut self.simulator.dice.clients
     }
 }

@@ -1,4 +1,4 @@
-//! Observes all nodes: their shadows, the oracles, the coverage marks and the timeline.
+//! Observes the replicas of a group: their shadows, the oracles, the coverage marks and the timeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,7 +14,7 @@ use super::shadow::Shadow;
 use crate::oracles::{NodeView as _, Oracles, Step};
 use crate::trace::recording::Recording;
 
-/// The shared observer of a cluster. Clones share the same state.
+/// The shared observer of a group. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Monitor(Arc<Mutex<MonitorState>>);
 
@@ -40,7 +40,7 @@ pub(super) struct MonitorState {
 }
 
 impl Monitor {
-    pub(super) fn new(founders: Membership, with_timeline: bool) -> Self {
+    pub(super) fn new(founders: Membership) -> Self {
         let mut oracles = Oracles::new(founders);
         oracles.allow_repetitions();
         Self(Arc::new(Mutex::new(MonitorState {
@@ -54,7 +54,7 @@ impl Monitor {
             requested_snapshots: BTreeSet::new(),
             leased: BTreeSet::new(),
             members: BTreeMap::new(),
-            timeline: with_timeline.then(Vec::new),
+            timeline: None,
             recording: Recording::default(),
         })))
     }
@@ -73,6 +73,11 @@ impl MonitorState {
         *self.marks.entry(mark).or_default() += 1;
     }
 
+    /// Counts the marks whose condition is true.
+    pub(super) fn mark_all<const N: usize>(&mut self, marks: [(bool, Mark); N]) {
+        marks.into_iter().filter(|(holds, _)| *holds).for_each(|(_, mark)| self.mark(mark));
+    }
+
     pub(super) fn log_event(&mut self, what: impl FnOnce() -> String) {
         let now = self.now;
         if let Some(timeline) = &mut self.timeline {
@@ -82,6 +87,15 @@ impl MonitorState {
 
     pub(super) fn shadow(&mut self, id: NodeId) -> &mut Shadow {
         self.shadows.get_mut(&id).expect("each node has a shadow")
+    }
+
+    pub(super) fn on_start(&mut self, run: u64, disk: u64, raft: &Raft) {
+        let id = raft.id();
+        self.shadow(id).run = run;
+        self.shadow(id).applied = raft.applied_index();
+        self.recording.on_launch(id, run, disk);
+        self.recording.on_start(id, self.now, raft);
+        self.oracles.on_start(id, raft, &self.shadows[&id]);
     }
 
     pub(super) fn on_down(&mut self, id: NodeId) {

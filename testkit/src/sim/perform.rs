@@ -4,53 +4,45 @@ use core::time::Duration;
 use std::path::{Path, PathBuf};
 
 use kontiki_core::{AdminRequest, ChangeSet, Membership, NodeId};
-use kontiki_driver::StateMachine;
+use kontiki_driver::host::ReplicaState;
 
 use super::node::dir;
-use super::{Action, Cluster, DiskAction, Mark, NodeEvent};
-use crate::cluster::{Image, Link, Store};
+use super::process::{Event, Process};
+use super::replica::{Job, Submission, Waiter};
+use super::simulator::{Layout, ROOT, Simulator, root_on};
+use super::{Action, DiskAction, Mark, NetworkFaults};
+use crate::cluster::{Image, Store};
 use crate::disk::{Fault, SimDisk};
-use crate::oracles::NodeView as _;
 
 const SECTOR_BYTES: usize = 512;
 
-impl<S: StateMachine> Cluster<S> {
+impl Simulator {
+    /// Performs an action. Hosts cannot perform one that [needs the root](needs_root).
     pub(crate) fn perform(&mut self, action: Action) {
         self.log_event(|| format!("> {action}"));
-        self.monitor.lock().recording.on_action(self.now, &action);
+        self.monitor(ROOT).recording.on_action(self.now, &action);
         let name = action.to_string();
         let name = name.split(' ').next().and_then(|name| NAMES.iter().find(|it| **it == name));
         *self.figures.actions.entry(name.unwrap_or(&"other")).or_default() += 1;
         match action {
-            Action::Isolate(id) => {
-                for other in self.ids() {
-                    self.network.cut((id, other));
-                    self.network.cut((other, id));
-                }
-            }
-            Action::Cut(link) => self.network.cut(link),
-            Action::Hold(link) => self.network.hold(link),
-            Action::Split(left, right) => {
-                for link in
-                    left.iter().flat_map(|one| right.iter().map(move |other| (*one, *other)))
-                {
-                    self.cut_both(link);
-                }
-            }
-            Action::Heal => self.network.heal_all(),
+            Action::Isolate(id) => self.links.split(&[id], &self.ids()),
+            Action::Split(left, right) => self.links.split(&left, &right),
+            Action::Cut(link) => self.links.network.cut(link),
+            Action::Hold(link) => self.links.network.hold(link),
+            Action::Heal => self.links.network.heal_all(),
+            Action::HealLink(link) => self.links.network.heal(link),
             Action::Calm => {
-                self.network.heal_all();
+                self.links.network.heal_all();
                 for id in self.ids() {
                     self.resume(id);
                     self.work(id);
-                    self.restart(id);
+                    self.start(id);
                 }
             }
-            Action::HealLink(link) => self.network.heal(link),
             Action::Repeat(count) => self.repeat(count),
-            Action::Network(network_faults) => self.network_faults = network_faults,
+            Action::Network(faults) => self.links.faults = faults,
             Action::New(id) if !self.nodes.contains_key(&id) => {
-                self.insert_node(id, Membership::unknown());
+                self.add_node(id, Membership::unknown());
             }
             Action::New(_) => {}
             Action::Change(changes) => {
@@ -62,13 +54,43 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
+    /// Repairs all links and disks, and starts the nodes that are down or have a stopped replica.
+    /// Damaged or replaced disks stay as they are.
+    pub(crate) fn repair_all(&mut self) {
+        self.log_event(|| "> all faults are repaired".into());
+        self.monitor(ROOT).recording.on_action(self.now, &Action::Calm);
+        self.links.network.heal_all();
+        // The bounds for the recovery of the root assume a fast network.
+        let latency_ms = match self.setup.layout {
+            Layout::Nodes => 1,
+            Layout::Hosts => self.setup.settings.latency_us.div_ceil(1000),
+        };
+        self.links.faults = NetworkFaults { lost: 0, repeated: 0, latency_ms };
+        for id in self.ids() {
+            self.resume(id);
+            self.work(id);
+            self.nodes[&id].disk.limit_growth(None);
+            self.nodes[&id].disk.forget_faults();
+            let is_stopped = |(_, state)| state == ReplicaState::Stopped;
+            if self.host(id).is_some_and(|host| host.replicas().any(is_stopped)) {
+                self.crash(id, false);
+            }
+            self.start(id);
+        }
+    }
+
+    /// Lets later actions damage or replace the disk of a node.
+    pub(crate) fn allow_damage(&mut self, id: NodeId) {
+        self.expendable.insert(id);
+    }
+
     /// Executes an action on one node.
     fn perform_on_node(&mut self, action: Action) {
         let Some(id) = subject(&action).filter(|id| self.nodes.contains_key(id)) else { return };
         match action {
             Action::Crash(_) => self.crash(id, false),
             Action::PowerCut(_) => self.crash(id, true),
-            Action::Restart(_) => self.restart(id),
+            Action::Restart(_) => self.start(id),
             Action::Pause(_) => self.pause(id),
             Action::Resume(_) => self.resume(id),
             Action::Stall(_) => self.node_mut(id).disk_state.stalled = true,
@@ -91,82 +113,70 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    pub(crate) fn ids(&self) -> Vec<NodeId> {
-        self.nodes.keys().copied().collect()
-    }
-
-    fn cut_both(&mut self, (one, other): Link) {
-        self.network.cut((one, other));
-        self.network.cut((other, one));
-    }
-
     /// Sends half of the requests to the leader, and the others to any node, which forwards them.
     fn request(&mut self, request: AdminRequest) {
         let (ids, moment) = (self.ids(), self.now.0 / 1_000_000);
         let any = ids[(moment / 2) as usize % ids.len()];
-        let receiver = if moment % 2 == 0 { self.leader() } else { Some(any) };
+        let leader = self.leader(ROOT).map(|leader| leader.id());
+        let receiver = if moment % 2 == 0 { leader } else { Some(any) };
         if let Some(id) = receiver {
-            self.schedule_for_node(id, Duration::ZERO, NodeEvent::Admin(request));
-        }
-    }
-
-    /// Starts a stopped node on a working disk.
-    pub(super) fn restart(&mut self, id: NodeId) {
-        if self.nodes[&id].running.is_none() {
-            let disk = self.nodes[&id].disk.kill();
-            self.node_mut(id).disk = disk;
-            self.start(id);
+            let job = Job::Submit(Waiter::Operator, Submission::Admin(request));
+            self.schedule(self.now, id, Some(self.nodes[&id].run), Event::Job(root_on(id), job));
         }
     }
 
     fn pause(&mut self, id: NodeId) {
-        if self.nodes[&id].is_up() {
-            self.mark_pause(id);
-            let node = self.node_mut(id);
-            node.paused = Some(Default::default());
-            node.due = None;
+        let Some(process) = self.process_mut(id).filter(|process| !process.is_paused) else {
+            return;
+        };
+        process.is_paused = true;
+        self.set_timer(id);
+        self.monitor(ROOT).paused.insert(id);
+        if self.raft(ROOT, id).is_some_and(|raft| raft.transferring_to().is_some()) {
+            self.mark(Mark::TransferOldLeaderPaused);
         }
     }
 
     /// Resumes a paused node. By chance the timer fires before or after the missed events.
-    pub(super) fn resume(&mut self, id: NodeId) {
-        let Some(backlog) = self.node_mut(id).paused.take() else { return };
-        self.monitor.lock().paused.remove(&id);
+    fn resume(&mut self, id: NodeId) {
+        let Some(process) = self.process_mut(id).filter(|process| process.is_paused) else {
+            return;
+        };
+        process.is_paused = false;
         self.set_timer(id);
-        if self.dice.nodes.chance(500) && self.nodes[&id].due.is_some_and(|due| due <= self.now) {
-            self.fire_timer(id);
+        self.monitor(ROOT).paused.remove(&id);
+        if self.dice.nodes.chance(500)
+            && self.nodes[&id].due.is_some_and(|due| due <= self.now)
+            && let Some(process) = self.process_mut(id)
+        {
+            process.inbox.insert(0, Event::Timer);
         }
-        let run = self.nodes[&id].run;
-        for what in backlog {
-            if self.nodes[&id].run == run {
-                self.handle_event(id, what);
-            }
-        }
+        self.request_pass(id);
     }
 
-    pub(super) fn work(&mut self, id: NodeId) {
-        let node = self.node_mut(id);
-        let was = std::mem::take(&mut node.disk_state);
-        let is_waiting = node.running.as_ref().is_some_and(|it| it.is_writing());
-        if was.stalled && is_waiting {
-            let after = self.disk_time(id);
-            self.schedule_for_node(id, after, NodeEvent::Written);
+    /// Gives a disk its normal speed.
+    fn work(&mut self, id: NodeId) {
+        let was = std::mem::take(&mut self.node_mut(id).disk_state);
+        if was.stalled && self.process(id).is_some_and(Process::is_writing) {
+            let at = self.now + self.disk_time(id);
+            self.schedule(at, id, Some(self.nodes[&id].run), Event::Written);
         }
     }
 
     pub(super) fn skip(&mut self, id: NodeId, by: Duration) {
-        if self.plan.settings.lease {
+        if self.setup.settings.lease {
             return; // Leases are safe only if clocks do not jump.
         }
         self.node_mut(id).clock.skew += by;
-        self.monitor.lock().shadow(id).clock.skew += by;
+        if let Some(shadow) = self.monitor(ROOT).shadows.get_mut(&id) {
+            shadow.clock.skew += by;
+        }
         self.set_timer(id);
     }
 
     fn campaign(&mut self, id: NodeId) {
         if let Some(due) = self.nodes[&id].due {
-            let early = due.since(self.now);
-            self.skip(id, early);
+            self.skip(id, due.since(self.now));
         }
     }
 
@@ -199,11 +209,11 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Selects a byte of the node's log or snapshots to damage. The damage shows at the next start.
     fn damage(&mut self, id: NodeId, seed: u64) -> Option<(PathBuf, u64)> {
-        if !self.minority.contains(&id) {
+        if !self.expendable.contains(&id) {
             return None;
         }
         let place = used_byte(&self.nodes[&id].disk, seed)?;
-        self.monitor.lock().shadow(id).is_damaged = true;
+        self.node_mut(id).is_damaged = true;
         Some(place)
     }
 
@@ -211,18 +221,19 @@ impl<S: StateMachine> Cluster<S> {
     /// happens only after the group has recorded the node's disk; before that, the group cannot
     /// detect the replacement.
     fn wipe(&mut self, id: NodeId) {
-        if !self.minority.contains(&id) || !self.is_known(id) {
+        if !self.expendable.contains(&id) || !self.is_known(id) {
             return;
         }
         self.crash(id, false);
         self.log_event(|| format!("{id:?} gets an empty disk at {:?}", dir()));
         self.node_mut(id).disk = SimDisk::new();
         self.node_mut(id).copy = None;
+        self.node_mut(id).is_damaged = true;
         if let Some(disk) = &self.nodes[&id].state_disk {
             disk.replace(Default::default());
         }
         let founders = self.nodes[&id].founders.clone();
-        let mut monitor = self.monitor.lock();
+        let mut monitor = self.monitor(ROOT);
         monitor.oracles.on_new_disk(id);
         monitor.shadow(id).replace(Store::new(Image::new(
             founders,
@@ -232,45 +243,10 @@ impl<S: StateMachine> Cluster<S> {
         drop(monitor);
         self.start(id);
     }
-
-    /// Delivers random old messages and snapshot packets again.
-    fn repeat(&mut self, count: u64) {
-        for _ in 0..count {
-            let known = self.archive.len() as u64;
-            let number = self.dice.network.below(known) as usize;
-            if let Some((envelope, disk)) = self.archive.get(number).cloned() {
-                self.transmit(envelope.to, NodeEvent::Message(envelope, disk));
-            }
-            let known = self.packets.len() as u64;
-            let number = self.dice.network.below(known) as usize;
-            if let Some(packet) = self.packets.get(number).cloned() {
-                self.transmit(packet.to, NodeEvent::Packet(packet));
-            }
-        }
-    }
-
-    /// Returns whether too many logs are damaged or restored to elect a leader.
-    pub(crate) fn may_have_no_leader(&self) -> bool {
-        let is_whole = |id: NodeId| {
-            let raft = self.nodes.get(&id).and_then(|node| node.raft());
-            raft.is_some_and(|raft| {
-                raft.repair_target().is_none() && raft.awaited_voters().is_none()
-            })
-        };
-        let mut monitor = self.monitor.lock();
-        let stuck = monitor.shadows.values().any(|shadow| {
-            let (_, membership) = shadow.live().membership();
-            membership.voters().len() > 0 && !membership.has_quorum(is_whole)
-        });
-        if stuck {
-            monitor.mark(Mark::QuorumLostToDamage);
-        }
-        stuck
-    }
 }
 
 /// Selects a byte of a log or a snapshot.
-pub(super) fn used_byte(disk: &SimDisk, seed: u64) -> Option<(PathBuf, u64)> {
+fn used_byte(disk: &SimDisk, seed: u64) -> Option<(PathBuf, u64)> {
     let of_log = |path: &Path| path.extension().is_some_and(|it| it == "wal" || it == "snap");
     let files: Vec<_> = disk.files().into_iter().filter(|(path, _)| of_log(path)).collect();
     let (path, bytes) = files.get(seed as usize % files.len().max(1))?;
@@ -309,6 +285,13 @@ const NAMES: &[&str] = &[
     "change",
     "transfer",
 ];
+
+/// Returns whether an action concerns the root, which hosts do not run.
+pub(crate) fn needs_root(action: &Action) -> bool {
+    use Action::{Campaign, Change, New, Transfer, Wipe};
+    action.as_disk().is_some()
+        || matches!(action, Wipe(_) | Campaign(_) | New(_) | Change(_) | Transfer(_))
+}
 
 pub(crate) fn subject(action: &Action) -> Option<NodeId> {
     match action {

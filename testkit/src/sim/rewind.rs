@@ -1,10 +1,11 @@
 //! Disks that go back in time: a node is restored from an old copy of its disks.
 
 use kontiki_core::{Change, LogPosition, NodeId};
-use kontiki_driver::StateMachine;
 
+use super::process::Event;
+use super::simulator::{ROOT, Simulator};
 use super::state_disk::State;
-use super::{Action, Cluster, DiskAction, Plan, minority};
+use super::{Action, DiskAction, Plan, minority};
 use crate::cluster::{Dice, Store, node};
 use crate::disk::{Image, SimDisk};
 use crate::oracles::NodeView as _;
@@ -56,16 +57,16 @@ fn may_have_lost_vote(plan: &Plan, id: NodeId, until_ms: u64) -> bool {
     earlier.any(|(_, action)| matches!(action, Action::Change(it) if it.iter().any(takes_vote)))
 }
 
-impl<S: StateMachine> Cluster<S> {
+impl Simulator {
     pub(super) fn rewind(&mut self, id: NodeId, step: DiskAction) {
         let node = &self.nodes[&id];
         // The group cannot be protected from a disk that it does not know yet; see `wipe`.
-        if !self.minority.contains(&id) || node.rejected.is_some() || !self.is_known(id) {
+        if !self.expendable.contains(&id) || node.rejected.is_some() || !self.is_known(id) {
             return;
         }
         if step == DiskAction::Copy {
             let state = node.state_disk.as_ref().map(|disk| disk.newest());
-            let shadow = self.monitor.lock().shadow(id).store.clone();
+            let shadow = self.monitor(ROOT).shadow(id).store.clone();
             self.node_mut(id).copy = Some(DiskCopy { log: node.disk.image(), state, shadow });
             return;
         }
@@ -78,12 +79,13 @@ impl<S: StateMachine> Cluster<S> {
         node.disk = SimDisk::from_image(copy.log);
         node.disk_state = Default::default();
         node.is_restored = witness.is_none();
+        node.is_damaged = true;
         node.restores += 1;
         if let (Some(disk), Some(state)) = (&node.state_disk, copy.state) {
             disk.replace(state);
         }
-        self.monitor.lock().shadow(id).replace(copy.shadow);
-        self.monitor.lock().oracles.on_restore(id);
+        self.monitor(ROOT).shadow(id).replace(copy.shadow);
+        self.monitor(ROOT).oracles.on_restore(id);
         self.start(id);
         if let Some(witness) = witness {
             self.meet(id, witness);
@@ -92,12 +94,11 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Returns another node that knows a committed entry after all promises of the running `id`.
     fn witness_of(&self, id: NodeId) -> Option<NodeId> {
-        let own = self.nodes[&id].raft().filter(|raft| raft.awaited_voters().is_none())?;
+        let own = self.raft(ROOT, id).filter(|raft| raft.awaited_voters().is_none())?;
         let had = own.repair_target().map_or(own.last(), |target| target.last.max(own.last()));
-        let lost = self.monitor.lock().shadows[&id].lost().map(|image| image.last());
+        let lost = self.monitor(ROOT).shadows[&id].lost().map(|image| image.last());
         let promised = had.max(lost.unwrap_or_default());
-        let others = self.nodes.values().filter(|node| node.id() != id && node.is_up());
-        let mut others = others.filter_map(|node| node.raft());
+        let mut others = self.rafts(ROOT).filter(|raft| raft.id() != id && self.is_up(raft.id()));
         let witness = others.find(|raft| {
             let index = raft.commit_index();
             let committed = LogPosition { term: raft.term_at(index).unwrap_or_default(), index };
@@ -108,14 +109,17 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Lets `id` receive the report of `witness`, and store it, before anything else happens.
     fn meet(&mut self, id: NodeId, witness: NodeId) {
-        let Some(question) = self.drive(id, |driver, _, _| driver.raft().clone().report()) else {
+        let Some(question) = self.drive_root(id, |driver, _, _| driver.raft().clone().report())
+        else {
             // The node cannot start now, so tell it when it can.
             self.node_mut(id).is_restored = true;
             return;
         };
-        if let Some(answer) = self.drive(witness, |it, now, work| it.answer(now, &question, work)) {
-            self.drive(id, |driver, now, work| driver.on_answer(now, 0, &answer, work));
-            self.on_written(id);
+        if let Some(answer) =
+            self.drive_root(witness, |it, now, work| it.answer(now, &question, work))
+        {
+            self.drive_root(id, |driver, now, work| driver.on_answer(now, 0, &answer, work));
+            self.handle(id, Event::Written);
         }
     }
 }

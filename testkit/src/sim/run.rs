@@ -4,10 +4,11 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 
-use kontiki_driver::StateMachine;
 use kontiki_driver::trace::Sink;
 
 use super::machine::{Lists, SessionLists};
+use super::phases::PlanRun;
+use super::simulator::ROOT;
 use super::workload::{ListClients, ListMachine};
 use super::{Cluster, Marks, Plan};
 use crate::panics;
@@ -89,78 +90,27 @@ fn run_plan(
     sink: Option<Sink>,
 ) -> (Result<Report, Violation>, Vec<String>) {
     let ballast = plan.settings.ballast;
-    if plan.settings.sessions {
-        run_lists(plan, move || SessionLists::new(ballast), with_timeline, sink)
+    let mut run = if plan.settings.sessions {
+        on_lists(plan, move || SessionLists::new(ballast))
     } else {
-        run_lists(plan, move || Lists::new(ballast), with_timeline, sink)
-    }
-}
-
-fn run_lists<S: ListMachine>(
-    plan: &Plan,
-    make: impl Fn() -> S + 'static,
-    with_timeline: bool,
-    sink: Option<Sink>,
-) -> (Result<Report, Violation>, Vec<String>) {
-    let cluster = Cluster::build(
-        plan.clone(),
-        move |_| make(),
-        |settings| Box::new(ListClients::new(settings)),
-        with_timeline,
-    )
-    .with_founders();
+        on_lists(plan, move || Lists::new(ballast))
+    };
+    run.simulator.monitor(ROOT).timeline = with_timeline.then(Vec::new);
+    run.simulator.start_founders();
     if let Some(sink) = sink {
-        cluster.monitor.lock().recording.begin(sink);
+        run.simulator.record(sink, None);
     }
-    run_cluster(cluster)
-}
-
-/// Runs a cluster to its end and converts a panic to a violation.
-fn run_cluster<S: StateMachine>(
-    mut cluster: Cluster<S>,
-) -> (Result<Report, Violation>, Vec<String>) {
-    let result = panics::catch(|| cluster.run_to_end()).flatten();
-    let result = result.map_err(|reason| cluster.violation(reason)).map(|()| cluster.report());
-    let mut timeline = cluster.monitor.lock().timeline.take().unwrap_or_default();
-    if let Err(violation) = &result {
-        timeline.push(format!(
-            "{:>9.3}s  VIOLATION: {}",
-            violation.at.as_secs_f64(),
-            violation.reason
-        ));
+    let result = panics::catch(|| run.run_to_end()).flatten();
+    let result = result.map_err(|reason| run.violation(reason));
+    let mut timeline = run.simulator.monitor(ROOT).timeline.take().unwrap_or_default();
+    if let Err(Violation { reason, at }) = &result {
+        timeline.push(format!("{:>9.3}s  VIOLATION: {reason}", at.as_secs_f64()));
     }
     // The panic may have poisoned locks, so dropping the cluster may panic again.
-    let _ = panic::catch_unwind(AssertUnwindSafe(|| drop(cluster)));
+    let _ = panic::catch_unwind(AssertUnwindSafe(|| drop(run)));
     (result, timeline)
 }
 
-impl<S: StateMachine> Cluster<S> {
-    pub(super) fn violation(&self, reason: String) -> Violation {
-        Violation { reason, at: Duration::from_nanos(self.now.0) }
-    }
-
-    pub(super) fn report(&self) -> Report {
-        let figures = self.figures.clone();
-        let committed = self.committed();
-        let monitor = self.monitor.lock();
-        let mut report = Report {
-            time: Duration::from_nanos(self.now.0),
-            steps: figures.steps,
-            digest: 0,
-            actions: figures.actions,
-            restarts: figures.restarts,
-            messages: figures.messages,
-            committed,
-            elections: monitor.elections,
-            answered: figures.answered,
-            reads: figures.reads,
-            compared: self.hashes.compared(),
-            recovery: self.recovery,
-            has_lost_quorum: self.has_lost_quorum,
-            marks: monitor.marks.clone(),
-            client_summary: self.client_summary.clone(),
-        };
-        report.digest = super::machine::hash(format!("{report:?}").as_bytes());
-        report
-    }
+fn on_lists<S: ListMachine>(plan: &Plan, make: impl Fn() -> S + 'static) -> PlanRun {
+    Cluster::with_plan(plan.clone(), make, |settings| Box::new(ListClients::new(settings))).run
 }

@@ -2,7 +2,7 @@
 //! acknowledged as durable. **Durability** (Raft figure 2): after a crash the disk holds all
 //! acknowledged writes, then a prefix of the others, and nothing else.
 
-use kontiki_core::{Index, NodeId, Saved, Snapshot, Ticket, Write};
+use kontiki_core::{Index, NodeId, Snapshot, Ticket, Write};
 
 use super::state_disk::StateDisk;
 use crate::clock::Clock;
@@ -16,8 +16,6 @@ pub(super) struct Shadow {
     pub(super) store: Store,
     pub(super) applied: Index,
     pub(super) clock: Clock,
-    /// The disk was damaged, so the node may lose entries. It must then know how many it lost.
-    pub(super) is_damaged: bool,
     /// The most up-to-date of the disks that were replaced.
     lost: Option<Image>,
     /// The disk of the state machine, if the state machine is durable.
@@ -31,7 +29,6 @@ impl Shadow {
             store: Store::new(image),
             applied: Index::ZERO,
             clock,
-            is_damaged: false,
             lost: None,
             state_disk,
         }
@@ -57,7 +54,7 @@ impl Shadow {
     pub(super) fn replace(&mut self, other: Store) {
         let had = self.store.after_crash(usize::MAX);
         self.lost = self.lost.take().into_iter().chain([had]).max_by_key(Image::last);
-        (self.store, self.is_damaged) = (other, true);
+        self.store = other;
     }
 
     pub(super) fn sync(&mut self, ticket: Ticket) {
@@ -65,13 +62,19 @@ impl Shadow {
     }
 
     /// Compares an opened log with the expected contents. Returns the number of unacknowledged
-    /// writes that survived, and whether all of them did.
-    pub(super) fn on_open(&mut self, id: NodeId, found: Image) -> Result<(usize, bool), String> {
+    /// writes that survived, and whether all of them did. A damaged disk may have lost entries, but
+    /// the node must then know how many.
+    pub(super) fn on_open(
+        &mut self,
+        id: NodeId,
+        found: Image,
+        is_damaged: bool,
+    ) -> Result<(usize, bool), String> {
         let (pending, found) = (self.store.pending().len(), found.settled());
         let kept = (0..=pending).find(|kept| self.store.after_crash(*kept).settled() == found);
         let result = match kept {
             Some(kept) => Ok((kept, kept == pending)),
-            None if self.is_damaged => self.check_damaged(id, &found).map(|()| (0, true)),
+            None if is_damaged => self.check_damaged(id, &found).map(|()| (0, true)),
             None => Err(format!(
                 "durability: {id:?} restarts with {}, but {} was acknowledged",
                 describe(&found),
@@ -108,11 +111,6 @@ fn describe(image: &Image) -> String {
         image.repair_target(),
         image.snapshot().last
     )
-}
-
-/// Returns the contents of a log that was just opened.
-pub(super) fn image(saved: &Saved, log: Vec<kontiki_core::Entry>) -> Image {
-    Image::found(saved, log)
 }
 
 impl NodeView for Shadow {

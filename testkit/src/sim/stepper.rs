@@ -1,13 +1,16 @@
 //! Runs a cluster event by event, for programs that show what happens in it.
 
 use core::time::Duration;
+use std::marker::PhantomData;
 
 use bytes::Bytes;
 use kontiki_core::{AdminRequest, Config, Envelope, Instant, NodeId, Raft};
 use kontiki_driver::trace::Sink;
-use kontiki_driver::{RequestResult, StateMachine};
+use kontiki_driver::{Applied, ReadKind, RequestResult, StateMachine};
 
-use super::{Action, Cluster, Ended, Plan, Settings, Submission, workload};
+use super::checked::{StateHashes, erase, typed_response};
+use super::replica::Ended;
+use super::{Action, Layout, ROOT, Setup, Simulator, Submission};
 use crate::panics;
 
 /// The number of election timeouts for which a caller waits.
@@ -15,7 +18,7 @@ const CALL_ELECTIONS: u32 = 7;
 
 /// A cluster without a plan and without clients. The caller injects the faults and the requests,
 /// and may look at the nodes after each event. The rules of Raft are checked as in any other run.
-pub struct Stepper<S: StateMachine>(Cluster<S>);
+pub struct Stepper<S: StateMachine>(Simulator, PhantomData<fn() -> S>);
 
 impl<S: StateMachine> Stepper<S> {
     /// Starts the nodes 1 to `nodes`, each with `config` and its own id, and records them in `sink`.
@@ -31,16 +34,17 @@ impl<S: StateMachine> Stepper<S> {
         sink: Sink,
         make: impl Fn() -> S + 'static,
     ) -> Self {
-        let latency_us = latency_ms * 1000;
-        let settings = Settings { snapshot_entries: u64::MAX, latency_us, ..Settings::default() };
-        let plan = Plan { seed, nodes, settings, actions: Vec::new() };
-        let mut cluster = Cluster::build(plan, move |_| make(), |_| workload::nobody(), false);
-        cluster.call_timeout = config.election_timeout * CALL_ELECTIONS;
-        cluster.checks_core = config.check_invariants;
-        cluster.latency_min = Duration::from_micros(latency_us * 4 / 5);
-        cluster.config = Some(config);
-        cluster.record(sink);
-        Self(cluster.with_founders())
+        let call_timeout = config.election_timeout * CALL_ELECTIONS;
+        let mut setup = Setup::new(Layout::Nodes, nodes, seed, call_timeout);
+        setup.settings.latency_us = latency_ms * 1000;
+        setup.latency_min = Duration::from_micros(latency_ms * 800);
+        setup.checks_core = config.check_invariants;
+        setup.config = Some(config);
+        setup.hashes = Some(StateHashes::default());
+        let mut simulator = Simulator::new(setup, Box::new(move |_, _| erase(make())));
+        simulator.record(sink, None);
+        simulator.start_founders();
+        Self(simulator, PhantomData)
     }
 
     /// Returns the virtual time.
@@ -70,7 +74,7 @@ impl<S: StateMachine> Stepper<S> {
     /// Loses the future messages for which `loses` returns true. It sees all messages in the order
     /// in which they are sent. Until a lost message would have arrived, the run is unchanged.
     pub fn lose_if(&mut self, loses: impl FnMut(&Envelope) -> bool + 'static) {
-        self.0.loses = Box::new(loses);
+        self.0.links.loses = Box::new(loses);
     }
 
     /// Proposes a command once. `number` identifies the request in [`take_ended`](Self::take_ended).
@@ -80,7 +84,7 @@ impl<S: StateMachine> Stepper<S> {
 
     /// Requests a linearizable read.
     pub fn read(&mut self, id: NodeId, number: u64) {
-        self.submit(id, number, Submission::Read);
+        self.submit(id, number, Submission::Read(ReadKind::Confirmed));
     }
 
     /// Requests a membership change or a leadership transfer.
@@ -91,17 +95,22 @@ impl<S: StateMachine> Stepper<S> {
     /// Returns the requests that have ended since the last call, each with its number, and with its
     /// response or any other result.
     pub fn take_ended(&mut self) -> Vec<Ended<S::Response>> {
-        self.0.take_ended()
+        let typed = |Applied { index, response }| Applied {
+            index,
+            response: typed_response::<S>(response),
+        };
+        let ended = self.0.take_ended(ROOT).into_iter();
+        ended.map(|(number, result)| (number, result.map(typed))).collect()
     }
 
     /// Returns the core of a node whose process exists.
     pub fn raft(&self, id: NodeId) -> Option<&Raft> {
-        self.0.raft(id)
+        self.0.raft(ROOT, id)
     }
 
     /// Looks at the state machine of a node whose process exists.
     pub fn look<T>(&self, id: NodeId, look: impl FnOnce(&S) -> T) -> Option<T> {
-        self.0.look(id, look)
+        self.0.look(ROOT, id, |machine| look(machine.typed()))
     }
 
     /// Returns whether the node runs and is not paused.
@@ -111,14 +120,15 @@ impl<S: StateMachine> Stepper<S> {
 
     /// Returns the virtual time at which the timer of a node's core is due.
     pub fn deadline(&self, id: NodeId) -> Option<Instant> {
-        let node = self.0.nodes.get(&id)?;
-        Some(node.clock.global(node.raft()?.deadline()?))
+        let deadline = self.raft(id)?.deadline()?;
+        Some(self.0.nodes[&id].clock.global(deadline))
     }
 
     fn submit(&mut self, id: NodeId, number: u64, submission: Submission) {
-        match self.0.process(id) {
-            Some(_) => self.0.submit(id, number, submission),
-            None => self.0.ended.push((number, Err(RequestResult::Stopped))),
+        if self.0.is_running(id) {
+            self.0.submit(ROOT, id, number, submission);
+        } else {
+            self.0.groups[ROOT].ended.push((number, Err(RequestResult::Stopped)));
         }
     }
 }

@@ -9,6 +9,7 @@ use kontiki_driver::StateMachine;
 use kontiki_driver::sessions::client::{self as client, Call, Client, NoAnswer};
 use kontiki_driver::sessions::{self, Answer, Frame, Outcome};
 
+use super::checked::{CheckedMachine, typed_response};
 use super::machine::{Lists, SessionLists};
 use super::marks::Mark;
 use super::plan::Settings;
@@ -67,6 +68,50 @@ pub trait Workload<S: StateMachine> {
     /// Returns the coverage marks reached since the last call.
     fn take_marks(&mut self) -> Vec<Mark> {
         Vec::new()
+    }
+}
+
+/// The clients of any state machine.
+pub(super) type AnyWorkload = Box<dyn Workload<CheckedMachine>>;
+
+/// Hides the type of the state machine from the simulator.
+pub(super) fn erase<S: StateMachine>(workload: Box<dyn Workload<S>>) -> AnyWorkload {
+    Box::new(Erased(workload))
+}
+
+struct Erased<S: StateMachine>(Box<dyn Workload<S>>);
+
+impl<S: StateMachine> Workload<CheckedMachine> for Erased<S> {
+    fn clients(&self) -> u64 {
+        self.0.clients()
+    }
+
+    fn next_request(
+        &mut self,
+        client: u64,
+        now: Instant,
+        is_draining: bool,
+        dice: &mut Dice,
+    ) -> Option<Request> {
+        self.0.next_request(client, now, is_draining, dice)
+    }
+
+    fn on_outcome(&mut self, client: u64, now: Instant, end: CallOutcome<'_, CheckedMachine>) {
+        let end = match end {
+            CallOutcome::Applied(reply) => CallOutcome::Applied(typed_response::<S>(reply)),
+            CallOutcome::Readable(machine) => CallOutcome::Readable(machine.typed()),
+            CallOutcome::Refused => CallOutcome::Refused,
+            CallOutcome::Unknown => CallOutcome::Unknown,
+        };
+        self.0.on_outcome(client, now, end);
+    }
+
+    fn verify(&self) -> Result<String, String> {
+        self.0.verify()
+    }
+
+    fn take_marks(&mut self) -> Vec<Mark> {
+        self.0.take_marks()
     }
 }
 

@@ -13,12 +13,12 @@ use kontiki_driver::sessions::client::{self, Client, Commands, NoAnswer};
 use kontiki_driver::{Applied, NoSnapshot, RequestResult};
 
 use super::finding::{Finding, FindingKind};
-use super::model::SharedModel;
+use super::model::{SharedModel, look_at};
 use super::outcome::{Outcome, Refused};
 use super::release::Instance;
-use super::service::{Command, Kind, Reply};
+use super::service::{Command, Kind};
 use super::world::Releases;
-use crate::sim::{Ended, Submission};
+use crate::sim::{GroupKey, Reply, Simulator, Submission};
 
 /// The default call timeout of the engine.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(7);
@@ -63,10 +63,6 @@ impl Calls {
         }
     }
 
-    pub(super) fn is_open(&self, call: usize) -> bool {
-        matches!(self.outcomes[call], Outcome::Pending)
-    }
-
     pub(super) fn has_open_commands(&self) -> bool {
         self.open.values().any(|call| call.command.is_some())
     }
@@ -91,37 +87,44 @@ impl Calls {
     }
 }
 
-/// The nodes of one group: a whole cluster, or the replicas on some hosts.
-pub(super) trait Nodes {
-    fn now(&self) -> Instant;
-    /// Returns the number of the node's process and the time on its clock, if the process exists.
-    fn process(&self, node: NodeId) -> Option<(u64, Instant)>;
-    /// Returns the core of a node that runs and is not paused.
-    fn working(&self, node: NodeId) -> Option<&Raft>;
-    fn look<T>(&self, node: NodeId, look: impl FnOnce(&dyn Instance) -> T) -> Option<T>;
-    fn submit(&mut self, node: NodeId, number: u64, submission: Submission);
-    fn take_ended(&mut self) -> Vec<Ended<Reply>>;
-}
-
 /// The calls of one group, with everything that they need to make progress.
-pub(super) struct Callers<'a, N> {
-    pub(super) cluster: N,
+pub(super) struct Callers<'a> {
+    pub(super) simulator: &'a mut Simulator,
+    pub(super) key: GroupKey,
     pub(super) calls: &'a mut Calls,
     pub(super) model: &'a SharedModel,
     pub(super) releases: &'a RefCell<Releases>,
 }
 
-impl<N: Nodes> Callers<'_, N> {
+impl Callers<'_> {
+    /// Returns what the model has found, and stops the nodes that are below the active version.
+    pub(super) fn check_model(&mut self) -> Result<(), Finding> {
+        let mut model = self.model.lock();
+        if let Some(finding) = model.finding.take() {
+            return Err(finding);
+        }
+        let outdated = std::mem::take(&mut model.outdated);
+        drop(model);
+        outdated.iter().for_each(|(id, reason)| self.simulator.stop_as_expected(*id, reason));
+        Ok(())
+    }
+
+    /// Returns the entries with which a node founds the group.
+    pub(super) fn founding(&self, node: NodeId) -> Result<Vec<Bytes>, Finding> {
+        let entries = self.look(node, |instance| instance.founding()).unwrap_or(Ok(Vec::new()));
+        entries.map_err(|reason| Finding::new(FindingKind::Stop, reason))
+    }
+
     /// Proposes the tick of the replicated clock, and on the leader the timers that are due.
     pub(super) fn keep_time(&mut self, node: NodeId, leads: bool) -> Result<(), Finding> {
-        let process = self.cluster.process(node).filter(|_| self.cluster.working(node).is_some());
+        let process = self.simulator.run(self.key, node).filter(|_| self.working(node).is_some());
         let Some((run, now)) = process.filter(|_| !self.calls.is_busy(node)) else { return Ok(()) };
         let client = self.calls.client(node, run);
         let (tick, clock_ms) = (client.tick(now, leads), client.clock_ms(now));
         if let Some(tick) = tick {
             self.propose(node, tick)?;
         } else if leads {
-            let overview = self.cluster.look(node, |it| it.overview()).flatten();
+            let overview = self.look(node, |it| it.overview()).flatten();
             for _ in 0..overview.map_or(0, |it| it.due_timers(clock_ms)) {
                 self.propose(node, Control::Fire { clock_ms }.encode())?;
             }
@@ -162,11 +165,11 @@ impl<N: Nodes> Callers<'_, N> {
         request: Request,
         command: Option<Command>,
     ) -> Result<usize, Finding> {
-        let Some((run, _)) = self.cluster.process(node) else {
+        let Some((run, _)) = self.simulator.run(self.key, node) else {
             return Ok(self.calls.add(Outcome::NotExecuted(Refused::Stopped)));
         };
         let call = self.calls.add(Outcome::Pending);
-        let (deadline, floor) = (self.cluster.now() + CALL_TIMEOUT, self.calls.acknowledged);
+        let (deadline, floor) = (self.simulator.now() + CALL_TIMEOUT, self.calls.acknowledged);
         self.calls.open.insert(call, Open { node, run, request, command, deadline, floor });
         self.calls.wakes.insert((deadline, call));
         self.attempt(call).map(|()| call)
@@ -174,9 +177,9 @@ impl<N: Nodes> Callers<'_, N> {
 
     /// Continues the calls whose attempt or pause has ended.
     pub(super) fn continue_calls(&mut self) -> Result<(), Finding> {
-        let now = self.cluster.now();
+        let now = self.simulator.now();
         loop {
-            let ended = self.cluster.take_ended();
+            let ended = self.simulator.take_ended(self.key);
             if ended.is_empty() && self.calls.next_wake().is_none_or(|at| at > now) {
                 return Ok(());
             }
@@ -198,11 +201,20 @@ impl<N: Nodes> Callers<'_, N> {
         }
     }
 
+    /// Returns the core of a node that runs and is not paused.
+    fn working(&self, node: NodeId) -> Option<&Raft> {
+        self.simulator.raft(self.key, node).filter(|_| self.simulator.is_up(node))
+    }
+
+    fn look<T>(&self, node: NodeId, look: impl FnOnce(&dyn Instance) -> T) -> Option<T> {
+        look_at(self.simulator, self.key, node, look)
+    }
+
     /// Shows a command to the decoders of the running members. Returns one that cannot read it.
     fn test_decoding(&self, command: &Command) -> Option<NodeId> {
         let releases = self.releases.borrow();
         let others = releases.all().filter(|(_, release)| release.id != command.release);
-        let mut running = others.filter(|(id, _)| self.cluster.working(*id).is_some());
+        let mut running = others.filter(|(id, _)| self.working(*id).is_some());
         let unable = running.find(|(_, release)| (release.read)(&command.labelled).is_err());
         unable.map(|(id, _)| id)
     }
@@ -212,7 +224,8 @@ impl<N: Nodes> Callers<'_, N> {
         let Some(Open { node, run, request, command, .. }) = open.get_mut(&call) else {
             return Ok(());
         };
-        let Some((_, now)) = self.cluster.process(*node).filter(|(current, _)| current == run)
+        let Some((_, now)) =
+            self.simulator.run(self.key, *node).filter(|(current, _)| current == run)
         else {
             return self.on_failure(call, NoAnswer::Stopped);
         };
@@ -232,7 +245,7 @@ impl<N: Nodes> Callers<'_, N> {
         {
             self.model.lock().on_propose(entry.clone(), call, command);
         }
-        self.cluster.submit(*node, call as u64, submission);
+        self.simulator.submit(self.key, *node, call as u64, submission);
         Ok(())
     }
 
@@ -246,7 +259,7 @@ impl<N: Nodes> Callers<'_, N> {
             && let Some(client) = clients.get_mut(&(*node, *run))
             && let Some(answer) = response.downcast_ref::<Answer>()
         {
-            let now = self.cluster.process(*node).map_or(Instant(0), |(_, now)| now);
+            let now = self.simulator.run(self.key, *node).map_or(Instant(0), |(_, now)| now);
             let next = client.on_attempt(it, now, vec![Ok(answer.clone())], CALL_TIMEOUT);
             match next.break_value().and_then(|mut ends| ends.pop()) {
                 None => return self.attempt(call),
@@ -269,7 +282,7 @@ impl<N: Nodes> Callers<'_, N> {
         let invalid = |reason: String| Outcome::NotExecuted(Refused::Invalid(reason));
         let outcome = match result {
             RequestResult::Readable { .. } => {
-                let applied = self.cluster.look(open.node, |it| it.applied());
+                let applied = self.look(open.node, |it| it.applied());
                 let Some(applied) = applied else {
                     return self.on_failure(call, NoAnswer::Stopped);
                 };
@@ -297,7 +310,7 @@ impl<N: Nodes> Callers<'_, N> {
     }
 
     fn on_failure(&mut self, call: usize, failure: NoAnswer) -> Result<(), Finding> {
-        let now = self.cluster.now();
+        let now = self.simulator.now();
         let Some(open) = self.calls.open.get_mut(&call) else { return Ok(()) };
         let next = match &mut open.request {
             Request::InSession(it) => match it.on_failure(failure, open.deadline.since(now)) {
@@ -305,7 +318,7 @@ impl<N: Nodes> Callers<'_, N> {
                 ControlFlow::Break(mut ends) => Err(ends.remove(0).expect_err("it has failed")),
             },
             // A read has no effect, so its outcome is never unknown.
-            Request::Once(Submission::Read) if failure == NoAnswer::Unknown => {
+            Request::Once(Submission::Read(_)) if failure == NoAnswer::Unknown => {
                 Err(NoAnswer::NoLeader)
             }
             Request::Once(_) => Err(failure),
@@ -329,7 +342,7 @@ impl<N: Nodes> Callers<'_, N> {
             }
         }
         // Calls also pile up while there is no leader, and that is not overload.
-        let raft = self.cluster.working(open.node);
+        let raft = self.working(open.node);
         let has_leader = raft.is_some_and(|raft| raft.leader().is_some());
         if matches!(outcome, Outcome::NotExecuted(Refused::Overloaded)) && !has_leader {
             outcome = Outcome::NotExecuted(Refused::Unavailable);

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{env, fs, io, thread};
 
-use super::model::{Hosted, SharedModel};
-use crate::sim::Cluster;
+use super::model::SharedModel;
+use crate::sim::Simulator;
 use crate::trace::recording::Actions;
 use crate::trace::{Record, SavedRun, Sink};
 
@@ -25,17 +25,18 @@ struct Recorded {
 }
 
 impl Diagram {
-    /// Records a cluster from now on. The model names its commands.
-    pub(super) fn record(&self, cluster: &mut Cluster<Hosted>, model: &SharedModel) {
+    /// Records the root from now on. The model names its commands.
+    pub(super) fn record(&self, simulator: &mut Simulator, model: &SharedModel) {
         self.lock().model = model.clone();
-        cluster.record_actions(self.lock().actions.clone());
         let diagram = self.clone();
-        cluster.record(Sink::new(move |record| {
+        let sink = Sink::new(move |record| {
             let records = &mut diagram.lock().records;
             if records.len() < RECORDS_MAX {
                 records.push(record);
             }
-        }));
+        });
+        let actions = self.lock().actions.clone();
+        simulator.record(sink, Some(actions));
     }
 
     /// Writes both files, with a failure at the end, and returns the path of the page. The files

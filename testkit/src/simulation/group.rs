@@ -4,21 +4,22 @@ mod faults;
 
 use std::any::type_name;
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use kontiki_core::NodeId;
+use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::App;
 
-use super::diagram::{self, Diagram};
+use super::calls::CALL_TIMEOUT;
+use super::diagram::Diagram;
 use super::finding::Finding;
-use super::world::World;
+use super::model::look_at;
+use super::world::{CallId, PATIENCE, World};
 use super::{Outcome, Service, Simulation};
-use crate::sim::Submission;
+use crate::sim::{Layout, ROOT, Setup};
 
 /// A running group of simulated nodes, which are numbered from 1.
 ///
@@ -38,13 +39,15 @@ pub struct Group<S> {
 
 /// A command that was [begun](Group::begin).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Call(usize);
+pub struct Call(CallId);
 
 impl<S: Service> Group<S> {
     #[track_caller]
     pub(super) fn start(simulation: Simulation<S>) -> Self {
-        let (nodes, seed, diagram) = (simulation.nodes, simulation.seed, Diagram::default());
-        match World::start(simulation.into_release(), nodes, seed, Some(&diagram)) {
+        let Simulation { nodes, seed, .. } = simulation;
+        let (setup, diagram) =
+            (Setup::new(Layout::Nodes, nodes, seed, CALL_TIMEOUT), Diagram::default());
+        match World::start(simulation.into_release(), None, setup, Some(diagram.clone())) {
             Ok(world) => Self { world: Rc::new(world.into()), diagram, seed, service: PhantomData },
             Err(finding) => panic!("{finding}"),
         }
@@ -61,10 +64,7 @@ impl<S: Service> Group<S> {
     #[track_caller]
     pub fn begin(&mut self, node: u64, command: S::Command) -> Call {
         let id = self.id(node);
-        match S::encode(&command) {
-            Ok(command) => Call(self.step(|world| world.callers().begin_command(id, command))),
-            Err(reason) => panic!("cannot send the command: {reason}"),
-        }
+        Call(self.world.borrow_mut().begin::<S>(GroupId::ROOT, id, &command))
     }
 
     /// Waits until a command has ended, and returns its outcome.
@@ -77,17 +77,14 @@ impl<S: Service> Group<S> {
     /// Returns the outcome of a command so far.
     #[track_caller]
     pub fn outcome(&self, call: Call) -> Outcome<S::Response> {
-        match self.world.borrow().calls.outcome(call.0).try_map(S::response) {
-            Ok(outcome) => outcome,
-            Err(reason) => panic!("the caller cannot read the response: {reason}"),
-        }
+        self.world.borrow().response::<S>(call.0)
     }
 
     /// Reads the state on a node linearizably, as `Node::read` does.
     #[track_caller]
     pub fn read<T>(&mut self, node: u64, read: impl FnOnce(&S::State) -> T) -> Outcome<T> {
         let id = self.id(node);
-        match self.request(|world| world.ask(id, Submission::Read)).try_map(Err::<T, ()>) {
+        match self.request(|world| world.begin_read(GroupId::ROOT, id)).try_map(Err::<T, ()>) {
             Ok(unanswered) => unanswered,
             Err(()) => Outcome::Executed(self.state(node, read)),
         }
@@ -97,7 +94,7 @@ impl<S: Service> Group<S> {
     #[track_caller]
     pub fn state<T>(&self, node: u64, look: impl FnOnce(&S::State) -> T) -> T {
         let (id, world) = (self.id(node), self.world.borrow());
-        match world.cluster.look(id, |machine| machine.instance.look::<S, T>(look)) {
+        match look_at(&world.simulator, ROOT, id, |instance| instance.look::<S, T>(look)) {
             Some(Some(seen)) => seen,
             Some(None) => panic!(
                 "node {node} runs `{}`, and not `{}`; use `as_release`",
@@ -116,17 +113,17 @@ impl<S: Service> Group<S> {
 
     /// Returns the virtual time since the nodes were started.
     pub fn now(&self) -> Duration {
-        Duration::from_nanos(self.world.borrow().cluster.now().0)
+        self.world.borrow().now()
     }
 
     /// Returns the leader of the newest term, and waits for an election if there is none. An
     /// isolated leader counts until it has stepped down or another one is elected.
     #[track_caller]
     pub fn leader(&self) -> u64 {
-        let has_leader = |world: &World| world.cluster.leader().is_some();
-        self.step(|world| world.run_until(Duration::from_secs(60), has_leader));
-        match self.world.borrow().cluster.leader() {
-            Some(leader) => leader.get(),
+        let has_leader = |world: &World| world.simulator.leader(ROOT).is_some();
+        self.step(|world| world.run_until(PATIENCE, has_leader));
+        match self.world.borrow().simulator.leader(ROOT) {
+            Some(leader) => leader.id().get(),
             None => panic!("no leader is elected; a majority must run and be connected"),
         }
     }
@@ -149,14 +146,14 @@ impl<S: Service> Group<S> {
     #[track_caller]
     pub fn is_running(&self, node: u64) -> bool {
         let id = self.id(node);
-        self.world.borrow().cluster.process(id).is_some()
+        self.world.borrow().simulator.is_running(id)
     }
 
     /// Takes a snapshot on a node, and removes the log before it. Nodes take no others.
     #[track_caller]
     pub fn snapshot(&mut self, node: u64) -> Outcome<()> {
         let id = self.id(node);
-        self.request(|world| world.snapshot(id))
+        self.request(|world| world.snapshot(GroupId::ROOT, id))
     }
 
     /// Restarts a node with another release, which may be an earlier one. The invariants of that
@@ -185,13 +182,6 @@ impl<S: Service> Group<S> {
         self.step(World::assert_converged);
     }
 
-    /// Waits for a second of real time, and executes the log again. This finds a service that reads
-    /// a clock in seconds.
-    #[track_caller]
-    pub fn assert_ignores_clock(&mut self) {
-        self.step(World::assert_ignores_clock);
-    }
-
     /// Draws the messages and roles so far as a page of HTML, and returns its path.
     ///
     /// # Errors
@@ -202,27 +192,17 @@ impl<S: Service> Group<S> {
 
     #[track_caller]
     fn step<T>(&self, step: impl FnOnce(&mut World) -> Result<T, Finding>) -> T {
-        let result = self.world.borrow_mut().guard(step);
-        let finding = match result {
-            Ok(done) => return done,
-            Err(finding) => finding.to_string(),
-        };
-        let diagram = diagram::describe(&self.diagram.write(self.seed, Some(finding.clone())));
-        panic!("{finding}\nseed: {}\n{diagram}", self.seed)
+        self.world.borrow_mut().step(step)
     }
 
-    /// Runs a step that makes a call without a response.
     #[track_caller]
-    fn request(&self, step: impl FnOnce(&mut World) -> Result<usize, Finding>) -> Outcome<()> {
-        let call = self.step(step);
-        let Ok(outcome) =
-            self.world.borrow().calls.outcome(call).try_map(|_| Ok::<_, Infallible>(()));
-        outcome
+    fn request(&self, begin: impl FnOnce(&mut World) -> Result<CallId, Finding>) -> Outcome<()> {
+        self.world.borrow_mut().request(begin)
     }
 
     #[track_caller]
     fn id(&self, node: u64) -> NodeId {
-        let ids = self.world.borrow().cluster.ids();
+        let ids = self.world.borrow().simulator.ids();
         let Some(id) = ids.iter().find(|id| id.get() == node) else {
             let nodes: Vec<u64> = ids.iter().map(|id| id.get()).collect();
             panic!("there is no node {node}; use one of {nodes:?}");

@@ -38,7 +38,6 @@
 mod change;
 mod observe;
 mod steps;
-mod world;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -46,14 +45,12 @@ use std::time::Duration;
 pub use change::Change;
 pub use kontiki_driver::host::HostLimits;
 pub use steps::{Call, Hosts};
-pub(super) use world::{Factory, World};
 
 use super::calls::CALL_TIMEOUT;
 pub use super::search::HostSearch;
 use super::{Service, Simulation};
-pub use crate::sim::hosts::Counts;
-use crate::sim::hosts::Setup;
-use crate::sim::{Settings, settings_of};
+pub use crate::sim::hosting::Counts;
+use crate::sim::{Layout, Setup, settings_of};
 
 /// The most hosts of a simulation.
 const HOSTS_MAX: u64 = 1000;
@@ -70,7 +67,8 @@ impl<S: Service> HostSimulation<S> {
     /// Simulates three hosts. `simulation` is called once for each group, so its checks may keep
     /// accounts of that group. Its nodes and its seed are ignored.
     pub fn new(simulation: impl Fn() -> Simulation<S> + 'static) -> Self {
-        Self { simulation: Rc::new(simulation), setup: default_setup(), is_varied: false }
+        let setup = Setup::new(Layout::Hosts, 3, 1, CALL_TIMEOUT);
+        Self { simulation: Rc::new(simulation), setup, is_varied: false }
     }
 
     /// Sets the number of hosts, whose ids begin at 1. Default 3.
@@ -79,7 +77,7 @@ impl<S: Service> HostSimulation<S> {
     /// The number is not between 1 and 1,000.
     #[track_caller]
     pub fn hosts(mut self, hosts: u64) -> Self {
-        self.setup.hosts = checked_hosts(hosts);
+        self.setup.nodes = checked_hosts(hosts);
         self
     }
 
@@ -122,6 +120,10 @@ impl<S: Service> HostSimulation<S> {
     }
 
     /// Starts the hosts, without groups.
+    ///
+    /// # Panics
+    /// The first state cannot be encoded.
+    #[track_caller]
     pub fn start(self) -> Hosts<S> {
         let Self { simulation, setup, is_varied } = self;
         let setup = if is_varied { varied(setup) } else { setup };
@@ -136,17 +138,6 @@ pub(super) fn checked_hosts(hosts: u64) -> u64 {
         "cannot simulate {hosts} hosts; use 1 to {HOSTS_MAX}"
     );
     hosts
-}
-
-pub(super) fn default_setup() -> Setup {
-    Setup {
-        hosts: 3,
-        seed: 1,
-        settings: Settings { snapshot_entries: u64::MAX, ..Settings::default() },
-        limits: HostLimits::default(),
-        turn_time: Duration::from_micros(10),
-        call_timeout: CALL_TIMEOUT,
-    }
 }
 
 /// Returns the setup with the settings and the limits of its seed.

@@ -27,7 +27,7 @@ use super::service::{Command, Detail, Kind, Reply, executed};
 use crate::panics;
 use crate::trace::Position;
 use explain::Subject;
-pub(super) use hosted::Hosted;
+pub(super) use hosted::{Hosted, look_at};
 
 /// The most bytes of past states that a reference keeps, to show their values.
 const VALUES_BYTES_MAX: usize = 64 << 20;

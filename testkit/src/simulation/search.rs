@@ -9,18 +9,19 @@ use std::any::type_name;
 use std::collections::VecDeque;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Duration;
 
 use super::diagram::{self, Diagram};
 use super::finding::Finding;
 use super::model::SharedModel;
-use super::release::{Checks, Release};
+use super::release::Release;
 use super::service::Command;
 use super::wall_clock::Stopwatch;
-use super::world::panicked;
+use super::world::{Factory, panicked, replay};
 use super::{Dice, Fault, Service, Simulation};
 use crate::panics;
-use crate::sim::Faults;
+use crate::sim::{Faults, Layout};
 pub use hosts::HostSearch;
 use script::Script;
 
@@ -32,14 +33,17 @@ const SEEDS: std::ops::RangeInclusive<u64> = 1..=40;
 pub struct Search {
     /// The first release, and the next one if the search crosses an upgrade.
     releases: Vec<Source>,
+    layout: Layout,
     nodes: u64,
+    /// The number of groups on hosts.
+    groups: u64,
     faults: Faults,
     seeds: Box<dyn Iterator<Item = u64>>,
 }
 
 /// A release, and its commands.
 struct Source {
-    make: Box<dyn Fn() -> (Release, Checks)>,
+    make: Factory,
     commands: Commands,
     /// The paths of the function that returns the simulation, and of its service.
     function: &'static str,
@@ -89,7 +93,14 @@ impl Search {
     ) -> Self {
         let nodes = simulation().nodes;
         let releases = vec![Source::new(simulation, commands)];
-        Self { releases, nodes, faults: Faults::all(), seeds: Box::new(SEEDS) }
+        Self {
+            releases,
+            layout: Layout::Nodes,
+            nodes,
+            groups: 0,
+            faults: Faults::all(),
+            seeds: Box::new(SEEDS),
+        }
     }
 
     /// Sets the seeds. Up to seed 100, a higher seed gives a longer run.
@@ -155,21 +166,21 @@ impl Search {
     pub fn try_run(mut self) -> Result<Summary, Box<Failure>> {
         let mut summary = Summary::default();
         // A clock in seconds shows only in a replay that begins a second after the run.
-        let mut finished = VecDeque::<(Stopwatch, SharedModel, Script)>::new();
+        let mut finished = VecDeque::<(Stopwatch, Vec<SharedModel>, Script)>::new();
         loop {
             let seed = self.seeds.next();
-            while let Some((ended, model, script)) =
+            while let Some((ended, models, script)) =
                 finished.pop_front_if(|(ended, ..)| seed.is_none() || ended.has_ticked())
             {
                 ended.wait_for_tick();
-                let replayed = panics::catch(|| model.lock().replay());
+                let replayed = panics::catch(|| replay(&models));
                 if let Err(finding) = replayed.unwrap_or_else(|_| Err(panicked())) {
                     return Err(self.report(script, finding));
                 }
             }
             let Some(seed) = seed else { break };
             match self.generate(seed, &mut summary) {
-                (script, Ok(model)) => finished.push_back((Stopwatch::start(), model, script)),
+                (script, Ok(models)) => finished.push_back((Stopwatch::start(), models, script)),
                 (script, Err(finding)) => return Err(self.report(script, finding)),
             }
         }
@@ -180,18 +191,21 @@ impl Search {
     fn report(&self, script: Script, finding: Finding) -> Box<Failure> {
         let found_steps = script.steps.len() + 1;
         let (script, finding, is_late) = self.shrink(script, finding);
-        let (recorded, explanation) = (Diagram::default(), finding.to_string());
-        // Ignore the result: a failure that depends on chance may not repeat.
-        let _ = self.replay(&script, Some(&recorded));
-        let written = recorded.write(script.seed, Some(explanation.clone()));
+        let explanation = finding.to_string();
+        let written = (self.layout == Layout::Nodes).then(|| {
+            let diagram = Diagram::default();
+            // Ignore the result: a failure that depends on chance may not repeat.
+            let _ = self.replay(&script, Some(diagram.clone()));
+            diagram.write(script.seed, Some(explanation.clone()))
+        });
         Box::new(Failure {
             seed: script.seed,
             steps: [found_steps.max(script.steps.len()), script.steps.len()],
             is_late,
             explanation,
             script: self.source_of(&script),
-            diagram_line: diagram::describe(&written),
-            diagram: written.ok(),
+            diagram_line: written.as_ref().map(diagram::describe).unwrap_or_default(),
+            diagram: written.and_then(Result::ok),
         })
     }
 }
@@ -202,7 +216,7 @@ impl Source {
         mut commands: impl FnMut(&mut Dice) -> S::Command + 'static,
     ) -> Self {
         Self {
-            make: Box::new(move || simulation().into_release()),
+            make: Rc::new(move || simulation().into_release()),
             commands: Box::new(move |dice| S::encode(&commands(dice))),
             function: type_name::<F>(),
             service: type_name::<S>(),

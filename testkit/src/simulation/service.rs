@@ -1,6 +1,6 @@
 //! The three kinds of service that can be simulated, and their commands as bytes and as text.
 
-use std::any::{Any, TypeId};
+use std::any::TypeId;
 use std::fmt::Debug;
 use std::io::Read;
 use std::marker::PhantomData;
@@ -16,9 +16,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::node;
+pub(super) use crate::sim::Reply;
 
 /// A service that can be simulated: any [`App`], a [`Machine`] or a machine [`WithSessions`]. Do not
 /// implement it yourself.
+///
+/// Tests need only the first three types. The simulator uses the other items to run the service, and
+/// reports their errors as text.
 pub trait Service: Sized + 'static {
     /// The state of a node: the `App` or the `StateMachine`.
     type State: 'static;
@@ -27,28 +31,28 @@ pub trait Service: Sized + 'static {
     /// The response to a command.
     type Response: 'static;
 
-    #[doc(hidden)]
+    /// The state machine that runs the state.
     type Machine: StateMachine;
-    #[doc(hidden)]
+    /// The kind of service, which decides whether commands are labelled and retried.
     const KIND: Kind;
-    #[doc(hidden)]
+    /// The version of the release: [`App::VERSION`], or 1 for a state machine.
     const RELEASE: u32 = 1;
 
-    #[doc(hidden)]
+    /// Creates the state machine for a first state.
     fn machine(state: Self::State) -> Result<Self::Machine, String>;
-    #[doc(hidden)]
+    /// Calls `look` with the state in a state machine.
     fn look<T>(machine: &Self::Machine, look: impl FnOnce(&Self::State) -> T) -> T;
-    #[doc(hidden)]
+    /// Converts the state machine's response to the one that the caller receives.
     fn response(reply: &Reply) -> Result<Self::Response, String>;
     /// Returns both responses as text if they differ.
-    #[doc(hidden)]
     fn differ(one: &Self::Response, other: &Self::Response) -> Option<[String; 2]>;
-    #[doc(hidden)]
+    /// Encodes a command for the log.
     fn encode(command: &Self::Command) -> Result<Command, String>;
-    #[doc(hidden)]
+    /// Decodes a command that this or another release has encoded.
     fn decode(labelled: &Bytes) -> Result<Self::Command, String>;
 
-    #[doc(hidden)]
+    /// Returns the state as it is compared with the model. By default, these are the bytes of a
+    /// snapshot.
     fn see(machine: &Self::Machine, detail: Detail) -> Result<Seen, String> {
         let mut bytes = Vec::new();
         machine.snapshot().map_err(text)?.read_to_end(&mut bytes).map_err(text)?;
@@ -56,18 +60,16 @@ pub trait Service: Sized + 'static {
     }
 
     /// Returns whether the group has decided on its first state.
-    #[doc(hidden)]
     fn is_founded(_: &Self::Machine) -> bool {
         true
     }
 
-    #[doc(hidden)]
+    /// Returns the active version and the timers of an [`App`], or `None` for a state machine.
     fn overview(_: &Self::Machine) -> Option<Overview> {
         None
     }
 
     /// Returns the entries that found a group.
-    #[doc(hidden)]
     fn founding(_: &Self::Machine) -> Result<Vec<Bytes>, String> {
         Ok(Vec::new())
     }
@@ -97,9 +99,6 @@ pub enum Kind {
     Sessions,
     Plain,
 }
-
-/// The response of any state machine.
-pub type Reply = Box<dyn Any + Send>;
 
 /// An encoded command of any release.
 #[derive(Clone)]

@@ -1,42 +1,59 @@
-//! A simulated cluster with its model and its calls. Scripts and searches both run on it.
+//! The simulator with a model and the calls of each group. Scripts and searches both run on it.
 //!
-//! The world stands in for the task that a real node runs beside its driver: it proposes the first
-//! state, ticks and timers. The model takes the place of the digests that real nodes exchange.
+//! The world stands in for the task that a real replica runs beside its driver: it proposes the
+//! first state, ticks and timers. The model takes the place of the digests that real nodes exchange.
+
+mod hosts;
+mod root;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::mem;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kontiki_core::{AdminRequest, Instant, NodeId, Raft};
-use kontiki_driver::protocol::{Activation, Control};
+use kontiki_core::{GroupId, Instant, NodeId};
 
-use super::calls::{CALL_TIMEOUT, Callers, Calls, Nodes, Request};
-use super::diagram::Diagram;
+use super::calls::{CALL_TIMEOUT, Callers, Calls, Request};
+use super::diagram::{self, Diagram};
 use super::finding::{Finding, FindingKind};
-use super::model::{Hosted, SharedModel};
+use super::model::{Hosted, SharedModel, look_at};
 use super::outcome::{Outcome, Refused};
-use super::release::{Checks, Instance, Release};
-use super::service::{Kind, Reply};
+use super::release::{Checks, Release};
+use super::service::{Command, Kind, Service};
 use super::wall_clock::Stopwatch;
-use crate::cluster::node;
 use crate::panics;
-use crate::sim::{Action, Cluster, Ended, Submission, subject};
+use crate::sim::{
+    Action, AnyMachine, GroupKey, Layout, ROOT, Reply, Setup, Simulator, Submission, subject,
+};
 
-/// The interval at which nodes look at their clocks and timers.
-pub(super) const KEEPER_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval at which replicas look at their clocks and timers.
+const KEEPER_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest time that a repaired group may take to converge, or a node to be elected.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// The number of replays at the end of a script. Each has an even chance to find an order of two.
 const REPLAYS: usize = 16;
 
+/// Returns the service of a new group.
+pub(super) type Factory = Rc<dyn Fn() -> (Release, Checks)>;
+
+/// The group and the number of a call. `None` if its node had no running replica.
+pub(super) type CallId = Option<(GroupKey, usize)>;
+
 pub(super) struct World {
-    pub(super) cluster: Cluster<Hosted>,
-    pub(super) model: SharedModel,
-    pub(super) calls: Calls,
-    pub(super) releases: Rc<RefCell<Releases>>,
-    /// The next turn of the keeper, once the group is founded.
-    keeper_at: Option<Instant>,
+    pub(super) simulator: Simulator,
+    /// The model of each group, which is added when the first replica starts.
+    models: Rc<RefCell<Vec<SharedModel>>>,
+    calls: Vec<Calls>,
+    releases: Rc<RefCell<Releases>>,
+    kind: Kind,
+    /// The next wake of the calls of each group, and outdated ones.
+    wakes: BTreeSet<(Instant, GroupKey)>,
+    /// The groups that may need their first state, ticks or timers.
+    kept: BTreeSet<GroupKey>,
+    keeper_at: Instant,
+    pub(super) diagram: Option<Diagram>,
     /// The first failure. Nothing runs after it.
     finding: Option<Finding>,
 }
@@ -49,10 +66,6 @@ pub(super) struct Releases {
 }
 
 impl Releases {
-    pub(super) fn new(latest: Release) -> Self {
-        Self { by_node: BTreeMap::new(), latest }
-    }
-
     pub(super) fn of(&self, id: NodeId) -> &Release {
         self.by_node.get(&id).unwrap_or(&self.latest)
     }
@@ -63,27 +76,40 @@ impl Releases {
 }
 
 impl World {
-    /// Starts the nodes, elects node 1, and founds the group.
+    /// Starts the nodes. If they run the root, elects node 1 and founds that group. `factory` is
+    /// needed for all other groups.
     pub(super) fn start(
         (release, checks): (Release, Checks),
-        nodes: u64,
-        seed: u64,
-        diagram: Option<&Diagram>,
+        factory: Option<Factory>,
+        setup: Setup,
+        diagram: Option<Diagram>,
     ) -> Result<Self, Finding> {
-        let model = SharedModel::default();
+        let (model, kind) = (SharedModel::default(), release.kind);
         panics::catch(|| model.lock().add(&release, checks)).unwrap_or_else(|_| Err(panicked()))?;
-        let releases = Rc::new(RefCell::new(Releases::new(release)));
-        let (for_nodes, of_nodes) = (Rc::clone(&releases), model.clone());
-        let make = move |id| {
-            let Releases { by_node, latest } = &mut *for_nodes.borrow_mut();
-            let release = by_node.entry(id).or_insert_with(|| latest.clone());
-            Hosted::new(id, release.clone(), of_nodes.clone())
+        let models = Rc::new(RefCell::new(vec![model.clone()]));
+        let releases =
+            Rc::new(RefCell::new(Releases { by_node: BTreeMap::new(), latest: release }));
+        let make = machines(Rc::clone(&models), Rc::clone(&releases), factory);
+        let mut simulator = Simulator::new(setup, Box::new(make));
+        simulator.start_founders();
+        if let Some(diagram) = &diagram {
+            diagram.record(&mut simulator, &model);
+        }
+        let mut world = Self {
+            simulator,
+            models,
+            calls: vec![Calls::default()],
+            releases,
+            kind,
+            wakes: BTreeSet::new(),
+            kept: BTreeSet::new(),
+            keeper_at: Instant(0),
+            diagram,
+            finding: None,
         };
-        let mut cluster = Cluster::manual(nodes, seed, CALL_TIMEOUT, make);
-        diagram.into_iter().for_each(|diagram| diagram.record(&mut cluster, &model));
-        let calls = Calls::default();
-        let mut world = Self { cluster, model, calls, releases, keeper_at: None, finding: None };
-        world.guard(Self::found)?;
+        if world.has_root() {
+            world.guard(Self::found)?;
+        }
         Ok(world)
     }
 
@@ -100,23 +126,73 @@ impl World {
         result.inspect_err(|finding| self.finding = Some(finding.clone()))
     }
 
-    pub(super) fn callers(&mut self) -> Callers<'_, &mut Cluster<Hosted>> {
-        let Self { cluster, calls, model, releases, .. } = self;
-        Callers { cluster, calls, model, releases }
+    /// Runs a step of a script, and panics with the report of a failure.
+    #[track_caller]
+    pub(super) fn step<T>(&mut self, step: impl FnOnce(&mut Self) -> Result<T, Finding>) -> T {
+        match self.guard(step) {
+            Ok(done) => done,
+            Err(finding) => panic!("{}", self.report(&finding)),
+        }
+    }
+
+    /// Runs a step of a script that begins a call without a response, and waits for the outcome.
+    #[track_caller]
+    pub(super) fn request(
+        &mut self,
+        begin: impl FnOnce(&mut Self) -> Result<CallId, Finding>,
+    ) -> Outcome<()> {
+        let call = self.step(|world| begin(world).and_then(|call| world.finish(call)));
+        let Ok(outcome) = self.outcome(call).try_map(|_| Ok::<_, Infallible>(()));
+        outcome
+    }
+
+    /// Begins a command of a script.
+    #[track_caller]
+    pub(super) fn begin<S: Service>(
+        &mut self,
+        group: GroupId,
+        id: NodeId,
+        command: &S::Command,
+    ) -> CallId {
+        match S::encode(command) {
+            Ok(command) => self.step(|world| world.begin_command(group, id, command)),
+            Err(reason) => panic!("cannot send the command: {reason}"),
+        }
+    }
+
+    /// Returns the outcome of a command of a script so far.
+    #[track_caller]
+    pub(super) fn response<S: Service>(&self, call: CallId) -> Outcome<S::Response> {
+        match self.outcome(call).try_map(S::response) {
+            Ok(outcome) => outcome,
+            Err(reason) => panic!("the caller cannot read the response: {reason}"),
+        }
+    }
+
+    /// Returns whether the nodes run the root. Otherwise they are hosts of other groups.
+    pub(super) fn has_root(&self) -> bool {
+        self.simulator.setup().layout == Layout::Nodes
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        Duration::from_nanos(self.simulator.now().0)
     }
 
     pub(super) fn release_of(&self, id: NodeId) -> Release {
         self.releases.borrow().of(id).clone()
     }
 
-    /// Returns the members, as the node with the highest commit index knows them.
-    pub(super) fn members(&self) -> Vec<NodeId> {
-        let ids = self.cluster.ids();
-        let rafts = ids.iter().filter_map(|id| self.cluster.raft(*id));
-        match rafts.max_by_key(|raft| raft.commit_index()) {
-            Some(raft) => raft.membership().members().iter().map(|member| member.id).collect(),
-            None => ids,
-        }
+    pub(super) fn model(&self, key: GroupKey) -> SharedModel {
+        self.models.borrow()[key].clone()
+    }
+
+    pub(super) fn models(&self) -> Vec<SharedModel> {
+        self.models.borrow().clone()
+    }
+
+    /// Returns the number of commands that were executed and answered.
+    pub(super) fn executed(&self) -> u64 {
+        self.calls.iter().map(|calls| calls.executed).sum()
     }
 
     /// Runs until `done` returns true, for at most this long. Returns whether it did.
@@ -125,15 +201,16 @@ impl World {
         most: Duration,
         done: impl Fn(&Self) -> bool,
     ) -> Result<bool, Finding> {
-        let limit = self.cluster.now() + most;
+        let limit = self.simulator.now() + most;
         loop {
             self.settle()?;
             if done(self) {
                 return Ok(true);
             }
-            let wakes = [self.calls.next_wake(), self.keeper_at].into_iter().flatten();
+            let keeper_at = (!self.kept.is_empty()).then_some(self.keeper_at);
+            let wakes = self.wakes.first().map(|(at, _)| *at).into_iter().chain(keeper_at);
             let until = wakes.fold(limit, Instant::min);
-            if !self.cluster.step(until) && until == limit {
+            if !self.simulator.step(until) && until == limit {
                 return self.settle().map(|()| done(self));
             }
         }
@@ -143,215 +220,215 @@ impl World {
         self.run_until(duration, |_| false).map(drop)
     }
 
-    /// Runs until a call has ended, and returns it.
-    pub(super) fn finish(&mut self, call: usize) -> Result<usize, Finding> {
-        self.run_until(CALL_TIMEOUT, |world| !world.calls.is_open(call)).map(|_| call)
-    }
-
-    /// Makes a request that is not retried, and waits for its end.
-    pub(super) fn ask(&mut self, id: NodeId, submission: Submission) -> Result<usize, Finding> {
-        let call = self.callers().begin(id, Request::Once(submission), None)?;
-        self.finish(call)
-    }
-
-    /// Takes a snapshot, and waits until the log has durably recorded it.
-    pub(super) fn snapshot(&mut self, id: NodeId) -> Result<usize, Finding> {
-        let call = self.ask(id, Submission::Snapshot)?;
-        self.run_until(CALL_TIMEOUT, |world| !world.cluster.is_writing(id)).map(|_| call)
-    }
-
     pub(super) fn perform(&mut self, action: Action) {
         if let Some(id) = subject(&action) {
-            self.cluster.allow_damage(id);
+            self.simulator.allow_damage(id);
         }
         if let Action::Restart(id) = action {
-            self.cluster.perform(Action::Crash(id));
+            self.simulator.perform(Action::Crash(id));
         }
-        self.cluster.perform(action);
+        self.simulator.perform(action);
     }
 
-    pub(super) fn restart_as(
+    pub(super) fn begin_command(
         &mut self,
+        group: GroupId,
         id: NodeId,
-        (release, checks): (Release, Checks),
-    ) -> Result<(), Finding> {
-        self.model.lock().add(&release, checks)?;
-        self.cluster.perform(Action::Crash(id));
-        self.settle()?;
-        let mut releases = self.releases.borrow_mut();
-        releases.by_node.entry(id).and_modify(|old| *old = release.clone());
-        releases.latest = release;
-        drop(releases);
-        self.cluster.perform(Action::Restart(id));
-        Ok(())
-    }
-
-    /// Activates a version, and takes the snapshots that real nodes take then.
-    pub(super) fn activate(&mut self, id: NodeId, version: u32) -> Result<usize, Finding> {
-        let active = self.model.lock().active_version;
-        let members = self.members().into_iter().map(|id| (id, Some(self.release_of(id).version)));
-        let refused = match Activation::of(version, active, members) {
-            Activation::Behind(members) => {
-                Some(Refused::Behind(members.iter().map(|(id, _)| id.get()).collect()))
-            }
-            Activation::Superseded => Some(Refused::Invalid(format!("version {active} is active"))),
-            Activation::Done | Activation::Due => None,
-        };
-        if let Some(refused) = refused {
-            return Ok(self.calls.add(Outcome::NotExecuted(refused)));
-        }
-        let call = self.callers().propose(id, Control::Activate { version }.encode())?;
-        self.finish(call)?;
-        if matches!(self.calls.outcome(call), Outcome::Executed(_)) {
-            self.run_for(KEEPER_INTERVAL)?;
-            for id in self.cluster.ids() {
-                self.callers().begin(id, Request::Once(Submission::Snapshot), None)?;
-            }
-        }
-        Ok(call)
-    }
-
-    /// Waits for a leader, and transfers the leadership. Returns whether the node leads.
-    pub(super) fn elect(&mut self, id: NodeId) -> Result<bool, Finding> {
-        let limit = self.cluster.now() + PATIENCE;
-        let leads = |world: &Self| world.cluster.committing_leader() == Some(id);
-        while !leads(self) && self.cluster.now() < limit {
-            let leader = self.cluster.committing_leader();
-            if let Some(leader) = leader
-                .filter(|it| self.cluster.raft(id).and_then(|raft| raft.leader()) == Some(*it))
-            {
-                self.ask(leader, Submission::Admin(AdminRequest::Transfer(Some(id))))?;
-            }
-            self.run_until(KEEPER_INTERVAL, leads)?;
-        }
-        Ok(leads(self))
-    }
-
-    /// Repairs everything, and waits until all commands have ended and all members have caught up.
-    pub(super) fn converge(&mut self) -> Result<(), Finding> {
-        self.cluster.repair_all();
-        let state = |world: &Self| match world.cluster.committing_leader() {
-            Some(_) => world.have_caught_up(),
-            None => Err("there is no leader".into()),
-        };
-        self.run_until(PATIENCE, |world| !world.calls.has_open_commands() && state(world).is_ok())?;
-        state(self).map_err(|reason| match self.cluster.may_have_no_leader() {
-            true => Finding::new(
-                FindingKind::Unavailable,
-                "the group does not converge: too many voters have stopped or lost data".into(),
-            ),
-            false => {
-                Finding::new(FindingKind::Rule, format!("the group does not converge: {reason}"))
+        command: Command,
+    ) -> Result<CallId, Finding> {
+        let is_founded = self.simulator.key_on(group, id).is_some_and(|key| self.is_founded(key));
+        self.begin_call(group, id, |callers| {
+            if is_founded {
+                callers.begin_command(id, command)
+            } else {
+                Ok(callers.calls.add(Outcome::NotExecuted(Refused::Unavailable)))
             }
         })
     }
 
+    pub(super) fn begin_read(&mut self, group: GroupId, id: NodeId) -> Result<CallId, Finding> {
+        self.ask(group, id, Submission::Read(self.simulator.setup().reads()))
+    }
+
+    /// Takes a snapshot. A node of the root then waits until its log has durably recorded it.
+    pub(super) fn snapshot(&mut self, group: GroupId, id: NodeId) -> Result<CallId, Finding> {
+        let call = self.ask(group, id, Submission::Snapshot)?;
+        self.finish(call)?;
+        if self.has_root() {
+            self.run_until(CALL_TIMEOUT, |world| !world.simulator.is_writing(id))?;
+        }
+        Ok(call)
+    }
+
+    /// Begins a request that is not retried.
+    pub(super) fn ask(
+        &mut self,
+        group: GroupId,
+        id: NodeId,
+        submission: Submission,
+    ) -> Result<CallId, Finding> {
+        self.begin_call(group, id, |callers| callers.begin(id, Request::Once(submission), None))
+    }
+
+    /// Runs until a call has ended, and returns it.
+    pub(super) fn finish(&mut self, call: CallId) -> Result<CallId, Finding> {
+        let has_ended = |world: &Self| !matches!(world.outcome(call), Outcome::Pending);
+        self.run_until(CALL_TIMEOUT, has_ended).map(|_| call)
+    }
+
+    /// Repairs everything, and waits until all commands have ended and all members have caught up.
+    pub(super) fn converge(&mut self) -> Result<(), Finding> {
+        self.simulator.repair_all();
+        if self.has_root() { self.converge_root() } else { self.converge_hosts() }
+    }
+
     pub(super) fn assert_converged(&mut self) -> Result<(), Finding> {
         self.converge()?;
-        let active = self.model.lock().active_version;
-        if let Some(id) =
-            self.members().into_iter().find(|id| self.release_of(*id).version < active)
-        {
-            let text = format!(
-                "the group does not converge: node {} stops, because its release is below the \
-                 active version {active}",
-                id.get()
-            );
-            return Err(Finding::new(FindingKind::Unavailable, text));
-        }
-        (0..REPLAYS).try_for_each(|_| self.model.lock().replay())
+        self.check_versions()?;
+        (0..REPLAYS).try_for_each(|_| replay(&self.models.borrow()))
     }
 
     pub(super) fn assert_ignores_clock(&mut self) -> Result<(), Finding> {
         Stopwatch::start().wait_for_tick();
-        self.model.lock().replay()
+        replay(&self.models.borrow())
     }
 
-    /// Checks that the state machines of all running members have applied the leader's log.
-    fn have_caught_up(&self) -> Result<(), String> {
-        self.cluster.have_caught_up()?;
-        let is_applying = |id: &NodeId| {
-            let applied = self.cluster.look(*id, |machine| machine.instance.applied());
-            applied != self.cluster.raft(*id).map(|raft| raft.applied_index())
-        };
-        match self.cluster.ids().into_iter().find(is_applying) {
-            Some(id) => Err(format!("the state machine of node {} is behind", id.get())),
-            None => Ok(()),
+    fn outcome(&self, call: CallId) -> Outcome<&Reply> {
+        match call {
+            Some((key, call)) => self.calls[key].outcome(call),
+            None => Outcome::NotExecuted(Refused::Stopped),
         }
     }
 
-    fn found(&mut self) -> Result<(), Finding> {
-        let first = node(1);
-        assert!(self.elect(first)?, "a new group elects a leader");
-        let entries =
-            self.cluster.look(first, |it| it.instance.founding()).unwrap_or(Ok(Vec::new()));
-        for entry in entries.map_err(|reason| Finding::new(FindingKind::Stop, reason))? {
-            let call = self.callers().propose(first, entry)?;
-            self.finish(call)?;
+    fn report(&self, finding: &Finding) -> String {
+        let seed = self.simulator.setup().seed;
+        let mut report = format!("{finding}\nseed: {seed}");
+        if let Some(diagram) = &self.diagram {
+            report.push('\n');
+            report += &diagram::describe(&diagram.write(seed, Some(finding.to_string())));
         }
-        if self.release_of(first).kind != Kind::Plain {
-            self.keeper_at = Some(self.cluster.now());
-        }
-        let is_idle = |world: &Self| {
-            let is_busy = world.cluster.ids().into_iter().any(|id| world.calls.is_busy(id));
-            !is_busy && world.have_caught_up().is_ok()
-        };
-        self.run_until(PATIENCE, is_idle).map(drop)
+        report
+    }
+
+    /// Returns whether the group has decided on its first state.
+    fn is_founded(&self, key: GroupKey) -> bool {
+        self.kind != Kind::App || self.model(key).lock().active_version > 0
     }
 
     /// Handles everything that is due now, and returns the first failure.
     fn settle(&mut self) -> Result<(), Finding> {
-        self.check()?;
-        self.callers().continue_calls()?;
-        if self.keeper_at.is_some_and(|at| at <= self.cluster.now()) {
-            self.keeper_at = Some(self.cluster.now() + KEEPER_INTERVAL);
-            let leader = self.cluster.leader();
-            for id in self.cluster.ids() {
-                self.callers().keep_time(id, leader == Some(id))?;
-            }
+        self.serve_groups()?;
+        if self.keeper_at <= self.simulator.now() && !self.kept.is_empty() {
+            self.keeper_at = self.simulator.now() + KEEPER_INTERVAL;
+            mem::take(&mut self.kept).into_iter().try_for_each(|key| self.keep(key))?;
+            self.serve_groups()?;
         }
-        self.check()
+        self.simulator.check_violation().map_err(rule)
     }
 
-    fn check(&mut self) -> Result<(), Finding> {
-        let mut model = self.model.lock();
-        if let Some(finding) = model.finding.take() {
-            return Err(finding);
+    /// Checks the groups in which something has happened, and continues their calls.
+    fn serve_groups(&mut self) -> Result<(), Finding> {
+        let now = self.simulator.now();
+        while let Some(&(_, key)) = self.wakes.first().filter(|(at, _)| *at <= now) {
+            self.wakes.pop_first();
+            self.with_callers(key, |_| Ok(()))?;
         }
-        let outdated = std::mem::take(&mut model.outdated);
-        drop(model);
-        let violation = self.cluster.check_violation().err();
-        let violation =
-            violation.filter(|it| outdated.iter().all(|(_, reason)| !it.contains(reason)));
-        outdated.iter().for_each(|(id, reason)| self.cluster.stop(*id, reason));
-        violation.map_or(Ok(()), |text| Err(Finding::new(FindingKind::Rule, text)))
+        while let Some(key) = self.simulator.next_touched() {
+            if self.kind == Kind::App && key != ROOT {
+                self.kept.insert(key);
+            }
+            self.with_callers(key, |callers| callers.check_model())?;
+        }
+        Ok(())
+    }
+
+    /// Proposes the first state, or the ticks and the timers that are due. A hosted group gets ticks
+    /// only from its leader and while it has timers, so that it can sleep.
+    fn keep(&mut self, key: GroupKey) -> Result<(), Finding> {
+        self.kept.insert(key);
+        let leader = self.simulator.leader(key).map(|leader| leader.id().host());
+        if key == ROOT {
+            let mut ids = self.simulator.ids().into_iter();
+            return self.with_callers(key, |callers| {
+                ids.try_for_each(|id| callers.keep_time(id, leader == Some(id)))
+            });
+        }
+        let Some(id) = leader else { return Ok(()) };
+        let overview = look_at(&self.simulator, key, id, |instance| instance.overview()).flatten();
+        let is_founded = self.is_founded(key);
+        if is_founded && overview.is_none_or(|overview| !overview.has_timers()) {
+            self.kept.remove(&key);
+            return Ok(());
+        }
+        self.with_callers(key, |callers| {
+            if is_founded || callers.calls.is_busy(id) {
+                return callers.keep_time(id, true);
+            }
+            callers
+                .founding(id)?
+                .into_iter()
+                .try_for_each(|entry| callers.propose(id, entry).map(drop))
+        })
+    }
+
+    fn begin_call(
+        &mut self,
+        group: GroupId,
+        id: NodeId,
+        begin: impl FnOnce(&mut Callers<'_>) -> Result<usize, Finding>,
+    ) -> Result<CallId, Finding> {
+        let Some(key) = self.simulator.key_on(group, id) else { return Ok(None) };
+        self.with_callers(key, begin).map(|call| Some((key, call)))
+    }
+
+    /// Runs a step on the calls of a group, and continues those that can.
+    fn with_callers<T>(
+        &mut self,
+        key: GroupKey,
+        step: impl FnOnce(&mut Callers<'_>) -> Result<T, Finding>,
+    ) -> Result<T, Finding> {
+        if self.calls.len() <= key {
+            self.calls.resize_with(key + 1, Calls::default);
+        }
+        let model = &self.model(key);
+        let Self { simulator, calls, releases, .. } = self;
+        let mut callers = Callers { simulator, key, calls: &mut calls[key], model, releases };
+        let result = step(&mut callers).and_then(|done| callers.continue_calls().map(|()| done));
+        self.wakes.extend(self.calls[key].next_wake().map(|at| (at, key)));
+        result.map_err(|finding| Finding {
+            text: self.simulator.in_group(key, finding.text),
+            ..finding
+        })
     }
 }
 
-impl Nodes for &mut Cluster<Hosted> {
-    fn now(&self) -> Instant {
-        Cluster::now(self)
+/// Returns the function that creates the state machine of a replica, and the model of a new group.
+fn machines(
+    models: Rc<RefCell<Vec<SharedModel>>>,
+    releases: Rc<RefCell<Releases>>,
+    factory: Option<Factory>,
+) -> impl FnMut(GroupKey, NodeId) -> AnyMachine {
+    move |key, id| {
+        let mut models = models.borrow_mut();
+        while let Some(factory) = factory.as_ref().filter(|_| models.len() <= key) {
+            let (model, (release, checks)) = (SharedModel::default(), factory());
+            let added = model.lock().add(&release, checks);
+            model.lock().finding = added.err();
+            models.push(model);
+        }
+        let Releases { by_node, latest } = &mut *releases.borrow_mut();
+        let release = by_node.entry(id).or_insert_with(|| latest.clone());
+        Box::new(Hosted::new(id, release.clone(), models[key].clone()))
     }
+}
 
-    fn process(&self, node: NodeId) -> Option<(u64, Instant)> {
-        Cluster::process(self, node)
-    }
+/// Executes the log of each group again.
+pub(super) fn replay(models: &[SharedModel]) -> Result<(), Finding> {
+    models.iter().try_for_each(|model| model.lock().replay())
+}
 
-    fn working(&self, node: NodeId) -> Option<&Raft> {
-        self.raft(node).filter(|_| self.is_up(node))
-    }
-
-    fn look<T>(&self, node: NodeId, look: impl FnOnce(&dyn Instance) -> T) -> Option<T> {
-        Cluster::look(self, node, |machine| look(&*machine.instance))
-    }
-
-    fn submit(&mut self, node: NodeId, number: u64, submission: Submission) {
-        Cluster::submit(self, node, number, submission);
-    }
-
-    fn take_ended(&mut self) -> Vec<Ended<Reply>> {
-        Cluster::take_ended(self)
-    }
+fn rule(text: String) -> Finding {
+    Finding::new(FindingKind::Rule, text)
 }
 
 pub(super) fn panicked() -> Finding {

@@ -45,8 +45,6 @@ use kontiki_driver::trace::{RecordKind, Sink};
 pub use crate::Dice;
 pub use crate::conformance::writes::node;
 pub use crate::oracles::{Ending, Ledger, Oracles};
-#[doc(hidden)]
-pub use CoreCluster as Cluster;
 pub use member::{DiskMode, Member};
 pub use network::{Link, Network, Slot};
 pub use store::{Image, SnapshotFile, Store};
@@ -55,6 +53,10 @@ use snapshots::Transfer;
 
 use crate::oracles::NodeView as _;
 use crate::trace::recording::Recording;
+
+/// The earlier name of [`CoreCluster`].
+#[deprecated(note = "use `CoreCluster`")]
+pub type Cluster = CoreCluster;
 
 /// The shortest and the longest duration of an operation.
 pub type Span = (Duration, Duration);

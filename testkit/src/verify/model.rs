@@ -73,9 +73,11 @@ mod text;
 
 pub use bounds::{Bounds, Disks, Opening};
 pub use configurations::{Configuration, Size, configurations};
-#[doc(hidden)]
-pub use search::Counterexample as Violation;
 pub use search::{Counterexample, Figures};
+
+/// The earlier name of [`Counterexample`].
+#[deprecated(note = "use `Counterexample`")]
+pub type Violation = Counterexample;
 
 /// Explores all states within `bounds`, up to `states_max` states.
 ///

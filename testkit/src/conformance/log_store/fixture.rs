@@ -2,7 +2,7 @@
 
 use kontiki_core::{LogStore, Write};
 
-use super::{Figures, Harness, Rule, Violation};
+use super::{Figures, Harness, Nonconformance, Rule};
 use crate::conformance::{Model, persist};
 
 pub(super) struct Fixture<'a, H: Harness> {
@@ -23,15 +23,15 @@ impl<'a, H: Harness> Fixture<'a, H> {
         figures: &'a mut Figures,
         rule: Rule,
         seed: Option<u64>,
-    ) -> Result<Self, Violation> {
+    ) -> Result<Self, Nonconformance<Rule>> {
         let (medium, model) = (harness.medium(), Model::default());
         let mut fixture = Self { harness, figures, medium, store: None, model, rule, seed };
         fixture.open(Rule::FirstStart)?;
         Ok(fixture)
     }
 
-    pub(super) fn violation(&self, rule: Rule, found: impl Into<String>) -> Violation {
-        Violation { rule, seed: self.seed, found: found.into() }
+    pub(super) fn violation(&self, rule: Rule, found: impl Into<String>) -> Nonconformance<Rule> {
+        Nonconformance { rule, seed: self.seed, found: found.into() }
     }
 
     pub(super) fn store(&mut self) -> &mut H::Store {
@@ -39,7 +39,7 @@ impl<'a, H: Harness> Fixture<'a, H> {
     }
 
     /// Writes to the store, which must succeed.
-    pub(super) fn write(&mut self, writes: &[Write]) -> Result<(), Violation> {
+    pub(super) fn write(&mut self, writes: &[Write]) -> Result<(), Nonconformance<Rule>> {
         self.figures.calls += 1;
         writes.iter().for_each(|write| self.model.apply(write));
         let (harness, rule) = (self.harness, self.rule);
@@ -48,14 +48,14 @@ impl<'a, H: Harness> Fixture<'a, H> {
     }
 
     /// Checks that all entries can be read and match the expected ones.
-    pub(super) fn check_contents(&mut self) -> Result<(), Violation> {
+    pub(super) fn check_contents(&mut self) -> Result<(), Nonconformance<Rule>> {
         let (rule, saved) = (self.rule, self.model.saved());
         let found = Model::read(&saved, &self.store().reader());
         self.compare(rule, "read from the open store", found)
     }
 
     /// Kills the process and recovers the store.
-    pub(super) fn restart(&mut self) -> Result<(), Violation> {
+    pub(super) fn restart(&mut self) -> Result<(), Nonconformance<Rule>> {
         self.kill();
         self.open(self.rule)
     }
@@ -73,7 +73,7 @@ impl<'a, H: Harness> Fixture<'a, H> {
     }
 
     /// Opens the store and checks its contents.
-    pub(super) fn open(&mut self, rule: Rule) -> Result<(), Violation> {
+    pub(super) fn open(&mut self, rule: Rule) -> Result<(), Nonconformance<Rule>> {
         let (store, found) = self.recover(rule, &self.medium)?;
         self.store = Some(store);
         self.compare(rule, "recovered", Ok(found))
@@ -81,7 +81,11 @@ impl<'a, H: Harness> Fixture<'a, H> {
 
     /// Cuts the power with several outcomes and checks the recovered contents of each. Returns
     /// `false` if the harness cannot cut the power; the process is then killed instead.
-    pub(super) fn cut_now(&mut self, rule: Rule, outcomes: u64) -> Result<bool, Violation> {
+    pub(super) fn cut_now(
+        &mut self,
+        rule: Rule,
+        outcomes: u64,
+    ) -> Result<bool, Nonconformance<Rule>> {
         let moment = self.harness.moments(&self.medium);
         for outcome in 0..outcomes {
             let Some(left) = self.harness.power_cut(&self.medium, moment, outcome) else {
@@ -102,7 +106,7 @@ impl<'a, H: Harness> Fixture<'a, H> {
         &self,
         rule: Rule,
         medium: &H::Medium,
-    ) -> Result<(H::Store, Model), Violation> {
+    ) -> Result<(H::Store, Model), Nonconformance<Rule>> {
         let failed =
             |error| self.violation(rule, format!("the store cannot be recovered: {error}"));
         let (store, saved) = self.harness.open(medium).map_err(failed)?;
@@ -120,7 +124,7 @@ impl<'a, H: Harness> Fixture<'a, H> {
         rule: Rule,
         when: &str,
         found: Result<Model, String>,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Nonconformance<Rule>> {
         let found = found.map_err(|error| self.violation(rule, format!("{when}: {error}")))?;
         if found == self.model {
             return Ok(());

@@ -4,7 +4,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::fixture::{Fixture, difference};
-use super::{Figures, Harness, Rule, Violation};
+use super::{Figures, Harness, Nonconformance, Rule};
 use crate::conformance::Model;
 
 const STEPS: usize = 24;
@@ -24,7 +24,7 @@ pub(super) fn check<H: Harness>(
     harness: &H,
     seed: u64,
     figures: &mut Figures,
-) -> Result<(), Violation> {
+) -> Result<(), Nonconformance<Rule>> {
     let mut random = Pcg64Mcg::seed_from_u64(seed);
     let mut fixture = Fixture::new(harness, figures, Rule::Durable, Some(seed))?;
     let (mut calls, mut can_cut) = (Vec::new(), true);
@@ -63,7 +63,7 @@ fn cut<H: Harness>(
     calls: &[Call],
     moment: usize,
     outcome: u64,
-) -> Result<(), Violation> {
+) -> Result<(), Nonconformance<Rule>> {
     let Some(left) = fixture.harness.power_cut(&fixture.medium, moment, outcome) else {
         return Ok(());
     };

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use kontiki_core::{Entry, Index, LogReader, LogStore, Membership, Payload, Term};
 
 use super::fixture::Fixture;
-use super::{Failure, Figures, Harness, Rule, Violation, WrongOwner};
+use super::{Failure, Figures, Harness, Nonconformance, Rule, WrongOwner};
 use crate::conformance::writes::{at, command, cut, entries, founders, hard, mark, node};
 
-type Verdict = Result<(), Violation>;
+type Verdict = Result<(), Nonconformance<Rule>>;
 type Check<H> = fn(&mut Fixture<'_, H>) -> Verdict;
 
 pub(super) fn check<H: Harness>(harness: &H, figures: &mut Figures) -> Verdict {

@@ -8,7 +8,7 @@ use kontiki_core::{
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::{Figures, Harness, Rule, Violation};
+use super::{Figures, Harness, Nonconformance, Rule};
 use crate::conformance::writes::{at, founders, node};
 
 pub(super) struct Fixture<'a, H: Harness> {
@@ -86,17 +86,17 @@ impl<'a, H: Harness> Fixture<'a, H> {
         harness: &'a H,
         figures: &'a mut Figures,
         rule: Rule,
-    ) -> Result<Self, Violation> {
+    ) -> Result<Self, Nonconformance<Rule>> {
         let mut fixture = Self { medium: harness.medium(), harness, figures, handle: None, rule };
         fixture.open()?;
         Ok(fixture)
     }
 
-    pub(super) fn violation(&self, found: impl Into<String>) -> Violation {
-        Violation { rule: self.rule, seed: None, found: found.into() }
+    pub(super) fn violation(&self, found: impl Into<String>) -> Nonconformance<Rule> {
+        Nonconformance { rule: self.rule, seed: None, found: found.into() }
     }
 
-    fn failed(&self, what: &str, error: &SnapshotStoreError) -> Violation {
+    fn failed(&self, what: &str, error: &SnapshotStoreError) -> Nonconformance<Rule> {
         self.violation(format!("{what} failed: {error}"))
     }
 
@@ -104,7 +104,7 @@ impl<'a, H: Harness> Fixture<'a, H> {
         self.harness.snapshots(self.handle.as_ref().expect("the store is open"))
     }
 
-    fn open(&mut self) -> Result<(), Violation> {
+    fn open(&mut self) -> Result<(), Nonconformance<Rule>> {
         let opened = self.harness.open(&self.medium);
         self.handle = Some(
             opened
@@ -114,20 +114,20 @@ impl<'a, H: Harness> Fixture<'a, H> {
     }
 
     /// Replaces the store by an empty one.
-    pub(super) fn reset(&mut self) -> Result<(), Violation> {
+    pub(super) fn reset(&mut self) -> Result<(), Nonconformance<Rule>> {
         self.handle = None;
         self.medium = self.harness.medium();
         self.open()
     }
 
-    pub(super) fn restart(&mut self) -> Result<(), Violation> {
+    pub(super) fn restart(&mut self) -> Result<(), Nonconformance<Rule>> {
         self.handle = None;
         self.open()
     }
 
     /// Cuts the power and opens the remaining contents. If the harness cannot cut the power, the
     /// store is only reopened.
-    pub(super) fn crash(&mut self, seed: u64) -> Result<(), Violation> {
+    pub(super) fn crash(&mut self, seed: u64) -> Result<(), Nonconformance<Rule>> {
         self.handle = None;
         let moment = self.harness.moments(&self.medium);
         match self.harness.power_cut(&self.medium, moment, seed) {
@@ -143,22 +143,29 @@ impl<'a, H: Harness> Fixture<'a, H> {
     pub(super) fn receive(
         &self,
         offer: &SnapshotOffer,
-    ) -> Result<Box<dyn SnapshotSink>, Violation> {
+    ) -> Result<Box<dyn SnapshotSink>, Nonconformance<Rule>> {
         let sink = self.store().receive(offer);
         sink.map_err(|error| self.failed("starting a transfer", &error))
     }
 
-    pub(super) fn write(&self, sink: &mut dyn SnapshotSink, bytes: &[u8]) -> Result<(), Violation> {
+    pub(super) fn write(
+        &self,
+        sink: &mut dyn SnapshotSink,
+        bytes: &[u8],
+    ) -> Result<(), Nonconformance<Rule>> {
         sink.write(bytes).map_err(|error| self.failed("a write", &error))
     }
 
-    pub(super) fn publish(&mut self, sink: Box<dyn SnapshotSink>) -> Result<(), Violation> {
+    pub(super) fn publish(
+        &mut self,
+        sink: Box<dyn SnapshotSink>,
+    ) -> Result<(), Nonconformance<Rule>> {
         self.figures.published += 1;
         sink.publish().map_err(|error| self.failed("publishing the snapshot", &error))
     }
 
     /// Builds and publishes a snapshot.
-    pub(super) fn build(&mut self, sample: &Sample) -> Result<(), Violation> {
+    pub(super) fn build(&mut self, sample: &Sample) -> Result<(), Nonconformance<Rule>> {
         let sink = self.store().build(&sample.snapshot);
         let mut sink = sink.map_err(|error| self.failed("starting a snapshot", &error))?;
         for piece in sample.bytes.chunks(9000) {
@@ -172,7 +179,7 @@ impl<'a, H: Harness> Fixture<'a, H> {
     }
 
     /// Builds, publishes and marks a snapshot.
-    pub(super) fn build_marked(&mut self, sample: &Sample) -> Result<(), Violation> {
+    pub(super) fn build_marked(&mut self, sample: &Sample) -> Result<(), Nonconformance<Rule>> {
         self.build(sample)?;
         self.mark(&sample.snapshot);
         Ok(())
@@ -183,12 +190,12 @@ impl<'a, H: Harness> Fixture<'a, H> {
     }
 
     /// Returns the newest snapshot.
-    pub(super) fn newest(&self) -> Result<Option<Arc<dyn SnapshotSource>>, Violation> {
+    pub(super) fn newest(&self) -> Result<Option<Arc<dyn SnapshotSource>>, Nonconformance<Rule>> {
         self.store().newest().map_err(|error| self.failed("finding the newest snapshot", &error))
     }
 
     /// Checks that the store returns this snapshot as the newest one.
-    pub(super) fn check_newest(&self, sample: &Sample) -> Result<(), Violation> {
+    pub(super) fn check_newest(&self, sample: &Sample) -> Result<(), Nonconformance<Rule>> {
         let newest = self.newest()?.ok_or_else(|| {
             self.violation(format!(
                 "the store has no snapshot, but {:?} was published",
@@ -199,7 +206,7 @@ impl<'a, H: Harness> Fixture<'a, H> {
     }
 
     /// Checks that the store has no snapshot.
-    pub(super) fn check_empty(&self) -> Result<(), Violation> {
+    pub(super) fn check_empty(&self) -> Result<(), Nonconformance<Rule>> {
         match self.newest()? {
             None => Ok(()),
             Some(source) => {

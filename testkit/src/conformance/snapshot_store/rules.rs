@@ -1,9 +1,9 @@
 //! One check for each rule.
 
 use super::fixture::{Fixture, Sample, UNREADABLE};
-use super::{Figures, Harness, Rule, Violation};
+use super::{Figures, Harness, Nonconformance, Rule};
 
-type Verdict = Result<(), Violation>;
+type Verdict = Result<(), Nonconformance<Rule>>;
 type Check<H> = fn(&mut Fixture<'_, H>) -> Verdict;
 
 pub(super) fn check<H: Harness>(harness: &H, figures: &mut Figures) -> Verdict {
@@ -258,7 +258,7 @@ fn damaged<H: Harness>(fixture: &mut Fixture<'_, H>) -> Verdict {
             .ok_or_else(|| fixture.violation("the store reports a damaged snapshot as missing"))?;
         match sample.compare(&*found, 5000) {
             Err(error) if !error.starts_with(UNREADABLE) => {
-                return Err(Violation { seed: Some(seed), ..fixture.violation(error) });
+                return Err(Nonconformance { seed: Some(seed), ..fixture.violation(error) });
             }
             // The changed byte may have no meaning.
             Ok(()) | Err(_) => {}

@@ -3,7 +3,7 @@
 use kontiki_core::{Envelope, Lane};
 
 use super::messages::{is_probe, number, numbered, probes};
-use super::{Figures, Harness, Rule, Violation, Who};
+use super::{Figures, Harness, Nonconformance, Rule, Who};
 use crate::conformance::writes::node;
 
 pub(super) const CLUSTER: u64 = 7;
@@ -15,12 +15,12 @@ pub(super) struct Fixture<'a, H: Harness> {
 }
 
 impl<H: Harness> Fixture<'_, H> {
-    pub(super) fn violation(&self, rule: Rule, found: impl Into<String>) -> Violation {
-        Violation { rule, seed: None, found: found.into() }
+    pub(super) fn violation(&self, rule: Rule, found: impl Into<String>) -> Nonconformance<Rule> {
+        Nonconformance { rule, seed: None, found: found.into() }
     }
 
     /// Starts a node at its own address.
-    pub(super) fn start(&self, id: u64) -> Result<H::End, Violation> {
+    pub(super) fn start(&self, id: u64) -> Result<H::End, Nonconformance<Rule>> {
         let who = Who { cluster: CLUSTER, node: node(id) };
         let end = self.harness.start(node(id), who);
         end.ok_or_else(|| self.violation(self.rule, format!("node {id} cannot be started")))
@@ -30,7 +30,11 @@ impl<H: Harness> Fixture<'_, H> {
         ends.into_iter().for_each(|end| self.harness.stop(end));
     }
 
-    pub(super) fn send(&mut self, end: &H::End, messages: &[Envelope]) -> Result<(), Violation> {
+    pub(super) fn send(
+        &mut self,
+        end: &H::End,
+        messages: &[Envelope],
+    ) -> Result<(), Nonconformance<Rule>> {
         self.figures.sent += messages.len() as u64;
         let mut handed = messages.to_vec();
         self.harness.transport(end).send(&mut handed);
@@ -73,7 +77,7 @@ impl<H: Harness> Fixture<'_, H> {
         rule: Rule,
         source: (u64, &H::End),
         target: (u64, &mut H::End),
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Nonconformance<Rule>> {
         let (harness, probes) = (self.harness, probes(source.0, target.0));
         let transport = harness.transport(source.1);
         let (mut lanes, mut left) = ([false; 2], 0);
@@ -99,7 +103,7 @@ impl<H: Harness> Fixture<'_, H> {
     }
 
     /// Starts two nodes and connects them in both directions.
-    pub(super) fn pair(&mut self) -> Result<(H::End, H::End), Violation> {
+    pub(super) fn pair(&mut self) -> Result<(H::End, H::End), Nonconformance<Rule>> {
         let (mut first, mut second) = (self.start(1)?, self.start(2)?);
         self.connect(Rule::Arrives, (1, &first), (2, &mut second))?;
         self.connect(Rule::Arrives, (2, &second), (1, &mut first))?;
@@ -113,7 +117,7 @@ impl<H: Harness> Fixture<'_, H> {
         source: (u64, &H::End),
         target: (u64, &mut H::End),
         first: u64,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Nonconformance<Rule>> {
         let sent: Vec<_> = [Lane::Control, Lane::Bulk]
             .into_iter()
             .flat_map(|lane| (first..first + 10).map(move |it| (lane, it)))
@@ -131,7 +135,11 @@ impl<H: Harness> Fixture<'_, H> {
     }
 
     /// Checks that the messages of each lane were sent and are in order.
-    pub(super) fn in_order(&self, found: &[Envelope], sent: &[Envelope]) -> Result<(), Violation> {
+    pub(super) fn in_order(
+        &self,
+        found: &[Envelope],
+        sent: &[Envelope],
+    ) -> Result<(), Nonconformance<Rule>> {
         for lane in [Lane::Control, Lane::Bulk] {
             let mut newest = 0;
             for envelope in found.iter().filter(|it| it.message.lane() == lane) {

@@ -8,7 +8,7 @@ use kontiki_core::{Envelope, Lane, Transport};
 
 use super::fixture::Fixture;
 use super::messages::{append, numbered};
-use super::{Harness, Rule, Violation};
+use super::{Harness, Nonconformance, Rule};
 
 const ENTRY_BYTES: usize = 32 << 10;
 const ENTRIES: u64 = 4;
@@ -74,7 +74,7 @@ fn flood(transport: Arc<dyn Transport>, bytes: usize) -> Arc<Flood> {
 pub(super) fn check<H: Harness>(
     fixture: &mut Fixture<'_, H>,
     is_there: bool,
-) -> Result<(), Violation> {
+) -> Result<(), Nonconformance<Rule>> {
     let (first, second) = match is_there {
         true => fixture.pair()?,
         false => (fixture.start(1)?, fixture.start(3)?),

@@ -5,10 +5,10 @@ use kontiki_core::{Envelope, Lane, LogPosition, Message};
 
 use super::fixture::{CLUSTER, Fixture};
 use super::messages::{append, every_kind, numbered};
-use super::{Figures, Harness, Rule, Violation, Who, flood};
+use super::{Figures, Harness, Nonconformance, Rule, Who, flood};
 use crate::conformance::writes::{at, node};
 
-type Verdict = Result<(), Violation>;
+type Verdict = Result<(), Nonconformance<Rule>>;
 type Check<H> = fn(&mut Fixture<'_, H>) -> Verdict;
 
 pub(super) fn check<H: Harness>(harness: &H, figures: &mut Figures) -> Verdict {
@@ -133,7 +133,7 @@ fn take_part<H: Harness>(
     part: &Envelope,
     end: LogPosition,
     entries: &mut Vec<kontiki_core::Entry>,
-) -> Result<LogPosition, Violation> {
+) -> Result<LogPosition, Nonconformance<Rule>> {
     match &part.message {
         Message::Append(append) if append.previous == end && !append.entries.is_empty() => {
             entries.extend_from_slice(&append.entries);

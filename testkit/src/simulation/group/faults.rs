@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use kontiki_core::{AdminRequest, Change, ChangeSet, NewMember, NodeId};
+use kontiki_core::{AdminRequest, Change, ChangeSet, GroupId, NewMember, NodeId};
 
 use super::Group;
 use crate::sim::{Action, Submission, subject};
-use crate::simulation::faults::fault_steps;
+use crate::simulation::steps::common_steps;
 use crate::simulation::{Outcome, Service};
 
 const CATCH_UP: Duration = Duration::from_secs(1);
 
 impl<S: Service> Group<S> {
-    fault_steps!();
+    common_steps!();
 
     /// Kills a node, and flips a bit in its log or its snapshot. After a restart the node repairs
     /// that from its peers. A group whose majority is damaged may never elect a leader.
@@ -21,15 +21,6 @@ impl<S: Service> Group<S> {
         let place = crate::Dice::new(self.seed ^ self.now().as_nanos() as u64).any() >> 16;
         self.crash(node);
         self.act(Action::Rot(self.id(node), place));
-    }
-
-    /// Repairs all links and disks, resumes all nodes, and starts those that are down.
-    #[track_caller]
-    pub fn repair(&mut self) {
-        self.step(|world| {
-            world.cluster.repair_all();
-            Ok(())
-        });
     }
 
     /// Starts a new node with this number, and adds it as a voter once it has caught up. It runs
@@ -75,7 +66,8 @@ impl<S: Service> Group<S> {
     fn change(&mut self, change: Change) -> Outcome<()> {
         let leader = self.id(self.leader());
         let set = ChangeSet { changes: vec![change], expected: None, force: false };
-        self.request(|world| world.ask(leader, Submission::Admin(AdminRequest::Change(set))))
+        let request = Submission::Admin(AdminRequest::Change(set));
+        self.request(|world| world.ask(GroupId::ROOT, leader, request))
     }
 
     #[track_caller]

@@ -1,6 +1,7 @@
 //! The changes of a group's members, by host.
 
 use kontiki_core::{AdminRequest, ChangeSet, Membership, NewMember};
+use kontiki_driver::ReadKind;
 use kontiki_driver::host::placement::{
     MoveRefused, member_for, on_host, plan_move, plan_preference,
 };
@@ -51,7 +52,10 @@ impl Change {
     }
 
     /// Returns the request for a group with these members.
-    pub(super) fn request(self, membership: &Membership) -> Result<Submission, String> {
+    pub(in crate::simulation) fn request(
+        self,
+        membership: &Membership,
+    ) -> Result<Submission, String> {
         use kontiki_core::Change::{AddLearner, AddVoter, Demote, Promote, Remove};
 
         let absent = |host| format!("host {host} has no member");
@@ -65,7 +69,9 @@ impl Change {
         let changes = match self {
             Self::Move { from, to } => match plan_move(membership, from, id(to)) {
                 // The move has begun before. A read confirms that this node still leads.
-                Ok(changes) if changes.is_empty() => return Ok(Submission::Read),
+                Ok(changes) if changes.is_empty() => {
+                    return Ok(Submission::Read(ReadKind::Confirmed));
+                }
                 Ok(changes) => changes,
                 Err(MoveRefused::NoReplica) => return Err(absent(from)),
                 Err(MoveRefused::HasReplica) => return Err(present(to)),

@@ -6,29 +6,29 @@ use kontiki_core::{GroupId, Raft};
 use kontiki_driver::host::{Host, ReplicaState};
 
 use super::{Call, Counts, Hosts};
+use crate::simulation::model::look_at;
 use crate::simulation::{Outcome, Service};
 
 impl<S: Service> Hosts<S> {
     /// Returns the virtual time since the hosts were started.
     pub fn now(&self) -> Duration {
-        Duration::from_nanos(self.world.cluster.now().0)
+        self.world.now()
     }
 
     /// Returns the outcome of a command so far.
     #[track_caller]
     pub fn outcome(&self, call: Call) -> Outcome<S::Response> {
-        match self.world.outcome(call).try_map(S::response) {
-            Ok(outcome) => outcome,
-            Err(reason) => panic!("the caller cannot read the response: {reason}"),
-        }
+        self.world.response::<S>(call.0)
     }
 
     /// Looks at the state of a replica as it is now, which may be stale. It must be running.
     #[track_caller]
     pub fn state<T>(&self, group: u64, host: u64, look: impl FnOnce(&S::State) -> T) -> T {
-        let (cluster, id) = (&self.world.cluster, self.id(host));
-        let key = cluster.key_on(GroupId(group), id);
-        match key.and_then(|key| cluster.look(key, id, |it| it.instance.look::<S, T>(look))?) {
+        let (simulator, id) = (&self.world.simulator, self.id(host));
+        let key = simulator.key_on(GroupId(group), id);
+        match key
+            .and_then(|key| look_at(simulator, key, id, |instance| instance.look::<S, T>(look))?)
+        {
             Some(seen) => seen,
             None => panic!("host {host} runs no replica of group {group}; see `replicas`"),
         }
@@ -36,7 +36,7 @@ impl<S: Service> Hosts<S> {
 
     /// Returns the host of the leader of the newest term, among the hosts that are up.
     pub fn current_leader(&self, group: u64) -> Option<u64> {
-        self.world.leader(GroupId(group)).map(|(_, leader)| leader.id().host().get())
+        self.world.leader(GroupId(group)).map(|leader| leader.id().host().get())
     }
 
     /// Returns the host that the replica on `host` takes for the leader.
@@ -81,7 +81,7 @@ impl<S: Service> Hosts<S> {
     /// Returns whether the process of a host exists. A host stops by itself when its disk fails.
     #[track_caller]
     pub fn is_running(&self, host: u64) -> bool {
-        self.world.cluster.host(self.id(host)).is_some()
+        self.world.simulator.is_running(self.id(host))
     }
 
     /// Returns the other hosts that a running host takes for live.
@@ -94,31 +94,31 @@ impl<S: Service> Hosts<S> {
     #[track_caller]
     pub fn log_bytes(&self, host: u64) -> u64 {
         self.running(host);
-        self.world.cluster.log_bytes(self.id(host)).unwrap_or(0)
+        self.world.simulator.log_bytes(self.id(host)).unwrap_or(0)
     }
 
     /// Returns the messages, syncs and turns of a host so far.
     #[track_caller]
     pub fn counts(&self, host: u64) -> Counts {
-        self.world.cluster.counts(self.id(host))
+        self.world.simulator.counts(self.id(host))
     }
 
     #[track_caller]
     fn running(&self, host: u64) -> &Host {
-        match self.world.cluster.host(self.id(host)) {
+        match self.world.simulator.host(self.id(host)) {
             Some(host) => host,
             None => panic!("host {host} is down; restart it"),
         }
     }
 
     fn rafts(&self, group: u64) -> impl Iterator<Item = &Raft> {
-        let cluster = &self.world.cluster;
-        cluster.keys_of(GroupId(group)).flat_map(|key| cluster.rafts(key))
+        let simulator = &self.world.simulator;
+        simulator.keys_of(GroupId(group)).flat_map(|key| simulator.rafts(key))
     }
 
     fn states(&self, group: u64) -> impl Iterator<Item = (u64, ReplicaState)> {
-        let cluster = &self.world.cluster;
-        let state = move |id| cluster.host(id)?.state(GroupId(group));
-        cluster.ids().into_iter().filter_map(move |id| Some((id.get(), state(id)?)))
+        let simulator = &self.world.simulator;
+        let state = move |id| simulator.host(id)?.state(GroupId(group));
+        simulator.ids().into_iter().filter_map(move |id| Some((id.get(), state(id)?)))
     }
 }

@@ -1,6 +1,5 @@
 //! The steps of a script on hosts. The methods that only look are in `observe`.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -8,13 +7,13 @@ use std::time::Duration;
 use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::host::placement::{is_moved, member_for};
 
-use super::{Change, Factory, World};
-use crate::sim::hosts::{GroupKey, Setup, is_supported};
-use crate::sim::{Action, Submission, subject};
+use super::Change;
+use crate::sim::{Action, Setup, needs_root, subject};
 use crate::simulation::calls::CALL_TIMEOUT;
-use crate::simulation::faults::fault_steps;
 use crate::simulation::finding::Finding;
-use crate::simulation::world::PATIENCE;
+use crate::simulation::model::look_at;
+use crate::simulation::steps::common_steps;
+use crate::simulation::world::{CallId, Factory, PATIENCE, World};
 use crate::simulation::{Outcome, Service};
 
 /// Running hosts, which are numbered from 1. Groups have any number but 0, and are named first.
@@ -35,12 +34,16 @@ pub struct Hosts<S> {
 
 /// A command that was [begun](Hosts::begin).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Call(pub(super) Option<(GroupKey, usize)>);
+pub struct Call(pub(super) CallId);
 
 impl<S: Service> Hosts<S> {
+    #[track_caller]
     pub(super) fn start(factory: Factory, setup: Setup) -> Self {
-        let Setup { hosts, seed, .. } = setup;
-        Self { world: World::start(factory, setup), hosts, seed, service: PhantomData }
+        let Setup { nodes: hosts, seed, .. } = setup;
+        match World::start(factory(), Some(factory), setup, None) {
+            Ok(world) => Self { world, hosts, seed, service: PhantomData },
+            Err(finding) => panic!("{finding}"),
+        }
     }
 
     /// Creates a group on one of its founders, which invites the others. Waits until that host has
@@ -53,10 +56,10 @@ impl<S: Service> Hosts<S> {
             return begun;
         }
         let host = self.id(host);
-        self.wait(CALL_TIMEOUT, |World { cluster, .. }| {
-            cluster.key_on(GroupId(group), host).is_some_and(|key| {
-                cluster.raft(key, host).is_some_and(|raft| raft.leader().is_some())
-                    && cluster.look(key, host, |it| it.instance.is_founded()) == Some(true)
+        self.wait(CALL_TIMEOUT, |World { simulator, .. }| {
+            simulator.key_on(GroupId(group), host).is_some_and(|key| {
+                simulator.raft(key, host).is_some_and(|raft| raft.leader().is_some())
+                    && look_at(simulator, key, host, |instance| instance.is_founded()) == Some(true)
             })
         })
     }
@@ -74,7 +77,7 @@ impl<S: Service> Hosts<S> {
     #[track_caller]
     pub fn remove(&mut self, group: u64, host: u64) {
         let id = self.id(host);
-        let removed = self.step(|world| Ok(world.cluster.remove(GroupId(group), id)));
+        let removed = self.step(|world| Ok(world.simulator.remove(GroupId(group), id)));
         assert!(removed.is_some(), "host {host} is down or paused, and cannot remove a replica");
     }
 
@@ -88,8 +91,7 @@ impl<S: Service> Hosts<S> {
         }
         let to = self.id(to);
         self.wait(PATIENCE, |world| {
-            let leader = world.leader(GroupId(group)).map(|(_, leader)| leader);
-            let leader = leader.filter(|it| it.id().host().get() != from);
+            let leader = world.leader(GroupId(group)).filter(|it| it.id().host().get() != from);
             let members = leader.and_then(|leader| leader.committed_membership());
             members.is_some_and(|it| is_moved(it, from, member_for(it, to)))
         })
@@ -102,7 +104,7 @@ impl<S: Service> Hosts<S> {
         self.ids(&change.hosts());
         self.wait(CALL_TIMEOUT, |world| world.leader(GroupId(group)).is_some());
         match self.step(|world| world.begin_change(GroupId(group), change)) {
-            Ok(call) => self.request(call),
+            Ok(call) => self.world.request(|_| Ok(call)),
             Err(refused) => Outcome::NotExecuted(refused),
         }
     }
@@ -125,16 +127,13 @@ impl<S: Service> Hosts<S> {
     #[track_caller]
     pub fn begin(&mut self, group: u64, host: u64, command: S::Command) -> Call {
         let host = self.id(host);
-        match S::encode(&command) {
-            Ok(command) => self.step(|world| world.begin_command(GroupId(group), host, command)),
-            Err(reason) => panic!("cannot send the command: {reason}"),
-        }
+        Call(self.world.begin::<S>(GroupId(group), host, &command))
     }
 
     /// Waits until a command has ended, and returns its outcome.
     #[track_caller]
     pub fn finish(&mut self, call: Call) -> Outcome<S::Response> {
-        self.step(|world| world.finish(call));
+        self.step(|world| world.finish(call.0));
         self.outcome(call)
     }
 
@@ -146,8 +145,9 @@ impl<S: Service> Hosts<S> {
         host: u64,
         read: impl FnOnce(&S::State) -> T,
     ) -> Outcome<T> {
-        let call = self.ask(group, host, Submission::Read);
-        match self.request(call).try_map(Err::<T, ()>) {
+        let id = self.id(host);
+        match self.world.request(|world| world.begin_read(GroupId(group), id)).try_map(Err::<T, ()>)
+        {
             Ok(unanswered) => unanswered,
             Err(()) => Outcome::Executed(self.state(group, host, read)),
         }
@@ -156,14 +156,15 @@ impl<S: Service> Hosts<S> {
     /// Begins a read, and does not wait. The script fails if the read turns out to be stale.
     #[track_caller]
     pub fn begin_read(&mut self, group: u64, host: u64) {
-        self.ask(group, host, Submission::Read);
+        let host = self.id(host);
+        self.step(|world| world.begin_read(GroupId(group), host));
     }
 
     /// Takes a snapshot of a group on a host, and removes the log before it.
     #[track_caller]
     pub fn snapshot(&mut self, group: u64, host: u64) -> Outcome<()> {
-        let call = self.ask(group, host, Submission::Snapshot);
-        self.request(call)
+        let host = self.id(host);
+        self.world.request(|world| world.snapshot(GroupId(group), host))
     }
 
     /// Stops one replica as if its state machine had failed, until its host restarts.
@@ -171,19 +172,12 @@ impl<S: Service> Hosts<S> {
     pub fn stop_replica(&mut self, group: u64, host: u64) {
         let host = self.id(host);
         self.step(|world| {
-            world.cluster.fail_replica(GroupId(group), host);
+            world.simulator.fail_replica(GroupId(group), host);
             Ok(())
         });
     }
 
-    fault_steps!();
-
-    /// Repairs all links and disks, resumes all hosts, and restarts those that are down or have a
-    /// stopped replica.
-    #[track_caller]
-    pub fn repair(&mut self) {
-        self.act(Action::Calm);
-    }
+    common_steps!();
 
     /// Lets this much virtual time pass.
     #[track_caller]
@@ -207,7 +201,7 @@ impl<S: Service> Hosts<S> {
     #[track_caller]
     pub fn wait_for_sleep(&mut self) -> Duration {
         let began = self.now();
-        if let Err(reason) = self.step(|world| world.poll(|it| it.cluster.check_asleep())) {
+        if let Err(reason) = self.step(|world| world.poll(|world| world.simulator.check_asleep())) {
             panic!("the groups do not sleep: {reason}\nseed: {}", self.seed);
         }
         self.now() - began
@@ -215,21 +209,19 @@ impl<S: Service> Hosts<S> {
 
     /// [Repairs](Self::repair) everything. Without further requests, each group must then have one
     /// leader, all members must apply its whole log, removed replicas must disappear, and all must
-    /// sleep. Later, each leader must wake for a read without an election.
+    /// sleep. Later, each leader must wake for a read without an election. Then each log is
+    /// executed again, which must give the same states and responses.
     ///
     /// A group is left out if the script has [removed](Self::remove) one of its replicas, has
     /// created it with different founders, or has damaged the logs of too many voters.
     #[track_caller]
     pub fn assert_converged(&mut self) {
-        self.step(World::converge);
+        self.step(World::assert_converged);
     }
 
     #[track_caller]
     fn step<T>(&mut self, step: impl FnOnce(&mut World) -> Result<T, Finding>) -> T {
-        match self.world.guard(step) {
-            Ok(done) => done,
-            Err(finding) => panic!("{finding}\nseed: {}", self.seed),
-        }
+        self.world.step(step)
     }
 
     #[track_caller]
@@ -239,24 +231,13 @@ impl<S: Service> Hosts<S> {
     }
 
     #[track_caller]
-    fn ask(&mut self, group: u64, host: u64, submission: Submission) -> Call {
-        let host = self.id(host);
-        self.step(|world| world.ask(GroupId(group), host, submission))
-    }
-
-    /// Waits for a call without a response.
-    #[track_caller]
-    fn request(&mut self, call: Call) -> Outcome<()> {
-        self.step(|world| world.finish(call));
-        let Ok(outcome) = self.world.outcome(call).try_map(|_| Ok::<_, Infallible>(()));
-        outcome
-    }
-
-    #[track_caller]
     fn act(&mut self, action: Action) {
-        assert!(is_supported(&action), "cannot perform `{action}` on hosts; it needs a `Group`");
+        assert!(!needs_root(&action), "cannot perform `{action}` on hosts; it needs a `Group`");
+        if action == Action::Calm {
+            return self.repair();
+        }
         self.step(|world| {
-            world.cluster.perform(action);
+            world.perform(action);
             Ok(())
         });
     }

@@ -7,16 +7,27 @@ use kontiki_driver::StateMachine;
 
 use super::explain::{Restored, Subject};
 use super::{Model, SharedModel};
+use crate::sim::{GroupKey, Simulator};
 use crate::simulation::finding::{Cause, Finding, FindingKind};
 use crate::simulation::release::{Instance, Release};
 use crate::simulation::service::{Kind, Reply};
 
 pub(in crate::simulation) struct Hosted {
-    pub(in crate::simulation) instance: Box<dyn Instance>,
+    instance: Box<dyn Instance>,
     release: Release,
     node: NodeId,
     restored: Restored,
     model: SharedModel,
+}
+
+/// Looks at the instance of a running replica.
+pub(in crate::simulation) fn look_at<T>(
+    simulator: &Simulator,
+    key: GroupKey,
+    node: NodeId,
+    look: impl FnOnce(&dyn Instance) -> T,
+) -> Option<T> {
+    simulator.look(key, node, |machine| look(&*machine.inner::<Hosted>().instance))
 }
 
 impl Hosted {

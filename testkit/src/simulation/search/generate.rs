@@ -1,113 +1,127 @@
-//! Generates the script of a seed while it runs, in rounds of commands, a pause and a fault.
+//! Generates the script of a seed while it runs, in rounds of requests, a pause and a fault.
 //!
-//! The faults are those of the simulator's [`plan`] for that seed.
+//! The faults are those of the simulator's [`plan`] for that seed. The root gets commands in every
+//! round. On hosts, most rounds leave most groups alone, so that faults meet sleeping groups, and no
+//! request helps them to recover.
+
+mod hosts;
+mod upgrade;
 
 use std::collections::BTreeSet;
 
-use kontiki_core::NodeId;
+use kontiki_core::{GroupId, NodeId};
 
 use super::script::{Script, Step};
-use super::{Commands, Search, Summary};
-use crate::cluster::node;
+use super::{Search, Summary};
 use crate::panics;
-use crate::sim::{Action, minority, plan};
+use crate::sim::{Action, Plan, ROOT, minority, needs_root, plan};
 use crate::simulation::Dice;
 use crate::simulation::finding::{Finding, FindingKind};
 use crate::simulation::model::SharedModel;
-use crate::simulation::release::Release;
 use crate::simulation::service::Command;
 use crate::simulation::world::World;
+use upgrade::Upgrade;
 
-/// The rounds of a run are this many, plus the last two digits of its seed.
-pub(super) const ROUNDS_MIN: u64 = 5;
-/// The longest pause between two faults, in milliseconds.
+/// The rounds of a run are this many, plus the last two digits of its seed, or half of those on hosts.
+const ROUNDS_MIN: u64 = 5;
+/// The longest pause between two faults of the root, in milliseconds.
 const PAUSE_MS_MAX: u64 = 2000;
 
 // The chances in each round, per mille.
 const WAIT_CHANCE: u64 = 50;
 const READ_CHANCE: u64 = 50;
 const SNAPSHOT_CHANCE: u64 = 250;
-const UPGRADE_CHANCE: u64 = 400;
-const ROLLBACK_CHANCE: u64 = 80;
-/// The same once all nodes are upgraded, when they accept every command of the next release.
-const LATE_ROLLBACK_CHANCE: u64 = 400;
-const ACTIVATION_CHANCE: u64 = 400;
-/// The chance that an upgraded node gets a command of its release before the activation, per mille.
-const EARLY_CHANCE: u64 = 300;
+/// A repair of hosts is followed by the check of convergence.
+const CONVERGE_CHANCE: u64 = 300;
 
 struct Run<'a> {
     search: &'a mut Search,
     world: World,
-    steps: &'a mut Vec<Step>,
+    script: &'a mut Script,
     dice: Dice,
-    next_release: Option<Release>,
-    /// The next release has a higher version, and so promises a rollback until its activation.
-    raises_version: bool,
-    /// No node is rolled back any more, because the activation was attempted.
-    is_final: bool,
-    /// The number of the release whose commands are executed.
-    release: usize,
+    upgrade: Upgrade,
+    /// The founders of each group on hosts.
+    founders: Vec<Vec<NodeId>>,
+}
+
+/// The choices of a seed that hold for all of its rounds.
+struct Pace {
+    rounds: u64,
+    /// The most requests in a round.
+    requests_max: u64,
+    /// The limits of the pauses, of which each round picks one. `None` keeps the pauses of the plan.
+    pauses_ms: Option<[u64; 3]>,
+    /// The nodes that may lose data.
+    expendable: BTreeSet<NodeId>,
 }
 
 impl Search {
-    /// Runs a seed. Returns its steps before the last assertion, and its model if it has passed.
+    /// Runs a seed. Returns its steps before the last assertion, and its models if it has passed.
     pub(super) fn generate(
         &mut self,
         seed: u64,
         summary: &mut Summary,
-    ) -> (Script, Result<SharedModel, Finding>) {
-        let mut steps = Vec::new();
+    ) -> (Script, Result<Vec<SharedModel>, Finding>) {
+        let mut script = Script { seed, steps: Vec::new() };
         let result = self.start(seed, None).and_then(|world| {
-            let next_release = self.releases.get(1).map(|source| (source.make)().0);
-            let version = world.release_of(node(1)).version;
-            let raises_version = next_release.as_ref().is_some_and(|next| next.version > version);
-            let (dice, steps) = (Dice::new(seed.rotate_left(17)), &mut steps);
             let mut run = Run {
+                upgrade: Upgrade::new(self),
                 search: self,
                 world,
-                steps,
-                dice,
-                next_release,
-                raises_version,
-                is_final: false,
-                release: 0,
+                script: &mut script,
+                dice: Dice::new(seed.rotate_left(17)),
+                founders: Vec::new(),
             };
-            run.rounds(seed)?;
+            run.rounds()?;
             summary.runs += 1;
-            summary.commands += run.world.calls.executed;
-            summary.upgrades += run.release as u64;
-            summary.time += std::time::Duration::from_nanos(run.world.cluster.now().0);
-            Ok(run.world.model)
+            summary.commands += run.world.executed();
+            summary.upgrades += run.upgrade.release as u64;
+            summary.time += run.world.now();
+            Ok(run.world.models())
         });
-        let is_fault =
-            |step: &&Step| matches!(step, Step::Perform(_) | Step::Repair | Step::RestartAs { .. });
-        summary.faults += steps.iter().filter(is_fault).count() as u64;
-        (Script { seed, steps }, result)
+        let is_fault = |step: &&Step| {
+            use Step::{Perform, Repair, RestartAs, StopReplica};
+            matches!(step, Perform(_) | Repair | RestartAs { .. } | StopReplica(..))
+        };
+        summary.faults += script.steps.iter().filter(is_fault).count() as u64;
+        (script, result)
     }
 }
 
 impl Run<'_> {
-    fn rounds(&mut self, seed: u64) -> Result<(), Finding> {
-        let plan = plan(seed, &self.search.faults, Some(self.search.nodes));
-        let expendable = minority(&plan);
-        let commands_max = self.dice.pick(&[3, 8, 24, 64]);
-        let mut actions = plan.actions.into_iter();
+    fn rounds(&mut self) -> Result<(), Finding> {
+        let has_root = self.world.has_root();
+        let plan = plan(self.script.seed, &self.search.faults, Some(self.search.nodes));
+        let pace = if has_root { self.pace_of_root(&plan) } else { self.prepare_hosts()? };
+        let mut actions =
+            plan.actions.into_iter().filter(|(_, action)| has_root || !needs_root(action));
         let mut last_ms = None;
-        for _ in 0..ROUNDS_MIN + seed % 100 {
-            self.calls(seed, commands_max)?;
+        for _ in 0..pace.rounds {
+            let count = self.dice.below(pace.requests_max + 1);
+            if has_root {
+                self.call_root(count)?;
+            } else {
+                (0..count).try_for_each(|_| self.call_hosts())?;
+            }
             let next = actions.next();
-            let pause_ms = match &next {
-                Some((at_ms, _)) => last_ms.replace(*at_ms).map_or(20, |last_ms| at_ms - last_ms),
-                None => self.dice.below(200),
+            let pause_ms = match (pace.pauses_ms, &next) {
+                (Some(limits_ms), _) => {
+                    let most_ms = self.dice.pick(&limits_ms);
+                    self.dice.below(most_ms) + 1
+                }
+                (None, Some((at_ms, _))) => {
+                    last_ms.replace(*at_ms).map_or(20, |last_ms| PAUSE_MS_MAX.min(at_ms - last_ms))
+                }
+                (None, None) => self.dice.below(200),
             };
             if pause_ms > 0 {
-                self.step(Step::RunFor(pause_ms.min(PAUSE_MS_MAX)))?;
+                self.step(Step::RunFor(pause_ms))?;
             }
-            if let Some(node) = self.running_node().filter(|_| self.dice.chance(SNAPSHOT_CHANCE)) {
-                self.step(Step::Snapshot(node))?;
+            if let Some(node) = self.running_root().filter(|_| self.dice.chance(SNAPSHOT_CHANCE)) {
+                self.step(Step::Snapshot(GroupId::ROOT, node))?;
             }
             if let Some((_, action)) = next {
-                self.fault(action, &expendable)?;
+                self.fault(action, &pace.expendable)?;
             }
             self.roll_out()?;
         }
@@ -117,88 +131,74 @@ impl Run<'_> {
         }
     }
 
-    fn calls(&mut self, seed: u64, commands_max: u64) -> Result<(), Finding> {
-        let (count, waits) = (self.dice.below(commands_max + 1), self.dice.chance(WAIT_CHANCE));
-        for number in 1..=count {
-            let Some(node) = self.running_node() else { return Ok(()) };
-            let is_early =
-                self.raises_version && self.is_upgraded(node) && self.dice.chance(EARLY_CHANCE);
-            let release = self.release.max(is_early.into());
-            let command =
-                command_of(&mut self.search.releases[release].commands, &mut self.dice, seed);
-            self.step(Step::Command { node, release, command, waits: waits && number == count })?;
+    fn pace_of_root(&mut self, plan: &Plan) -> Pace {
+        Pace {
+            rounds: ROUNDS_MIN + plan.seed % 100,
+            requests_max: self.dice.pick(&[3, 8, 24, 64]),
+            pauses_ms: None,
+            expendable: minority(plan),
         }
-        match self.running_node().filter(|_| self.dice.chance(READ_CHANCE)) {
+    }
+
+    fn call_root(&mut self, commands: u64) -> Result<(), Finding> {
+        let (group, waits_for_last) = (GroupId::ROOT, self.dice.chance(WAIT_CHANCE));
+        for number in 1..=commands {
+            let Some(node) = self.running_root() else { return Ok(()) };
+            let release = self.release_for_command(node);
+            let (command, waits) = (self.command(release), waits_for_last && number == commands);
+            self.step(Step::Command { group, node, release, command, waits })?;
+        }
+        match self.running_root().filter(|_| self.dice.chance(READ_CHANCE)) {
             Some(node) => {
-                self.step(Step::Read { node, release: usize::from(self.is_upgraded(node)) })
+                self.step(Step::Read { group, node, release: usize::from(self.is_upgraded(node)) })
             }
             None => Ok(()),
         }
     }
 
-    /// Performs an action of the plan. Only a minority of the founders may lose data.
+    /// Performs an action of the plan.
     fn fault(&mut self, action: Action, expendable: &BTreeSet<NodeId>) -> Result<(), Finding> {
+        let has_root = self.world.has_root();
         match action {
             _ if action.as_disk().is_some_and(|(id, _)| !expendable.contains(&id)) => Ok(()),
             Action::Rot(id, _) | Action::Wipe(id) if !expendable.contains(&id) => Ok(()),
-            Action::Restart(id) if self.world.cluster.process(id).is_some() => Ok(()),
+            // A running host may have stopped replicas, which the restart brings back.
+            Action::Restart(id) if has_root && self.world.simulator.is_running(id) => Ok(()),
+            Action::Calm if !has_root && self.dice.chance(CONVERGE_CHANCE) => {
+                self.step(Step::Converge)
+            }
             Action::Calm => self.step(Step::Repair),
             action => self.step(Step::Perform(action)),
         }
     }
 
-    /// Upgrades a node, rolls one back, or activates the next version.
-    fn roll_out(&mut self) -> Result<(), Finding> {
-        let Some(version) = self.next_release.as_ref().map(|it| it.version) else { return Ok(()) };
-        let (new, old): (Vec<_>, Vec<_>) =
-            self.world.cluster.ids().into_iter().partition(|id| self.is_upgraded(*id));
-        if !old.is_empty() && self.dice.chance(UPGRADE_CHANCE) {
-            let node = self.dice.pick(&old);
-            return self.step(Step::RestartAs { node, release: 1 });
-        }
-        let rollback_chance = if old.is_empty() { LATE_ROLLBACK_CHANCE } else { ROLLBACK_CHANCE };
-        if !new.is_empty() && !self.is_final && self.dice.chance(rollback_chance) {
-            let node = self.dice.pick(&new);
-            return self.step(Step::RestartAs { node, release: 0 });
-        }
-        if old.is_empty() && self.release == 0 && self.dice.chance(ACTIVATION_CHANCE) {
-            self.is_final = true;
-            let is_active = |run: &Self| run.world.model.lock().active_version.max(1) >= version;
-            if let Some(node) = self.running_node().filter(|_| !is_active(self)) {
-                self.step(Step::Activate(node, version))?;
-            }
-            self.release = usize::from(is_active(self));
-        }
-        Ok(())
-    }
-
-    fn is_upgraded(&self, id: NodeId) -> bool {
-        self.next_release.as_ref().is_some_and(|next| self.world.release_of(id).id == next.id)
-    }
-
-    /// Returns a node that runs, and more often the leader than another one.
-    fn running_node(&mut self) -> Option<NodeId> {
-        let cluster = &self.world.cluster;
-        let mut nodes = cluster.ids();
-        nodes.retain(|id| cluster.is_up(*id));
-        nodes.extend(cluster.leader());
+    /// Returns a node that is up and runs the root, and more often the leader than another one.
+    fn running_root(&mut self) -> Option<NodeId> {
+        let simulator = &self.world.simulator;
+        let rafts = simulator.rafts(ROOT).filter(|raft| simulator.is_up(raft.id()));
+        let nodes: Vec<_> = rafts.chain(simulator.leader(ROOT)).map(|raft| raft.id()).collect();
         (!nodes.is_empty()).then(|| self.dice.pick(&nodes))
+    }
+
+    /// Generates a command. A failure of the generator is no finding, so it panics.
+    fn command(&mut self, release: usize) -> Command {
+        let (commands, seed) = (&mut self.search.releases[release].commands, self.script.seed);
+        match panics::catch(|| commands(&mut self.dice)) {
+            Ok(Ok(command)) => command,
+            Ok(Err(reason)) => {
+                panic!("seed {seed} generates a command that cannot be sent: {reason}")
+            }
+            Err(_) => {
+                panic!("in seed {seed}, the generator of commands panicked{}", panics::last())
+            }
+        }
     }
 
     fn step(&mut self, step: Step) -> Result<(), Finding> {
         if !step.is_possible(&self.world) {
             return Ok(());
         }
-        self.steps.push(step.clone());
+        self.script.steps.push(step.clone());
         self.search.perform(&mut self.world, step)
-    }
-}
-
-/// Generates a command. A failure of the generator is no finding, so it panics.
-pub(super) fn command_of(commands: &mut Commands, dice: &mut Dice, seed: u64) -> Command {
-    match panics::catch(|| commands(dice)) {
-        Ok(Ok(command)) => command,
-        Ok(Err(reason)) => panic!("seed {seed} generates a command that cannot be sent: {reason}"),
-        Err(_) => panic!("in seed {seed}, the generator of commands panicked{}", panics::last()),
     }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use kontiki_core::GroupId;
+
 use super::Search;
 use super::script::{Script, Step};
 use crate::cluster::node;
@@ -10,7 +12,7 @@ use crate::simulation::finding::{Cause, Finding};
 use crate::simulation::wall_clock::Stopwatch;
 
 /// The real time after which no further script is tried.
-pub(super) const TIME_MAX: Duration = Duration::from_secs(30);
+const TIME_MAX: Duration = Duration::from_secs(30);
 /// The most steps of which every pair is tried: a fault and its repair may be removable only together.
 const PAIRED_STEPS_MAX: usize = 24;
 
@@ -126,14 +128,18 @@ enum Timing {
 fn in_sequence(steps: &[Step], timing: Timing) -> Vec<Step> {
     let first = node(1);
     let replace = |step: &Step| match step.clone() {
-        Step::Command { release, command, .. } => {
-            vec![Step::Command { node: first, release, command, waits: true }]
+        Step::Command { group, release, command, .. } => {
+            vec![Step::Command { group, node: first, release, command, waits: true }]
         }
-        Step::Snapshot(_) => vec![Step::Snapshot(first), Step::Perform(Action::Restart(first))],
-        Step::RestartAs { node, .. } => vec![Step::Converge, Step::Snapshot(node), step.clone()],
+        Step::Snapshot(group, _) => {
+            vec![Step::Snapshot(group, first), Step::Perform(Action::Restart(first))]
+        }
+        Step::RestartAs { node, .. } => {
+            vec![Step::Converge, Step::Snapshot(GroupId::ROOT, node), step.clone()]
+        }
         Step::Activate(_, version) => vec![Step::Activate(first, version)],
         Step::RunFor(_) if timing == Timing::Kept => vec![step.clone()],
-        Step::Perform(Action::New(_)) => vec![step.clone()],
+        Step::Perform(Action::New(_)) | Step::Create(..) => vec![step.clone()],
         _ => Vec::new(),
     };
     steps.iter().flat_map(replace).collect()
@@ -142,8 +148,8 @@ fn in_sequence(steps: &[Step], timing: Timing) -> Vec<Step> {
 /// Returns the steps that could replace this one, the simplest first.
 fn simpler(step: &Step, nodes: u64) -> Vec<Step> {
     match step.clone() {
-        Step::Command { node: at, release, command, waits } => {
-            let on_first = Step::Command { node: node(1), release, command, waits: true };
+        Step::Command { group, node: at, release, command, waits } => {
+            let on_first = Step::Command { group, node: node(1), release, command, waits: true };
             let steps = [(at != node(1)).then_some(on_first), (!waits).then(|| waiting(step))];
             steps.into_iter().flatten().collect()
         }
