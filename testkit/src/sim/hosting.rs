@@ -80,7 +80,7 @@ impl Simulator {
         Some(result)
     }
 
-    /// Removes a replica at the wish of the application. Returns `None` unless the host is up.
+    /// Removes a replica at the request of the application. Returns `None` unless the host is up.
     pub(crate) fn remove(&mut self, group: GroupId, id: NodeId) -> Option<()> {
         self.call(id, |host| host.remove(group))?;
         for key in self.keys_of(group).collect::<Vec<_>>() {

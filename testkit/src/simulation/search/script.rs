@@ -125,7 +125,7 @@ impl Search {
                 Step::StopReplica(group, node) => world.simulator.fail_replica(group, node),
                 Step::Remove(group, node) => drop(world.simulator.remove(group, node)),
                 Step::Converge => match world.converge() {
-                    // The groups of the other hosts go on.
+                    // A damaged host may stay down, while the groups on the other hosts continue.
                     Err(Finding { kind: FindingKind::Unavailable, .. }) if !world.has_root() => {}
                     result => result?,
                 },
