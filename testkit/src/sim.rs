@@ -176,7 +176,7 @@ impl<S: StateMachine> Cluster<S> {
     /// Returns the first violation found.
     ///
     /// # Panics
-    /// Panics if a core invariant is violated. [`run`](super::run()) reports such a panic as a
+    /// Panics if a core invariant is violated. [`run`](run()) reports such a panic as a
     /// violation instead.
     pub fn run(mut self) -> Result<Report, Violation> {
         self.run.simulator.start_founders();
