@@ -23,7 +23,7 @@ pub(crate) enum Stalled {
 }
 
 /// The questions of one transfer.
-pub(crate) trait Chunks: Send {
+pub(crate) trait Chunks: Send + Sized {
     type Answer: Send + 'static;
     /// The error of the connection.
     type Error: From<Stalled> + Send + 'static;
@@ -34,7 +34,7 @@ pub(crate) trait Chunks: Send {
         &mut self,
         offset: u64,
         bytes_max: usize,
-    ) -> impl Future<Output = Result<Option<Asked<Self::Answer, Self::Error>>, Self::End>> + Send;
+    ) -> impl Future<Output = Result<Option<Asked<Self>>, Self::End>> + Send;
 
     /// Takes the answers in the order of the chunks, until it returns an end. It must return one for an
     /// error.
@@ -45,10 +45,10 @@ pub(crate) trait Chunks: Send {
 }
 
 /// The question for one chunk.
-pub(crate) struct Asked<T, E> {
+pub(crate) struct Asked<C: Chunks> {
     pub(crate) bytes: usize,
     /// Sends the question, and waits without a timeout.
-    pub(crate) answer: Boxed<'static, Result<T, E>>,
+    pub(crate) answer: Boxed<'static, Result<C::Answer, C::Error>>,
 }
 
 /// Asks once for each chunk from `offset` on, until the transfer ends or must be resumed.

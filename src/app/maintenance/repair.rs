@@ -209,11 +209,7 @@ impl Chunks for Fetch<'_> {
     type Error = NotFetched;
     type End = End;
 
-    async fn ask(
-        &mut self,
-        offset: u64,
-        len: usize,
-    ) -> Result<Option<Asked<Self::Answer, NotFetched>>, End> {
+    async fn ask(&mut self, offset: u64, len: usize) -> Result<Option<Asked<Self>>, End> {
         let Self { protocol, peer, .. } = *self;
         let bytes = len as u32;
         let (question, sizes) = match protocol {

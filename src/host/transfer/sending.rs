@@ -139,11 +139,7 @@ impl Chunks for Outgoing<'_> {
     type Error = NotSent;
     type End = Step;
 
-    async fn ask(
-        &mut self,
-        offset: u64,
-        bytes_max: usize,
-    ) -> Result<Option<Asked<Reply, NotSent>>, Step> {
+    async fn ask(&mut self, offset: u64, bytes_max: usize) -> Result<Option<Asked<Self>>, Step> {
         let Some(transport) = self.cluster.transport.upgrade().filter(|_| !self.is_read) else {
             return Ok(None);
         };

@@ -110,7 +110,7 @@ impl Site {
                 let traces = site.traces.clone();
                 site.configure(id, it).host_limits(site.limits).start_host(app(), move |group| {
                     let sink = traces.sink(group.id());
-                    let group = group.trace(sink).named_errors();
+                    let group = group.trace(sink);
                     match group.kind() {
                         WORKER_KIND => group.start(Worker::default()),
                         _ => group.start(app()),
@@ -140,7 +140,6 @@ impl Site {
         builder
             .rejoin()
             .serve_callers(CallerLimits::default())
-            .typed_errors()
             .call_timeout(self.call_timeout)
             .snapshot_entries(self.snapshot_entries)
             .log_retention(Duration::ZERO)

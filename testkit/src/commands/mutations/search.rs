@@ -69,8 +69,10 @@ const CALLS_AND_MOVES: Paths = &[
     "raft-driver/src/app/outside.rs",
     "raft-driver/src/driver/sleep.rs",
     "raft-driver/src/host.rs",
-    "raft-grpc/src/line",
-    "raft-grpc/src/peer.rs",
+    "raft-grpc/src/peers/calls.rs",
+    "raft-grpc/src/peers/peer.rs",
+    "raft-grpc/src/services/calls",
+    "raft-grpc/src/transport/outside.rs",
     "src/app/querying.rs",
     "src/app/relay.rs",
     "src/engine/replica/snapshots.rs",
@@ -80,8 +82,8 @@ const CALLS_AND_MOVES: Paths = &[
 const BEGINNINGS: Paths = &[
     "raft-grpc/",
     "src/engine/removal.rs",
-    "src/host/groups.rs",
-    "src/host/opening.rs",
+    "src/host/replicas/admission.rs",
+    "src/host/replicas/engine.rs",
     "src/peers/",
     "src/start",
 ];
@@ -105,7 +107,7 @@ const STREAMS: Paths = &[
     "raft-driver/src/transfer/",
     "src/app/maintenance/repair.rs",
     "src/engine/replica/streams.rs",
-    "src/host/receiving.rs",
+    "src/host/transfer/receiving.rs",
 ];
 
 const CORE: Code = Code {

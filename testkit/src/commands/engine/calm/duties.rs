@@ -48,10 +48,7 @@ pub(super) async fn refuse_change(subject @ Subject { leader, followers, .. }: &
     let changes = followers[1..].iter().map(|member| Change::Demote(member.id)).collect();
     let changing = leader.node.change_membership(ChangeSet { changes, ..ChangeSet::default() });
     let result = within(2, "the refusal of an impossible change", changing).await;
-    let error = match result.expect_err("the change is impossible") {
-        ChangeMembershipError::InGroup { error, .. } => *error,
-        error => error,
-    };
+    let error = result.expect_err("the change is impossible");
     assert!(
         matches!(error, ChangeMembershipError::Refused(_)),
         "an impossible change gets {error:?}"
