@@ -91,6 +91,9 @@ pub trait Peers: Transport {
 /// A transport that also carries the messages of the other groups of a host.
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) trait HostPeers: Peers {
+    /// Does the same as [`Peers::ask`]. Questions on one lane never wait for those on the other.
+    fn ask_on_lane(&self, host: NodeId, lane: kontiki_core::Lane, question: Bytes) -> Asking;
+
     /// Returns whether a host's machine answers with another disk.
     fn has_other_disk(&self, host: NodeId) -> bool;
 

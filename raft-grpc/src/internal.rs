@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::NodeId;
+use kontiki_core::{Lane, NodeId};
 use kontiki_platform::Listener;
 
 pub use crate::handshake::discovery::{Found, find_groups, survey};
@@ -94,13 +94,24 @@ impl GrpcTransport {
         async move { handshaker.is_at(&addresses).await }
     }
 
-    /// Does the same as [`ask`](Self::ask).
+    /// Does the same as [`ask`](Self::ask), which uses the control lane.
+    pub fn ask_on_lane(
+        &self,
+        peer: NodeId,
+        lane: Lane,
+        question: Bytes,
+    ) -> impl Future<Output = Result<Bytes, QuestionError>> + Send + use<> {
+        let calls = Arc::clone(&self.routes.calls);
+        async move { calls.ask(peer, lane, question).await }
+    }
+
+    /// Asks on the bulk lane.
     #[deprecated(note = "use `ask`")]
     pub fn ask_on_line(
         &self,
         peer: NodeId,
         question: Bytes,
     ) -> impl Future<Output = Result<Bytes, QuestionError>> + Send + use<> {
-        self.ask(peer, question)
+        self.ask_on_lane(peer, Lane::Bulk, question)
     }
 }

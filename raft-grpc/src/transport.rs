@@ -7,6 +7,7 @@ mod routes;
 mod server;
 #[cfg(test)]
 mod tests {
+    mod calls;
     mod messages;
     mod snapshots;
 }
@@ -17,8 +18,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{
-    Envelope, Incarnation, Index, Membership, Message, NodeId, Refusal, Requests, SnapshotSource,
-    Term, Transport,
+    Envelope, Incarnation, Index, Lane, Membership, Message, NodeId, Refusal, Requests,
+    SnapshotSource, Term, Transport,
 };
 use kontiki_platform::{JoinSet, Listener};
 #[cfg(feature = "tls")]
@@ -190,11 +191,12 @@ impl GrpcTransport {
 /// Questions and answers.
 impl GrpcTransport {
     /// Sends a question to a peer, and returns its answer. A question is limited to
-    /// [`message_bytes_max`](Config::message_bytes_max).
+    /// [`message_bytes_max`](Config::message_bytes_max), with a header of 32 bytes, and an answer to 2 GiB.
     ///
     /// The question is sent at most once. The call fails if the connection is lost, but has no
-    /// timeout for the answer. Dropping the future cancels the question on the peer. A peer answers up to
-    /// 64 MiB of this node's questions at a time, each counted as at least 1 KiB, and refuses more.
+    /// timeout for the answer. Dropping the future cancels the question on the peer. Up to 64 MiB of
+    /// questions to a peer are in flight, each counted as at least 1 KiB; further ones wait. A question fails
+    /// if its answer finds 64 MiB of others waiting to be sent.
     ///
     /// # Errors
     /// See [`QuestionError`].
@@ -204,7 +206,7 @@ impl GrpcTransport {
         question: Bytes,
     ) -> impl Future<Output = Result<Bytes, QuestionError>> + Send + use<> {
         let calls = Arc::clone(&self.routes.calls);
-        async move { calls.ask(peer, question).await }
+        async move { calls.ask(peer, Lane::Control, question).await }
     }
 
     /// Sets the function that answers the questions of peers. It gets the id of the sender, which

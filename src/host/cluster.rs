@@ -210,8 +210,10 @@ impl Cluster {
         if host == self.this_host {
             return Ok(answer(self.started_root().answers.upgrade(), host, question).await);
         }
+        let lane = question.lane();
         let question = wire::Question::ForHost(encode(&question)?).encode();
-        let asking = self.transport.upgrade().ok_or(NoReply::Stopped)?.ask(host, question);
+        let asking =
+            self.transport.upgrade().ok_or(NoReply::Stopped)?.ask_on_lane(host, lane, question);
         match asking.await.map(wire::Answer::decode) {
             Ok(Some(wire::Answer::Given(reply))) => Ok(decode(&reply)?),
             Ok(_) | Err(AskError::Unsupported(_)) => Ok(Refusal::NotAHost(host).into()),

@@ -10,7 +10,7 @@ pub(super) mod run;
 use std::error::Error;
 
 use bytes::Bytes;
-use kontiki_core::{ChangeSet, GroupId, NodeId};
+use kontiki_core::{ChangeSet, GroupId, Lane, MembershipDecodeError, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
 use kontiki_driver::host::planner::Survey;
 use kontiki_driver::transfer::Incident;
@@ -161,6 +161,10 @@ pub(super) enum Refusal {
     NotRunning,
     #[error("the offer is outdated or invalid")]
     InvalidOffer,
+    #[error(transparent)]
+    InvalidMembership(#[from] MembershipDecodeError),
+    #[error("the group is invalid")]
+    InvalidFounding,
     #[error("a chunk has a wrong checksum")]
     WrongChecksum,
     #[error("{0}")]
@@ -177,6 +181,16 @@ pub(super) enum Refusal {
 impl From<Refusal> for Reply {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal.to_string())
+    }
+}
+
+impl Question {
+    /// Returns the bulk lane for what users can make many or large, so that it delays no other question.
+    pub(super) fn lane(&self) -> Lane {
+        match self {
+            Self::Propose { .. } | Self::Remote(_) | Self::Backup(..) => Lane::Bulk,
+            _ => Lane::Control,
+        }
     }
 }
 

@@ -130,7 +130,7 @@ impl HostService {
         Ok(match question {
             Question::Find(group) => Reply::Found(creating::find(local, group).await?),
             Question::Create { group, founding } => {
-                let founding = Founding::decode(&founding).ok_or(HostError::InvalidGroup(group))?;
+                let founding = Founding::decode(&founding).ok_or(Refusal::InvalidFounding)?;
                 Reply::Found(creating::create_here(local, group, founding).await?)
             }
             Question::Propose { group, app, entry } => {

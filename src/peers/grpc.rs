@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Index, Membership, NodeId};
+use kontiki_core::{Index, Lane, Membership, NodeId};
 use kontiki_grpc::{Identity, QuestionError, SnapshotSendError};
 use kontiki_platform::Boxed;
 
@@ -64,13 +64,7 @@ impl Peers for kontiki_grpc::GrpcTransport {
     }
 
     fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
-        let asking = Self::ask(self, peer, question);
-        Box::pin(async move {
-            asking.await.map_err(|error| match error {
-                QuestionError::Unsupported => AskError::Unsupported(peer),
-                failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
-            })
-        })
+        ask(self, peer, Lane::Control, question)
     }
 
     fn answer_with(&self, answerer: Answerer) {
@@ -83,6 +77,10 @@ impl Peers for kontiki_grpc::GrpcTransport {
 
 #[cfg(feature = "wal")]
 impl super::HostPeers for kontiki_grpc::GrpcTransport {
+    fn ask_on_lane(&self, host: NodeId, lane: Lane, question: Bytes) -> Asking {
+        ask(self, host, lane, question)
+    }
+
     fn has_other_disk(&self, host: NodeId) -> bool {
         Self::is_absent(self, host)
     }
@@ -94,6 +92,21 @@ impl super::HostPeers for kontiki_grpc::GrpcTransport {
     fn send_to_hosts(&self, messages: &mut Vec<kontiki_core::HostMessage>) {
         Self::send_to_hosts(self, messages);
     }
+}
+
+fn ask(
+    transport: &kontiki_grpc::GrpcTransport,
+    peer: NodeId,
+    lane: Lane,
+    question: Bytes,
+) -> Asking {
+    let asking = transport.ask_on_lane(peer, lane, question);
+    Box::pin(async move {
+        asking.await.map_err(|error| match error {
+            QuestionError::Unsupported => AskError::Unsupported(peer),
+            failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
+        })
+    })
 }
 
 /// Returns whether a membership is from the time before this node. A new member passes such ones while

@@ -41,7 +41,8 @@ pub fn time_on_slow_link(bytes: usize) -> Duration {
 impl Window {
     /// The size of the largest chunk.
     pub const CHUNK_BYTES_MAX: usize = 512 << 10;
-    /// The most chunks in flight. With the remote calls of a host, they leave room for other questions.
+    /// The most chunks in flight. A peer of an earlier release takes 32 questions at a time, and needs room
+    /// for others.
     pub const CHUNKS_MAX: usize = 6;
 
     /// Creates a window for a peer that takes this many chunks at a time.

@@ -2,7 +2,8 @@
 //! its messages.
 //!
 //! A call takes no HTTP/2 stream of its own, so it is cheap, and may wait for long without delaying others.
-//! Peers have call streams, and so have *callers*: processes that are no members.
+//! But messages travel whole and in order, so a large call or answer delays those behind it. Peers have
+//! call streams, and so have *callers*: processes that are no members.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +22,13 @@ use crate::protocol::proto::{Greeting, LineCall, LineReply};
 
 /// The most calls that wait to be sent. Further callers wait.
 const QUEUED_MAX: usize = 256;
+
+/// The size of the calls in flight on a peer's stream, and on the streams of all callers together. Each
+/// stream may also have answers of this size that wait to be read.
+pub(crate) const PENDING_BYTES_MAX: usize = 64 << 20;
+
+/// The size that a call counts as, at least.
+pub(crate) const CALL_BYTES_MIN: usize = 1 << 10;
 
 /// The most bytes that a call adds to its payload.
 pub(crate) const OVERHEAD_BYTES: usize = 32;
@@ -48,7 +56,8 @@ pub(crate) type CallSlot = tokio::sync::Mutex<Option<(u64, CallConnection)>>;
 /// The way in which calls reach a peer.
 #[derive(Clone, Debug)]
 pub(crate) enum CallConnection {
-    Stream(CallStream),
+    /// A stream, with a permit for each byte of calls that the peer still takes.
+    Stream(CallStream, Arc<Semaphore>),
     /// One request for each call, to a peer before
     /// [`CALL_STREAMS_REVISION`](crate::protocol::CALL_STREAMS_REVISION).
     Unary(Channel),
@@ -57,7 +66,7 @@ pub(crate) enum CallConnection {
 impl CallConnection {
     pub(crate) fn is_open(&self) -> bool {
         match self {
-            Self::Stream(stream) => stream.is_open(),
+            Self::Stream(stream, _) => stream.is_open(),
             Self::Unary(channel) => !channel.is_closed(),
         }
     }

@@ -50,7 +50,7 @@ pub(crate) struct Peer {
     pub(crate) has_called: PerLane<Notify>,
     /// The snapshot that is being sent to the peer.
     pub(crate) outgoing_transfer: OutgoingTransfer,
-    pub(crate) calls: CallSlot,
+    pub(crate) calls: PerLane<CallSlot>,
     state: Mutex<State>,
 }
 
@@ -117,7 +117,7 @@ impl Peer {
             inbound: InboundStreams::default(),
             has_called: PerLane::default(),
             outgoing_transfer: OutgoingTransfer::default(),
-            calls: CallSlot::default(),
+            calls: PerLane::default(),
             state: Mutex::new(state),
         }
     }

@@ -3042,7 +3042,7 @@ pub mod line_reply {
         /// The call exceeds a limit, and had no effect.
         #[prost(bool, tag = "3")]
         IsBusy(bool),
-        /// The answer was dropped, because too many wait to be read.
+        /// The answer was dropped, because too many wait to be read, or its function has panicked.
         #[prost(bool, tag = "4")]
         IsDropped(bool),
         #[prost(message, tag = "5")]

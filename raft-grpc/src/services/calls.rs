@@ -1,8 +1,10 @@
 //! Calls to peers: *questions* and their answers. Both are bytes that the transport does not interpret.
 //!
-//! The calls to a peer share one [call stream](crate::peers::calls), which is opened for the first of them.
-//! Its connection carries no Raft messages, so a call never delays a heartbeat or an entry. It follows the
-//! control stream, which has found the right address, and which is reopened when the peer restarts or moves.
+//! The calls of one lane to a peer share a [call stream](crate::peers::calls), which is opened for the first of
+//! them. The bulk lane is for calls that may be many or large, so that they delay no others. Each stream has a
+//! connection without Raft messages, so a call never delays a heartbeat or an entry. It follows the control
+//! stream, which has found the right address, and which is reopened when the peer restarts or moves.
+//!
 //! Peers of earlier releases have no call streams, and get [one request for each call](unary).
 
 mod serving;
@@ -15,6 +17,7 @@ use bytes::Bytes;
 use http::Uri;
 use kontiki_core::{Lane, NodeId};
 use kontiki_platform::Boxed;
+use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 pub use self::serving::CallerLimits;
@@ -22,7 +25,10 @@ use self::serving::ServedCallers;
 pub(crate) use self::serving::{CallerFn, CountFn};
 use crate::handshake::Handshaker;
 use crate::net::failure::Failure;
-use crate::peers::calls::{CallConnection, CallError, CallStream, OVERHEAD_BYTES, client};
+use crate::peers::calls::{
+    CALL_BYTES_MIN, CallConnection, CallError, CallStream, OVERHEAD_BYTES, PENDING_BYTES_MAX,
+    client,
+};
 use crate::peers::peer::Peer;
 use crate::protocol::hello::StreamKind;
 use crate::protocol::{CALL_STREAMS_REVISION, QUESTIONS_REVISION};
@@ -66,28 +72,41 @@ impl Calls {
     }
 
     /// Sends a question at most once, and waits for its answer without a timeout.
-    pub(crate) async fn ask(&self, to: NodeId, question: Bytes) -> Result<Bytes, QuestionError> {
+    pub(crate) async fn ask(
+        &self,
+        to: NodeId,
+        lane: Lane,
+        question: Bytes,
+    ) -> Result<Bytes, QuestionError> {
         let Some(peer) = self.handshaker.peers.get(to) else {
             return Err(QuestionError::Failed(format!("node {to} is not a peer")));
         };
-        match self.connection_to(&peer).await? {
-            CallConnection::Stream(stream) => stream.call(question).await.map_err(|error| {
-                let has_ended = matches!(error, CallError::NotSent | CallError::Lost);
-                let failure = stream.failure().filter(|_| has_ended);
-                QuestionError::Failed(failure.unwrap_or_else(|| error.to_string()))
-            }),
+        match self.connection_to(&peer, lane).await? {
+            CallConnection::Stream(stream, free_bytes) => {
+                let bytes = question.len().clamp(CALL_BYTES_MIN, PENDING_BYTES_MAX);
+                let _in_flight = free_bytes.acquire_many(bytes as u32).await;
+                stream.call(question).await.map_err(|error| {
+                    let has_ended = matches!(error, CallError::NotSent | CallError::Lost);
+                    let failure = stream.failure().filter(|_| has_ended);
+                    QuestionError::Failed(failure.unwrap_or_else(|| error.to_string()))
+                })
+            }
             CallConnection::Unary(channel) => {
                 let answer = unary::call(&self.handshaker, &peer, channel, Some(question)).await;
                 if answer.is_err() {
-                    *peer.calls.lock().await = None;
+                    *peer.calls.of(lane).lock().await = None;
                 }
                 answer
             }
         }
     }
 
-    async fn connection_to(&self, peer: &Arc<Peer>) -> Result<CallConnection, QuestionError> {
-        let mut slot = peer.calls.lock().await;
+    async fn connection_to(
+        &self,
+        peer: &Arc<Peer>,
+        lane: Lane,
+    ) -> Result<CallConnection, QuestionError> {
+        let mut slot = peer.calls.of(lane).lock().await;
         let (control, address) = peer.control_stream().map_err(QuestionError::Failed)?;
         if let Some((made_in, connection)) = &*slot
             && *made_in == control
@@ -119,7 +138,7 @@ impl Calls {
         let mut replies = stream.replies(response.into_inner(), channel);
         let reading = async move { while replies.next_greeting().await.is_some() {} };
         handshaker.dialer.runtime.spawn(reading);
-        Ok(CallConnection::Stream(stream))
+        Ok(CallConnection::Stream(stream, Arc::new(Semaphore::new(PENDING_BYTES_MAX))))
     }
 
     fn peer_function(&self) -> Result<&Arc<PeerFn>, Status> {

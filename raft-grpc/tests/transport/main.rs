@@ -1,6 +1,7 @@
 //! Tests of the transport on loopback connections, between nodes and against misbehaving callers.
 
 mod blackhole;
+mod callers;
 mod common;
 mod conformance;
 mod discovery;
@@ -9,7 +10,6 @@ mod generated;
 mod handshake;
 mod hosts;
 mod impersonation;
-mod lines;
 mod members;
 mod mounted;
 mod operators;

@@ -2,11 +2,13 @@
 
 use std::future::pending;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use kontiki_core::Lane;
 use kontiki_grpc::{Config, QuestionError};
 use kontiki_harness::certificates::Issuer;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -95,6 +97,51 @@ async fn questions_fail_while_the_peer_is_down_and_reach_its_next_process() {
     restarted.serve(listen_at(two).await);
     asking.until(2, "connection", |peer| peer.connected).await;
     assert_eq!(ask(&asking, "c").await, Ok("1:c".into()));
+}
+
+/// Starts two nodes, of which the second returns each question. It holds back a large one until the semaphore
+/// has a permit, and reports that. It panics at an empty one.
+async fn start_holding() -> ([Node; 2], Arc<Semaphore>, mpsc::UnboundedReceiver<()>) {
+    let (asking, answering) = pair(Config::default()).await;
+    let gate = Arc::new(Semaphore::new(0));
+    let (held, holds) = mpsc::unbounded_channel();
+    let permits = Arc::clone(&gate);
+    answering.transport.answer_with(move |_, question: Bytes| {
+        assert!(!question.is_empty(), "an intended panic");
+        let (permits, held) = (Arc::clone(&permits), held.clone());
+        async move {
+            if question.len() > 1 {
+                held.send(()).expect("the test is running");
+                drop(permits.acquire().await);
+            }
+            question.slice(..1)
+        }
+    });
+    ([asking, answering], gate, holds)
+}
+
+#[tokio::test]
+async fn questions_beyond_64_mib_wait_without_delaying_the_other_lane() {
+    let ([asking, _answering], gate, mut holds) = start_holding().await;
+    let large = Bytes::from(vec![b'a'; 1 << 20]);
+    let calls = (0..70).map(|_| asking.transport.ask_on_lane(id(2), Lane::Bulk, large.clone()));
+    let calls = JoinSet::from_iter(calls);
+    for _ in 0..64 {
+        timeout(TIMEOUT, holds.recv()).await.expect("a question in time");
+    }
+    assert_eq!(ask(&asking, "?").await, Ok("?".into()));
+    gate.add_permits(1);
+    assert_eq!(timeout(TIMEOUT, calls.join_all()).await, Ok(vec![Ok("a".into()); 70]));
+}
+
+#[tokio::test]
+async fn a_panic_fails_only_its_own_question() {
+    let ([asking, _answering], gate, mut holds) = start_holding().await;
+    let held = tokio::spawn(asking.transport.ask(id(2), "ab".into()));
+    timeout(TIMEOUT, holds.recv()).await.expect("the question in time");
+    assert_eq!(ask(&asking, "").await, Err(QuestionError::Failed("the answer was lost".into())));
+    gate.add_permits(1);
+    assert_eq!(held.await.expect("no panic"), Ok("a".into()));
 }
 
 #[tokio::test]

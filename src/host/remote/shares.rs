@@ -11,10 +11,10 @@ use tokio::sync::oneshot;
 
 use crate::sync::lock;
 
-/// The size of the calls in flight to one host. The host answers 64 MiB at a time, so this leaves room for
-/// other questions.
+/// The size of the calls in flight to one host. Their lane carries 64 MiB at a time, so this leaves room for
+/// queries.
 const BYTES_MAX: usize = 32 << 20;
-/// The size that a call counts as, at least. That is more than the host counts for a small one.
+/// The size that a call counts as, at least. The transport counts a small call as less.
 const CALL_BYTES_MIN: usize = 8 << 10;
 const HELD_PER_FREE: usize = 3;
 

@@ -344,7 +344,7 @@ impl HostGroups {
             if tombstone.await.is_ok()
                 && let Ok(Err(error)) = blocking.run(move || files.states.delete(id)).await
             {
-                tracing::error!(group = %id.group, %error, "cannot delete a removed replica");
+                tracing::error!(group = %id.group, reason = %error, "cannot delete the state of a removed replica");
             }
             events.send(Event::Stopped(id.group));
         });

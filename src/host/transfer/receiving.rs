@@ -47,7 +47,7 @@ impl Receiving {
         extent: Extent,
     ) -> Result<Reply, Refusal> {
         let Offer { transfer, term, last, membership, membership_index, len_bytes, check } = offer;
-        let membership = Membership::decode(&membership).map_err(|_| Refusal::InvalidOffer)?;
+        let membership = Membership::decode(&membership)?;
         if term < replica.link.leadership().current().term || membership.voters().len() == 0 {
             return Err(Refusal::InvalidOffer);
         }

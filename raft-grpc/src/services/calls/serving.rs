@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{AbortHandle, Abortable};
+use futures_util::future::{AbortHandle, Abortable, FutureExt};
 use futures_util::stream::FuturesUnordered;
 use kontiki_platform::{Boxed, in_task};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -23,19 +24,12 @@ use super::{Calls, STREAM};
 use crate::handshake::Handshaker;
 use crate::net::incoming::{Client, Role};
 use crate::net::liveness::every;
-use crate::peers::calls::OVERHEAD_BYTES;
+use crate::peers::calls::{CALL_BYTES_MIN, OVERHEAD_BYTES, PENDING_BYTES_MAX};
 use crate::peers::peer::Peer;
 use crate::protocol::hello::Hello;
 use crate::protocol::proto::line_reply::Body;
 use crate::protocol::proto::lines_server::Lines;
 use crate::protocol::proto::{Greeting, LineCall, LineReply};
-
-/// The size of the calls in flight, for all callers together and for each peer. Each stream may also
-/// have answers of this size that wait to be read.
-const PENDING_BYTES_MAX: usize = 64 << 20;
-
-/// The size that a call counts as, at least.
-const CALL_BYTES_MIN: usize = 1 << 10;
 
 /// The most replies that are queued for the connection. A further one ends the stream.
 const REPLIES_MAX: usize = PENDING_BYTES_MAX / CALL_BYTES_MIN;
@@ -66,6 +60,9 @@ type ReplyStream = Pin<Box<dyn Stream<Item = Result<LineReply, Status>> + Send>>
 
 /// A reply, with the permits for its bytes.
 type Reply = (LineReply, Option<OwnedSemaphorePermit>);
+
+/// The id of a call, and its answer unless the function has panicked.
+type Answered = (u64, Option<Bytes>);
 
 impl Calls {
     /// Turns the service for callers on. Only the first call has an effect.
@@ -124,7 +121,10 @@ impl Lines for Calls {
         let service = Service {
             limits: CallerLimits { calls: usize::MAX, ..CallerLimits::default() },
             count: |_| 1,
-            answer: Arc::new(move |question| Box::pin(in_task(answer(id, question)))),
+            answer: Arc::new(move |question| {
+                let answer = Arc::clone(&answer);
+                Box::pin(in_task(async move { answer(id, question).await }))
+            }),
             bytes: permits(PENDING_BYTES_MAX),
         };
         let party = Party::Peer { hello, peer: Arc::clone(&peer) };
@@ -201,7 +201,7 @@ struct ServedStream {
     handshaker: Arc<Handshaker>,
     service: Service,
     party: Party,
-    answers: FuturesUnordered<Abortable<Boxed<'static, (u64, Bytes)>>>,
+    answers: FuturesUnordered<Abortable<Boxed<'static, Answered>>>,
     /// Each payload in flight with the number of its calls, and the sum of those numbers.
     running: BTreeMap<u64, (AbortHandle, usize)>,
     running_calls: usize,
@@ -273,16 +273,17 @@ impl ServedStream {
         let answering = (self.service.answer)(payload);
         let answering = Box::pin(async move {
             let _admitted = admitted;
-            (id, answering.await)
+            (id, AssertUnwindSafe(answering).catch_unwind().await.ok())
         });
         self.answers.push(Abortable::new(answering, registration));
         None
     }
 
-    fn on_answer(&mut self, (id, answer): (u64, Bytes)) -> Reply {
+    fn on_answer(&mut self, (id, answer): Answered) -> Reply {
         self.remove(id);
-        let available = reserve(&self.unread, answer.len());
-        let body = if available.is_some() { Body::Payload(answer) } else { Body::IsDropped(true) };
+        let available = answer.as_ref().and_then(|answer| reserve(&self.unread, answer.len()));
+        let answer = answer.filter(|_| available.is_some());
+        let body = answer.map_or(Body::IsDropped(true), Body::Payload);
         (LineReply { id, body: Some(body) }, available)
     }
 

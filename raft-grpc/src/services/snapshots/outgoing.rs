@@ -113,9 +113,9 @@ impl Snapshots {
             let ended = tokio::select! {
                 biased;
                 stop = &mut stopped => match stop {
-                        Ok(Replaced) => Err(SnapshotSendError::Replaced),
-                        Err(_) => Err(SnapshotSendError::Cancelled),
-                    },
+                    Ok(Replaced) => Err(SnapshotSendError::Replaced),
+                    Err(_) => Err(SnapshotSendError::Cancelled),
+                },
                 ended = transfer.run() => ended.map(|()| last),
             };
             match &ended {

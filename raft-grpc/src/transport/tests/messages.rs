@@ -21,7 +21,7 @@ use crate::protocol::{REVISION, proto};
 use crate::services::messages::Inbound;
 use crate::transport::GrpcTransport;
 
-fn identity(node: u64) -> Identity {
+pub(super) fn identity(node: u64) -> Identity {
     let node = NodeId::new(node).expect("not zero");
     let incarnation = Incarnation::new(9).expect("not zero");
     Identity { cluster: ClusterId(7), node, incarnation }

@@ -46,7 +46,7 @@ async fn start(together: usize, answer: Bytes) -> (Node, [CallerTransport; 2]) {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(TIMEOUT, opening).await.expect("the lines open");
+    timeout(TIMEOUT, opening).await.expect("the streams open");
     (node, callers)
 }
 
@@ -69,7 +69,7 @@ async fn all_callers_together_have_64_mib_in_flight() {
 
 /// On one thread, both answers are ready before the connection takes the first.
 #[tokio::test]
-async fn a_line_keeps_64_mib_of_unread_answers() {
+async fn a_stream_keeps_64_mib_of_unread_answers() {
     for (len, expected) in [(32 << 20, 2), ((32 << 20) + 1, 1)] {
         let (_node, [caller, _]) = start(2, vec![0; len].into()).await;
         let call = async || caller.call(id(1), "a".into()).await.map(|it| it.len());
