@@ -87,6 +87,7 @@ error_from!(
     CodecError,
     ChangeError,
     kontiki_core::ConfigError,
+    kontiki_core::MembershipDecodeError,
     Rejected,
     kontiki_driver::sessions::DamagedSessions,
     std::io::Error,

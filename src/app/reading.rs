@@ -8,7 +8,6 @@ use std::time::Duration;
 use kontiki_core::Index;
 use kontiki_driver::protocol::{AnyApp, Replica, Standing};
 use kontiki_driver::{App, ReadKind};
-use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
@@ -16,6 +15,7 @@ use super::host::Ticket;
 use super::service::Service;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::{NotExecuted, ReadError};
+use crate::sync::SyncBoxed;
 
 /// The pause before a read of [`Changes`] is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -203,8 +203,8 @@ impl Service {
             let attempt = |replica: &Replica<dyn AnyApp>| {
                 read.take_if(|_| is_sound(replica, decided)).map(|read| replica.guarded(read))
             };
-            let seen = self.view.try_look(attempt).ok().flatten();
-            match seen {
+            // No variable may hold the result across an `await`, because it need not be `Send`.
+            match self.view.try_look(attempt).ok().flatten() {
                 Some(Ok(seen)) => return Ok(seen),
                 Some(Err(_)) => break,
                 None => drop(ticket),
@@ -215,13 +215,13 @@ impl Service {
         Err(self.on_tables_failed(deadline).await)
     }
 
-    /// Waits until the replica is sound and unlocked. A reader that had to wait for the lock gets its
-    /// ticket, which holds the next change back for a moment.
+    /// Waits until the replica is sound and unlocked. A reader that was woken for its turn gets the ticket,
+    /// which holds the next change back for a moment. Any other reader may find the replica locked again.
     fn wait_until_sound(
         &self,
         decided: Index,
         deadline: Instant,
-    ) -> Boxed<'_, Result<Option<Ticket<'_>>, ReadError>> {
+    ) -> SyncBoxed<'_, Result<Option<Ticket<'_>>, ReadError>> {
         let attempts = async move {
             loop {
                 let mut facts = None;
@@ -253,7 +253,7 @@ impl Service {
     }
 
     /// Waits until the failure has stopped the replica.
-    fn on_tables_failed(&self, deadline: Instant) -> Boxed<'_, ReadError> {
+    fn on_tables_failed(&self, deadline: Instant) -> SyncBoxed<'_, ReadError> {
         self.host.news.notify_one();
         Box::pin(async move {
             drop(timeout_at(deadline, self.link.stopped()).await);

@@ -24,6 +24,7 @@ use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Session;
 use crate::status::AppStatus;
+use crate::sync::SyncBoxed;
 use crate::sync::watch;
 
 /// The most queries that run on one replica at once, so that other groups find threads too.
@@ -222,7 +223,7 @@ impl Service {
     fn wait_for_serving(
         &self,
         deadline: Instant,
-    ) -> Boxed<'_, Result<Result<Serving, Divergence>, NotExecuted>> {
+    ) -> SyncBoxed<'_, Result<Result<Serving, Divergence>, NotExecuted>> {
         self.facts.send_if_modified(|facts| !mem::replace(&mut facts.is_wanted, true));
         let late = |_| match self.facts.borrow().doubt() {
             Some(reason) => NotExecuted::Diverged(reason),

@@ -1,6 +1,7 @@
 //! Reads beside a slow `apply`, waiting for the state, timers, and states with a cheap copy.
 
 use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -193,4 +194,16 @@ async fn timers_fire_once_and_not_early_although_their_leader_has_stopped() {
     let rung = next.read(|shop| shop.rung.clone()).await.expect("runs");
     assert_eq!(rung.len(), 5);
     assert!(rung.iter().zip(&due).all(|(rung, due)| rung >= due), "{rung:?} before {due:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn threads_may_share_a_read_whose_result_they_may_not() {
+    fn shared<F: Future + Send + Sync>(future: F) -> F {
+        future
+    }
+    let nodes = Nodes::builder(1).start(Shop::default);
+    let node = &nodes[nodes.leader().await];
+    let count = |shop: &Shop| Rc::new(shop.stock.len());
+    assert_eq!(shared(node.read(count)).await, Ok(Rc::new(0)));
+    assert_eq!(shared(node.changes().next(count)).await, Ok(Rc::new(0)));
 }

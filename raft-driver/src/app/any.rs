@@ -1,7 +1,7 @@
 //! An [`App`] whose type is erased.
 //!
-//! A replica and the engine around it are compiled once, for `dyn AnyApp`. Only the functions in this file, and
-//! the serde code that they call, are compiled again for each `App`.
+//! A replica and the engine around it are compiled once, for `dyn AnyApp`. The functions in this file, and the
+//! serde code that they call, are compiled again for each `App`.
 
 use std::any::Any;
 use std::io::{Read, Write};
@@ -36,8 +36,17 @@ pub trait AnyApp: Any + Send + Sync {
     /// Calls [`App::disk_tables`].
     fn tables(&mut self) -> Option<&mut Tables>;
 
-    /// Returns the times of the [timers](App::timers), the earliest first.
-    fn timer_times_ms(&mut self) -> Option<Box<dyn Iterator<Item = u64> + '_>>;
+    /// Returns the time of the next [timer](App::timers).
+    fn first_timer_ms(&mut self) -> Option<u64>;
+
+    /// Sets `times_ms` to the time of the next timer, and of up to `count_max` that are due at
+    /// `now_ms`. Returns whether they have changed.
+    fn update_next_timers(
+        &mut self,
+        now_ms: u64,
+        count_max: usize,
+        times_ms: &mut Vec<u64>,
+    ) -> bool;
 
     /// Returns the survey with which this state is compared.
     fn survey(&self, rules: Rules) -> Result<Survey, CodecError>;
@@ -163,8 +172,24 @@ impl<A: App> AnyApp for A {
         self.disk_tables()
     }
 
-    fn timer_times_ms(&mut self) -> Option<Box<dyn Iterator<Item = u64> + '_>> {
-        Some(Box::new(self.timers()?.times_ms()))
+    fn update_next_timers(
+        &mut self,
+        now_ms: u64,
+        count_max: usize,
+        times_ms: &mut Vec<u64>,
+    ) -> bool {
+        let Some(timers) = self.timers() else { return false };
+        let until_ms = timers.times_ms().next().unwrap_or(0).max(now_ms);
+        let next = || timers.times_ms().take_while(|at_ms| *at_ms <= until_ms).take(count_max);
+        let has_changed = next().ne(times_ms.iter().copied());
+        if has_changed {
+            *times_ms = next().collect();
+        }
+        has_changed
+    }
+
+    fn first_timer_ms(&mut self) -> Option<u64> {
+        self.timers()?.times_ms().next()
     }
 
     fn survey(&self, rules: Rules) -> Result<Survey, CodecError> {

@@ -161,7 +161,7 @@ impl<A: App> Image<A> {
     /// Calls [`AppType::read_image`].
     ///
     /// # Errors
-    /// See there.
+    /// The same as [`AppType::read_image`].
     pub fn read(from: &mut dyn Read) -> Result<Self, CodecError> {
         AppType::of::<A>().read_image(from).map(Image::cast)
     }
@@ -169,7 +169,7 @@ impl<A: App> Image<A> {
     /// Calls [`AppType::verify_image`].
     ///
     /// # Errors
-    /// See there.
+    /// The same as [`AppType::verify_image`].
     pub fn verify(from: &mut dyn Read) -> Result<(), CodecError> {
         AppType::of::<A>().verify_image(from)
     }

@@ -440,15 +440,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     /// Notes the time of the next timer, and of those that are due already.
     fn note_timers(&mut self) {
-        let Some(times_ms) = self.app.state.timer_times_ms() else { return };
-        let mut times_ms = times_ms.peekable();
-        let until_ms = times_ms.peek().copied().unwrap_or(0).max(self.sessions.clock_ms());
-        let next: Vec<_> =
-            times_ms.take_while(|at_ms| *at_ms <= until_ms).take(FIRED_MAX).collect();
-        if next != self.next_timers_ms {
-            self.next_timers_ms = next;
-            self.is_news = true;
-        }
+        let (now_ms, next) = (self.sessions.clock_ms(), &mut self.next_timers_ms);
+        self.is_news |= self.app.state.update_next_timers(now_ms, FIRED_MAX, next);
     }
 }
 

@@ -114,7 +114,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         context: &Context,
     ) -> Result<Option<Bytes>, CodecError> {
         let context = &context.with_version(group.active_version);
-        let first_ms = self.state.timer_times_ms().and_then(|mut times_ms| times_ms.next());
+        let first_ms = self.state.first_timer_ms();
         if first_ms.is_none_or(|at_ms| u128::from(at_ms) > context.time.as_millis()) {
             return Ok(None);
         }
