@@ -178,18 +178,11 @@ impl<A: App> AnyApp for A {
         count_max: usize,
         times_ms: &mut Vec<u64>,
     ) -> bool {
-        let Some(timers) = self.timers() else { return false };
-        let until_ms = timers.times_ms().next().unwrap_or(0).max(now_ms);
-        let next = || timers.times_ms().take_while(|at_ms| *at_ms <= until_ms).take(count_max);
-        let has_changed = next().ne(times_ms.iter().copied());
-        if has_changed {
-            *times_ms = next().collect();
-        }
-        has_changed
+        self.timers().is_some_and(|it| it.for_replica().update_next(now_ms, count_max, times_ms))
     }
 
     fn first_timer_ms(&mut self) -> Option<u64> {
-        self.timers()?.times_ms().next()
+        self.timers()?.for_replica().first_ms()
     }
 
     fn survey(&self, rules: Rules) -> Result<Survey, CodecError> {
@@ -267,5 +260,5 @@ pub(super) fn attach(state: &mut dyn AnyApp, rows: &Arc<Rows>) {
 
 /// Removes the first timer if it is due.
 fn pop_timer<A: App>(state: &mut A, context: &Context) -> Option<A::Command> {
-    state.timers()?.pop_due(context.time)
+    state.timers()?.for_replica().pop_due(context.time)
 }

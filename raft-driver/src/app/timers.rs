@@ -1,6 +1,7 @@
 //! Commands that are scheduled for a replicated time.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,8 @@ pub struct Timers<C> {
     scheduled: u64,
     /// The commands by millisecond and number. No inner map is empty.
     due: BTreeMap<u64, BTreeMap<u64, C>>,
+    #[serde(skip, default = "Access::new")]
+    access: Access<C>,
 }
 
 /// The name of a scheduled command.
@@ -57,9 +60,8 @@ impl<C> Timers<C> {
         self.due.is_empty()
     }
 
-    /// Returns the times of the timers in ascending order, in milliseconds.
-    pub(super) fn times_ms(&self) -> impl Iterator<Item = u64> {
-        self.ids().map(|id| id.at_ms)
+    pub(super) fn for_replica(&mut self) -> &mut dyn DueTimers<C> {
+        (self.access.0)(self)
     }
 
     fn ids(&self) -> impl Iterator<Item = TimerId> {
@@ -71,6 +73,67 @@ impl<C> Timers<C> {
 
 impl<C> Default for Timers<C> {
     fn default() -> Self {
-        Self { scheduled: 0, due: BTreeMap::new() }
+        Self { scheduled: 0, due: BTreeMap::new(), access: Access::new() }
+    }
+}
+
+/// The methods of [`Timers`] that a replica calls. Times are in milliseconds.
+pub(super) trait DueTimers<C> {
+    fn first_ms(&self) -> Option<u64>;
+
+    /// Implements [`AnyApp::update_next_timers`](super::any::AnyApp::update_next_timers).
+    fn update_next(&self, now_ms: u64, count_max: usize, times_ms: &mut Vec<u64>) -> bool;
+
+    fn pop_due(&mut self, now: Duration) -> Option<C>;
+}
+
+impl<C> DueTimers<C> for Timers<C> {
+    fn first_ms(&self) -> Option<u64> {
+        self.due.keys().next().copied()
+    }
+
+    fn update_next(&self, now_ms: u64, count_max: usize, times_ms: &mut Vec<u64>) -> bool {
+        let until_ms = self.first_ms().unwrap_or(0).max(now_ms);
+        let next =
+            || self.ids().map(|id| id.at_ms).take_while(|at_ms| *at_ms <= until_ms).take(count_max);
+        let has_changed = next().ne(times_ms.iter().copied());
+        if has_changed {
+            *times_ms = next().collect();
+        }
+        has_changed
+    }
+
+    fn pop_due(&mut self, now: Duration) -> Option<C> {
+        Self::pop_due(self, now)
+    }
+}
+
+/// The only way to [`DueTimers`]. Because it is a value, the maps are compiled only for an app that creates
+/// timers. They would be a third of the code of any other app.
+struct Access<C>(for<'a> fn(&'a mut Timers<C>) -> &'a mut (dyn DueTimers<C> + 'a));
+
+impl<C> Access<C> {
+    fn new() -> Self {
+        Self(|timers| timers)
+    }
+}
+
+impl<C> Clone for Access<C> {
+    fn clone(&self) -> Self {
+        Self(self.0)
+    }
+}
+
+impl<C> PartialEq for Access<C> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<C> Eq for Access<C> {}
+
+impl<C> fmt::Debug for Access<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
     }
 }
