@@ -1,6 +1,7 @@
 //! Runs a test under a seed, and reports its failure.
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::time::Duration;
 use std::{env, fmt, mem};
 
@@ -14,6 +15,8 @@ use crate::seeded::lock;
 const SEED_VARIABLE: &str = "KONTIKI_SEED";
 /// The number of lines of the timeline that a failure prints.
 const LINES_SHOWN: usize = 200;
+
+type Test<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
 /// A run that has passed.
 #[derive(Debug)]
@@ -89,6 +92,19 @@ impl World {
     /// Panics inside of a tokio runtime.
     #[track_caller]
     pub fn try_run<T>(seed: u64, test: impl AsyncFnOnce(World) -> T) -> Result<Run<T>, Failure> {
+        let mut output = None;
+        let slot = &mut output;
+        let test = |world| -> Test<'_> { Box::pin(async { *slot = Some(test(world).await) }) };
+        let Run { output: (), elapsed, fingerprint } = Self::run_boxed(seed, Box::new(test))?;
+        Ok(Run { output: output.expect("the test has ended"), elapsed, fingerprint })
+    }
+
+    /// Takes the test in a box, so that the runtime is not compiled again for each test.
+    #[track_caller]
+    fn run_boxed<'a>(
+        seed: u64,
+        test: Box<dyn FnOnce(World) -> Test<'a> + 'a>,
+    ) -> Result<Run<()>, Failure> {
         assert!(
             tokio::runtime::Handle::try_current().is_err(),
             "a world has its own runtime; use #[test] instead of #[tokio::test]"
@@ -100,7 +116,7 @@ impl World {
         let timeline = &world.shared.timeline;
         let _logging = timeline.capture_logs();
         panics::last(); // Forgets a panic before this run.
-        let mut test = Box::pin(async { test(world.clone()).await });
+        let mut test = test(world.clone());
         let test = poll_fn(|context| world.shared.supervise(|| test.as_mut().poll(context)));
         let running = async {
             tokio::select! {
