@@ -42,10 +42,11 @@ cargo_in() {
     printf '#!/bin/sh\nexec "$@"\n' >"$tree/rustc"
     chmod +x "$tree/rustc"
   fi
+  # Only dependencies with the same settings are shared.
+  awk '/^\[/ { is_dev = /^\[profile\.dev/ } is_dev' Cargo.toml >"$tree/profile.toml"
   (
     cd "$tree/source" || exit 1
     export CARGO_BUILD_BUILD_DIR=$target CARGO_TARGET_DIR=$tree RUSTC_WORKSPACE_WRAPPER=$tree/rustc
-    export CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_INCREMENTAL=false
-    cargo "$@"
+    cargo --config "$tree/profile.toml" "$@"
   )
 }
