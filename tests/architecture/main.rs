@@ -1,6 +1,7 @@
 //! Checks of the architecture: which crate may depend on which, which APIs each crate must not
-//! use, and the order of the layers.
+//! use, the order of the layers, and the tests of the guarantees.
 
+mod guarantees;
 mod layers;
 
 use std::collections::{BTreeMap, BTreeSet};

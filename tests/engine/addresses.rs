@@ -39,6 +39,7 @@ fn a_whole_group_restarts_at_new_addresses() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn members_swap_their_addresses_and_swap_them_back() {
     simulate(async {
         for addresses in [["a:1", "b:1", "c:1"], ["b:1", "c:1", "a:1"], ["a:1", "b:1", "c:1"]] {

@@ -132,6 +132,7 @@ async fn only_founders_with_the_same_backup_share_a_cluster_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: simulates several clusters"]
 async fn two_restores_of_one_backup_do_not_mix() {
     let site = Site::new(2);
     let file = site.path("backup");

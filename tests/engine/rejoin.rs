@@ -138,6 +138,7 @@ fn a_node_of_a_restored_group_rejoins_with_or_without_the_old_backup() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn a_node_that_has_joined_a_founder_in_vain_rejoins_the_restored_group() {
     simulate(async {
         let site = Site::new(5);

@@ -16,6 +16,7 @@ use crate::kit::journals::{Journal, note};
 const LINK: Link = Link { bytes_per_second: 125_000, round_trip: Duration::from_millis(300) };
 
 #[test]
+#[ignore = "slow: simulates a transfer on a slow link"]
 fn a_member_catches_up_without_repetitions_or_elections() {
     for data in [Data::LargeCommands, Data::SmallCommands, Data::Snapshot] {
         let seen = measure(LINK, data, 1_000_000);

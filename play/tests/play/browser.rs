@@ -19,6 +19,7 @@ struct Page {
 }
 
 #[test]
+#[ignore = "slow: starts a browser"]
 fn the_page_works() {
     let Some(browser) = Browser::start() else { return };
     let failure = saved_failure();

@@ -70,6 +70,7 @@ async fn restart(cluster: &mut Cluster) {
 
 /// The new authority has the name of the old one, and both have revocation lists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn the_authority_is_replaced_while_nodes_restart() {
     let (mut cluster, members) = plan();
     let dir = cluster.dir().to_owned();

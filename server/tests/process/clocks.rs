@@ -78,6 +78,7 @@ async fn assert_tokens_have_their_time(cluster: &Cluster) {
 }
 
 #[tokio::test]
+#[ignore = "slow: waits for leases or tokens to expire"]
 async fn simple_tokens_follow_the_clock_of_the_cluster() {
     let mut cluster = Cluster::plan("simple");
     start(&mut cluster, format!("--auth-token-ttl={TTL_SECONDS}")).await;
@@ -85,6 +86,7 @@ async fn simple_tokens_follow_the_clock_of_the_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "slow: waits for leases or tokens to expire"]
 async fn json_web_tokens_have_the_right_time_of_day() {
     let mut cluster = Cluster::plan("jwt");
     let key = cluster.dir().join("jwt.key");

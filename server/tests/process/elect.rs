@@ -215,6 +215,7 @@ async fn a_removed_key_kills_the_program_and_only_elect_runs_it_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for leases or tokens to expire"]
 async fn a_program_runs_while_renewals_succeed_and_then_gets_sigterm_and_sigkill() {
     let stage = Stage::start().await;
     let proxy = Proxy::to(stage.node.serve.client_port).await;

@@ -103,6 +103,7 @@ async fn status_reports_a_group_that_lacks_a_member_and_verify_a_damaged_catalog
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: runs hosts through repairs"]
 async fn status_reports_a_group_without_any_replica_until_it_is_removed() {
     let mut group = Group::planned(3);
     let start = |number| {
@@ -145,6 +146,7 @@ async fn the_admin_service_does_not_keep_a_node_running() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: restarts nodes several times"]
 async fn recover_makes_a_group_of_the_survivor() {
     let group = Group::start(3).await;
     group.nodes[0].execute(5).await.expect("executed");

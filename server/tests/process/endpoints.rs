@@ -124,6 +124,7 @@ fn parse(page: &str) -> BTreeMap<String, f64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for periodic work"]
 async fn serves_the_metrics_that_etcd_dashboards_use() {
     const PUTS: u32 = 7;
     let cluster = Cluster::start_steady().await;

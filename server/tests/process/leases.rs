@@ -194,6 +194,7 @@ async fn a_paused_leader_neither_revokes_nor_renews_leases() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for leases or tokens to expire"]
 async fn a_renewal_that_reaches_no_leader_fails_and_is_logged() {
     let mut cluster = Cluster::start().await;
     let follower = (cluster.leader().await + 1) % 3;

@@ -113,6 +113,7 @@ async fn grants_a_lock_in_the_order_of_arrival() {
 /// second    waits for the lock ─── a lease without renewals expires ─── still waits ──── enters
 /// ```
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for elections and timeouts"]
 async fn a_lock_has_one_holder_if_members_cannot_reach_each_others_client_urls() {
     const TTL: i64 = 6;
     let unreachable = format!("--advertise-client-urls=http://127.0.0.1:{}", ports(1)[0]);

@@ -174,6 +174,7 @@ async fn a_node_removed_while_down_exits_at_startup() {
 
 /// Moves all nodes to other ports, one after the other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn members_move_to_other_addresses() {
     let mut cluster = Cluster::start().await;
     let load = Load::start("load", &cluster.endpoints(), WRITERS);

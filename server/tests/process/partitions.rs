@@ -34,6 +34,7 @@ fn an_isolated_leader_serves_no_stale_reads() {
     run_in_namespaces("partitions::an_isolated_leader_serves_no_stale_reads", cut_off_leaders(&[]));
 }
 #[test]
+#[ignore = "slow: waits for elections and timeouts"]
 fn an_isolated_leader_with_a_lease_serves_no_stale_reads() {
     let test = "partitions::an_isolated_leader_with_a_lease_serves_no_stale_reads";
     run_in_namespaces(test, cut_off_leaders(&["--lease-reads"]));

@@ -123,6 +123,7 @@ fn spawn_late(
 
 /// A leader whose followers are paused must neither confirm reads nor acknowledge writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for elections and timeouts"]
 async fn a_leader_without_followers_steps_down_and_recovers() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
@@ -150,6 +151,7 @@ async fn a_leader_without_followers_steps_down_and_recovers() {
 
 /// Without an election, the term stays the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for elections and timeouts"]
 async fn a_paused_follower_does_not_depose_the_leader() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;

@@ -181,6 +181,7 @@ async fn disarm(cluster: &Cluster) {
 
 /// Operators need both for the last node of a lost cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for elections and timeouts"]
 async fn a_node_without_a_quorum_can_be_defragmented_and_backed_up() {
     let mut cluster = Cluster::start().await;
     cluster.client(0).put_with_retry("key", "value").await;

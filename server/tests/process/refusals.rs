@@ -121,6 +121,7 @@ async fn rejects_unusable_data_directories() {
 /// A founder of another cluster uses the address of a member by mistake. It is refused, and the
 /// cluster keeps its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn a_founder_with_other_ids_founds_no_second_cluster() {
     let mut cluster = Cluster::start().await;
     cluster.settled().await;

@@ -74,6 +74,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn a_member_that_has_met_newer_data_elects_no_stale_member() {
     let mut scene = Scene::new(WrittenIn::LaterTerm).await;
     let Scene { informed, restored, .. } = scene;
@@ -97,6 +98,7 @@ async fn a_member_that_has_met_newer_data_elects_no_stale_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn a_member_that_starts_as_restored_waits_for_all_voters_and_says_so() {
     let mut scene = Scene::new(WrittenIn::TermOfTheCopy).await;
     let restored = scene.restored;

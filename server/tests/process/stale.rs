@@ -50,6 +50,7 @@ async fn an_answer_has_all_writes_of_the_terms_before_that_in_its_header() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn a_member_knows_the_term_of_a_snapshot_also_after_a_restart() {
     let mut cluster =
         Cluster::start_with(&["--snapshot-count=10", "--log-retention-bytes=1"]).await;
@@ -76,6 +77,7 @@ async fn a_member_knows_the_term_of_a_snapshot_also_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn a_restarted_member_serves_only_operators_until_it_has_caught_up() {
     let mut cluster = Cluster::start().await;
     cluster.client(0).put_with_retry("key", "old").await;

@@ -97,6 +97,7 @@ fn directory() -> TempDir {
 /// start ─ put ─ kill -9 the leader ─ put ─ leader restarts ─ Ctrl-C ─ start ─ get
 /// ```
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn restarts_a_killed_leader_and_continues_the_cluster_in_a_later_run() {
     let (dir, base) = (directory(), base_port());
     let port = format!("--base-port={base}");

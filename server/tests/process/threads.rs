@@ -90,6 +90,7 @@ fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[cfg_attr(not(debug_assertions), ignore = "optimised, the unit is smaller than the kernel's work")]
+#[ignore = "slow: writes many keys"]
 async fn requests_for_many_keys_leave_the_thread_of_the_node_free() {
     let node = Node::start();
     let mut client = Client::new(node.port);

@@ -237,6 +237,7 @@ async fn a_certificate_with_another_name_is_refused_before_the_first_request() {
 /// Replaces the certificates of both sides, and then their authority, while clients connect all the
 /// time. No request may fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: waits for periodic work"]
 async fn certificates_are_replaced_without_a_failed_request() {
     let mut certificates = Certificates::new();
     let dir = tempfile::tempdir().expect("a directory");

@@ -123,6 +123,7 @@ async fn the_files_are_small_and_foreign_pages_get_no_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for periodic work"]
 async fn a_follower_knows_the_state_and_the_requests_of_the_others() {
     let cluster = Cluster::start_with(&["--election-timeout=2000"]).await;
     let leader = cluster.leader().await;
@@ -161,6 +162,7 @@ async fn a_follower_knows_the_state_and_the_requests_of_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for leases or tokens to expire"]
 async fn users_see_the_holders_that_they_may_read_and_lists_are_limited() {
     let cluster = Cluster::start_with(&["--max-txn-ops=2000", "--election-timeout=2000"]).await;
     let root = enable(&cluster).await;

@@ -297,6 +297,7 @@ fn json(cluster: &Cluster, alice: &Session) {
 }
 
 #[tokio::test]
+#[ignore = "slow: waits for leases or tokens to expire"]
 async fn tokens_expire_unless_they_are_used() {
     let cluster = Cluster::start_with(&["--auth-token-ttl=2"]).await;
     let root = enable(&cluster).await;

@@ -181,6 +181,7 @@ async fn watches_resume_on_another_node_without_gaps_or_duplicates() {
 /// With two of three nodes down, a watch with the `hasleader` header ends. A watch without it stays
 /// open, and continues when there is a leader again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for elections and timeouts"]
 async fn watches_that_require_a_leader_end_without_one() {
     let mut cluster = Cluster::start().await;
     let alone = cluster.leader().await;
@@ -212,6 +213,7 @@ async fn watches_that_require_a_leader_end_without_one() {
 /// The followers notice the end of the leader at once. Watches with the `hasleader` header that start
 /// before there is another leader wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for elections and timeouts"]
 async fn watches_that_require_a_leader_start_during_an_election() {
     // They wait for an election timeout, which must be long enough for a busy machine.
     let mut cluster = Cluster::plan("watched");

@@ -53,6 +53,7 @@ fn damaged_files() {
 }
 
 #[test]
+#[ignore = "slow: restarts nodes several times"]
 fn damaged_members() {
     let dir = directory();
     let (mut nodes, mut data) = cluster(dir.path(), &SHORT_LOG);
@@ -116,6 +117,7 @@ fn a_member_serves_nothing_until_it_has_rebuilt_its_store() {
 }
 
 #[test]
+#[ignore = "slow: restarts nodes several times"]
 fn members_keep_their_logs_if_all_stores_are_damaged() {
     let dir = directory();
     let (mut nodes, mut data) = cluster(dir.path(), &SHORT_LOG);

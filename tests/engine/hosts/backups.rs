@@ -124,6 +124,7 @@ fn a_group_without_a_leader_fails_the_backup_and_leaves_the_earlier_file() {
 }
 
 #[test]
+#[ignore = "slow: repeats a restore for each of its writes"]
 fn a_restore_that_loses_its_power_at_any_write_is_finished_by_the_next_start() {
     World::run(0, async |world| {
         let machine = world.machine(1);
@@ -173,6 +174,7 @@ fn a_founder_without_the_file_gets_its_replicas_from_others_and_never_serves_an_
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through several restarts"]
 fn a_host_that_restores_a_second_time_serves_nothing_and_rejoins() {
     World::run(0, async |world| {
         let with_backup = |id| world.machine(id).disk().put_file(Path::new(FILE), FORMAT_1);

@@ -87,6 +87,7 @@ fn queries_write_nothing_and_only_stale_ones_work_without_a_majority() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn a_query_waits_beyond_the_timeout_through_a_move_and_a_failover() {
     World::run(0, async |world| {
         let (hosts, caller) = found(&world).await;

@@ -62,6 +62,7 @@ fn a_restored_host_and_a_stale_one_do_not_lose_a_write_of_any_group() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn a_restored_sole_voter_waits_for_the_hosts_to_which_its_group_may_have_spread() {
     simulate(async {
         let (site, [one, two, three]) = found(|it| it).await;

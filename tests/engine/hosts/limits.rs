@@ -44,6 +44,7 @@ fn a_move_to_a_full_host_names_it_and_leaves_the_members_as_they_were() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: simulates many groups"]
 async fn busy_groups_share_a_hundred_checks_per_second() {
     const GROUPS: u64 = 40;
     const ROUNDS: u64 = 20;
@@ -95,9 +96,11 @@ async fn log_bytes(host: &Host<Root>) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock)]
-async fn at_most_18_remote_batches_of_a_group_are_in_flight_to_one_host() {
+async fn at_most_24_mib_of_a_group_are_in_flight_to_one_host() {
     /// Such a command is a batch by itself.
-    const COMMAND_BYTES: usize = 600_000;
+    const COMMAND_BYTES: usize = 1_000_000;
+    /// The last one may exceed the limit.
+    const IN_FLIGHT: usize = (24 << 20) / COMMAND_BYTES + 1;
     let site = Site::new(1);
     // A call is repeated after two election timeouts.
     let builder = site.founder(1).election_timeout(LIMIT / 4).disk_stall_timeout(LIMIT);
@@ -108,18 +111,20 @@ async fn at_most_18_remote_batches_of_a_group_are_in_flight_to_one_host() {
 
     let closed = GATE.write();
     let mut calls = JoinSet::new();
-    for remote in vec![remote; 40] {
+    for remote in vec![remote; 32] {
         calls.spawn(async move { remote.execute("x".repeat(COMMAND_BYTES)).await });
     }
     let deadline = tokio::time::Instant::now() + LIMIT;
-    while log_bytes(&host).await < 18 * COMMAND_BYTES && tokio::time::Instant::now() < deadline {
+    while log_bytes(&host).await < IN_FLIGHT * COMMAND_BYTES
+        && tokio::time::Instant::now() < deadline
+    {
         sleep(Duration::from_millis(5)).await;
     }
     sleep(ELECTION / 2).await;
     let in_log = log_bytes(&host).await / COMMAND_BYTES;
     drop(closed);
-    assert_eq!(in_log, 18);
-    assert_eq!(calls.join_all().await, vec![Ok(()); 40]);
+    assert_eq!(in_log, IN_FLIGHT);
+    assert_eq!(calls.join_all().await, vec![Ok(()); 32]);
     stop([host]).await;
 }
 

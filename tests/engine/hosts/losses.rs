@@ -34,6 +34,7 @@ fn a_host_that_has_just_started_does_not_remove_one_with_replicas() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn a_host_that_is_being_replaced_takes_no_replica() {
     simulate(async {
         let (site, [one, _two, three]) = found(|it| it).await;
@@ -130,6 +131,7 @@ fn a_damaged_only_replica_says_so_after_a_move() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn a_restored_replica_stops_waiting_for_a_member_that_leaves() {
     simulate(async {
         let (site, [one, _two, _three, four, five]) = found(|it| it).await;

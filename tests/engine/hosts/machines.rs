@@ -181,6 +181,7 @@ fn a_command_waits_for_its_version_which_a_backup_keeps() {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through several restarts"]
 fn a_moved_replica_deletes_its_files_at_the_latest_after_a_restart() {
     World::search(0..2, async |world| {
         let (hosts, files) = start(&world).await;

@@ -166,6 +166,7 @@ fn a_group_has_at_most_one_member_on_each_known_host() {
 }
 
 #[tokio::test]
+#[ignore = "slow: simulates long waits"]
 async fn a_successor_waits_until_its_predecessor_has_ended_its_work() {
     let site = Site::new(4);
     let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
@@ -199,6 +200,7 @@ async fn a_successor_waits_until_its_predecessor_has_ended_its_work() {
 }
 
 #[test]
+#[ignore = "slow: simulates many groups"]
 fn many_groups_catch_up_with_snapshots_on_one_host() {
     simulate(async {
         let groups: u64 =

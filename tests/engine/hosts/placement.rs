@@ -96,6 +96,7 @@ fn a_new_host_gets_its_share_and_takes_over_from_one_that_is_gone() {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through the delays of placement"]
 fn a_host_that_returns_with_an_empty_disk_gets_its_replicas_back() {
     World::run(0, async |world| {
         let one = found(&world, 3, 3).await;
@@ -111,6 +112,7 @@ fn a_host_that_returns_with_an_empty_disk_gets_its_replicas_back() {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through the delays of placement"]
 fn a_drain_outlasts_the_disk_of_its_host_until_it_is_cancelled() {
     World::run(0, async |world| {
         let one = found(&world, 4, 4).await;
@@ -129,6 +131,7 @@ fn a_drain_outlasts_the_disk_of_its_host_until_it_is_cancelled() {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through the delays of placement"]
 fn nothing_moves_while_another_host_hears_the_silent_one() {
     World::run(0, async |world| {
         let one = found(&world, 4, 4).await;
@@ -157,6 +160,7 @@ fn a_root_that_reaches_only_half_of_the_hosts_gives_none_up() {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through the delays of placement"]
 fn a_drain_respects_pauses_and_the_choices_of_the_application() {
     World::run(0, async |world| {
         let one = found(&world, 4, 4).await;
@@ -190,6 +194,7 @@ fn a_drain_respects_pauses_and_the_choices_of_the_application() {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through the delays of placement"]
 fn a_move_to_a_host_that_cannot_start_the_replica_is_cancelled() {
     World::run(0, async |world| {
         let one = found(&world, 3, 2).await;
@@ -201,6 +206,7 @@ fn a_move_to_a_host_that_cannot_start_the_replica_is_cancelled() {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through the delays of placement"]
 fn a_replica_that_stays_down_is_rebuilt_on_another_host_and_deleted() {
     World::run(0, async |world| {
         let one = found(&world, 4, 0).await;

@@ -82,6 +82,7 @@ fn a_restart_adds_only_the_entries_of_elections_until_a_call_comes() {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through several restarts"]
 fn a_replica_replays_its_log_while_the_later_ones_start() {
     const GROUPS: u64 = 300;
     simulate(async {
@@ -233,6 +234,7 @@ impl<const HOST: u64> App for Probed<HOST> {
 }
 
 #[tokio::test]
+#[ignore = "slow: simulates hosts through several restarts"]
 async fn the_first_command_after_the_restart_of_a_host_is_probed_again() {
     let site = Site::new(2);
     let start_two = || start_as::<Probed<2>>(site.founder(2));

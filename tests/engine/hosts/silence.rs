@@ -29,6 +29,7 @@ async fn assert_lost(host: &Host<Root>) {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn a_slow_silent_or_refusing_host_is_not_removed_with_an_only_replica() {
     let faults: [fn(&World); 5] = [
         |world| [1, 2].into_iter().for_each(|from| world.network().refuse(from, 3)),

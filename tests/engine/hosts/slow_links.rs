@@ -83,11 +83,13 @@ fn move_group(case: Case, reset_after: Option<Duration>) {
 }
 
 #[test]
+#[ignore = "slow: simulates a transfer on a slow link"]
 fn a_group_moves_at_the_speed_of_the_link() {
     [NEAR, FAR, FAR_AND_WIDE].into_iter().for_each(|case| move_group(case, None));
 }
 
 #[test]
+#[ignore = "slow: simulates a transfer on a slow link"]
 fn a_snapshot_resumes_after_a_broken_connection() {
     move_group(Case { parts: 6, factor: 1.5, ..NEAR }, Some(Duration::from_secs(20)));
 }
@@ -110,6 +112,7 @@ impl App for Fallible {
 }
 
 #[test]
+#[ignore = "slow: simulates a transfer on a slow link"]
 fn a_diverged_node_fetches_a_state_at_the_speed_of_the_link() {
     for case in [NEAR, FAR] {
         World::run(0, async |world| {

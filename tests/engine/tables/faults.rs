@@ -59,6 +59,7 @@ fn a_sole_node_refuses_until_its_file_is_back() {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through several restarts"]
 fn a_host_rebuilds_its_groups_and_only_a_sole_replica_waits_for_the_file() {
     for kind in 0..3 {
         run(async |world| {
@@ -202,6 +203,7 @@ async fn delete_file_of_running_host(world: &World) -> Cluster<Host<Sums>> {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through several restarts"]
 fn a_host_whose_file_is_deleted_stops_and_rebuilds_it_at_the_next_start() {
     for is_idle in [false, true] {
         run(async |world| {

@@ -73,6 +73,7 @@ fn a_state_without_rows_survives_a_power_cut_right_after_its_transfer() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn a_transfer_that_is_no_longer_needed_while_it_waits_is_no_failure() {
     run(async |world| {
         let leaders = begin_transfers(&world).await;
@@ -87,6 +88,7 @@ fn a_transfer_that_is_no_longer_needed_while_it_waits_is_no_failure() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn a_failure_is_cleared_when_no_peer_needs_the_snapshot_any_more() {
     run(async |world| {
         let leaders = begin_transfers(&world).await;

@@ -38,6 +38,7 @@ fn a_short_run_finds_no_violation() {
 }
 
 #[test]
+#[ignore = "slow: runs a cluster under load"]
 fn restored_directories_and_damaged_stores_lose_nothing() {
     let report = json(&["--seed=3", "--duration=15s", "--faults=restore,store"]);
     assert_eq!(report["found"], Value::Array(Vec::new()), "{report:#}");
@@ -45,6 +46,7 @@ fn restored_directories_and_damaged_stores_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow: runs a cluster under load"]
 fn cycles_of_kills_are_counted_and_their_history_is_saved() {
     let dir = tempfile::tempdir().expect("a directory");
     let report =

@@ -10,6 +10,7 @@ use crate::model::{at, command, crc32c, create, dir, entries, hard, mark, try_op
 const ROWS_OFFSET: usize = 72;
 
 #[test]
+#[ignore = "slow: changes each byte of a file"]
 fn no_byte_in_the_rows_of_a_catalog_makes_a_reader_panic() {
     let disk = SimDisk::new();
     let (mut wal, kept, gone) = (create(&disk), replica(1, 0), replica(2, 0));

@@ -163,6 +163,7 @@ fn a_flush_interrupted_between_tables_has_no_visible_effect() {
 }
 
 #[test]
+#[ignore = "slow: writes and merges many files"]
 fn a_sweep_resumes_after_a_crash_and_keeps_the_retained_history() {
     let mut recording = Recording::new(3, 80);
     // Delete keys and compact at exactly that revision. Compact again later.

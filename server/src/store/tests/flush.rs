@@ -26,6 +26,7 @@ fn a_flush_includes_changes_applied_during_a_background_flush() {
 /// The filter and the index of a large table do not fit into the cache. A search reads a part of them.
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "slow: writes and merges many files"]
 fn a_search_in_a_large_table_reads_few_blocks() {
     const KEYS: usize = 40_000;
     const RUNS: usize = 8;

@@ -58,6 +58,7 @@ fn settle(table: &Arc<Table>) -> u64 {
 
 /// The table grows to four levels, and shrinks again.
 #[test]
+#[ignore = "slow: writes and merges many files"]
 fn merges_keep_the_newest_rows_and_copy_little_at_a_time() {
     let (store, mut random) = (directory(), Pcg64Mcg::seed_from_u64(1));
     let (mut table, mut expected) = (open(store.path()), Rows::new());

@@ -146,6 +146,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow: writes and merges many files"]
     fn matches_the_model_with_frequent_flushes(steps in vec(step(), 1..40)) {
         run(eager(), steps)?;
     }

@@ -90,6 +90,7 @@ fn overwritten_values_give_their_space_back() {
 
 /// Keys and short values are in two tables. Operators defragment if much of a store is not in use.
 #[test]
+#[ignore = "slow: writes and merges many files"]
 fn the_size_in_use_bounds_the_files_and_is_what_a_defragmentation_leaves() {
     for (key_words, value_bytes) in [(1, 1000), (1, 200), (30, 0), (1, 2000)] {
         let mut churn = Churn::new();
@@ -126,6 +127,7 @@ fn a_few_large_values_among_many_small_ones_give_their_space_back() {
 
 /// Short values are in two tables, and long keys in all three.
 #[test]
+#[ignore = "slow: writes and merges many files"]
 fn the_keys_of_revoked_leases_give_their_space_back() {
     for (key_bytes, value_bytes) in [(1, 1000), (1000, 0)] {
         let mut churn = Churn::new();

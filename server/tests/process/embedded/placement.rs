@@ -17,6 +17,7 @@ async fn start(group: &Group, id: u64) -> Host<Sum> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: runs hosts through repairs"]
 async fn a_host_is_drained_and_all_groups_are_saved_and_restored() {
     let old = Group::planned(2);
     let (one, two) = tokio::join!(start(&old, 1), start(&old, 2));

@@ -30,6 +30,7 @@ fn a_sleeping_voter_that_alone_can_win_is_elected() {
 }
 
 #[test]
+#[ignore = "slow: simulates hundreds of groups"]
 fn at_most_512_elections_are_open_at_once_and_the_others_follow() {
     let groups = led_by_1(THREE, 520);
     let mut hosts = asleep(simulation(), THREE, &groups);

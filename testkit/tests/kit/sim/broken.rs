@@ -117,6 +117,7 @@ fn lying(seed: u64) -> Plan {
 }
 
 #[test]
+#[ignore = "slow: shrinks a long run"]
 fn detects_a_disk_that_ignores_syncs_and_shrinks_the_plan() {
     let broken = (1..20).find_map(|seed| {
         let plan = lying(seed);

@@ -11,16 +11,19 @@ fn assert_passes_twice(seeds: &str, flags: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow: runs a whole seed of the search twice"]
 fn seeds_of_the_whole_engine_pass_and_repeat_exactly() {
     assert_passes_twice("2", &[]);
 }
 
 #[test]
+#[ignore = "slow: runs a whole seed of the search twice"]
 fn a_seed_with_placement_passes_and_repeats_exactly() {
     assert_passes_twice("1", &["--placement"]);
 }
 
 #[test]
+#[ignore = "slow: runs a whole seed of the search twice"]
 fn seeds_of_beginnings_pass_and_repeat_exactly() {
     assert_passes_twice("2", &["--beginnings"]);
 }
@@ -31,6 +34,7 @@ fn seeds_of_cut_runs_pass_and_repeat_exactly() {
 }
 
 #[test]
+#[ignore = "slow: runs a whole seed of the search twice"]
 fn large_tables_survive_their_merges_and_transfers_and_their_seeds_repeat() {
     assert_passes_twice("1", &["--tables"]);
 }

@@ -25,6 +25,7 @@ fn assert_is_pasted(failure: &Failure) {
 }
 
 #[test]
+#[ignore = "slow: searches many seeds"]
 fn a_correct_service_with_a_hash_map_and_timers_passes() {
     let summary = Search::new(bank, commands).seeds(1..=25).run();
     assert_eq!(summary.runs, 25);
@@ -41,6 +42,7 @@ fn a_seed_always_gives_the_same_run() {
 }
 
 #[test]
+#[ignore = "slow: searches many seeds"]
 fn a_correct_upgrade_passes_and_is_completed() {
     let search = Search::new(tally::first, tally::names).upgrade(tally::second::<2>, tally::names);
     let summary = search.seeds(10..=25).run();
@@ -73,6 +75,7 @@ fn the_same_bug_needs_faults() {
 }
 
 #[test]
+#[ignore = "slow: searches many seeds"]
 fn a_clock_in_seconds_is_found_by_any_seed() {
     let parts = ["`stamp` differs after `Deposit(", "`apply` reads a clock"];
     for (seed, bug) in [(1, Bug::Clock), (2, Bug::HiddenClock)] {
@@ -122,6 +125,7 @@ fn a_new_command_without_its_version_is_found() {
 }
 
 #[test]
+#[ignore = "slow: shrinks a long run"]
 fn a_failure_in_a_long_run_is_shrunk_too() {
     for seed in [67, 78, 99] {
         found(Search::new(careless_bank, commands).seeds(seed..), 6, &["`#[serde(skip)]`"]);

@@ -1,0 +1,26 @@
+//! Checks that `cargo test --workspace` has a test for each guarantee.
+
+use std::fs;
+
+use crate::{root, sources};
+
+const TESTED: [&str; 6] = ["tests", "raft-driver", "raft-storage", "server", "testkit", "client"];
+
+#[test]
+fn the_quick_tests_in_the_manual_exist_and_are_not_ignored() {
+    let page = fs::read_to_string(root().join("docs/internals/testing.md")).expect("the page");
+    let rows = page.lines().skip_while(|line| !line.starts_with("| guarantee |")).skip(2);
+    let cells = rows.map_while(|row| row.split(" | ").nth(1));
+    let names: Vec<_> = cells.flat_map(|cell| cell.split(", ")).collect();
+    assert!(names.len() > 10, "the table has only {names:?}");
+
+    let files = TESTED.iter().flat_map(|dir| sources(&root().join(dir)));
+    let code: String = files.map(|path| fs::read_to_string(path).expect("a source file")).collect();
+    for name in names {
+        let Some((before, _)) = code.split_once(&format!("fn {}(", name.trim_matches('`'))) else {
+            panic!("there is no test {name}")
+        };
+        let mut attributes = before.lines().rev().take_while(|line| !line.is_empty());
+        assert!(!attributes.any(|line| line.contains("#[ignore")), "{name} is ignored");
+    }
+}
