@@ -137,8 +137,11 @@ pub(super) async fn catch_up(site: &Site, far: &Machine, dice: &mut Dice) {
     let network = site.world.network();
     network.throttle(leader.id(), far.id(), MEGABIT);
     network.delay(leader.id(), far.id(), Duration::from_millis(dice.below(300)));
+    let mut copies_max = 1;
     if dice.chance(500) {
         far.kill();
+        // A leader cannot tell the late rejection of an append from before its probe from a new one.
+        copies_max = 2;
     }
     let sent = network.bytes_sent(leader.id(), far.id());
     let execute = |bytes| callers::execute(site, &leader, GroupId::ROOT, Command::ballast(bytes));
@@ -149,7 +152,7 @@ pub(super) async fn catch_up(site: &Site, far: &Machine, dice: &mut Dice) {
         timeout(10 * SECOND, root(far).expect("it runs").applied().at_least(index)).await.is_ok();
     let sent = network.bytes_sent(leader.id(), far.id()) - sent;
     assert!(
-        has_arrived && sent < 8 * MEGABIT,
+        has_arrived && sent < (6 * copies_max + 2) * MEGABIT,
         "{far:?} was sent {sent} bytes; caught up: {has_arrived}"
     );
     drop(execute(0).await); // A large state would slow the rest of the run down.
