@@ -94,6 +94,8 @@ error_from!(
 );
 #[cfg(feature = "wal")]
 error_from!(kontiki_storage::BackupError);
+#[cfg(feature = "tls")]
+error_from!(kontiki_grpc::kontiki_tls::TlsError);
 
 pub(crate) use error_from;
 

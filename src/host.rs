@@ -30,7 +30,7 @@
 //   remote     calls to groups on other hosts: `Remote` and `Caller`
 //   groups     creates, moves, finds, recovers and removes groups
 //   replicas   the engine's turn for the replicas, and the start of one
-//   transfer   moves the state of a replica to another host
+//   transfer   copies the state of a replica to another host
 //   table      the replicas that have started
 //   cluster    the root group, and the way to ask another host
 //   messages   the questions between hosts

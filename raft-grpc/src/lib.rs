@@ -4,7 +4,7 @@
 //! own connection, so votes, heartbeats and read requests never queue behind entries. Queues are
 //! bounded and sending never blocks: when a queue is full, messages are dropped, which Raft
 //! tolerates. Snapshots use a separate stream. They are sent in checksummed chunks and resume after
-//! a broken connection. [Questions](GrpcTransport::ask) and their answers have a connection of their
+//! a broken connection. [Questions](GrpcTransport::ask) and their answers have connections of their
 //! own, too.
 //!
 //! A [*host*](GrpcTransport::start_host) runs many groups. Their messages share the two streams to
@@ -36,9 +36,10 @@
 //! | `transport` | [`GrpcTransport`], the server and its routes, [`PeerPort`] | the services |
 //! | `services` | messages, snapshots, calls, discovery and admin calls | each service has its own |
 //! | `handshake` | decides who is at the other end of a stream; connects and reconnects | this node's identity |
-//! | `peers` | the table of peers, and each peer's queues and open streams | one entry for each peer |
-//! | `net` | sockets, TLS, HTTP/2, the detection of dead connections | the settings and certificates |
+//! | `peers` | the table of peers, and each peer's queues, open streams and calls in flight | one entry for each peer |
+//! | `net` | sockets, TLS, HTTP/2, the detection of dead connections | the certificates, and a copy of the settings |
 //! | `protocol` | protobuf messages, their encoding and their sizes | none |
+//! | `config`, `stats`, `log_limit` | the settings, the statistics, and the limit on repeated warnings | |
 //!
 //! One message passes through them like this:
 //!

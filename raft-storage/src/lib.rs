@@ -43,7 +43,7 @@
 //! - `{term, vote, commit}` is one record, so a vote is never recovered without its term.
 //! - A change to any durable byte is detected and never mistaken for a torn write. The module
 //!   comment of `repair/single/replay.rs` explains how the two are told apart, and names the one
-//!   exception.
+//!   exception. `repair/tail.rs` erases a torn write.
 //! - After the first failed write or sync, every later call fails with the same error.
 //! - A full disk loses no acknowledged write. Space is allocated ahead, so the error usually occurs
 //!   before a batch is written. A copy-on-write file system, such as btrfs, ZFS or APFS, also needs new

@@ -36,7 +36,7 @@ fn search(name: &str, usual_rounds: u64, mut case: impl FnMut(&mut Pcg64Mcg) -> 
         let outcome = case(&mut Pcg64Mcg::seed_from_u64(seed)).unwrap_or_else(|wrong| {
             println!(
                 "seed {seed}: {wrong}\n  replay: KONTIKI_TEST_SEED={seed} KONTIKI_TEST_ROUNDS=1 \
-                 cargo test -p kontiki-server --test store_faults {name}"
+                 cargo test -p kontiki-server --test store_faults -- --include-ignored {name}"
             );
             "wrong"
         });

@@ -25,7 +25,7 @@ pub async fn run(pair: &mut Pair) {
     let seed = seed.unwrap_or(SEED);
     eprintln!(
         "random requests of seed {seed}: again with \
-         KONTIKI_ETCD_SEED={seed} cargo test -p kontiki-server --test etcd"
+         KONTIKI_ETCD_SEED={seed} cargo test -p kontiki-server --test etcd -- --include-ignored"
     );
     let mut random = Random(Pcg64Mcg::seed_from_u64(seed));
     for _ in 0..REQUESTS {
