@@ -18,8 +18,8 @@
 //! # }
 //! ```
 //!
-//! The hosts are the members of the *root* group, an ordinary [`Node`] that never sleeps. Its `App`
-//! is the place for what all hosts must know, such as the group of each key.
+//! The hosts are the members of the *root* group, an ordinary [`Node`](crate::Node) that never sleeps.
+//! Its `App` is the place for what all hosts must know, such as the group of each key.
 
 // The layers, from the top. Each uses only those below it, and `tests/architecture` checks that.
 //
