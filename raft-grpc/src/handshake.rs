@@ -61,8 +61,9 @@ pub(crate) struct Handshaker {
 /// The messages that a node takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeKind {
-    /// Only the root group's.
+    /// The node carries only the messages of the root group.
     Single,
+    /// The node also carries the messages of hosted groups.
     Host,
 }
 

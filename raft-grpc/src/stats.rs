@@ -9,7 +9,7 @@ use kontiki_core::{Incarnation, LogPosition};
 pub struct PeerStats {
     /// The configured addresses, in the order in which they are tried, separated by commas.
     pub address: String,
-    /// Whether the node is an unknown member: connected to this node, but not one of its peers.
+    /// True for an unknown member, which is connected to this node but is not one of its peers.
     pub guest: bool,
     /// Whether both streams to it are open.
     pub connected: bool,

@@ -156,7 +156,7 @@ fn crates_do_not_use_forbidden_apis() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// So `?` works with every call of the crate.
+/// Checks that `?` can convert each error into `kontiki::Error`.
 #[test]
 fn the_general_error_takes_every_public_error_of_the_engine() {
     let read = |file| fs::read_to_string(file).expect("source files are UTF-8");

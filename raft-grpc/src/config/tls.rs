@@ -29,15 +29,15 @@ pub struct PeerTls {
     pub protocol: Protocol,
     /// A further condition on the certificates of nodes.
     pub allowed: AllowedNames,
-    /// Whether the certificate of a caller must name the caller's host if it names no node id. The
-    /// certificate of a server always must.
+    /// If true, a caller's certificate without a node id must name the caller's host. A server's
+    /// certificate without a node id must always name its host.
     pub check_caller_host: bool,
 }
 
 /// A condition on the certificates of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum AllowedNames {
-    /// There is none.
+    /// All names are allowed.
     #[default]
     Any,
     /// The common name must be one of these.
