@@ -22,6 +22,9 @@ use super::{callers, networks, operator, runbook, traffic};
 /// The time in which the others notice that a machine is gone, and elect new leaders.
 const FAILOVER: Duration = Duration::from_secs(6);
 
+/// More small calls than one connection between hosts has room for.
+const CROWD: usize = 4200;
+
 /// The number of kinds. Frequent episodes have several.
 pub(super) const KINDS: u64 = 30;
 
@@ -255,13 +258,14 @@ async fn outage(site: &Arc<Site>, caller: &Machine, dice: &mut Dice) {
             false => unavailable.push(group),
         }
     }
-    if let Some(group) = pick(dice, unavailable) {
-        on!(caller, |it| {
-            for remote in
-                vec![it.remote(group); 5].into_iter().chain((0..25).map(|_| it.remote(group)))
-            {
-                kontiki_platform::spawn(async move { remote.execute(Command::Read(0)).await });
+    let mut crowd = None;
+    if let Some(group) = pick(dice, unavailable).filter(|_| !healthy.is_empty()) {
+        crowd = on!(caller, |it| {
+            let mut calls = JoinSet::new();
+            for remote in (0..CROWD).map(|_| it.remote(group)) {
+                calls.spawn(async move { remote.execute(Command::Read(0)).await });
             }
+            calls
         });
         sleep(Duration::from_millis(100)).await;
     }
@@ -274,6 +278,7 @@ async fn outage(site: &Arc<Site>, caller: &Machine, dice: &mut Dice) {
             "the healthy group {group} answers {result:?} after {took:?}"
         );
     }
+    drop(crowd);
     if let Some((machine, replica)) = pick(dice, site.replicas().await) {
         let is_removed = operator::remove(site, &machine, replica.id).await == Some(Ok(()));
         let is_left =
