@@ -30,7 +30,7 @@ const HASHES: &str = if cfg!(feature = "all-curves") {
 
 /// A signature with the bytes that it covers.
 pub(crate) struct Signed<'a> {
-    message: &'a [u8],
+    pub(crate) message: &'a [u8],
     /// The content of the algorithm identifier.
     algorithm: &'a [u8],
     signature: &'a [u8],
@@ -53,6 +53,11 @@ impl<'a> Signed<'a> {
         let algorithm = self.algorithms().find(|algorithm| fits(*algorithm, key))?;
         let key = &key.subject_public_key.data;
         Some(algorithm.verify_signature(key, self.message, self.signature).is_ok())
+    }
+
+    /// Returns whether the algorithm of the signature is supported.
+    pub(crate) fn is_supported(&self) -> bool {
+        self.algorithms().next().is_some()
     }
 
     fn algorithms(&self) -> impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm> {
@@ -86,7 +91,7 @@ pub(crate) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), String>
 
 /// Checks that the algorithm of the certificate's signature is supported.
 pub(crate) fn check_signature(certificate: &X509Certificate<'_>) -> Result<(), String> {
-    if Signed::parse(certificate.as_raw()).is_some_and(|it| it.algorithms().next().is_some()) {
+    if Signed::parse(certificate.as_raw()).is_some_and(|signed| signed.is_supported()) {
         return Ok(());
     }
     let subject = certificate.subject();

@@ -5,7 +5,9 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::{CommonState, Error};
 use x509_parser::asn1_rs::Tag;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Error};
+use x509_parser::prelude::{
+    AttributeTypeAndValue, FromDer, GeneralName, X509Certificate, X509Error,
+};
 
 /// The certificate of the other side of a connection, with its intermediate certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,17 +32,7 @@ impl PeerCertificate {
     /// Returns the common name of the subject. Of several, it is the last one, as in Go and etcd.
     pub fn common_name(&self) -> Option<String> {
         let certificate = parse(&self.0[0]).ok()?;
-        let name = certificate.subject().iter_common_name().last()?;
-        match name.attr_value().tag() {
-            // Older tools write these for names with other characters than letters and digits.
-            Tag::TeletexString => Some(name.as_slice().iter().copied().map(char::from).collect()),
-            Tag::BmpString => {
-                let (pairs, []) = name.as_slice().as_chunks() else { return None };
-                let units = pairs.iter().copied().map(u16::from_be_bytes);
-                char::decode_utf16(units).map(Result::ok).collect()
-            }
-            _ => name.as_str().ok().map(str::to_owned),
-        }
+        text(certificate.subject().iter_common_name().last()?)
     }
 
     /// Returns the URIs among the alternative names of the subject.
@@ -69,4 +61,19 @@ impl PeerCertificate {
 
 pub(crate) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, X509Error> {
     Ok(X509Certificate::from_der(der)?.1)
+}
+
+/// Returns the text of one attribute of a name, in any of its encodings.
+pub(crate) fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.as_slice();
+    match attribute.attr_value().tag() {
+        // Older tools write these for names with other characters than letters and digits.
+        Tag::TeletexString => Some(bytes.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let (pairs, []) = bytes.as_chunks() else { return None };
+            let units = pairs.iter().copied().map(u16::from_be_bytes);
+            char::decode_utf16(units).map(Result::ok).collect()
+        }
+        _ => attribute.as_str().ok().map(str::to_owned),
+    }
 }

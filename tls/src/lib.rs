@@ -30,6 +30,7 @@ mod certificate;
 mod client;
 #[cfg(feature = "all-curves")]
 mod curves;
+mod epoch;
 mod error;
 mod expiry;
 mod form;
@@ -38,6 +39,7 @@ mod pem;
 mod protocol;
 mod reload;
 mod revocation;
+mod revoked;
 mod rules;
 mod server;
 mod trusted;

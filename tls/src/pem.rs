@@ -4,13 +4,13 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use rustls::sign::CertifiedKey;
 
 use crate::algorithms::{check_extensions, check_key, check_own_key, check_signature, provider};
 use crate::certificate::parse;
-use crate::revocation::Revocations;
+use crate::revoked::Revocations;
 use crate::trusted::Trusted;
 use crate::{PeerCertificate, TlsError};
 
@@ -60,13 +60,39 @@ impl Pem {
 
     /// Returns all items of one kind, at least one.
     fn items<T: PemObject>(&self, expected: &'static str) -> Result<Vec<T>, TlsError> {
-        let text = self.read()?;
-        let items: Result<Vec<T>, _> = T::pem_slice_iter(&text).collect();
+        self.items_in(&self.read()?, expected)
+    }
+
+    fn items_in<T: PemObject>(
+        &self,
+        text: &[u8],
+        expected: &'static str,
+    ) -> Result<Vec<T>, TlsError> {
+        let items: Result<Vec<T>, _> = T::pem_slice_iter(text).collect();
         let items = items.map_err(|error| self.invalid(error))?;
         if items.is_empty() {
             return Err(TlsError::Missing { source_name: self.name(), expected });
         }
         Ok(items)
+    }
+
+    /// Returns all revocation lists in DER format, one after the other.
+    fn revocation_lists(&self) -> Result<Vec<u8>, TlsError> {
+        let text = self.read()?;
+        // etcd reads lists in binary form (DER), which begin with the tag of a sequence.
+        if text.first() == Some(&SEQUENCE) {
+            return Ok(text.to_vec());
+        }
+        let lists: Vec<CertificateRevocationListDer<'_>> =
+            self.items_in(&text, "revocation list")?;
+        // The parser skips a list whose first line it does not recognize.
+        if String::from_utf8_lossy(&text).matches("CRL-----").count() > 2 * lists.len() {
+            return Err(self.invalid(
+                "a revocation list cannot be read; each must begin with a line that has only \
+                 -----BEGIN X509 CRL-----",
+            ));
+        }
+        Ok(lists.iter().flat_map(|list| list.iter().copied()).collect())
     }
 }
 
@@ -171,13 +197,8 @@ impl Authority {
 
     pub(crate) fn revocations(&self, trusted: &Trusted) -> Result<Revocations, TlsError> {
         let Some(file) = &self.revocations else { return Ok(Revocations::default()) };
-        let text = file.read()?;
-        // etcd reads lists in binary form (DER), which begin with the tag of a sequence.
-        let lists = match text.first() {
-            Some(&SEQUENCE) => vec![text.to_vec().into()],
-            Some(_) | None => file.items("revocation list")?,
-        };
-        let revocations = Revocations::new(trusted.certificates().to_vec(), lists);
+        let revocations =
+            Revocations::new(trusted.certificates().to_vec(), &file.revocation_lists()?);
         revocations.map_err(|error| file.invalid(error))
     }
 }

@@ -21,6 +21,7 @@ use x509_parser::prelude::{X509Certificate, X509Version};
 
 use crate::algorithms::{Signed, check_key, supported};
 use crate::certificate::parse;
+use crate::epoch::Copies;
 use crate::form::check_form;
 use crate::rules::{Side, check_chain};
 
@@ -85,18 +86,24 @@ impl Trusted {
             let outcomes = issuers.map(|issuer| check(&[der, issuer]));
             return outcomes.reduce(Result::or).unwrap_or(Err(CertificateError::UnknownIssuer));
         }
-        self.search(der, intermediates, side, now, check)
+        self.search(
+            &Copies::new([der].into_iter().chain(intermediates).collect()),
+            side,
+            now,
+            check,
+        )
     }
 
     /// Lets `webpki` try all chains until `check` accepts one.
     fn search(
         &self,
-        der: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
+        presented: &Copies<'_>,
         side: Side,
         now: UnixTime,
         check: impl Fn(&[&CertificateDer<'_>]) -> Result<(), CertificateError>,
     ) -> Result<(), CertificateError> {
+        let (der, intermediates) =
+            presented.copies.split_first().expect("a certificate is presented");
         // The errors of `webpki` cannot carry our reason.
         let refusal = Cell::new(None);
         let check_path = |path: &VerifiedPath<'_>| {
@@ -114,12 +121,14 @@ impl Trusted {
             Side::Client => KeyUsage::client_auth(),
             Side::Server => KeyUsage::server_auth(),
         };
-        let (algorithms, anchors) = (supported().all, &self.anchors);
+        let adapted: Vec<_> =
+            supported().all.iter().map(|algorithm| presented.adapt(*algorithm)).collect();
+        let algorithms: Vec<_> = adapted.iter().map(|algorithm| algorithm as _).collect();
         EndEntityCert::try_from(der)
             .map_err(translate)?
             .verify_for_usage(
-                algorithms,
-                anchors,
+                &algorithms,
+                &self.anchors,
                 intermediates,
                 now,
                 usage,

@@ -14,7 +14,7 @@ use x509_parser::prelude::X509Version;
 use crate::algorithms::{fits, supported};
 use crate::certificate::parse;
 use crate::expiry::{Expiry, ExpiryKind};
-use crate::revocation::Revocations;
+use crate::revoked::Revocations;
 use crate::rules::Side;
 use crate::trusted::Trusted;
 use crate::{Authority, TlsError, Version};

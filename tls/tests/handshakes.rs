@@ -1,6 +1,7 @@
 //! Handshakes with certificates that are valid, replaced, revoked or missing.
 
 mod chains;
+mod lists;
 
 use std::fs;
 use std::path::Path;
@@ -228,7 +229,8 @@ async fn a_list_applies_to_the_certificates_of_its_own_key() {
     let node = write(other.path(), &old, "other", 9);
     for (authorities, lists, revoked) in [
         (vec![&old, &new], vec![(&old, 2)], vec!["old 2"]),
-        (vec![&new], vec![(&old, 2)], vec!["old 2"]),
+        // Nothing tells that the list is of another key than the trusted one with its name.
+        (vec![&new], vec![(&old, 2)], vec!["old 2", "new 2"]),
         (vec![&old, &new], vec![(&old, 2), (&new, 3)], vec!["old 2", "new 3"]),
         (vec![&new, &old], vec![(&new, 3), (&old, 2)], vec!["old 2", "new 3"]),
         (vec![&old, &new], vec![(&old, 3), (&new, 2)], vec!["new 2"]),

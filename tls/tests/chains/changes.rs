@@ -30,6 +30,9 @@ pub(super) struct Change {
 pub(super) const EXACT: &[Change] = &[
     change("expired", |it| it.years = [2020, 2021]),
     change("not valid yet", |it| it.years = [2199, 2200]),
+    change("valid from 1960", |it| it.years[0] = 1960),
+    change("valid from the year 1", |it| it.years[0] = 1),
+    change("expired before 1970", |it| it.years = [1955, 1960]),
     change("negative serial", |it| it.serial = 0x80),
     change("no basic constraints", |it| it.remove(BASIC_CONSTRAINTS)),
     change("CA:FALSE", |it| it.set_critical(BASIC_CONSTRAINTS, sequence(&[]))),

@@ -126,7 +126,7 @@ pub(super) fn name(common_name: &str) -> Vec<u8> {
 
 fn time(year: u32) -> Vec<u8> {
     match year {
-        ..2050 => der(23, format!("{:02}0101000000Z", year % 100).as_bytes()),
-        _ => der(24, format!("{year}0101000000Z").as_bytes()),
+        1950..2050 => der(23, format!("{:02}0101000000Z", year % 100).as_bytes()),
+        _ => der(24, format!("{year:04}0101000000Z").as_bytes()),
     }
 }

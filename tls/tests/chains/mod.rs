@@ -213,6 +213,7 @@ async fn the_limits_of_authorities_count() {
         (Case::new(&[&[], &["unknown critical extension"]]), "UnhandledCriticalExtension"),
         (Case::new(&[&[], &[], &["pathlen:0"]]), "CN=second has more intermediate certificates"),
         (Case::new(&[&[], &["digitalSignature"], &[]]), "lacks keyCertSign"),
+        (Case::new(&[&["valid from 1960"], &["excludes the host"]]), "NameConstraintViolation"),
         (Case::new(&[&["URN"], &["permits the domain"]]), "a URI without a host name"),
     ] {
         for outcome in case.handshakes().await {
@@ -227,6 +228,7 @@ async fn unusual_but_valid_chains_are_accepted() {
     let renewed = Twin { has_same_key: true, changes: vec!["expired"] };
     for case in [
         Case::new(&[&["CA:FALSE"]]),
+        Case::new(&[&["valid from 1960"], &["valid from the year 1"], &["permits the domain"]]),
         Case::new(&[&["version 1"], &["version 1"]]),
         Case::new(&[&[], &[], &["version 1"]]),
         Case::new(&[&["CA:TRUE"], &["pathlen:0"]]),
