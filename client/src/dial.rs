@@ -24,6 +24,9 @@ use crate::url::{ClientUrl, HttpUrl, ServerUrl};
 const PING_INTERVAL: Duration = Duration::from_secs(6);
 /// Time limit for the answer to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// The HTTP/2 window of a connection. Each stream has a window of 2 MiB, which limits its memory. This one
+/// is as large as possible, so that streams which nobody reads leave room for the other calls.
+const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 
 /// An open connection of any kind.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -64,6 +67,7 @@ impl Dialer {
         let endpoint = Endpoint::from(uri("http")?)
             .origin(uri(scheme)?)
             .connect_timeout(timeout)
+            .initial_connection_window_size(CONNECTION_WINDOW)
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);
         let (dialer, liveness) = (Arc::clone(self), Arc::clone(liveness));

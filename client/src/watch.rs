@@ -1,38 +1,30 @@
 //! Watches that survive the failure of a member. A [`Watcher`] returns every event once and in
 //! order, or an error that tells which events are missing.
 //!
-//! ```text
-//!            created                      stream ends, member fails, no leader
-//!   opening ─────────► open at revision r ───────────────────────────────────► opening
-//!      ▲                   │ events up to revision s: r = s + 1                 from r
-//!      └───── pause ◄──────┴─ r is compacted, or the watch is rejected: end
-//! ```
-//!
-//! Events and the progress notifications of this watch advance r. Responses to a manual progress
-//! request do not: in etcd 3.4 and early 3.5 they can overtake events. Fragments of a revision are
-//! buffered until it is complete. There is no background task: a caller that does not call `next`
-//! makes the server buffer events.
+//! A task reads the stream of each watch into a buffer, because unread events would stay in the connection
+//! that all calls share. If the buffer stays full, the task cancels the watch on the server, and resumes it
+//! when the caller has caught up. So a slow watch delays only itself.
 
+mod source;
+
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::metadata::MetadataValue;
-use tonic::{Request, Response, Status, Streaming};
+use prost::Message;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
 
-use crate::client::{Client, Retry};
-use crate::error::{ClientError, ErrorStatus, Outcome};
-use crate::login::is_token_refused;
-use crate::proto::etcdserverpb::watch_client::WatchClient;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
-use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::client::Client;
+use crate::error::{ClientError, ErrorStatus};
+use crate::proto::etcdserverpb::WatchCreateRequest;
 use crate::proto::mvccpb::Event;
+use source::Source;
 
-/// Minimum time between two attempts to open the stream.
-const REOPEN_AFTER: Duration = Duration::from_millis(100);
-/// Permits long responses: one may hold the events of many revisions.
-const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+/// The size of the unread events of one watch. One further response may wait beside them.
+const BUFFER_BYTES_MAX: u32 = 2 << 20;
+/// The time for which a watch with a full buffer stays open.
+const PATIENCE: Duration = Duration::from_millis(100);
 
 /// The events of one watch response, or a progress notification.
 #[derive(Clone, Debug, PartialEq)]
@@ -68,24 +60,23 @@ pub enum WatchError {
 }
 
 /// A watch on a key or a range. Dropping it cancels the watch on the server.
+///
+/// A watch that is not read keeps about 2 MiB of events, and fetches later ones from the history of the
+/// store when it is read again. It delays no other call.
 #[derive(Debug)]
 pub struct Watcher {
-    client: Client,
-    /// The original request, with `start_revision` set to the next expected revision.
-    request: WatchCreateRequest,
-    stream: Option<Stream>,
-    opened_at: Instant,
-    /// The events of an incomplete revision.
-    fragments: Vec<Event>,
+    buffer: mpsc::UnboundedReceiver<Result<Buffered, WatchError>>,
+    next_revision: i64,
     end: Option<WatchError>,
 }
 
-/// The open stream of a watch.
+/// Changes that the caller has not read yet.
 #[derive(Debug)]
-struct Stream {
-    responses: Streaming<WatchResponse>,
-    /// Ends the requests when it is dropped. Without the end, the watch would stay open.
-    _requests: mpsc::Sender<WatchRequest>,
+struct Buffered {
+    changes: Changes,
+    /// The first revision that follows these changes.
+    next_revision: i64,
+    _room: OwnedSemaphorePermit,
 }
 
 impl Client {
@@ -96,23 +87,16 @@ impl Client {
     /// # Errors
     /// Fails if no endpoint with a leader answers in time or the server rejects the request.
     pub async fn watch(&self, request: WatchCreateRequest) -> Result<Watcher, ClientError> {
-        let (stream, created) = open(self, &request).await?;
-        let mut watcher = Watcher {
-            client: self.clone(),
-            request,
-            stream: Some(stream),
-            opened_at: Instant::now(),
-            fragments: Vec::new(),
-            end: None,
-        };
-        if let Some(header) = &created.header
-            && watcher.request.start_revision <= 0
-            && !created.canceled
-        {
-            watcher.request.start_revision = header.revision + 1;
-        }
-        watcher.on_response(created);
-        Ok(watcher)
+        let source = Source::open(self.clone(), request).await?;
+        let next_revision = source.next_revision();
+        let (sender, buffer) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = sender.closed() => {}
+                end = fill(source, &sender) => drop(sender.send(Err(end))),
+            }
+        });
+        Ok(Watcher { buffer, next_revision, end: None })
     }
 }
 
@@ -123,110 +107,53 @@ impl Watcher {
     /// # Errors
     /// Fails when the watch has ended. Every further call returns the same error.
     pub async fn next(&mut self) -> Result<Changes, WatchError> {
-        loop {
-            if let Some(end) = &self.end {
-                return Err(end.clone());
-            }
-            let Some(stream) = &mut self.stream else {
-                self.reopen().await;
-                continue;
-            };
-            match stream.responses.message().await {
-                Ok(Some(response)) => {
-                    if let Some(changes) = self.on_response(response) {
-                        return Ok(changes);
-                    }
-                }
-                Ok(None) => self.stream = None,
-                Err(status) => {
-                    self.stream = None;
-                    if Outcome::of(&status) == Outcome::Refused {
-                        self.end = Some(WatchError::Refused(ErrorStatus(status)));
-                    }
-                }
-            }
+        if let Some(end) = &self.end {
+            return Err(end.clone());
         }
+        let stopped =
+            || Err(WatchError::Cancelled { reason: "its runtime has stopped".to_owned() });
+        let buffered = self.buffer.recv().await.unwrap_or_else(stopped);
+        let buffered = buffered.inspect_err(|end| self.end = Some(end.clone()))?;
+        self.next_revision = buffered.next_revision;
+        Ok(buffered.changes)
     }
 
     /// Returns the first revision whose events were not all returned yet.
     pub fn next_revision(&self) -> i64 {
-        self.request.start_revision
-    }
-
-    async fn reopen(&mut self) {
-        sleep_until(self.opened_at + REOPEN_AFTER).await;
-        let opened = open(&self.client, &self.request).await;
-        self.opened_at = Instant::now();
-        self.fragments.clear();
-        match opened {
-            Ok((stream, created)) => {
-                self.stream = Some(stream);
-                self.on_response(created);
-            }
-            Err(ClientError::Refused(refusal)) => self.end = Some(WatchError::Refused(refusal)),
-            Err(ClientError::Unreachable(_) | ClientError::Unknown { .. }) => {}
-        }
-    }
-
-    /// Processes a response. Returns the changes to report, if any.
-    fn on_response(&mut self, response: WatchResponse) -> Option<Changes> {
-        if response.canceled {
-            self.stream = None;
-            self.end = Some(match response.compact_revision {
-                0 => WatchError::Cancelled { reason: response.cancel_reason },
-                revision => WatchError::Compacted { revision },
-            });
-            return None;
-        }
-        if response.created {
-            return None;
-        }
-        let revision = response.header.map_or(0, |header| header.revision);
-        if response.events.is_empty() && !response.fragment && self.fragments.is_empty() {
-            if response.watch_id >= 0 {
-                self.request.start_revision = self.request.start_revision.max(revision + 1);
-            }
-            return Some(Changes { revision, events: Vec::new() });
-        }
-        let due = self.request.start_revision;
-        let is_due = |event: &Event| revision_of(event) >= due;
-        self.fragments.extend(response.events.into_iter().filter(is_due));
-        if response.fragment || self.fragments.is_empty() {
-            return None;
-        }
-        let events = std::mem::take(&mut self.fragments);
-        let last = events.iter().map(revision_of).max().unwrap_or(0);
-        self.request.start_revision = due.max(last + 1);
-        Some(Changes { revision, events })
+        self.next_revision
     }
 }
 
-fn revision_of(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+/// Moves changes into the buffer until the watch ends.
+async fn fill(
+    mut source: Source,
+    buffer: &mpsc::UnboundedSender<Result<Buffered, WatchError>>,
+) -> WatchError {
+    let room = Arc::new(Semaphore::new(BUFFER_BYTES_MAX as usize));
+    loop {
+        let changes = match source.next().await {
+            Ok(changes) => changes,
+            Err(end) => return end,
+        };
+        let bytes = size(&changes);
+        // A caller that keeps up frees the room as soon as it runs.
+        let mut acquiring = pin!(Arc::clone(&room).acquire_many_owned(bytes));
+        let permit = match timeout(PATIENCE, acquiring.as_mut()).await {
+            Ok(permit) => permit,
+            Err(_) => {
+                source.pause().await;
+                acquiring.await
+            }
+        };
+        let _room = permit.expect("the semaphore is never closed");
+        // Ignore the error: the watcher was dropped, which ends this task.
+        let _ = buffer.send(Ok(Buffered { changes, next_revision: source.next_revision(), _room }));
+    }
 }
 
-/// Opens the stream of a watch on the first member that has a leader and confirms the watch.
-async fn open(
-    client: &Client,
-    create: &WatchCreateRequest,
-) -> Result<(Stream, WatchResponse), ClientError> {
-    let send = |channel, create| async move {
-        let create = RequestUnion::CreateRequest(create);
-        // The requests do not end before the watch: some servers end it when they do.
-        let (requests, receiver) = mpsc::channel(1);
-        drop(requests.try_send(WatchRequest { request_union: Some(create) })); // It has room.
-        let mut request = Request::new(ReceiverStream::new(receiver));
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        let mut client = WatchClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let responses = client.watch(request).await?.into_inner();
-        let mut stream = Stream { responses, _requests: requests };
-        match stream.responses.message().await? {
-            Some(created) if created.canceled && is_token_refused(&created.cancel_reason) => {
-                Err(Status::unauthenticated(created.cancel_reason))
-            }
-            Some(created) if created.created => Ok(Response::new((stream, created))),
-            _ => Err(Status::unavailable("the stream did not begin with the created watch")),
-        }
-    };
-    client.call(Retry::Safe, create.clone(), send).await
+/// Returns the room that changes take in the buffer.
+fn size(changes: &Changes) -> u32 {
+    let events = changes.events.iter().map(|event| size_of::<Event>() + event.encoded_len());
+    let bytes = size_of::<Buffered>() + events.sum::<usize>();
+    bytes.min(BUFFER_BYTES_MAX as usize) as u32
 }

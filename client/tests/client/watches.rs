@@ -98,6 +98,36 @@ async fn a_watch_resumes_after_the_last_complete_revision() {
 }
 
 #[tokio::test]
+async fn watches_that_nobody_reads_delay_no_call_and_lose_nothing() {
+    let (fake, port) = Fake::start(Answer::Good).await;
+    let client = client(&[port], PATIENCE);
+    let large = |revision| {
+        let mut response = events(&[revision]);
+        response.events[0].kv.as_mut().expect("a key").value = vec![0; 900_000].into();
+        Ok(response)
+    };
+    let mut watchers = Vec::new();
+    for _ in 0..4 {
+        let script = fake.expect_watch();
+        script.try_send(Ok(created(0))).expect("capacity");
+        watchers.push(client.watch(WatchCreateRequest::key("k")).await.expect("open"));
+        (1..=8).for_each(|revision| script.try_send(large(revision)).expect("capacity"));
+        script.try_send(Ok(WatchResponse { canceled: true, ..events(&[]) })).expect("capacity");
+        tokio::time::timeout(PATIENCE, script.closed()).await.expect("the watch is paused");
+    }
+    client.put(PutRequest::new("k", "v")).await.expect("written");
+
+    let resumed = fake.expect_watch();
+    resumed.try_send(Ok(created(8))).expect("capacity");
+    resumed.try_send(Ok(events(&[4, 5]))).expect("capacity");
+    assert_eq!(watchers[0].next_revision(), 1);
+    for expected in [&[1][..], &[2], &[3], &[4, 5]] {
+        assert_eq!(next(&mut watchers[0]).await.expect("events"), expected);
+    }
+    assert_eq!(starts(&fake), [0, 0, 0, 0, 4]);
+}
+
+#[tokio::test]
 async fn a_dropped_watcher_ends_its_watch() {
     let (fake, port) = Fake::start(Answer::Good).await;
     let script = fake.expect_watch();
