@@ -7,6 +7,11 @@ use tonic::Status;
 
 use crate::protocol::refusal::{HandshakeError, Refused, Rejection};
 
+/// No node ends a stream like this. A lane is one endless request, so it reaches every limit on the size.
+const RESET_BY_PROXY: &str = "the stream was reset with INTERNAL_ERROR, as a proxy does when a request \
+                              exceeds its limit or the node behind it fails; let the proxy pass TCP, \
+                              or remove its limit (in nginx: client_max_body_size 0)";
+
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) message: String,
@@ -21,6 +26,14 @@ impl Failure {
     pub(crate) fn caused_by(error: &(dyn Error + 'static)) -> Self {
         let causes = || iter::successors(Some(error), |error| (*error).source());
         let mut kinds = causes().filter_map(|it| it.downcast_ref()).map(io::Error::kind);
+        let is_reset = |error: &h2::Error| {
+            error.is_remote()
+                && error.is_reset()
+                && error.reason() == Some(h2::Reason::INTERNAL_ERROR)
+        };
+        if causes().filter_map(|cause| cause.downcast_ref()).any(is_reset) {
+            return RESET_BY_PROXY.to_owned().into();
+        }
         Self {
             is_unused: kinds.any(|kind| kind == io::ErrorKind::ConnectionRefused),
             ..causes().last().unwrap_or(error).to_string().into()

@@ -239,6 +239,7 @@ async fn disconnecting_from_the_gateway_ends_the_watch() {
         assert!(read > 0, "the response has ended: {answer}");
         answer.push_str(&String::from_utf8_lossy(&some[..read]));
     }
+    assert!(answer.contains("x-accel-buffering: no\r\n"), "a proxy would delay events: {answer}");
     assert_eq!(canceled().await, 0.0);
     drop(connection);
     until("the stream has ended", async || (canceled().await == 1.0).then_some(())).await;

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use http::request::Parts;
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use http_body::{Body as _, Frame};
 use http_body_util::{Full, StreamBody};
 use prost_reflect::MessageDescriptor;
@@ -66,7 +66,10 @@ where
         Some(Err(status)) => return Ok(early_error(&status)),
         None => return Ok(Response::new(Body::empty())),
     }
-    Ok(grpc_response(Body::new(lines)))
+    let mut response = grpc_response(Body::new(lines));
+    // Otherwise nginx would hold back the end of a line until the next one fills its buffer.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    Ok(response)
 }
 
 /// The last line of a failed stream, with the fields in etcd's order. Those after `message` are for
