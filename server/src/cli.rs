@@ -36,7 +36,7 @@ pub use failure::Failure;
 pub use serve::{serving_runtime, stop_requested};
 pub use table::{Align, Table};
 
-use crate::cluster;
+use crate::{cluster, output};
 
 /// A replicated key-value store that speaks the etcd v3 API.
 #[derive(Parser)]
@@ -61,7 +61,7 @@ enum Command {
     /// Run a program on one machine at a time, or show the leader and the candidates
     Elect(elect::ElectArgs),
     /// Run a program once while holding a lock, or show the holder and the queue
-    Lock(elect::ElectArgs),
+    Lock(elect::LockArgs),
     /// Run the program of `elect` or `lock`, and stop it in time
     #[command(hide = true)]
     Watchdog(elect::WatchdogArgs),
@@ -112,14 +112,16 @@ pub fn main() -> ExitCode {
         Ok(translated) => translated,
         Err(failure) => return failure.report(),
     };
-    let outcome = match Cli::parse_from(translated.args).command {
+    let cli =
+        Cli::try_parse_from(translated.args).unwrap_or_else(|error| elect::advise(error).exit());
+    let outcome = match cli.command {
         Command::Serve(args) => serve::run(*args, translated.warnings),
         Command::Cluster(args) => cluster::run(args),
         Command::Put(args) => kv::put(args),
         Command::Get(args) => kv::get(args),
         Command::Del(args) => kv::del(args),
-        Command::Elect(args) => elect::run(elect::Mode::Elect, args, inherited_umask),
-        Command::Lock(args) => elect::run(elect::Mode::Lock, args, inherited_umask),
+        Command::Elect(args) => elect::elect(args, inherited_umask),
+        Command::Lock(args) => elect::lock(args, inherited_umask),
         Command::Watchdog(args) => elect::watchdog(args, inherited_umask),
         Command::Status(args) => status::run(args),
         Command::Member(command) => member::run(command),
@@ -136,10 +138,9 @@ pub fn main() -> ExitCode {
         Command::Bench(args) => external::BENCH.run(args),
         Command::Torture(args) => external::TORTURE.run(args),
     };
-    match outcome {
-        Ok(code) => code,
-        Err(failure) => failure.report(),
-    }
+    let code = outcome.unwrap_or_else(Failure::report);
+    output::flush();
+    code
 }
 
 /// Acts as the `kontiki` binary if the first argument is `serve`, `elect` or `watchdog`, and

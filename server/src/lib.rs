@@ -15,6 +15,7 @@ pub mod cli;
 pub mod cluster;
 pub mod config;
 pub mod import;
+mod output;
 pub mod ports;
 pub mod proto;
 pub mod server;

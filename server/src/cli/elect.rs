@@ -16,9 +16,11 @@
 mod candidate;
 mod holders;
 mod link;
+mod lock;
 mod metrics;
 mod program;
 mod signals;
+mod terminal;
 mod tree;
 mod watchdog;
 
@@ -29,12 +31,16 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use kontiki_client::concurrency::SessionOptions;
 use rustix::fs::Mode as Umask;
+use rustix::process::Signal;
 
 use super::{Connect, Failure, block_on, seconds};
+use crate::output;
 use crate::store::LOCK_MARK;
-use candidate::Candidate;
+use candidate::{Candidate, Exit};
+use lock::LockOptions;
 pub(super) use watchdog::{WatchdogArgs, run as watchdog};
 
 /// The shortest time to live, in seconds. With less, one slow renewal would stop the program.
@@ -47,11 +53,14 @@ leadership in KONTIKI_FENCING_KEY. If the lease cannot be renewed, the program a
 get SIGTERM and then SIGKILL before it can expire. `elect` then campaigns again, and `lock` exits \
 with 75.
 
-When the program ends, its remaining children are stopped, the next candidate takes over, and the \
-exit code is that of the program, or 128 plus its signal. `elect` exits with 0 if it gets \
-SIGTERM or Ctrl-C, and the program ends of that signal within the grace. Other exit codes: 1 the \
-store cannot be used, 2 invalid arguments, 126 the program cannot be started, 127 it does not \
-exist.";
+When the program ends, its remaining children have --grace to end too, and are then stopped. The \
+next candidate takes over, and the exit code is that of the program, or 128 plus its signal.
+
+SIGTERM, SIGHUP and SIGINT stop the program. If it dies of that, `elect` exits with 0; after \
+SIGINT, both commands die of SIGINT. SIGQUIT, SIGUSR1 and SIGUSR2 are passed on.
+
+Other exit codes: 1 the store cannot be used, 2 invalid arguments, 73 `lock --wait` has given up, \
+126 the program cannot be started, 127 it does not exist.";
 
 #[derive(Args)]
 #[command(after_long_help = DETAILS)]
@@ -78,9 +87,17 @@ pub(super) struct ElectArgs {
     connect: Connect,
 }
 
+#[derive(Args)]
+pub(super) struct LockArgs {
+    #[command(flatten)]
+    options: LockOptions,
+    #[command(flatten)]
+    args: ElectArgs,
+}
+
 /// Decides what follows the loss of the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mode {
+enum Mode {
     /// Campaigns again, and restarts the program.
     Elect,
     /// Exits: the program runs at most once.
@@ -94,21 +111,67 @@ struct Timing {
     grace: Duration,
 }
 
-/// Runs `elect` or `lock`. The program gets `umask`.
-pub(super) fn run(mode: Mode, args: ElectArgs, umask: Umask) -> Result<ExitCode, Failure> {
+/// Runs `elect`. The program gets `umask`.
+pub(super) fn elect(args: ElectArgs, umask: Umask) -> Result<ExitCode, Failure> {
+    run(Mode::Elect, args, LockOptions::default(), umask)
+}
+
+/// Runs `lock`. The program gets `umask`.
+pub(super) fn lock(
+    LockArgs { options, args }: LockArgs,
+    umask: Umask,
+) -> Result<ExitCode, Failure> {
+    run(Mode::Lock, args, options, umask)
+}
+
+/// Adds advice to the error about a program that no `--` precedes.
+pub(super) fn advise(mut error: clap::Error) -> clap::Error {
+    let command = std::env::args_os().nth(1).unwrap_or_default();
+    if (command == "elect" || command == "lock")
+        && error.kind() == ErrorKind::UnknownArgument
+        && let Some(ContextValue::String(program)) = error.get(ContextKind::InvalidArg)
+        && !program.starts_with('-')
+    {
+        let command = command.display();
+        let advice = format!("put -- before the program: kontiki {command} NAME -- {program}");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
+    }
+    error
+}
+
+fn run(
+    mode: Mode,
+    args: ElectArgs,
+    options: LockOptions,
+    umask: Umask,
+) -> Result<ExitCode, Failure> {
     let timing = Timing::new(args.ttl, args.grace)?;
     let Some(program) = args.command.first() else {
+        if std::env::args_os().next_back().is_some_and(|last| last == "--") {
+            return Err(Failure::usage(
+                "no program follows --; name one, or leave out -- to show the holder",
+            ));
+        }
         return block_on(holders::show(&args.connect.client()?, &args.name))?;
     };
     program::check(program)?;
     let client = args.connect.client()?;
     rustix::process::umask(umask);
-    block_on(async {
+    output::queue_stderr();
+    let exit = block_on(async {
         if let Some(address) = args.listen_metrics {
             metrics::serve(address, client.clone()).await?;
         }
-        Candidate::new(mode, client, timing, args)?.run().await.map(ExitCode::from)
-    })?
+        Candidate::new(mode, client, timing, args, options)?.run().await
+    })??;
+    Ok(ExitCode::from(match exit {
+        Exit::Code(code) => code,
+        Exit::Interrupted => {
+            output::flush();
+            signals::die_of_interrupt();
+            candidate::code_of_signal(Signal::INT.as_raw())
+        }
+    }))
 }
 
 impl ElectArgs {

@@ -1,11 +1,12 @@
 //! The error of a command: one message on standard error, and an exit code.
 
 use std::fmt::{self, Display};
-use std::io::Write;
 use std::process::ExitCode;
 
 use kontiki_client::ClientError;
 use tonic::Code;
+
+use crate::output;
 
 /// An error message with the exit code of the process.
 #[derive(Debug)]
@@ -45,13 +46,12 @@ impl Display for Failure {
 
 /// Prints an error message to standard error.
 pub(crate) fn print_error(message: impl Display) {
-    // If standard error is closed, the exit code still reports the failure.
-    let _ = writeln!(std::io::stderr(), "error: {message}");
+    output::print(format!("error: {message}"));
 }
 
 /// Prints a warning to standard error.
 pub(crate) fn print_warning(message: impl Display) {
-    let _ = writeln!(std::io::stderr(), "warning: {message}");
+    output::print(format!("warning: {message}"));
 }
 
 impl From<ClientError> for Failure {

@@ -2,9 +2,7 @@
 
 use std::fs::File;
 use std::io::IsTerminal;
-use std::sync::Arc;
 
-use crate::config::{LogFormat, LogOutput, ServeConfig};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::Subscriber;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
@@ -12,6 +10,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::Failure;
+use crate::config::{LogFormat, LogOutput, ServeConfig};
+use crate::output::{self, Queue};
 
 /// Levels of the libraries when `--log-level` is a bare level. Below them, the libraries log every
 /// frame and poll. A filter such as `debug,h2=trace` enables these events.
@@ -20,6 +20,8 @@ const LIBRARIES: &str = "h2=info,hyper=info,hyper_util=info,tower=info,tonic=inf
 
 /// Installs the global log subscriber that `config` describes.
 pub(super) fn start(config: &ServeConfig) -> Result<(), Failure> {
+    // Errors and panics go to standard error in any case.
+    output::queue_stderr();
     let level = &config.log_level;
     let directives = if level.contains(['=', ',']) {
         level.clone()
@@ -42,28 +44,36 @@ pub(super) fn start(config: &ServeConfig) -> Result<(), Failure> {
     started.map_err(|error| Failure::new(format!("cannot start logging: {error}")))
 }
 
-/// Combines all outputs into one writer.
+/// Combines all outputs into one writer, which never blocks.
 fn writer(outputs: &[LogOutput]) -> Result<BoxMakeWriter, Failure> {
     let mut all: Option<BoxMakeWriter> = None;
     for output in outputs {
-        let one = match output {
-            LogOutput::Stderr => BoxMakeWriter::new(std::io::stderr),
-            LogOutput::Stdout => BoxMakeWriter::new(std::io::stdout),
-            LogOutput::File(path) => {
-                let file = File::options().create(true).append(true).open(path);
-                let file = file.map_err(|error| {
-                    let path = path.display();
-                    Failure::new(format!("cannot open log file {path}: {error}; see --log-outputs"))
-                })?;
-                BoxMakeWriter::new(Arc::new(file))
-            }
-        };
+        let queue = open(output)?;
+        let one = BoxMakeWriter::new(move || queue.clone());
         all = Some(match all {
             None => one,
             Some(all) => BoxMakeWriter::new(all.and(one)),
         });
     }
-    Ok(all.unwrap_or_else(|| BoxMakeWriter::new(std::io::stderr)))
+    all.map_or_else(|| writer(&[LogOutput::Stderr]), Ok)
+}
+
+fn open(output: &LogOutput) -> Result<Queue, Failure> {
+    let queue = match output {
+        LogOutput::Stderr => output::queue_stderr(),
+        LogOutput::Stdout => output::start_log(std::io::stdout()).ok(),
+        LogOutput::File(path) => {
+            let file = File::options().create(true).append(true).open(path);
+            let file = file.map_err(|error| {
+                let path = path.display();
+                Failure::new(format!("cannot open log file {path}: {error}; see --log-outputs"))
+            })?;
+            output::start_log(file).ok()
+        }
+    };
+    queue.ok_or_else(|| {
+        Failure::new("cannot start a thread for the log; raise the limit of threads")
+    })
 }
 
 /// Returns the directives that limit the libraries, without making them more verbose than `level`.

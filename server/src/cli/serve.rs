@@ -244,6 +244,7 @@ async fn stdin_ended() {
     std::thread::spawn(|| {
         std::thread::sleep(ORPHAN_STOP_MAX);
         print_error(format!("the node did not stop within {ORPHAN_STOP_MAX:?}"));
+        crate::output::flush();
         std::process::exit(1);
     });
 }

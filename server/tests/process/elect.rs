@@ -6,8 +6,11 @@
 
 mod fenced;
 mod invocation;
+mod lock;
+mod signals;
+mod terminal;
 
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -136,7 +139,7 @@ async fn sigterm_passes_the_leadership_when_the_last_process_has_ended() {
     eventually("the metrics name the leader", async || shows("a", 0).await).await;
 
     third.signal(Signal::INT);
-    assert_eq!(code(&mut third), Some(130));
+    assert_eq!(third.wait().expect("it ends").signal(), Some(Signal::INT.as_raw()));
     first.signal(Signal::TERM);
     assert_eq!(stage.line("child", 2).await, "term");
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -168,10 +171,7 @@ async fn nothing_outlives_a_killed_candidate_or_its_process_group() {
         let script = format!("{DAEMON} trap '' TERM; echo $$ >{name}; exec sleep 600");
         let candidate = stage.spawn(&["elect", name, LONG], &script);
         let processes = [stage.pid(name).await, stage.pid("daemon").await];
-        // The watchdog leaves the group just after it has started the program.
         let group = Pid::from_child(&candidate.child);
-        let has_left = async || rustix::process::getpgid(watchdog_of(&candidate)) != Ok(group);
-        eventually("the watchdog has its own group", has_left).await;
         kill(group, Signal::KILL).expect("killed");
         eventually("all processes have ended", async || !processes.into_iter().any(exists)).await;
     }

@@ -36,6 +36,7 @@ mod kit;
 mod leases;
 mod linearizability;
 mod locks;
+mod logs;
 mod membership;
 mod partitions;
 mod pauses;

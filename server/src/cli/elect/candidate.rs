@@ -1,21 +1,23 @@
 //! The process that the user starts: it campaigns, renews the lease, and directs the watchdog.
 
-use std::io::Write;
 use std::time::Duration;
 
 use kontiki_client::concurrency::clock::BootInstant;
 use kontiki_client::concurrency::{AcquireError, Election, Fence, Session, SessionError};
 use kontiki_client::{Client, ClientError};
 use rustix::process::Signal;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::holders::Holders;
 use super::link::{Ending, Link, Order};
-use super::signals::{self, Signals};
-use super::tree::Tree;
+use super::lock::LockOptions;
+use super::signals::{self, SPREAD, STOPS, Signals};
+use super::terminal::is_in_foreground;
+use super::tree::{self, Tree};
 use super::{ElectArgs, Mode, Timing};
 use crate::cli::Failure;
 use crate::cli::failure::print_warning;
+use crate::output;
 
 /// The exit code of `lock` after the loss of the lock: `EX_TEMPFAIL` of sysexits(3).
 const LOST: u8 = 75;
@@ -27,9 +29,18 @@ pub(super) struct Candidate {
     client: Client,
     timing: Timing,
     args: ElectArgs,
+    options: LockOptions,
+    started_at: Instant,
     signals: Signals,
     holders: Holders,
     tree: Tree,
+}
+
+/// The end of a candidate.
+pub(super) enum Exit {
+    Code(u8),
+    /// The candidate dies of SIGINT.
+    Interrupted,
 }
 
 impl Candidate {
@@ -38,15 +49,18 @@ impl Candidate {
         client: Client,
         timing: Timing,
         args: ElectArgs,
+        options: LockOptions,
     ) -> Result<Self, Failure> {
         let tree = Tree::adopt()?;
+        tree::reap_in_background()?;
         let signals = Signals::listen()?;
         let holders = Holders::follow(client.clone(), args.name.clone());
-        Ok(Self { mode, client, timing, args, signals, holders, tree })
+        let started_at = Instant::now();
+        Ok(Self { mode, client, timing, args, options, started_at, signals, holders, tree })
     }
 
-    /// Campaigns until the program has ended by itself or a signal arrives. Returns the exit code.
-    pub(super) async fn run(mut self) -> Result<u8, Failure> {
+    /// Campaigns until the program has ended by itself or a signal arrives.
+    pub(super) async fn run(mut self) -> Result<Exit, Failure> {
         // The first attempt is not repeated, so that wrong endpoints and certificates are noticed.
         let first = Session::open(&self.client, self.timing.session());
         let mut opened = self.signals.or_stop(first).await;
@@ -61,23 +75,40 @@ impl Candidate {
                 }
                 return outcome;
             }
-            opened = self.signals.or_stop(replace(&session, self.timing)).await;
+            let replaced = self.signals.or_stop(async {
+                tokio::select! {
+                    session = replace(&session, self.timing) => Ok(session),
+                    code = self.options.give_up(&self.args.name, &session, self.started_at) => Err(code),
+                }
+            });
+            opened = match replaced.await.transpose() {
+                Ok(session) => session,
+                Err(code) => return code.map(Exit::Code),
+            };
         }
-        Ok(self.code_of_stop())
+        Ok(self.exit_of_stop())
     }
 
-    /// Waits for the leadership, and runs the program. Returns the exit code, or `None` to campaign
-    /// again. No process of the program is left when this method returns.
-    async fn campaign(&mut self, session: &Session) -> Result<Option<u8>, Failure> {
+    /// Waits for the leadership, and runs the program. Returns `None` to campaign again. No process of
+    /// the program is left when this method returns.
+    async fn campaign(&mut self, session: &Session) -> Result<Option<Exit>, Failure> {
         let name = self.args.name.clone();
         let election = Election::new(session, &name);
         let elected = self.signals.or_stop(async {
             // The watchdog starts first, so that the handover does not wait for it.
-            let link = Link::to_watchdog(self.timing.grace, &self.args.command).await?;
-            Ok::<_, Failure>((link, election.campaign(self.args.value(self.mode)).await))
+            let link = Link::to_watchdog(self.timing.grace, &self.args.command).await;
+            let link = link.map_err(Err)?;
+            tokio::select! {
+                leadership = election.campaign(self.args.value(self.mode)) => Ok((link, leadership)),
+                code = self.options.give_up(&name, session, self.started_at) => Err(code),
+            }
         });
-        let (link, leadership) = match elected.await.transpose()? {
-            None => return Ok(Some(self.code_of_stop())),
+        let elected = match elected.await.transpose() {
+            Ok(elected) => elected,
+            Err(code) => return code.map(|code| Some(Exit::Code(code))),
+        };
+        let (link, leadership) = match elected {
+            None => return Ok(Some(self.exit_of_stop())),
             Some((link, Ok(leadership))) => (link, leadership),
             Some((_, Err(AcquireError::Refused(error)))) => return Err(error.into()),
             Some((_, Err(AcquireError::Lost(_) | AcquireError::Removed))) => {
@@ -85,13 +116,20 @@ impl Candidate {
                 return Ok(None);
             }
         };
+        let acquired_at = Instant::now();
         if self.mode == Mode::Elect {
-            let token = leadership.token();
-            // Ignore the error: the program can run without standard error.
-            let _ = writeln!(std::io::stderr(), "elected to lead {name}, with token {token}");
+            output::print(format!("elected to lead {name}, with token {}", leadership.token()));
         }
         let ending = self.lead(session, leadership.fence(), link).await;
-        self.exit_code(ending)
+        if let Ending::Exited(_) | Ending::Signalled(_) = ending {
+            match self.options.prolong(session, leadership.fence(), acquired_at).await {
+                // Otherwise dropping the leadership would delete the key. The session's lease has none left.
+                Ok(true) => drop(session.close().await),
+                Ok(false) => {}
+                Err(error) => print_warning(format!("cannot keep {name} for --hold: {error}")),
+            }
+        }
+        self.exit(ending).await
     }
 
     /// Lets the watchdog run the program, and returns when all of its processes have ended.
@@ -129,14 +167,6 @@ impl Candidate {
             let overdue = term_at + self.timing.grace + patience;
             tokio::select! {
                 biased;
-                signal = self.signals.stop(), if stop_at.is_none() => {
-                    // The terminal has sent Ctrl-C to the program too. SIGTERM would interrupt its
-                    // reaction.
-                    let has_it = signal == Signal::INT && signals::is_in_foreground();
-                    let delay = if has_it { self.timing.grace } else { Duration::ZERO };
-                    let at = *stop_at.insert(BootInstant::now() + delay);
-                    order = Some(Order::Stop { at_us: at.as_micros() });
-                }
                 ending = link.receive() => return ending.ok_or(Ending::WatchdogFailed),
                 // Another candidate may lead already, so there is no time for SIGTERM.
                 () = self.holders.replaced(fence.token()) => return Err(Ending::Removed),
@@ -152,20 +182,34 @@ impl Candidate {
                     Some(_) => Ending::Signalled(Signal::KILL.as_raw()),
                     None => Ending::Expired,
                 }),
+                // The only branch that can be ready without end comes last.
+                signal = self.signals.next() => {
+                    // If all processes get the signal, the watchdog must have it before the order.
+                    sleep(SPREAD).await;
+                    order = match signal {
+                        Signal::TSTP => {
+                            link.send(&Order::Pass { signal: signal.as_raw() }).await;
+                            signals::suspend();
+                            Some(Order::Pass { signal: Signal::CONT.as_raw() })
+                        }
+                        _ if !STOPS.contains(&signal) => Some(Order::Pass { signal: signal.as_raw() }),
+                        _ if stop_at.is_some() => None,
+                        _ => {
+                            stop_at = Some(BootInstant::now() + self.timing.grace);
+                            let is_ctrl_c = signal == Signal::INT && is_in_foreground();
+                            Some(Order::Stop { signal: signal.as_raw(), is_ctrl_c })
+                        }
+                    };
+                }
             }
         }
     }
 
-    /// Returns the exit code that follows from the end of the program, or `None` to campaign again.
-    fn exit_code(&self, ending: Ending) -> Result<Option<u8>, Failure> {
+    /// Returns what follows from the end of the program, or `None` to campaign again.
+    async fn exit(&mut self, ending: Ending) -> Result<Option<Exit>, Failure> {
         let cause = match ending {
-            Ending::Exited(code) => return Ok(Some(code)),
-            Ending::Signalled(signal) => {
-                let stops = [Signal::TERM, Signal::INT, Signal::HUP].map(Signal::as_raw);
-                let is_requested = self.signals.received().is_some() && stops.contains(&signal);
-                let is_success = self.mode == Mode::Elect && is_requested;
-                return Ok(Some(if is_success { 0 } else { code_of_signal(signal) }));
-            }
+            Ending::Exited(code) => return Ok(Some(Exit::Code(code))),
+            Ending::Signalled(signal) => return Ok(Some(self.exit_of_signal(signal).await)),
             Ending::NotStarted => return Ok(None),
             Ending::CannotStart(error) => return Err(error.into()),
             Ending::WatchdogFailed => {
@@ -182,11 +226,25 @@ impl Candidate {
         Ok(None)
     }
 
-    /// Returns the exit code after a signal that arrived while the program was not running.
-    fn code_of_stop(&self) -> u8 {
-        match (self.mode, self.signals.received()) {
-            (Mode::Lock, Some(signal)) => code_of_signal(signal.as_raw()),
-            (Mode::Lock, None) | (Mode::Elect, _) => 0,
+    /// Returns what follows from a signal that has ended the program.
+    async fn exit_of_signal(&mut self, signal: i32) -> Exit {
+        let is_stop = STOPS.map(Signal::as_raw).contains(&signal);
+        if is_stop && self.signals.stop().is_none() {
+            self.signals.await_late_stop().await;
+        }
+        match self.signals.stop() {
+            Some(Signal::INT) => Exit::Interrupted,
+            Some(_) if is_stop && self.mode == Mode::Elect => Exit::Code(0),
+            Some(_) | None => Exit::Code(code_of_signal(signal)),
+        }
+    }
+
+    /// Returns what follows from a signal that arrived while the program was not running.
+    fn exit_of_stop(&self) -> Exit {
+        match (self.mode, self.signals.stop()) {
+            (_, Some(Signal::INT)) => Exit::Interrupted,
+            (Mode::Lock, Some(signal)) => Exit::Code(code_of_signal(signal.as_raw())),
+            (Mode::Lock, None) | (Mode::Elect, _) => Exit::Code(0),
         }
     }
 }
@@ -215,6 +273,6 @@ async fn replace(lost: &Session, timing: Timing) -> Result<Session, SessionError
 }
 
 /// Returns the exit code with which shells report a signal.
-fn code_of_signal(signal: i32) -> u8 {
+pub(super) fn code_of_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }

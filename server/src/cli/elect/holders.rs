@@ -76,14 +76,18 @@ pub(super) async fn show(client: &Client, name: &str) -> Result<ExitCode, Failur
         ("KEY", Align::Left),
     ]);
     for (place, kv) in queue.iter().enumerate() {
-        let id = String::from_utf8_lossy(&kv.value);
         table.row([
             if place == 0 { "holds" } else { "waits" }.to_owned(),
-            // Other clients have written the values, which must not control the terminal.
-            id.strip_prefix(LOCK_MARK).unwrap_or(&id).escape_debug().to_string(),
+            id(&kv.value),
             kv.create_revision.to_string(),
             kv.key.escape_ascii().to_string(),
         ]);
     }
     cli::show(table.boxed().as_bytes())
+}
+
+/// Returns the id of a candidate. Another client has written it, so it must not control the terminal.
+pub(super) fn id(value: &[u8]) -> String {
+    let id = String::from_utf8_lossy(value);
+    id.strip_prefix(LOCK_MARK).unwrap_or(&id).escape_debug().to_string()
 }

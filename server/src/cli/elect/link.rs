@@ -29,8 +29,10 @@ pub(super) enum Order {
     Start { token: u64, key: String, deadline_us: u64 },
     /// Replaces the deadline by a later one.
     Extend { deadline_us: u64 },
-    /// Stops the program from this time on.
-    Stop { at_us: u64 },
+    /// Stops the program, because the candidate has got this signal.
+    Stop { signal: i32, is_ctrl_c: bool },
+    /// Passes a signal on to the program.
+    Pass { signal: i32 },
 }
 
 /// The reason why no process of the program is left. The watchdog sends it as its only message.
@@ -70,6 +72,8 @@ impl Link {
         // This path leads to the running binary even after an upgrade has replaced its file.
         let mut watchdog = Command::new("/proc/self/exe");
         watchdog.arg0(WATCHDOG_NAME).args(["watchdog", &address, &grace.as_micros().to_string()]);
+        // Ctrl-Z and signals to the candidate's process group must not reach the watchdog.
+        watchdog.process_group(0);
         let mut watchdog = watchdog.arg("--").args(command).spawn().map_err(failed)?;
         let pid = watchdog.id().map(u32::cast_signed);
         loop {

@@ -2,10 +2,12 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 
@@ -37,16 +39,23 @@ pub(super) fn check(program: &OsStr) -> Result<(), StartError> {
     Err(StartError::new(program, &error.into()))
 }
 
-/// Starts the program with the standard streams of this process. The caller must reap it.
+/// Starts the program in a process group of its own, with the standard streams of this process. The
+/// caller must reap it.
 pub(super) fn start(command: &[OsString], token: u64, key: &str) -> Result<Pid, StartError> {
     // The allocator has disabled huge pages, and the program would inherit that.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(false);
-    let child = Command::new(&command[0])
-        .args(&command[1..])
-        .env("KONTIKI_FENCING_TOKEN", token.to_string())
-        .env("KONTIKI_FENCING_KEY", key)
-        .spawn();
+    let spawn = |program: &mut Command| {
+        program.env("KONTIKI_FENCING_TOKEN", token.to_string()).env("KONTIKI_FENCING_KEY", key);
+        program.process_group(0).spawn()
+    };
+    let child = match spawn(Command::new(&command[0]).args(&command[1..])) {
+        // As in execvp(3), the shell runs a script without `#!`. The arguments are not its code.
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => {
+            spawn(Command::new("/bin/sh").args(["-c", r#"exec "$0" "$@""#]).args(command))
+        }
+        child => child,
+    };
     child.map(|child| Pid::from_child(&child)).map_err(|error| StartError::new(&command[0], &error))
 }
 

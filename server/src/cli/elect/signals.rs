@@ -1,68 +1,141 @@
-//! The signals that ask a candidate to stop: SIGTERM, SIGINT and SIGHUP.
+//! The signals that a candidate handles, and what each of them asks for.
 
 use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
-use rustix::process::Signal;
+use rustix::process::{Signal, getpgrp, getpid, getsid};
+use signal_hook::low_level::{emulate_default_handler, raise};
 use tokio::signal::unix::{self, SignalKind};
+use tokio::time::timeout;
 
 use crate::cli::Failure;
 
+/// The time in which a service manager signals all processes of a service, one after the other.
+pub(super) const SPREAD: Duration = Duration::from_millis(50);
+
+/// The signals that stop the program.
+pub(super) const STOPS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
+/// The signals that are passed on to the program.
+const PASSED: [Signal; 5] = [Signal::QUIT, Signal::USR1, Signal::USR2, Signal::TSTP, Signal::WINCH];
+
+/// The signals of a candidate.
 pub(super) struct Signals {
     listeners: Vec<(Signal, unix::Signal)>,
-    received: Option<Signal>,
+    stop: Option<Signal>,
 }
+
+/// The signals of a watchdog. Nobody has a reason to signal the watchdog alone, so the program has got
+/// each of them too.
+pub(super) struct Broadcasts(Vec<(Signal, Arc<AtomicBool>)>);
 
 impl Signals {
     /// Installs handlers, so that these signals no longer end the process.
     pub(super) fn listen() -> Result<Self, Failure> {
-        // A handler would undo `nohup`, for the program too.
-        let hangup = (!is_ignored(Signal::HUP)).then_some(Signal::HUP);
         let mut listeners = Vec::new();
-        for signal in [Signal::TERM, Signal::INT].into_iter().chain(hangup) {
+        for signal in handled() {
             listeners.push((signal, listen_for(SignalKind::from_raw(signal.as_raw()))?));
         }
-        Ok(Self { listeners, received: None })
+        Ok(Self { listeners, stop: None })
     }
 
-    /// Returns the signal that [`stop`](Self::stop) has returned.
-    pub(super) fn received(&self) -> Option<Signal> {
-        self.received
+    /// Returns the first signal that has asked for a stop.
+    pub(super) fn stop(&self) -> Option<Signal> {
+        self.stop
     }
 
-    /// Waits for the first signal, unless it has arrived already. Cancel safe.
-    pub(super) async fn stop(&mut self) -> Signal {
-        poll_fn(|context| {
+    /// Waits for a signal. Cancel safe.
+    pub(super) async fn next(&mut self) -> Signal {
+        let signal = poll_fn(|context| {
             for (signal, listener) in &mut self.listeners {
                 if listener.poll_recv(context).is_ready() {
-                    self.received.get_or_insert(*signal);
+                    return Poll::Ready(*signal);
                 }
             }
-            self.received.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
+            Poll::Pending
+        });
+        let signal = signal.await;
+        if STOPS.contains(&signal) {
+            self.stop.get_or_insert(signal);
+        }
+        signal
     }
 
-    /// Runs `work` until a signal arrives.
+    /// Runs `work` until a signal asks for a stop. Use it while no program runs.
     pub(super) async fn or_stop<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            _ = self.stop() => None,
+            () = self.until_stop() => None,
             output = work => Some(output),
         }
+    }
+
+    /// Waits briefly for a request to stop, which may have reached the program first.
+    pub(super) async fn await_late_stop(&mut self) {
+        let _ = timeout(SPREAD, self.until_stop()).await;
+    }
+
+    async fn until_stop(&mut self) {
+        while self.stop.is_none() {
+            match self.next().await {
+                Signal::QUIT => self.stop = Some(Signal::QUIT),
+                Signal::TSTP => suspend(),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl Broadcasts {
+    /// Installs handlers, so that these signals no longer end the process.
+    pub(super) fn listen() -> Result<Self, Failure> {
+        let mut flags = Vec::new();
+        for signal in handled() {
+            // The handler itself sets the flag, so the flag cannot lag behind an order.
+            let flag = Arc::default();
+            signal_hook::flag::register(signal.as_raw(), Arc::clone(&flag)).map_err(failure)?;
+            flags.push((signal, flag));
+        }
+        Ok(Self(flags))
+    }
+
+    /// Returns whether the signal has arrived since the last call.
+    pub(super) fn take(&self, signal: Signal) -> bool {
+        self.0.iter().any(|(known, flag)| *known == signal && flag.swap(false, Ordering::SeqCst))
     }
 }
 
 pub(super) fn listen_for(kind: SignalKind) -> Result<unix::Signal, Failure> {
-    unix::signal(kind).map_err(|error| Failure::new(format!("cannot handle signals: {error}")))
+    unix::signal(kind).map_err(failure)
 }
 
-/// Returns true if a terminal sends Ctrl-C to the process group of this process.
-pub(super) fn is_in_foreground() -> bool {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // See proc_pid_stat(5). The name before these fields may contain any character.
-    let fields: Vec<_> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    matches!(fields[..], [_, _, group, _, _, foreground, ..] if group == foreground)
+/// Suspends this process as Ctrl-Z does, and returns when it is continued.
+pub(super) fn suspend() {
+    // No shell would continue the first process group of a session.
+    if getsid(None).is_ok_and(|session| session != getpgrp()) {
+        let _ = raise(Signal::STOP.as_raw());
+    }
+}
+
+/// Ends this process by SIGINT. A shell continues its script after any exit code, even 130.
+///
+/// Returns in process 1, which cannot be ended by its own signals.
+pub(super) fn die_of_interrupt() {
+    if !getpid().is_init() {
+        let _ = emulate_default_handler(Signal::INT.as_raw());
+    }
+}
+
+fn handled() -> impl Iterator<Item = Signal> {
+    // A handler would undo `nohup`, for the program too. Shells ignore SIGINT and SIGQUIT for every
+    // command that a script runs in the background, so that says nothing about the user's wish.
+    let is_always_handled = |signal| [Signal::TERM, Signal::INT, Signal::QUIT].contains(&signal);
+    STOPS
+        .into_iter()
+        .chain(PASSED)
+        .filter(move |&signal| is_always_handled(signal) || !is_ignored(signal))
 }
 
 fn is_ignored(signal: Signal) -> bool {
@@ -70,4 +143,8 @@ fn is_ignored(signal: Signal) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)
+}
+
+fn failure(error: std::io::Error) -> Failure {
+    Failure::new(format!("cannot handle signals: {error}"))
 }

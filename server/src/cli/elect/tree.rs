@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, wait};
+use tokio::signal::unix::SignalKind;
 use tokio::time::sleep;
 
+use super::signals::listen_for;
 use crate::cli::Failure;
 use crate::cli::failure::print_warning;
 
@@ -31,7 +33,7 @@ pub(super) struct Tree {
 
 /// The result of [`Tree::reap`].
 pub(super) struct Reaped {
-    /// The status of the child that the caller has named, if it has ended now.
+    /// The status of the child that the caller has named, if it has ended or was suspended now.
     pub status: Option<WaitStatus>,
     /// True if no descendant is left.
     pub is_empty: bool,
@@ -56,7 +58,7 @@ impl Tree {
     pub(super) fn reap(&mut self, child: Pid) -> Reaped {
         let mut status = None;
         loop {
-            match wait(WaitOptions::NOHANG) {
+            match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
                 Ok(Some((pid, found))) if pid == child => status = Some(found),
                 Ok(Some(_)) => {}
                 Err(Errno::CHILD) => return Reaped { status, is_empty: true },
@@ -112,6 +114,19 @@ impl Tree {
         }
         found
     }
+}
+
+/// Removes all children in the background when they end. Process 1 inherits every orphan of its
+/// container, such as those of health checks.
+pub(super) fn reap_in_background() -> Result<(), Failure> {
+    let mut child_ended = listen_for(SignalKind::child())?;
+    tokio::spawn(async move {
+        loop {
+            while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+            child_ended.recv().await;
+        }
+    });
+    Ok(())
 }
 
 /// Returns the children of all threads of a process, or none if it has ended.

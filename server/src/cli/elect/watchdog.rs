@@ -1,8 +1,8 @@
 //! The watchdog: the parent of the program, which stops it by the clock.
 //!
-//! The watchdog needs neither the network nor the candidate to act. The program stays in
-//! the candidate's process group, so that it can use the terminal. The watchdog leaves that group,
-//! so that Ctrl-Z and signals to the whole group do not reach it.
+//! The watchdog needs neither the network nor the candidate to act. The candidate, the watchdog and the
+//! program each have their own process group. So a signal to the candidate's group reaches the program
+//! only through the watchdog, and `kill 0` in the program reaches neither of the others.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -11,15 +11,17 @@ use std::time::Duration;
 use clap::Args;
 use kontiki_client::concurrency::clock::BootInstant;
 use rustix::fs::Mode;
-use rustix::process::{Pid, Signal, WaitStatus};
+use rustix::process::{Pid, Signal, WaitStatus, kill_process, kill_process_group};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::sleep;
 
 use super::link::{Ending, Link, Order, WATCHDOG_NAME};
 use super::program;
-use super::signals::{self, Signals};
+use super::signals::{self, Broadcasts};
+use super::terminal::Terminal;
 use super::tree::Tree;
 use crate::cli::{Failure, block_on};
+use crate::output;
 
 /// The longest time without a look at the clock. Timers stand still while the machine is suspended.
 const TICK: Duration = Duration::from_millis(100);
@@ -35,6 +37,7 @@ pub(crate) struct WatchdogArgs {
 struct Watchdog {
     link: Link,
     tree: Tree,
+    broadcasts: Broadcasts,
     child_ended: unix::Signal,
     grace: Duration,
 }
@@ -44,14 +47,14 @@ pub(crate) fn run(args: WatchdogArgs, umask: Mode) -> Result<ExitCode, Failure> 
     rustix::process::umask(umask);
     // Ignore the error: the name is only for lists of processes.
     let _ = std::fs::write("/proc/self/comm", WATCHDOG_NAME);
+    output::queue_stderr();
     block_on(async {
-        // A service manager sends SIGTERM to all processes. The candidate decides what follows.
-        let _ignored = Signals::listen()?;
+        let broadcasts = Broadcasts::listen()?;
         let child_ended = signals::listen_for(SignalKind::child())?;
         let tree = Tree::adopt()?;
         if let Some(link) = Link::to_candidate(&args.address).await {
             let grace = Duration::from_micros(args.grace_us);
-            Watchdog { link, tree, child_ended, grace }.run(&args.command).await;
+            Watchdog { link, tree, broadcasts, child_ended, grace }.run(&args.command).await;
         }
         Ok(ExitCode::SUCCESS)
     })?
@@ -68,11 +71,7 @@ impl Watchdog {
             return self.link.send(&Ending::NotStarted).await;
         }
         let ending = match program::start(command, token, &key) {
-            Ok(program) => {
-                // Cannot fail: this process does not lead its process group.
-                let _ = rustix::process::setsid();
-                self.supervise(program, deadline).await?
-            }
+            Ok(program) => self.supervise(program, deadline).await?,
             Err(error) => Ending::CannotStart(error),
         };
         self.link.send(&ending).await
@@ -80,19 +79,27 @@ impl Watchdog {
 
     /// Returns when no process of the program is left; with `None` if the candidate has ended.
     async fn supervise(&mut self, program: Pid, mut deadline: BootInstant) -> Option<Ending> {
+        let terminal = Terminal::open(program);
         let mut ending = None;
-        let mut stop_at: Option<BootInstant> = None;
+        let mut stop_at = None;
         let mut is_terminating = false;
+        let mut has_ended = false;
         loop {
             let now = BootInstant::now();
             if now >= deadline {
                 ending.get_or_insert(Ending::Expired);
-                stop_at = Some(stop_at.map_or(deadline, |at| at.min(deadline)));
+                advance(&mut stop_at, deadline);
             }
             let reaped = self.tree.reap(program);
-            if let Some(status) = reaped.status {
+            let ended = reaped.status.filter(|status| !status.stopped());
+            if let (Some(status), Some(terminal)) = (reaped.status, &terminal) {
+                terminal.on_change(status);
+            }
+            if let Some(status) = ended {
+                has_ended = true;
                 ending.get_or_insert(Ending::from(status));
-                stop_at = Some(stop_at.map_or(now, |at| at.min(now)));
+                // A child may still be writing the output of the program.
+                advance(&mut stop_at, now + self.grace);
             }
             if reaped.is_empty {
                 return ending;
@@ -104,7 +111,7 @@ impl Watchdog {
                 }
                 Some(at) if now >= at => {
                     // The program may have started further processes since the first signal.
-                    if !is_terminating || reaped.status.is_some() {
+                    if !is_terminating || ended.is_some() {
                         self.tree.terminate();
                     }
                     is_terminating = true;
@@ -119,9 +126,13 @@ impl Watchdog {
                     Some(Order::Extend { deadline_us }) => {
                         deadline = BootInstant::from_micros(deadline_us);
                     }
-                    Some(Order::Stop { at_us }) => {
-                        stop_at.get_or_insert(BootInstant::from_micros(at_us));
+                    Some(Order::Stop { signal, is_ctrl_c }) => {
+                        let delay = self.on_stop(program, signal, is_ctrl_c && !has_ended);
+                        advance(&mut stop_at, BootInstant::now() + delay);
                     }
+                    // After the end of the program, another process may have its id.
+                    Some(Order::Pass { .. }) if has_ended => {}
+                    Some(Order::Pass { signal }) => self.pass(program, signal),
                     Some(Order::Start { .. }) | None => break,
                 },
                 _ = self.child_ended.recv() => {}
@@ -131,6 +142,34 @@ impl Watchdog {
         self.tree.kill().await;
         None
     }
+
+    /// Returns the time until SIGTERM. A program that has the signal too may first end by itself, because
+    /// many programs take a second signal as a demand to abort.
+    fn on_stop(&self, program: Pid, signal: i32, is_ctrl_c: bool) -> Duration {
+        if is_ctrl_c {
+            self.pass(program, signal);
+        }
+        let is_broadcast =
+            Signal::from_named_raw(signal).is_some_and(|signal| self.broadcasts.take(signal));
+        if is_ctrl_c || is_broadcast { self.grace } else { Duration::ZERO }
+    }
+
+    /// Passes a signal on, unless the program has got it too.
+    fn pass(&self, program: Pid, signal: i32) {
+        // Ignore errors: the program has ended.
+        let _ = match Signal::from_named_raw(signal) {
+            Some(signal) if self.broadcasts.take(signal) => return,
+            // These would end the children of the program, which do not expect them.
+            Some(signal @ (Signal::USR1 | Signal::USR2)) => kill_process(program, signal),
+            Some(signal) => kill_process_group(program, signal),
+            None => return,
+        };
+    }
+}
+
+/// Moves the time of the stop to `at`, unless it is earlier already.
+fn advance(stop_at: &mut Option<BootInstant>, at: BootInstant) {
+    *stop_at = Some(stop_at.map_or(at, |earlier| earlier.min(at)));
 }
 
 impl From<WaitStatus> for Ending {

@@ -19,7 +19,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use kontiki::NodeId;
-use kontiki::internal::metrics::certificates;
+use kontiki::internal::metrics::{certificates, family};
 use kontiki::machine::Handle;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
@@ -30,6 +30,7 @@ pub(crate) use calls::{Call, Calls, Frames, code_name};
 pub(crate) use latencies::Latencies;
 
 use crate::config::MetricsDetail;
+use crate::output;
 use crate::server::net::tls::Security;
 use crate::store::{Response, StoreReader};
 
@@ -143,6 +144,11 @@ impl Metrics {
                 None => families.push(family),
             }
         }
+        families.push(family::counter(
+            "kontiki_log_lines_lost_total",
+            "The number of log lines that were lost, because their output was blocked or failed.",
+            output::lost_log_lines() as f64,
+        ));
         #[cfg(target_os = "linux")]
         families.extend(process::families());
         families

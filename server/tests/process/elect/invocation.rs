@@ -2,13 +2,11 @@
 
 use std::ffi::OsStr;
 use std::fs::{File, Permissions};
-use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Stdio;
 
 use kontiki_harness::certificates::Issuer;
-use kontiki_harness::{Process, command, free_address};
+use kontiki_harness::{command, free_address};
 
 use super::{LONG, Stage, code};
 use crate::kit::{BINARY, run_to_end};
@@ -50,14 +48,18 @@ async fn a_plain_key_that_blocks_the_queue_is_named() {
 async fn exit_codes_tell_what_has_happened() {
     let stage = Stage::start().await;
     std::fs::write(stage.path("text"), "").expect("written");
-    std::fs::write(stage.path("script"), "#!/no/interpreter\n").expect("written");
-    std::fs::set_permissions(stage.path("script"), Permissions::from_mode(0o755)).expect("set");
+    for (name, text) in [("script", "#!/no/interpreter\n"), ("plain", "echo \"$1\" >&2; exit 7\n")]
+    {
+        std::fs::write(stage.path(name), text).expect("written");
+        std::fs::set_permissions(stage.path(name), Permissions::from_mode(0o755)).expect("set");
+    }
     let nowhere = format!("--endpoints={}", free_address());
     let taken = format!("--listen-metrics={}", stage.node.serve.endpoint());
     for mode in ["elect", "lock"] {
         for (args, code, message) in [
             (&[LONG, "--", "sh", "-c", "kill -TERM $$"][..], 143, ""),
             (&[LONG, "--", "./script"], 127, "or its interpreter"),
+            (&[LONG, "--", "./plain", "$(exit)"], 7, "$(exit)"),
             // These two are noticed before the store is used.
             (&[&nowhere, "--", "echo hello"], 127, "cannot find the program \"echo hello\""),
             (&[&nowhere, "--", "./text"], 126, "check that it is executable"),
@@ -65,33 +67,12 @@ async fn exit_codes_tell_what_has_happened() {
             (&[&taken, "--", "true"], 1, "pass another --listen-metrics"),
             (&["--ttl=1", "--", "true"], 2, "seconds from 2 to 86400"),
             (&["--ttl=5", "--grace=3", "--", "true"], 2, "pass --ttl 8 or a shorter --grace"),
-            (&["true"], 2, "[-- <COMMAND>...]"),
+            (&["echo", "-n", "hi"], 2, &format!("before the program: kontiki {mode} NAME -- echo")),
+            (&["--"], 2, "no program follows --"),
         ] {
             run_to_end(stage.command(&[mode, "e"]).args(args)).failed(code, message);
         }
     }
-    assert!(stage.queue("e").is_empty());
-}
-
-#[tokio::test]
-async fn the_program_reads_the_terminal_and_handles_ctrl_c() {
-    let stage = Stage::start().await;
-    let script = r#"
-        trap 'sleep 0.3; echo cleaned up >>program; exit 3' INT
-        read -r line </dev/tty; echo "$line" >program
-        while :; do sleep 0.02; done"#;
-    std::fs::write(stage.path("program.sh"), script).expect("written");
-    // script(1) runs the command on a terminal of its own.
-    let lock = format!("exec \"$BINARY\" lock e {LONG} -- sh program.sh");
-    let mut terminal = stage.prepare(command("script"), &["-qec", &lock, "/dev/null"]);
-    terminal.env("BINARY", BINARY).env("SHELL", "/bin/sh").stdin(Stdio::piped());
-    let mut terminal = Process::spawn_logging(&mut terminal, &stage.path("log"));
-    let mut keys = terminal.child.stdin.take().expect("a pipe");
-    keys.write_all(b"typed\n").expect("written");
-    assert_eq!(stage.line("program", 1).await, "typed");
-    keys.write_all(b"\x03").expect("written");
-    assert_eq!(code(&mut terminal), Some(3));
-    assert_eq!(stage.read("program"), "typed\ncleaned up\n");
     assert!(stage.queue("e").is_empty());
 }
 

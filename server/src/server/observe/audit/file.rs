@@ -5,11 +5,8 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::iter::once;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,58 +15,38 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use super::AuditLog;
 use crate::config::{AuditConfig, LogOutput};
+use crate::output::Queue;
 use crate::server::ServeError;
-use crate::server::net::budget::{Budget, Share};
 use crate::server::net::limits::{AUDIT_BYTES_MAX, AUDIT_STRANGERS_RATE, AUDIT_STRANGERS_WINDOW};
 use crate::server::observe::trace::append;
 
-static QUEUED_BYTES: Budget = Budget::new(AUDIT_BYTES_MAX);
-
-/// The maximum number of lines that are written at once.
-const BATCH_MAX: usize = 1000;
 /// The minimum interval between warnings about lost lines.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum time to write the queued lines at shutdown.
-const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The file or stream of the audit log. Dropping it writes all queued lines.
 pub(crate) struct AuditFile {
     log: AuditLog,
-    /// Disconnected when the thread has ended.
-    writing: Receiver<()>,
 }
 
 /// The queue of lines to write. Clones share it.
 #[derive(Clone)]
 pub(super) struct Lines {
-    /// `None` ends the log.
-    queue: Sender<Option<Line>>,
-    lost: Arc<AtomicU64>,
+    queue: Queue,
     /// The time until which strangers have used up their share of the log.
     strangers_until: Arc<Mutex<Instant>>,
-}
-
-struct Line {
-    text: Vec<u8>,
-    _share: Share,
 }
 
 impl AuditFile {
     /// Opens the log to append lines. Creates the file if it does not exist.
     pub(crate) fn open(config: &AuditConfig) -> Result<Self, ServeError> {
         let failed = |error| ServeError::AuditLog { output: config.output.word(), error };
-        let mut output = Output { to: config.output.clone(), file: None };
+        let mut output = Output { to: config.output.clone(), file: None, warned_at: None };
         output.write(b"").map_err(failed)?;
-        let ((queue, received), lost) = (channel(), Arc::default());
-        let strangers_until = Arc::new(Mutex::new(Instant::now()));
-        let lines = Lines { queue, lost: Arc::clone(&lost), strangers_until };
-        let (is_writing, writing) = channel();
-        let write = move || {
-            let _is_writing: Sender<()> = is_writing;
-            write_lines(&mut output, &received, &lost);
-        };
-        std::thread::Builder::new().name("audit".into()).spawn(write).map_err(failed)?;
-        Ok(Self { log: AuditLog { lines, has_reads: config.has_reads }, writing })
+        let write = move |text: &[u8], gap| output.write_after_gap(text, gap);
+        // The lines that are being written take as much again.
+        let queue = Queue::start("audit", AUDIT_BYTES_MAX / 2, write).map_err(failed)?;
+        let lines = Lines { queue, strangers_until: Arc::new(Mutex::new(Instant::now())) };
+        Ok(Self { log: AuditLog { lines, has_reads: config.has_reads } })
     }
 
     /// Returns the log that this file belongs to.
@@ -80,9 +57,7 @@ impl AuditFile {
 
 impl Drop for AuditFile {
     fn drop(&mut self) {
-        // Ignore errors: the thread has ended, or the disk does not respond.
-        let _ = self.log.lines.queue.send(None);
-        let _ = self.writing.recv_timeout(CLOSE_TIME_MAX);
+        self.log.lines.queue.close();
     }
 }
 
@@ -90,11 +65,7 @@ impl Lines {
     /// Queues a line, or counts it as lost if the queue is full.
     pub(super) fn send(&self, mut text: Vec<u8>) {
         text.push(b'\n');
-        let mut share = Share::of(&QUEUED_BYTES);
-        let has_room = share.set(size_of::<Line>() + text.capacity()).is_ok();
-        if !has_room || self.queue.send(Some(Line { text, _share: share })).is_err() {
-            self.lost.fetch_add(1, Ordering::Relaxed);
-        }
+        self.queue.push(&text);
     }
 
     /// Queues a line that anybody can cause, or counts it as lost above [`AUDIT_STRANGERS_RATE`].
@@ -104,8 +75,7 @@ impl Lines {
         let mut used_until = self.strangers_until.lock().unwrap_or_else(PoisonError::into_inner);
         let next = now.max(*used_until) + time;
         if next > now + AUDIT_STRANGERS_WINDOW {
-            self.lost.fetch_add(1, Ordering::Relaxed);
-            return;
+            return self.queue.skip();
         }
         *used_until = next;
         drop(used_until);
@@ -113,44 +83,33 @@ impl Lines {
     }
 }
 
-/// Writes lines until the end of the log.
-fn write_lines(output: &mut Output, lines: &Receiver<Option<Line>>, lost: &AtomicU64) {
-    let mut warned_at: Option<Instant> = None;
-    while let Ok(first) = lines.recv() {
-        let batch: Vec<_> = once(first).chain(lines.try_iter().take(BATCH_MAX)).collect();
-        let gap = lost.swap(0, Ordering::Relaxed);
-        let mut text = Vec::new();
-        if gap > 0 {
-            text.extend_from_slice(
-                format!("{{\"time\":\"{}\",\"lost\":{gap}}}\n", now()).as_bytes(),
-            );
-        }
-        batch.iter().flatten().for_each(|line| text.extend_from_slice(&line.text));
-        let written = output.write(&text);
-        if written.is_err() {
-            lost.fetch_add(gap + batch.iter().flatten().count() as u64, Ordering::Relaxed);
-        }
-        let is_warning_due = warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL);
-        if (gap > 0 || written.is_err()) && is_warning_due {
-            warned_at = Some(Instant::now());
-            match written {
-                Ok(()) => tracing::warn!(gap, "too much for the audit log, some lines are lost"),
-                Err(error) => tracing::error!(%error, "cannot write the audit log"),
-            }
-        }
-        if batch.iter().any(Option::is_none) {
-            return;
-        }
-    }
-}
-
 struct Output {
     to: LogOutput,
     /// The open file. `None` after an error.
     file: Option<File>,
+    warned_at: Option<Instant>,
 }
 
 impl Output {
+    /// Writes lines, preceded by the number of those that were lost.
+    fn write_after_gap(&mut self, text: &[u8], gap: u64) -> io::Result<()> {
+        let written = if gap == 0 {
+            self.write(text)
+        } else {
+            let lost = format!("{{\"time\":\"{}\",\"lost\":{gap}}}\n", now());
+            self.write(&[lost.as_bytes(), text].concat())
+        };
+        let is_warning_due = self.warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL);
+        if (gap > 0 || written.is_err()) && is_warning_due {
+            self.warned_at = Some(Instant::now());
+            match &written {
+                Ok(()) => tracing::warn!(gap, "too much for the audit log, some lines are lost"),
+                Err(error) => tracing::error!(%error, "cannot write the audit log"),
+            }
+        }
+        written
+    }
+
     fn write(&mut self, text: &[u8]) -> io::Result<()> {
         match &self.to {
             LogOutput::Stderr => io::stderr().write_all(text),
@@ -226,10 +185,10 @@ mod tests {
         remove_file(&path).expect("removed");
         symlink("/dev/full", &path).expect("linked");
         lines.send(b"lost".to_vec());
-        wait_until(|| lines.lost.load(Ordering::Relaxed) == 1);
+        wait_until(|| lines.queue.lost() == 1);
         remove_file(&path).expect("removed");
         lines.send(vec![b'x'; AUDIT_BYTES_MAX]);
-        assert_eq!(lines.lost.load(Ordering::Relaxed), 2);
+        assert_eq!(lines.queue.lost(), 2);
         lines.send(b"4".to_vec());
         drop(file);
         let log = text(&path);

@@ -1,0 +1,90 @@
+//! A program on a terminal: input, Ctrl-C and Ctrl-Z.
+
+use std::io::Write;
+use std::process::{ChildStdin, Stdio};
+
+use kontiki_harness::{Process, command};
+
+use super::{LONG, Stage, code};
+use crate::kit::{BINARY, eventually};
+
+/// A script of bash on a terminal of its own. It calls `program.sh` as `$LOCK`.
+struct Terminal {
+    process: Process,
+    keys: ChildStdin,
+}
+
+impl Terminal {
+    fn start(stage: &Stage, caller: &str, program: &str) -> Self {
+        std::fs::write(stage.path("caller.sh"), caller).expect("written");
+        std::fs::write(stage.path("program.sh"), program).expect("written");
+        let mut script =
+            stage.prepare(command("script"), &["-qec", "exec bash caller.sh", "/dev/null"]);
+        script.env("LOCK", format!("{BINARY} lock e {LONG} -- sh program.sh"));
+        script.env("SHELL", "/bin/sh").stdin(Stdio::piped());
+        let mut process = Process::spawn_logging(&mut script, &stage.path("log"));
+        let keys = process.child.stdin.take().expect("a pipe");
+        Self { process, keys }
+    }
+
+    fn press(&mut self, keys: &str) {
+        self.keys.write_all(keys.as_bytes()).expect("written");
+    }
+}
+
+/// Programs that note their start in `program`. The second takes the terminal.
+const BEGINNINGS: [&str; 2] = ["echo $$ >program", "read -r line; echo $$ >program"];
+
+#[tokio::test]
+async fn the_program_reads_the_terminal_and_then_its_caller_does() {
+    let stage = Stage::start().await;
+    let caller = r#"$LOCK; read -r line; echo "$line" >>lines"#;
+    let mut terminal =
+        Terminal::start(&stage, caller, r#"read -r line </dev/tty; echo "$line" >lines"#);
+    terminal.press("first\nsecond\n");
+    assert_eq!(code(&mut terminal.process), Some(0));
+    assert_eq!(stage.read("lines"), "first\nsecond\n");
+}
+
+#[tokio::test]
+async fn ctrl_c_ends_the_calling_script_unless_the_program_handles_it() {
+    let handler = "trap 'sleep 0.3; exit 3' INT";
+    for (beginning, trap, next) in BEGINNINGS
+        .into_iter()
+        .flat_map(|beginning| [(beginning, ":", ""), (beginning, handler, "3\n")])
+    {
+        let stage = Stage::start().await;
+        let program = format!("{trap}; {beginning}; while :; do sleep 0.02; done");
+        let mut terminal = Terminal::start(&stage, "$LOCK; echo $? >next", &program);
+        terminal.press("\n");
+        stage.line("program", 1).await;
+        terminal.press("\x03");
+        terminal.process.wait().expect("it ends");
+        assert_eq!(stage.read("next"), next, "{program}");
+        assert!(stage.queue("e").is_empty());
+    }
+}
+
+#[tokio::test]
+async fn ctrl_z_suspends_the_program_until_its_job_is_continued() {
+    for beginning in BEGINNINGS {
+        let stage = Stage::start().await;
+        let caller = "set -m; $LOCK; echo >suspended; read -r line; fg";
+        let program =
+            format!("mkfifo pipe; {beginning}; read -r line <pipe; read -r line; exit $line");
+        let mut terminal = Terminal::start(&stage, caller, &program);
+        if beginning.starts_with("read") {
+            terminal.press("\n");
+        }
+        let status = format!("/proc/{}/status", stage.pid("program").await);
+        terminal.press("\x1a");
+        stage.line("suspended", 1).await;
+        let is_suspended =
+            async || std::fs::read_to_string(&status).expect("it exists").contains("State:\tT");
+        eventually("the program is suspended", is_suspended).await;
+        terminal.press("\n5\n");
+        eventually("the program continues", async || !is_suspended().await).await;
+        std::fs::write(stage.path("pipe"), "\n").expect("written");
+        assert_eq!(code(&mut terminal.process), Some(5), "{beginning}");
+    }
+}

@@ -1,0 +1,39 @@
+//! A node whose log nobody reads.
+
+use std::io::{BufRead, BufReader};
+
+use kontiki_harness::Process;
+use rustix::process::Signal;
+
+use crate::kit::{Client, command, until, web};
+use crate::refusals::single_node;
+
+#[tokio::test]
+async fn a_blocked_log_stops_neither_writes_nor_the_shutdown_and_lost_lines_are_counted() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let serve = single_node(&dir, "node");
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    let mut command = command();
+    command.args(serve.args()).arg("--log-level=trace,h2=trace").stderr(writer);
+    let mut node = Process::spawn(&mut command);
+    let mut client = Client::new(serve.client_port);
+    let mut write_until_lines_are_lost = async |before: u64| {
+        let lost = async || {
+            for _ in 0..20 {
+                client.put_with_retry("key", "value").await;
+            }
+            let page = web::get(serve.client_port, "/metrics").expect("a page").1;
+            let lost =
+                page.lines().find_map(|line| line.strip_prefix("kontiki_log_lines_lost_total "));
+            lost.expect("the metric").parse().ok().filter(|lost| *lost > before)
+        };
+        until("lines are lost", lost).await
+    };
+    let lost = write_until_lines_are_lost(0).await;
+
+    let mut lines = BufReader::new(reader).lines().map(|line| line.expect("text"));
+    assert!(lines.any(|line| line.contains("log lines were lost")));
+    write_until_lines_are_lost(lost).await;
+    node.signal(Signal::TERM);
+    assert_eq!(node.wait().expect("it ends").code(), Some(0));
+}
