@@ -95,7 +95,7 @@ error_from!(
 #[cfg(feature = "wal")]
 error_from!(kontiki_storage::BackupError);
 #[cfg(feature = "tls")]
-error_from!(kontiki_grpc::kontiki_tls::TlsError);
+error_from!(kontiki_grpc::kontiki_tls::TlsError, kontiki_grpc::SecretError);
 
 pub(crate) use error_from;
 
@@ -128,7 +128,7 @@ pub enum NotExecuted {
     /// or the leader changed. Retry.
     #[error(
         "the command was not executed: no leader could take it before the call timed out; check \
-         that a majority of the nodes is running, and retry"
+         that a majority of the nodes is running and reachable from here, and retry"
     )]
     Unavailable,
     /// The command is larger than an entry of the log may be. Make it smaller, or raise
@@ -165,7 +165,7 @@ pub enum NotExecuted {
     },
     /// A member runs a release that cannot decode all of the command. Upgrade that member.
     #[error(
-        "the command was not executed: node {node} cannot read it ({reason}); upgrade that node"
+        "the command was not executed: node {node:#} cannot read it ({reason}); upgrade that node"
     )]
     Unreadable {
         /// The member, or its host.
@@ -208,6 +208,10 @@ pub enum NotExecuted {
     /// The nodes refuse a caller that is no member, or its command. The text says what to do.
     #[error("the command was not executed: {0}")]
     Refused(String),
+    /// The members that could take the command run, but this process cannot connect to them. The text has
+    /// each with the cause, such as a mistake with TLS or a load balancer in the way.
+    #[error("the command was not executed, because running members cannot be reached: {0}")]
+    Unreachable(String),
 }
 
 pub(crate) fn lost(group: GroupId) -> String {
@@ -251,8 +255,8 @@ pub enum ActivateError {
 
 fn behind(members: &[(NodeId, Option<u32>)]) -> String {
     let describe = |(node, version): &(NodeId, Option<u32>)| match version {
-        Some(version) => format!("node {node} runs version {version}"),
-        None => format!("node {node} has not reported its version"),
+        Some(version) => format!("node {node:#} runs version {version}"),
+        None => format!("node {node:#} has not reported its version"),
     };
     members.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
@@ -406,14 +410,14 @@ pub enum TransferLeadershipError {
         leader: Option<NodeId>,
     },
     /// The node is not a member.
-    #[error("there is no member {0}")]
+    #[error("there is no member {0:#}")]
     UnknownMember(NodeId),
     /// The member does not vote, so it cannot lead. Promote it first.
-    #[error("member {0} does not vote, so it cannot lead; promote it first")]
+    #[error("member {0:#} does not vote, so it cannot lead; promote it first")]
     NotVoter(NodeId),
     /// The member does not answer, its log is not up to date, or its state machine is behind those of
     /// the others. Retry when it has caught up.
-    #[error("member {0} does not answer, or has not caught up; try again when it has")]
+    #[error("member {0:#} does not answer, or has not caught up; try again when it has")]
     Lags(NodeId),
     /// Another transfer is in progress. Retry when it has ended.
     #[error("another leadership transfer is in progress; try again when it has ended")]
@@ -422,7 +426,7 @@ pub enum TransferLeadershipError {
     #[error("no other voter is running and has caught up; try again when one has")]
     NoSuitableVoter,
     /// The member did not win an election in time. Retry, or choose another member.
-    #[error("member {0} did not win an election in time; try again, or choose another member")]
+    #[error("member {0:#} did not win an election in time; try again, or choose another member")]
     Failed(NodeId),
     /// The leader has too many open requests. Retry later.
     #[error("the leader is busy; try again later")]
@@ -509,7 +513,7 @@ pub enum StopReason {
 }
 
 fn known(leader: &Option<NodeId>) -> String {
-    leader.map_or_else(|| ", and no leader is known".into(), |leader| format!("; {leader} leads"))
+    leader.map_or_else(|| ", and no leader is known".into(), |leader| format!("; {leader:#} leads"))
 }
 
 #[cfg(test)]
@@ -542,7 +546,7 @@ mod tests {
     fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
         let mut expected = [
             variants!(ExecuteError: NotExecuted, Unknown, Executed),
-            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown, Behind, Refused),
+            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown, Behind, Refused, Unreachable),
             variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged, ReplicaDown),
         ]
         .concat();

@@ -12,9 +12,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{ChangeSet, Index, NodeId};
+use kontiki_core::{Change, ChangeSet, Index, NodeId};
 use kontiki_driver::Applied;
 use tokio::sync::oneshot;
+use tokio::time::timeout_at;
 
 use crate::engine::link::Link;
 use crate::engine::reads::{Consistency, ReadPermit};
@@ -163,11 +164,31 @@ impl<R: Send + 'static> Handle<R> {
     /// A node may remove itself, and then stops. If it learns of its removal before it has received
     /// the new configuration, the call returns the index of the newest one that it has.
     ///
+    /// A member may be named by the [id that its node was given](crate::status::GivenId).
+    ///
     /// # Errors
     /// See [`ChangeMembershipError`]; only [`Unknown`](ChangeMembershipError::Unknown) leaves
     /// open whether the members were changed.
     pub async fn change_membership(&self, set: ChangeSet) -> Result<Index, ChangeMembershipError> {
+        let set = with_member_ids(set, &self.status());
         self.link.change_membership(set).await.map_err(|error| self.link.name_group(error))
+    }
+
+    /// Removes this node from its group for good, and waits until it has stopped. A leader first hands
+    /// over. The id cannot be used again. For a host, call [`Host::leave`](crate::Host::leave).
+    ///
+    /// # Errors
+    /// See [`change_membership`](Self::change_membership). The call can be repeated.
+    pub async fn leave(&self) -> Result<(), ChangeMembershipError> {
+        let status = self.status();
+        if status.stopped != Some(StopReason::Removed) {
+            self.change_membership(Change::Remove(status.id).into()).await?;
+        }
+        // The node may never hear that its removal is committed.
+        if timeout_at(self.link.deadline(), self.stopped()).await.is_err() {
+            self.shutdown().await;
+        }
+        Ok(())
     }
 
     /// Transfers leadership to this voter, or to the most suitable one, and returns the new leader.
@@ -180,6 +201,7 @@ impl<R: Send + 'static> Handle<R> {
         &self,
         to: Option<NodeId>,
     ) -> Result<NodeId, TransferLeadershipError> {
+        let to = to.map(|id| self.status().member_named(id));
         self.link.transfer_leadership(to).await.map_err(|error| self.link.name_group(error))
     }
 
@@ -302,6 +324,28 @@ impl<R: Send + 'static> Handle<R> {
     pub fn stopped(&self) -> impl Future<Output = StopReason> + Send + use<R> {
         self.link.stopped()
     }
+}
+
+/// Replaces the ids that nodes were given by those of their members.
+fn with_member_ids(mut set: ChangeSet, status: &Status) -> ChangeSet {
+    let mut added = Vec::new();
+    for change in &mut set.changes {
+        match change {
+            Change::AddVoter(new) | Change::AddLearner(new) => added.push(new.id),
+            Change::Promote(id)
+            | Change::Demote(id)
+            | Change::Remove(id)
+            | Change::SetAddress(id, _)
+            | Change::SetPriority(id, _)
+            | Change::SetMetadata(id, _)
+                if !added.contains(id) =>
+            {
+                *id = status.member_named(*id);
+            }
+            _ => {}
+        }
+    }
+    set
 }
 
 /// A handle that does not keep its node running.

@@ -11,7 +11,7 @@
 //!     .data_dir("data")
 //!     .start_host(Routes::default(), |group| group.start(Shard::default()))
 //!     .await?;
-//! host.create(GroupId(7), [1, 2, 3], "shard").await?;
+//! host.ensure(GroupId(7), [1, 2, 3], "shard").await?;
 //! let shard: Node<Shard> = host.open(GroupId(7)).await?;
 //! shard.execute(42).await?;
 //! # Ok(())
@@ -19,7 +19,7 @@
 //! ```
 //!
 //! The hosts are the members of the *root* group, an ordinary [`Node`](crate::Node) that never sleeps.
-//! Its `App` is the place for what all hosts must know, such as the group of each key.
+//! Its `App` is the place for what all hosts must know, such as the group of each key, or `()`.
 
 // The layers, from the top. Each uses only those below it, and `tests/architecture` checks that.
 //
@@ -59,6 +59,7 @@ pub use api::Host;
 pub(crate) use backup::single::write_backup;
 pub use error::HostError;
 pub(crate) use files::{OnRemoved, StateFiles, lacks_snapshot};
+pub use groups::locating::GroupLocation;
 pub(crate) use groups::status::Counts;
 pub use groups::status::GroupStatus;
 pub use kontiki_driver::host::HostLimits;

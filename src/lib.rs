@@ -78,9 +78,9 @@
 //!   order of a `HashMap` in it: nodes would get different states. Pass such values in the command.
 //! - **A data directory belongs to one node permanently.** Never give the id of a lost node to
 //!   another one: add a new node with a new id instead. After you have put the directory back from
-//!   a copy, start the node as [`restored`](Builder::restored).
-//! - **The network between the nodes is trusted**, unless they have certificates; see
-//!   [`Builder::tls`].
+//!   a copy, start the node as [`rolled_back`](Builder::rolled_back).
+//! - **The network between the nodes is trusted**, unless they share a [secret](Builder::secret) or
+//!   have [certificates](Builder::tls).
 //!
 //! # What happens to a command
 //!
@@ -117,14 +117,14 @@
 //! - **Start**: give all founders the same [`members`](Builder::members). Without members, a node
 //!   is a group of its own, which suits development and tests.
 //! - **Restart**: start the node with the same directory. Calls on the other nodes continue.
-//! - **Grow, shrink, replace**: change the [`membership`], and start new nodes with
-//!   [`join`](Builder::join).
+//! - **Grow, shrink, replace**: let new nodes [ask to join](Builder::auto_join), and old ones
+//!   [leave](machine::Handle::leave). Or change the [`membership`] yourself.
 //! - **Act on the leader only**, for example to run a periodic job: use
 //!   [`while_leader`](machine::Handle::while_leader), and send its fencing token along with
 //!   everything done outside of the group. [`Node::wait_for`] waits for the state.
 //! - **Observe**: [`status`](machine::Handle::status) shows the role, the log and the peers, and
 //!   [`metrics`](machine::Handle::metrics) has them for Prometheus. Events are logged with `tracing`.
-//! - **Back up** with [`backup`](machine::Handle::backup), and [`restore`](Builder::restore).
+//! - **Back up** with [`backup`](machine::Handle::backup), and restore with [`found_from_backup`](Builder::found_from_backup).
 //! - **Notice failures**: a node stops by itself when its disk fails or it was removed.
 //!   [`stopped`](machine::Handle::stopped) returns the reason.
 //! - **Stop**: [`shutdown`](Node::shutdown) hands leadership over first.
@@ -202,7 +202,7 @@ pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::tables::{Table, Tables};
 pub use kontiki_driver::{App, Queries, Query, Rejected, TimerId, Timers, codec, trace};
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-pub use start::Builder;
+pub use start::{Builder, JoinAs};
 // Former names too. They stay here, because `tests/releases/check-api` does not follow globs.
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 #[doc(hidden)]
@@ -211,10 +211,10 @@ pub use internal::admin;
 pub use {internal::metrics, transport::Peers};
 
 pub use kontiki_core;
-#[cfg(feature = "tls")]
-pub use kontiki_grpc::PeerTls;
 #[cfg(feature = "grpc-plaintext")]
 pub use kontiki_grpc::{self, CallerLimits, PeerPort};
+#[cfg(feature = "tls")]
+pub use kontiki_grpc::{PeerTls, Secret, SecretError};
 #[cfg(feature = "wal")]
 pub use kontiki_storage;
 

@@ -3,6 +3,7 @@
 mod addresses;
 pub mod admin;
 mod archive;
+mod auto_join;
 mod causes;
 mod connect;
 mod disaster;
@@ -35,6 +36,7 @@ use crate::error::StartError;
 use crate::handle::Handle;
 use crate::host::{HostLimits, OnRemoved, Placement};
 
+pub use auto_join::JoinAs;
 use open::Program;
 pub use opened::Opened;
 
@@ -69,6 +71,7 @@ pub struct Builder {
     join: Vec<String>,
     may_found: bool,
     rejoins: bool,
+    joins_as: Option<JoinAs>,
     data_dir: PathBuf,
     is_restored: bool,
     applied: Index,
@@ -78,6 +81,8 @@ pub struct Builder {
     listen: Vec<String>,
     port: Option<PeerPort>,
     tls: Option<PeerTls>,
+    /// Set if the secret is not one for members.
+    wrong_secret: Option<String>,
     has_open_admin: bool,
     config: Settings,
     segment_bytes: Option<u64>,
@@ -127,6 +132,7 @@ impl Builder {
             join: Vec::new(),
             may_found: true,
             rejoins: false,
+            joins_as: None,
             data_dir: PathBuf::from("raft"),
             is_restored: false,
             applied: Index::ZERO,
@@ -136,6 +142,7 @@ impl Builder {
             listen: Vec::new(),
             port: None,
             tls: None,
+            wrong_secret: None,
             has_open_admin: false,
             config: Settings::default(),
             segment_bytes: None,
@@ -165,7 +172,7 @@ impl Builder {
     ///
     /// A node with an empty directory first asks the others. If they belong to a group already, it joins
     /// that group if it is expected there, and fails otherwise. So a longer list adds no member; use
-    /// [`Handle::change_membership`].
+    /// [`auto_join`](Self::auto_join) or [`Handle::change_membership`].
     ///
     /// Later starts read the members from the log, and take only the addresses from this list: the node
     /// looks for the others there, and its own entry is its [`address`](Self::address).
@@ -186,7 +193,8 @@ impl Builder {
     }
 
     /// Joins the group that has members at these addresses, instead of creating one. First add this
-    /// node to the group with [`Handle::change_membership`] on any member.
+    /// node to the group with [`Handle::change_membership`] on any member, or let it
+    /// [ask](Self::auto_join).
     ///
     /// Keep the addresses for later starts. The node needs them if it stopped before it received
     /// the list of members, or if all members that it knows were replaced.
@@ -213,9 +221,15 @@ impl Builder {
     /// them. Remove a voter that is gone for good. On a host, the only voter of a group waits for all
     /// other hosts, because the group may have spread to them since the copy.
     #[must_use]
-    pub fn restored(mut self) -> Self {
+    pub fn rolled_back(mut self) -> Self {
         self.is_restored = true;
         self
+    }
+
+    /// The earlier name of [`rolled_back`](Self::rolled_back).
+    #[must_use]
+    pub fn restored(self) -> Self {
+        self.rolled_back()
     }
 
     /// Tells [`open`](Self::open) the [applied](StateMachine::applied) index in the state machine's own

@@ -1,5 +1,7 @@
 //! The state of a node: its role, the leader, the members, the log and the peers.
 
+pub(crate) mod ids;
+mod serialize;
 pub(crate) mod transfers;
 
 use std::sync::Arc;
@@ -7,6 +9,8 @@ use std::sync::Arc;
 pub use kontiki_core::RoleKind;
 use kontiki_core::{Index, Membership, NodeId, PeerView, Raft, RepairTarget, Term};
 
+use crate::error::StopReason;
+pub use crate::status::ids::GivenId;
 pub use crate::status::transfers::SnapshotProgress;
 use crate::status::transfers::Transfers;
 use crate::sync::watch;
@@ -127,8 +131,13 @@ impl AppliedWatch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Status {
-    /// The id of the node.
+    /// The id of the member, for comparisons with the leader and the other members. It changes when the
+    /// node loses its disk, so show [`given`](Self::given) to people.
     pub id: NodeId,
+    /// The id in the node's settings, and its generation. For a group of a host, that of the host.
+    pub given: GivenId,
+    /// The reason why the node has stopped, if it has. The other fields then show its last state.
+    pub stopped: Option<StopReason>,
     /// The leader and this node's role.
     pub leadership: Leadership,
     /// The number of times that a new leader appeared since the node started.
@@ -153,7 +162,7 @@ pub struct Status {
     /// The end that the log had before it was damaged, or restored from an old copy. Set until the
     /// log reaches it again; meanwhile the node does not campaign.
     pub repair_target: Option<RepairTarget>,
-    /// The voters whose reports this [restored](crate::Builder::restored) node waits for. Meanwhile
+    /// The voters whose reports this [restored](crate::Builder::rolled_back) node waits for. Meanwhile
     /// it neither votes nor acknowledges entries. `None` if it does not wait. For the only voter of
     /// a host's group, the list is empty until all hosts have answered, and may then name learners.
     pub awaited_voters: Option<Vec<NodeId>>,
@@ -171,10 +180,15 @@ pub struct Status {
     /// The nodes of other groups that this node has met within the last ten election timeouts, each with
     /// advice. They are refused. If one has the id of a member, two groups may serve your clients.
     pub conflicts: Vec<String>,
+    /// The members that run, but with which no connection succeeds, each with the cause, such as a mistake
+    /// with TLS.
+    pub refusals: Vec<String>,
+    /// The members of the root, if this is the status of another group of a host.
+    pub(crate) hosts: Option<Arc<Membership>>,
 }
 
 /// The state of a node's [`App`](crate::App).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct AppStatus {
     /// The [version](crate::App::VERSION) that this node runs.
@@ -213,6 +227,25 @@ pub struct PeerStatus {
 pub(crate) const ROLE_NAMES: [&str; 4] = ["leader", "follower", "candidate", "learner"];
 
 impl Status {
+    /// Returns the id that the node of a member was given, for example that of the leader.
+    pub fn given_id(&self, member: NodeId) -> GivenId {
+        match &self.hosts {
+            Some(hosts) => GivenId::of(hosts, member.host()),
+            None => GivenId::of(&self.members.membership, member),
+        }
+    }
+
+    /// Returns the member that a caller means by `id`: the one that has it, or else the newest one whose
+    /// node was given it.
+    pub(crate) fn member_named(&self, id: NodeId) -> NodeId {
+        let members = || self.members.membership.members().iter().map(|member| member.id);
+        let given = || members().filter(|member| self.given_id(*member).id == id.get());
+        members()
+            .find(|member| *member == id)
+            .or_else(|| given().max_by_key(|member| self.given_id(*member)))
+            .unwrap_or(id)
+    }
+
     /// Returns the role as operators see it, in metrics and in `kontiki status`.
     pub(crate) fn role_name(&self) -> &'static str {
         let [leader, follower, candidate, learner] = ROLE_NAMES;
@@ -240,6 +273,8 @@ impl Status {
     pub(crate) fn of(raft: &Raft, transfers: &Transfers) -> Self {
         let mut status = Self {
             id: raft.id(),
+            given: GivenId::of(raft.membership(), raft.id()),
+            stopped: None,
             // Without a leader, so that `refresh` counts the present one.
             leadership: Leadership { leader: None, ..Leadership::of(raft) },
             leader_changes: 0,
@@ -259,6 +294,8 @@ impl Status {
             app: None,
             replay_target: Some(raft.commit_index()),
             conflicts: Vec::new(),
+            refusals: Vec::new(),
+            hosts: None,
         };
         status.refresh(raft, transfers);
         status

@@ -23,6 +23,23 @@ impl NodeId {
     pub const fn get(self) -> u64 {
         self.0.get()
     }
+
+    /// Formats the id for people, as `{:#}` does: `12`, or `12 (generation 1)` after the node has lost its
+    /// disk. An id of more than 48 bits, such as one of the store, stays hexadecimal.
+    pub fn display(self) -> impl fmt::Display {
+        fmt::from_fn(move |f| {
+            // A replacement counts up from bit 32, and the replica of a host from bit 48.
+            let is_composed = self.get() & 0xffc0_ffc0_0000_0000 == 0;
+            match (self.get() as u32, (self.get() >> 32) as u16) {
+                (given @ 1.., 0) if is_composed => write!(f, "{given}"),
+                (given @ 1.., generation) if is_composed => {
+                    write!(f, "{given} (generation {generation})")
+                }
+                _ if self.get() <= Self::HOST_MAX => write!(f, "{}", self.0),
+                _ => write!(f, "{:x}", self.0),
+            }
+        })
+    }
 }
 
 impl fmt::Debug for NodeId {
@@ -31,10 +48,11 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// Formats the id in hexadecimal, as etcd prints member ids.
+/// Formats the id in hexadecimal, as etcd prints member ids. `{:#}` formats it like
+/// [`display`](NodeId::display).
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:x}", self.0)
+        if f.alternate() { self.display().fmt(f) } else { write!(f, "{:x}", self.0) }
     }
 }
 
@@ -223,5 +241,26 @@ impl Sub<Duration> for Instant {
     type Output = Self;
     fn sub(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+
+    #[test]
+    fn people_see_the_id_that_they_gave() {
+        for (id, plain, alternate) in [
+            (26, "1a", "26"),
+            (26 + (2 << 32), "20000001a", "26 (generation 2)"),
+            (26 + (3 << 48), "300000000001a", "26"),
+            (1_700_000_000_000, "18bcfe56800", "1700000000000"),
+            (0xe523_799d_d04a_89ff, "e523799dd04a89ff", "e523799dd04a89ff"),
+        ] {
+            let id = NodeId::new(id).expect("not zero");
+            assert_eq!([format!("{id}"), format!("{id:#}")], [plain, alternate]);
+        }
     }
 }

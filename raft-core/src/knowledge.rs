@@ -51,7 +51,7 @@ impl fmt::Display for Contradiction {
         let Self { leader, entry: LogPosition { term, index } } = self;
         write!(
             f,
-            "entry {index} of term {term} on this node contradicts the log of leader {leader}: a \
+            "entry {index} of term {term} on this node contradicts the log of leader {leader:#}: a \
              member was probably restored from an old copy, and the group has lost acknowledged \
              writes that this node still has; keep a copy of this data directory, then replace \
              this node with a new member, or make a new group from its data"

@@ -272,7 +272,12 @@ impl fmt::Display for Membership {
                 MemberState::Leaving(_) => " (leaving)",
             };
             let comma = if at == 0 { "" } else { ", " };
-            write!(f, "{comma}{}{state}", member.id)?;
+            f.write_str(comma)?;
+            match f.alternate() {
+                true => write!(f, "{:#}", member.id)?,
+                false => write!(f, "{}", member.id)?,
+            }
+            f.write_str(state)?;
         }
         Ok(())
     }

@@ -155,6 +155,16 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     }
 }
 
+/// An app without a state, for the root of hosts that have nothing to share.
+impl App for () {
+    const IS_QUICK: bool = true;
+
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (): ()) {}
+}
+
 /// The reason why a command was not executed on any node. A retry would be rejected too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]

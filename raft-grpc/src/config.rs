@@ -1,7 +1,9 @@
 //! The node's identity and the settings of its transport.
 
 #[cfg(feature = "tls")]
-mod tls;
+mod secret;
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +11,10 @@ use std::time::Duration;
 use kontiki_core::{Incarnation, NodeId};
 
 #[cfg(feature = "tls")]
-pub use tls::{AllowedNames, PeerTls};
+pub use {
+    secret::{Secret, SecretError},
+    tls::{AllowedNames, PeerTls},
+};
 
 /// The certificates of a node. They need the feature `tls`.
 #[cfg(not(feature = "tls"))]
@@ -178,7 +183,7 @@ pub enum ConfigError {
     #[error("backoff_max is less than backoff_min; set it to at least backoff_min")]
     BackoffShrinks,
     /// A peer's address is invalid.
-    #[error("invalid address {address:?} of peer {node}: {reason}; write it as host:port")]
+    #[error("invalid address {address:?} of peer {node:#}: {reason}; write it as host:port")]
     Address {
         /// The peer.
         node: NodeId,

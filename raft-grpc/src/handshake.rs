@@ -106,7 +106,7 @@ impl Handshaker {
     pub(crate) fn check_open(&self) -> Result<(), Status> {
         if self.peers.is_closed() {
             let node = self.identity.node;
-            return Err(Status::unavailable(format!("node {node} is shutting down")));
+            return Err(Status::unavailable(format!("node {node:#} is shutting down")));
         }
         Ok(())
     }

@@ -12,8 +12,9 @@ use kontiki_platform::Listener;
 pub use crate::handshake::discovery::{Found, find_groups, survey};
 pub use crate::net::address::is_address;
 pub use crate::net::sockets::listen_on_platform;
-pub use crate::protocol::proto::Standing;
+pub use crate::protocol::proto::{JoinRequest, Standing};
 use crate::services::calls::{CallerFn, CountFn, QuestionError};
+use crate::services::discovery::JoinFn;
 use crate::transport::GrpcTransport;
 
 /// The calls of processes that are no members.
@@ -62,6 +63,16 @@ impl GrpcTransport {
     /// Turns the admin service on. Only the first call has an effect.
     pub fn serve_operators(&self, access: operator::Access, node: Arc<dyn operator::Operated>) {
         self.routes.admin.serve(access, node);
+    }
+
+    /// Answers the requests of nodes to join. Only the first call has an effect.
+    pub fn serve_joins(&self, on_join: Box<JoinFn>) {
+        self.routes.discovery.on_join.get_or_init(|| on_join);
+    }
+
+    /// Describes the members that answer, but with which the settings allow no connection.
+    pub fn refusals(&self) -> Vec<String> {
+        self.handshaker.peers.all().iter().filter_map(|peer| peer.refusal()).collect()
     }
 
     /// Sets the standing of this node. Call this before it has peers.

@@ -22,7 +22,7 @@
 //! The receiver of a handshake confirms it with the node that it names, at that node's address in
 //! the membership, so each node must be reachable there. Other callers can neither impersonate a
 //! member nor use much memory. This does not stop an attacker that can take over a member's address
-//! or read the network; use [certificates](PeerTls) against those.
+//! or read the network; use a [`Secret`] or [certificates](PeerTls) against those.
 //!
 //! The crate depends only on the core's message types. It does not interpret messages, and knows
 //! neither the engine nor storage.
@@ -128,7 +128,8 @@ pub use transport::GrpcTransport;
 pub use transport::port::PeerPort;
 #[cfg(feature = "tls")]
 pub use {
-    config::AllowedNames,
+    config::tls::CALLER_URI,
+    config::{AllowedNames, Secret, SecretError},
     kontiki_tls,
-    net::tls::{CALLER_URI, node_uri},
+    net::tls::node_uri,
 };

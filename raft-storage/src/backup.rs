@@ -105,7 +105,7 @@ pub enum BackupError {
     Disk(#[from] DiskError),
     /// The file is a backup of all groups of a cluster of hosts.
     #[error(
-        "{} is a backup of all groups of a cluster, not of one; restore it with Builder::restore \
+        "{} is a backup of all groups of a cluster, not of one; restore it with Builder::found_from_backup \
          and start_host, or take a group out of it with kontiki snapshot extract",
         file.display()
     )]

@@ -37,7 +37,7 @@ impl Identity {
 
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "node {} of cluster {:x}", self.node_id, self.cluster_id)
+        write!(f, "node {:#} of cluster {:x}", self.node_id, self.cluster_id)
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use kontiki_core::{ChangeSet, GroupId, Index, NodeId, SnapshotStore};
+use kontiki_core::{ChangeSet, GroupId, Index, Membership, NodeId, SnapshotStore};
 use kontiki_driver::{Captured, ReadKind};
 use kontiki_platform::{Boxed, Platform};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
@@ -26,7 +26,7 @@ use crate::error::{
     Symptom, TransferLeadershipError,
 };
 use crate::peers::Questions;
-use crate::status::{FencingToken, Leadership, LeadershipWatch, Members, Status};
+use crate::status::{FencingToken, GivenId, Leadership, LeadershipWatch, Members, Status};
 use crate::sync::lock;
 use crate::sync::watch;
 
@@ -87,6 +87,11 @@ pub(crate) trait HostRules: Send + Sync {
     /// Returns the id by which errors name a member.
     fn process_of(&self, member: NodeId) -> NodeId {
         member
+    }
+
+    /// Returns the members of the root, unless this is the root.
+    fn hosts(&self) -> Option<Arc<Membership>> {
+        None
     }
 
     /// Returns the group that the errors of changes and transfers name, if they do.
@@ -164,9 +169,18 @@ impl<R: Send + 'static> Link<R> {
         let result = answer.unwrap_or_else(|reason| match reason {
             NoAnswer::NotSent => Err(ReadError::Overloaded),
             NoAnswer::Stopped | NoAnswer::Dropped => Err(ReadError::Stopped),
-            NoAnswer::TimedOut => Err(ReadError::TimedOut),
+            NoAnswer::TimedOut => Err(self.read_delay()),
         });
         result.map_err(|error| self.explain(error))
+    }
+
+    /// Returns the reason why a read has timed out. A node that has applied its log waits for the leader.
+    fn read_delay(&self) -> ReadError {
+        let Status { applied, last, leadership, .. } = *lock(&self.status);
+        if applied < last || leadership.is_leader() {
+            return ReadError::TimedOut;
+        }
+        ReadError::NoLeader { leader: leadership.leader }
     }
 
     async fn read_stale(&self, at_least: Index) -> Result<ReadPermit, ReadError> {
@@ -276,7 +290,12 @@ impl<R: Send + 'static> Link<R> {
 
     /// Returns the reason why this replica of a host is down, if it is.
     pub(crate) fn down(&self) -> Option<Box<ReplicaDown>> {
-        let down = lock(&self.down).clone()?;
+        let mut down = lock(&self.down).clone()?;
+        if let Some((hosts, host)) =
+            self.host.get().and_then(|host| host.hosts()).zip(NodeId::new(down.host))
+        {
+            down.host = GivenId::of(&hosts, host).id;
+        }
         let status = lock(&self.status);
         (!down.awaits_repair || status.is_unaided()).then_some(down)
     }
@@ -301,8 +320,13 @@ impl<R: Send + 'static> Link<R> {
     }
 
     pub(crate) fn current_status(&self) -> Status {
-        let conflicts = self.metrics.conflicts();
-        Status { conflicts, ..lock(&self.status).clone() }
+        let mut status = lock(&self.status).clone();
+        status.hosts = self.host.get().and_then(|host| host.hosts());
+        status.given = status.given_id(status.id);
+        status.stopped = self.stopped.borrow().clone();
+        status.conflicts = self.metrics.conflicts();
+        status.refusals = self.metrics.refusals();
+        status
     }
 
     /// Returns the members after all changes that were committed before this call.

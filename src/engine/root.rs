@@ -19,7 +19,7 @@ impl<R: Send + 'static> Engine<R> {
         for envelope in drained.control.drain(..).chain(drained.bulk.drain(..)).flatten() {
             let (from, term) = (envelope.from, envelope.term);
             if !root.driver.raft().accepts_term(term) {
-                tracing::error!(%from, %term, "ignored a message whose term is too far ahead");
+                tracing::error!(from = %from.display(), %term, "ignored a message whose term is too far ahead");
             }
             root.receive(now, envelope);
         }

@@ -26,6 +26,15 @@ impl Sources {
         Vec::new()
     }
 
+    /// Describes the members with which the settings allow no connection.
+    pub(crate) fn refusals(&self) -> Vec<String> {
+        #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+        if let Some(transport) = self.meters.get().and_then(|meters| meters.transport.upgrade()) {
+            return transport.refusals();
+        }
+        Vec::new()
+    }
+
     pub(crate) fn new(commits: &CommitTimer) -> Self {
         Self {
             commits: commits.histogram(),

@@ -1,4 +1,4 @@
-//! Backups of a running node. [`Builder::restore`](crate::Builder::restore) founds a group from one.
+//! Backups of a running node. [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds a group from one.
 
 #[cfg(feature = "wal")]
 use std::path::Path;
@@ -37,7 +37,7 @@ error_from!(BackupError);
 #[cfg(feature = "wal")]
 impl<R: Send + 'static> crate::handle::Handle<R> {
     /// Writes a backup with every command that was acknowledged, on any node, before this call.
-    /// Any node accepts the call. [`Builder::restore`](crate::Builder::restore) founds a new group
+    /// Any node accepts the call. [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds a new group
     /// from the file.
     ///
     /// The file is durable when the call returns. It replaces an earlier file at `path` atomically,

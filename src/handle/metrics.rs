@@ -10,15 +10,16 @@ pub mod family;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 mod meters;
 
+use kontiki_core::NodeId;
 use prometheus::TextEncoder;
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::{LabelPair, MetricFamily, MetricType};
 
 use family::{counter, distribution, family, gauge, gauged, pair};
 
 use crate::engine::commits::Commits;
 use crate::engine::link::Link;
 use crate::handle::Handle;
-use crate::status::{AppStatus, PeerStatus, ROLE_NAMES, Status};
+use crate::status::{AppStatus, GivenId, PeerStatus, ROLE_NAMES, Status};
 
 /// Returns the metrics of a node, sorted by name.
 pub fn families<R: Send + 'static>(node: &Handle<R>) -> Vec<MetricFamily> {
@@ -39,7 +40,9 @@ pub(crate) fn of_link<R: Send + 'static>(link: &Link<R>) -> Vec<MetricFamily> {
         }
     }
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-    families.extend(link.metrics.meters.get().into_iter().flat_map(meters::families));
+    families.extend(
+        link.metrics.meters.get().into_iter().flat_map(|meters| meters::families(meters, &status)),
+    );
     // The encoder rejects a family without metrics, such as that of the peers of a single node.
     families.retain(|family| !family.get_metric().is_empty());
     families.sort_by(|a, b| a.name().cmp(b.name()));
@@ -130,9 +133,16 @@ fn log(status: &Status) -> Vec<MetricFamily> {
     ]
 }
 
+/// Names a member by its given id. During a replacement, two members have the same one.
+fn peer_labels(status: &Status, peer: NodeId) -> Vec<LabelPair> {
+    let GivenId { id, generation } = status.given_id(peer);
+    let generation = (generation > 0).then(|| pair("generation", &generation.to_string()));
+    generation.into_iter().chain([pair("peer", &id.to_string())]).collect()
+}
+
 fn replication(status: &Status) -> [MetricFamily; 2] {
     let each = |name, help, value: &dyn Fn(&PeerStatus) -> f64| {
-        let metric = |peer| gauged(value(peer), vec![pair("peer", &peer.id.to_string())]);
+        let metric = |peer| gauged(value(peer), peer_labels(status, peer.id));
         family(name, help, MetricType::GAUGE, status.peers.iter().map(metric).collect())
     };
     [

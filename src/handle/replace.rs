@@ -1,16 +1,13 @@
 //! Replaces a member that has lost its disk by a new member at the same address.
 //!
-//! The new member must not count as the old one, whose votes and acknowledgements are lost. It
-//! therefore gets another id: the old one plus 2^32. The node finds that id from its settings.
+//! The new member has [another id](crate::status::ids), which the node finds from its settings.
 
 use kontiki_core::{Change, ChangeError, ChangeSet, MemberState, Membership, NewMember, NodeId};
 
 use crate::engine::link::Link;
 use crate::error::ChangeMembershipError;
 use crate::handle::Handle;
-
-/// The difference between the id of a member and that of its replacement.
-pub(crate) const ID_STEP: u64 = 1 << 32;
+use crate::status::ids::{current_id, next_id};
 
 impl<R: Send + 'static> Handle<R> {
     /// Replaces a member that has lost its disk by a new one with the same address, metadata and
@@ -42,17 +39,6 @@ impl<R: Send + 'static> Link<R> {
     }
 }
 
-/// Returns the id of the newest replacement of `id`, or `id` if it was never replaced.
-pub(crate) fn current_id(group: &Membership, id: NodeId) -> NodeId {
-    let is_known = |id: &NodeId| group.member(*id).is_some() || group.was_removed(*id);
-    std::iter::successors(Some(id), |id| next_id(*id).filter(is_known)).last().unwrap_or(id)
-}
-
-/// Returns the id of the replacement of `id`.
-pub(crate) fn next_id(id: NodeId) -> Option<NodeId> {
-    NodeId::new(id.get().wrapping_add(ID_STEP))
-}
-
 /// Returns the id of the replacement of `id`, and the changes that announce it, if any are left.
 fn replacement(group: &Membership, id: NodeId) -> Result<(NodeId, Vec<Change>), ChangeError> {
     let old = group.member(current_id(group, id)).ok_or(ChangeError::UnknownMember(id))?;
@@ -80,6 +66,7 @@ mod tests {
     use kontiki_core::Incarnation;
 
     use super::*;
+    use crate::status::ids::ID_STEP;
 
     fn id(number: u64) -> NodeId {
         NodeId::new(number).expect("not zero")

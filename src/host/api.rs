@@ -2,6 +2,7 @@
 
 mod disaster;
 mod erased;
+mod lifecycle;
 mod metrics;
 mod placement;
 
@@ -13,6 +14,7 @@ use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::App;
 
 use super::error::HostError;
+use super::groups::locating::GroupLocation;
 use super::groups::status::GroupStatus;
 use super::messages::Arrangement;
 use super::remote::{Origin, Remote, RemoteMachine};
@@ -26,7 +28,7 @@ use crate::error::StopReason;
 /// starts it. Clones are cheap and share it. It stops with its [root](Self::root), which stops when
 /// the last clone of both is dropped. Dropping the handles of other groups stops nothing.
 ///
-/// Hosts are named by the numbers that their builders were given. All calls can be repeated, and
+/// Hosts are named by the numbers that their builders were given, also after the loss of a disk. All calls can be repeated, and
 /// end within the call timeout unless they say otherwise.
 pub struct Host<R> {
     root: Node<R>,
@@ -38,7 +40,8 @@ impl<R: App> Host<R> {
         Self { root, service }
     }
 
-    /// Returns the id of this host.
+    /// Returns this host's id among the members of the root. [`Status::given`](crate::Status::given) of the
+    /// root has the id in its settings.
     pub fn id(&self) -> NodeId {
         self.service.local.cluster.this_host
     }
@@ -59,7 +62,8 @@ impl<R: App> Host<R> {
     ///
     /// The call returns once a majority of the hosts has stored the group; the others follow when
     /// they are reachable. Repeating it with the same arguments, on any host, changes nothing.
-    /// The root registers the id, so the call also needs a majority of the root.
+    /// The root registers the id, so the call also needs a majority of the root. In the start-up code, use
+    /// [`ensure`](Self::ensure), which waits for that majority.
     ///
     /// # Errors
     /// [`HostError::Conflict`] if the id was registered with other arguments,
@@ -166,7 +170,7 @@ impl<R: App> Host<R> {
         self.service.remove(group).await
     }
 
-    /// Lets a group continue with the state on this [restored](crate::Builder::restored) host, which
+    /// Lets a group continue with the state on this [restored](crate::Builder::rolled_back) host, which
     /// has its only voter. **The commands since the copy of the disk are lost**, and a group that was
     /// created after the copy begins empty. Until this call, such a replica is
     /// [down](crate::ReplicaDown). The call does nothing if the replica has lost nothing.
@@ -176,6 +180,15 @@ impl<R: App> Host<R> {
     /// alone. The call times out while a host does not answer, because the group may have moved there.
     pub async fn accept_loss(&self, group: GroupId) -> Result<(), HostError> {
         self.service.accept_loss(group).await
+    }
+
+    /// Returns the hosts of a group, as the best informed of its reachable replicas knows them. The call wakes
+    /// no group. It needs a majority of the root only to tell that no replica exists.
+    ///
+    /// # Errors
+    /// [`HostError::NoGroup`], [`HostError::Lost`], or [`HostError::TimedOut`] if no host with a replica answers.
+    pub async fn locate(&self, group: GroupId) -> Result<GroupLocation, HostError> {
+        self.service.locate(group).await
     }
 
     /// Returns the replicas of this host, without the root, by ascending id.

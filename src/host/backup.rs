@@ -46,15 +46,15 @@ enum Obstacle {
         "group {0} has no leader; start its hosts, finish its creation, or remove it if it is lost"
     )]
     Leaderless(GroupId),
-    #[error("group {0} cannot be captured: {1}")]
-    NotCaptured(GroupId, String),
+    #[error("group {group} cannot be captured on host {host:#}: {reason}")]
+    NotCaptured { group: GroupId, host: NodeId, reason: String },
     #[error("group {0} does not stand still; check that this host reaches all others, and retry")]
     Busy(GroupId),
     #[error("the states were not captured in time; raise the call timeout")]
     Late,
     #[error("the leader of group {0} has changed; retry")]
     LeaderChanged(GroupId),
-    #[error("cannot read group {group} on host {}: {reason}; retry", host.get())]
+    #[error("cannot read group {group} on host {host:#}: {reason}; retry")]
     NotRead { group: GroupId, host: NodeId, reason: String },
     #[error(transparent)]
     File(#[from] BackupError),
@@ -128,7 +128,7 @@ impl Coordinator<'_> {
         loop {
             let is_last = Instant::now() >= deadline;
             match self.collect().await.iter().find(|(_, it)| it.0 < Mark::Busy) {
-                Some((group, (mark, _))) if is_last => return Err(obstacle(*group, mark)),
+                Some((group, best)) if is_last => return Err(obstacle(*group, best)),
                 Some(_) => sleep(self.cluster.election_timeout / 10).await,
                 None => return Ok(()),
             }
@@ -241,16 +241,18 @@ impl Coordinator<'_> {
 }
 
 /// Returns a group that is not captured, or has another mark among the `others`.
-fn first_unsteady<'a>(marks: &'a Marks, others: &Marks) -> Option<(GroupId, &'a Mark)> {
+fn first_unsteady<'a>(marks: &'a Marks, others: &Marks) -> Option<(GroupId, &'a (Mark, NodeId))> {
     let found =
         marks.iter().find(|(group, it)| it.0.position().is_none() || others.get(group) != Some(it));
-    found.map(|(group, (mark, _))| (*group, mark))
+    found.map(|(group, best)| (*group, best))
 }
 
-fn obstacle(group: GroupId, mark: &Mark) -> Obstacle {
+fn obstacle(group: GroupId, (mark, host): &(Mark, NodeId)) -> Obstacle {
     match mark {
         Mark::Leaderless => Obstacle::Leaderless(group),
-        Mark::Failed(reason) => Obstacle::NotCaptured(group, reason.clone()),
+        Mark::Failed(reason) => {
+            Obstacle::NotCaptured { group, host: *host, reason: reason.clone() }
+        }
         Mark::Busy | Mark::Captured { .. } => Obstacle::Busy(group),
     }
 }

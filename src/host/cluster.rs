@@ -15,9 +15,9 @@ use super::messages::{Question, Refusal, Reply};
 use crate::app::RootRegistry;
 use crate::engine::reads::Consistency;
 use crate::error::ReadError;
-use crate::handle::replace::current_id;
 use crate::handle::sessions::Session;
 use crate::peers::{AnswerFn, AskError, HostPeers, wire};
+use crate::status::ids::{GivenId, current_id};
 
 /// The cluster of a host. It keeps neither the host running nor its connections open.
 pub(super) struct Cluster {
@@ -158,6 +158,12 @@ impl Cluster {
         NodeId::new(host).map_or(host, |id| current_id(&self.hosts(), id).get())
     }
 
+    /// Returns the id that a host was given.
+    pub(super) fn given_id(&self, host: u64) -> GivenId {
+        let unknown = GivenId { id: host, generation: 0 };
+        NodeId::new(host).map_or(unknown, |id| GivenId::of(&self.hosts(), id))
+    }
+
     /// Records a directive for placement in the root.
     pub(super) async fn record(&self, directive: Directive) -> Result<(), HostError> {
         self.wait_for_upgrade().await?;
@@ -176,7 +182,7 @@ impl Cluster {
         self.registry().register(registration, is_done).await.ok_or(HostError::Stopped)
     }
 
-    /// Ends a call at the call timeout.
+    /// Ends a call at the call timeout. Its error names hosts by the ids that they were given.
     pub(super) async fn in_time<T>(
         &self,
         group: GroupId,
@@ -186,7 +192,8 @@ impl Cluster {
             true => HostError::EarlierRelease,
             false => HostError::TimedOut(group),
         };
-        timeout_at(self.root().link().deadline(), call).await.map_err(late)?
+        let result = timeout_at(self.root().link().deadline(), call).await.map_err(late)?;
+        result.map_err(|error| error.with_hosts(|host| self.given_id(host).id))
     }
 
     pub(super) async fn pause(&self) {

@@ -125,8 +125,8 @@ pub enum HostError {
     },
     /// A host has no replica of the group.
     #[error(
-        "host {host} has no replica of group {group}; use a host that has one (kontiki status \
-         --groups lists them)"
+        "host {host} has no replica of group {group}; use a host that has one (Host::locate and \
+         kontiki status --groups list them)"
     )]
     NoReplica {
         /// The group.
@@ -221,6 +221,29 @@ pub enum HostError {
 error_from!(HostError);
 
 impl HostError {
+    /// Renames the hosts in this error.
+    pub(super) fn with_hosts(mut self, rename: impl Fn(u64) -> u64) -> Self {
+        let hosts = match &mut self {
+            Self::Conflict { hosts, .. } => &mut hosts[..],
+            Self::NotAmongHosts { host, .. }
+            | Self::Unsalvageable { host, .. }
+            | Self::Removed { host, .. }
+            | Self::TooManyGroups { host, .. }
+            | Self::NoReplica { host, .. }
+            | Self::HasReplica { host, .. }
+            | Self::MoveCancelled { host, .. }
+            | Self::OnHost { host, .. }
+            | Self::CannotDrain { host, .. }
+            | Self::UnknownHost(host)
+            | Self::Leaving(host)
+            | Self::NoPlacement(host) => std::slice::from_mut(host),
+            Self::ReplicaDown(down) => std::slice::from_mut(&mut down.host),
+            _ => &mut [],
+        };
+        hosts.iter_mut().for_each(|host| *host = rename(*host));
+        self
+    }
+
     /// Waits until a replica has stopped. Returns its own failure, or else that of its host.
     pub(super) async fn of_stopped(replica: &Link<Answer>) -> Self {
         let reason = replica.stopped().await.to_string();
@@ -229,6 +252,6 @@ impl HostError {
 }
 
 /// Returns the cause in a message. The advice after it is for a running node, not for a backup.
-fn without_advice(message: &str) -> &str {
+pub(super) fn without_advice(message: &str) -> &str {
     message.split_once("; ").map_or(message, |(cause, _)| cause)
 }

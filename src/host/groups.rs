@@ -4,9 +4,12 @@
 pub(super) mod arranging;
 pub(super) mod creating;
 pub(super) mod departure;
+pub(super) mod everywhere;
 pub(super) mod health;
+pub(super) mod locating;
 pub(super) mod lost;
 mod moving;
+pub(super) mod reclaiming;
 pub(super) mod recovery;
 pub(super) mod restored;
 pub(super) mod search;

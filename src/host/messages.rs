@@ -12,7 +12,7 @@ use std::error::Error;
 use bytes::Bytes;
 use kontiki_core::{ChangeSet, GroupId, Lane, MembershipDecodeError, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
-use kontiki_driver::host::planner::Survey;
+use kontiki_driver::host::planner::{ReplicaReport, Survey};
 use kontiki_driver::transfer::Incident;
 use serde::{Deserialize, Serialize};
 
@@ -94,6 +94,8 @@ pub(super) enum Question {
         check: u32,
         bytes: Bytes,
     },
+    /// Asks for the state of the host's replica of one group.
+    Locate(GroupId),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -129,6 +131,7 @@ pub(super) enum Reply {
     /// The results of the first entries of a run, and the leader that the replica knows. The other
     /// entries were proposed too, but their results are too large for one reply.
     ProposedRun(Vec<Attempt>, Option<NodeId>),
+    Located(Option<ReplicaReport>),
 }
 
 /// All that a process which is no member can ask. It travels in bincode, so append variants, and never
@@ -141,17 +144,19 @@ pub(super) enum Request {
     ProposeRun { group: GroupId, app: AppId, run: PackedRun },
 }
 
-/// The reason why no host has a replica of a group.
+/// The reason why no host that a caller reaches has a replica of a group.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Absence {
     NoGroup,
     Lost,
+    /// This host has one. Only callers that are no members get this answer.
+    Elsewhere(NodeId),
 }
 
 /// The reason why a question had no effect. It travels as the text of [`Reply::Refused`].
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("node {0} is not a host; start it with start_host")]
+    #[error("node {0:#} is not a host; start it with start_host")]
     NotAHost(NodeId),
     #[error("the host does not know this question ({0}); upgrade it")]
     UnknownQuestion(CodecError),

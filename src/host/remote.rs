@@ -29,13 +29,14 @@ use crate::engine::batching::Batching;
 use crate::engine::config::Callers;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::{Batches, End, Many};
+use crate::status::ids::current_id;
 use crate::sync::lock;
 pub use caller::{Caller, CallerBuilder, ConnectError};
 use order::HostOrder;
 pub(super) use origin::{OnHost, Origin};
 pub use querying::QueryError;
 pub(crate) use serving::CallerService;
-pub(super) use serving::answer_on_host;
+pub(super) use serving::{absence, answer_on_host};
 
 /// Executes commands and queries in a group, through any node that has a replica of it; see
 /// [`Host::remote`](crate::Host::remote) and [`Caller::remote`]. Clones are cheap, and share one session.
@@ -68,7 +69,9 @@ impl<A> Remote<A> {
         app: AppId,
         hosts: impl IntoIterator<Item = u64>,
     ) -> Self {
-        let hosts = hosts.into_iter().filter_map(NodeId::new).collect();
+        let members = origin.members();
+        let hosts =
+            hosts.into_iter().filter_map(NodeId::new).map(|id| current_id(&members, id)).collect();
         let order = Mutex::new(HostOrder::new(hosts, origin.election_timeout()));
         let caller = RemoteCaller {
             origin,

@@ -17,9 +17,10 @@ use super::cluster::{Answers, Cluster};
 use super::error::HostError;
 use super::files::{Files, StateFiles};
 use super::groups::departure::{self, RootRules};
+use super::groups::everywhere::Everywhere;
 use super::groups::recovery::{self, Recovery};
 use super::groups::status::{self, GroupStatus};
-use super::groups::{arranging, creating, health, lost, restored};
+use super::groups::{arranging, creating, health, locating, lost, reclaiming, restored};
 use super::messages::{Address, Freshness, Question, Refusal, Reply, Request};
 use super::placement::{self, Controller, Placement};
 use super::remote::{OnHost, answer_on_host};
@@ -30,6 +31,7 @@ use super::transfer::receiving::Receiving;
 use crate::app::relay::{Relay, Sender};
 use crate::app::{RootRegistry, Service};
 use crate::peers::HostPeers;
+use crate::status::GivenId;
 
 /// The parts of a host that a node lacks.
 pub(crate) struct Hosting {
@@ -37,6 +39,7 @@ pub(crate) struct Hosting {
     pub(crate) limits: HostLimits,
     pub(crate) placement: Option<Placement>,
     pub(crate) states: StateFiles,
+    pub(crate) rejoins: bool,
 }
 
 /// All that a host gets from the node of its root: its identity, its log and its transport.
@@ -57,6 +60,9 @@ pub(crate) struct HostService {
     pub(super) local: Arc<LocalHost>,
     pub(super) remotes: Arc<OnHost>,
     pub(super) controller: Option<Arc<Controller>>,
+    pub(super) everywhere: Arc<Everywhere>,
+    /// True if the host itself gets its replicas back after the loss of its disk.
+    reclaims: bool,
     backups: Backups,
     recovery: Arc<Recovery>,
     receiving: Receiving,
@@ -78,7 +84,9 @@ impl HostService {
         let local = Arc::new(LocalHost { cluster, table: Arc::default(), files, calls });
         let service = Arc::new(Self {
             remotes: OnHost::new(Arc::clone(&local)),
+            reclaims: hosting.rejoins && hosting.placement.is_none(),
             controller: hosting.placement.map(Controller::new),
+            everywhere: Everywhere::new(Arc::clone(&local)),
             backups: Backups::default(),
             recovery: Recovery::new(Arc::clone(&local)),
             receiving: Receiving::default(),
@@ -110,6 +118,9 @@ impl HostService {
         root.host.get_or_init(|| Box::new(RootRules(Arc::downgrade(cluster))));
         // Its first call also causes the turn in which the replicas start, which wait for the root.
         root.platform.spawn(restored::catch_up(Arc::clone(&self.local)));
+        if self.reclaims {
+            root.platform.spawn(reclaiming::run(Arc::clone(&self.local)));
+        }
         if let Some(controller) = &self.controller {
             root.platform.spawn(Arc::clone(controller).run(Arc::clone(cluster)));
         }
@@ -176,6 +187,7 @@ impl HostService {
                 Reply::HasBanned(local.call(move |groups| groups.host.has_banned(group)).await?)
             }
             Question::Health(group) => Reply::Health(health::of_replica(local, group).await),
+            Question::Locate(group) => Reply::Located(locating::own_report(local, group)),
             Question::Lacking(groups) => lost::lacking(local, groups).await?,
             Question::Member(group) => {
                 let member = local.call(move |groups| Some(groups.host.replica(group)?.0.member));
@@ -200,7 +212,10 @@ impl HostService {
     }
 
     pub(crate) async fn groups(&self) -> Result<Vec<GroupStatus>, HostError> {
-        status::groups(&self.local).await
+        let mut groups = status::groups(&self.local).await?;
+        let missing = groups.iter_mut().flat_map(|group| &mut group.missing_hosts);
+        missing.for_each(|host| *host = self.given_id(*host).id);
+        Ok(groups)
     }
 
     pub(crate) async fn lost_groups(&self) -> Vec<(GroupId, String)> {
@@ -209,6 +224,10 @@ impl HostService {
 
     pub(crate) fn present_id(&self, host: u64) -> u64 {
         self.local.cluster.present_id(host)
+    }
+
+    pub(crate) fn given_id(&self, host: u64) -> GivenId {
+        self.local.cluster.given_id(host)
     }
 
     pub(crate) async fn direct(&self, directive: Directive) -> Result<(), HostError> {

@@ -44,7 +44,7 @@ impl Peers for kontiki_grpc::GrpcTransport {
                 Ok(last) => outgoing.end(Some(last)),
                 Err(SnapshotSendError::NeedsFile) => outgoing.need_file(),
                 Err(error) => {
-                    tracing::warn!(%peer, %error, "a snapshot transfer failed");
+                    tracing::warn!(peer = %peer.display(), %error, "a snapshot transfer failed");
                     outgoing.end(None);
                 }
             }

@@ -43,16 +43,16 @@ pub enum AskError {
     NoLeader,
     /// The leader runs a release without questions, or the transport does not carry them. The
     /// question was not delivered.
-    #[error("node {0} takes no questions; upgrade it, or use a transport that carries them")]
+    #[error("node {0:#} takes no questions; upgrade it, or use a transport that carries them")]
     Unsupported(NodeId),
     /// The leader has no function that answers questions, for example because it is starting.
-    #[error("node {0} does not answer questions; call answer_questions on every node")]
+    #[error("node {0:#} does not answer questions; call answer_questions on every node")]
     NotAnswering(NodeId),
     /// The leader is answering too many questions, and has refused this one.
-    #[error("node {0} is answering {ANSWERING_MAX} questions already; retry later")]
+    #[error("node {0:#} is answering {ANSWERING_MAX} questions already; retry later")]
     Busy(NodeId),
     /// The connection to the leader failed. The question may have been delivered.
-    #[error("cannot ask node {leader}: {reason}; check that its peer address is reachable")]
+    #[error("cannot ask node {leader:#}: {reason}; check that its peer address is reachable")]
     Unreachable {
         /// The leader.
         leader: NodeId,
@@ -63,7 +63,7 @@ pub enum AskError {
     #[error("the leader changed before it answered; retry")]
     LeaderChanged,
     /// No answer arrived within the call timeout. The question may have been delivered.
-    #[error("node {0} did not answer within the call timeout; retry")]
+    #[error("node {0:#} did not answer within the call timeout; retry")]
     TimedOut(NodeId),
     /// This node has stopped.
     #[error("the node has stopped")]

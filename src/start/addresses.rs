@@ -11,8 +11,8 @@ use tokio::time::sleep;
 use super::listen::{address_in, bind};
 use super::servers::Servers;
 use crate::engine::link::Link;
-use crate::handle::replace::current_id;
 use crate::status::Members;
+use crate::status::ids::current_id;
 
 /// The most times that a running node binds another address.
 const REBINDS_MAX: usize = 8;

@@ -21,7 +21,7 @@ use crate::engine::reads::Consistency;
 use crate::error::{ChangeMembershipError, TransferLeadershipError};
 use crate::handle::{Handle, WeakHandle};
 use crate::host::{HostError, HostService};
-use crate::status::{AppStatus, PeerStatus, Status};
+use crate::status::{AppStatus, GivenId, PeerStatus, Status};
 
 /// The node behind the admin service. It does not keep the node running.
 pub(crate) struct Admin<R> {
@@ -178,19 +178,25 @@ pub fn describe(cluster: u64, status: &Status) -> NodeState {
         is_storage_stalled: status.is_storage_stalled,
         transferring_to: status.transferring_to.map_or(0, NodeId::get),
         membership_index: status.members.index.0,
-        members: members.map(|member| member_view(member, peer(member.id))).collect(),
+        members: members
+            .map(|member| member_view(member, status.given_id(member.id), peer(member.id)))
+            .collect(),
         release: env!("CARGO_PKG_VERSION").to_owned(),
         awaited_voters: status.awaited_voters.iter().flatten().map(|id| id.get()).collect(),
         app: status.app.as_ref().map(app_state),
         host: None,
         conflicts: status.conflicts.clone(),
+        refusals: status.refusals.clone(),
+        removed: status.members.membership.removed().iter().map(|id| id.get()).collect(),
         replay_target: status.replay_target.map(|index| index.0),
     }
 }
 
-fn member_view(member: &Member, peer: Option<&PeerStatus>) -> MemberView {
+fn member_view(member: &Member, given: GivenId, peer: Option<&PeerStatus>) -> MemberView {
     MemberView {
         id: member.id.get(),
+        given_id: given.id,
+        generation: given.generation,
         address: member.address.clone(),
         state: state_name(member.state).to_owned(),
         priority: member.priority.into(),

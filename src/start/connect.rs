@@ -83,15 +83,15 @@ pub(super) async fn pass_on(
                 ..
             } => Notice::WrongDisk(message),
             PeerEvent::RefusedUs { peer, message, .. } => {
-                tracing::warn!(%peer, message, "a peer refused this node");
+                tracing::warn!(peer = %peer.display(), message, "a peer refused this node");
                 continue;
             }
             PeerEvent::Unknown { node, address } => {
-                tracing::info!(%node, address, "admitted a member that this node does not know yet");
+                tracing::info!(node = %node.display(), address, "admitted a member that this node does not know yet");
                 continue;
             }
             PeerEvent::Twins { peer } => {
-                tracing::error!(%peer, "two processes run as this member; stop one of them");
+                tracing::error!(peer = %peer.display(), "two processes run as this member; stop one of them");
                 continue;
             }
             other => {

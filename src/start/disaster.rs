@@ -43,9 +43,15 @@ impl Builder {
     ///
     /// The file is verified before anything is changed. An interrupted start can be repeated.
     #[must_use]
-    pub fn restore(mut self, backup: impl Into<PathBuf>) -> Self {
+    pub fn found_from_backup(mut self, backup: impl Into<PathBuf>) -> Self {
         self.backup = Some(backup.into());
         self
+    }
+
+    /// The earlier name of [`found_from_backup`](Self::found_from_backup).
+    #[must_use]
+    pub fn restore(self, backup: impl Into<PathBuf>) -> Self {
+        self.found_from_backup(backup)
     }
 
     /// Makes the node `survivor` the only member of a new group, after the majority of the group
@@ -104,7 +110,7 @@ impl Builder {
                 return Ok(());
             }
             return Err(StartError::Settings(format!(
-                "{} belongs to the lost group, which node {survivor} recovers; add this node to \
+                "{} belongs to the lost group, which node {survivor:#} recovers; add this node to \
                  the new group with an empty directory",
                 self.data_dir.display()
             )));

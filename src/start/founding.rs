@@ -95,7 +95,7 @@ impl Builder {
                 && self.founders.len() > 1
             {
                 return wrong(format!(
-                    "members {other} and {member} have the same address, {address:?}; give each \
+                    "members {other:#} and {member:#} have the same address, {address:?}; give each \
                      its own"
                 ));
             }
@@ -105,15 +105,15 @@ impl Builder {
                 && self.listens_as_member()
             {
                 return wrong(format!(
-                    "this node, {id}, has no address among the members; give it one"
+                    "this node, {id:#}, has no address among the members; give it one"
                 ));
             }
             if addresses.insert(member, address.as_str()).is_some() {
-                return wrong(format!("two members have the id {member}; give each its own"));
+                return wrong(format!("two members have the id {member:#}; give each its own"));
             }
         }
         if !addresses.is_empty() && !addresses.contains_key(&id) {
-            return wrong(format!("this node, {id}, is not among the members; add it to them"));
+            return wrong(format!("this node, {id:#}, is not among the members; add it to them"));
         }
         if !addresses.is_empty() && !self.join.is_empty() {
             return wrong("both members and join were given; a node does only one of them".into());

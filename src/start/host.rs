@@ -45,7 +45,8 @@ impl Builder {
     }
 
     /// Starts a host, whose root group runs `root` like [`start`](Self::start). The directory of a
-    /// node can become that of a host. Once it has another group, it cannot go back.
+    /// node can become that of a host. Once it has another group, it cannot go back. Pass `()` if the
+    /// root has nothing to remember.
     ///
     /// The host calls `start_group` for each of its replicas, on another thread: when the group is
     /// created, when it moves to this host, and after a restart. If the function fails, only that
@@ -64,7 +65,7 @@ impl Builder {
         if self.id > NodeId::HOST_MAX {
             let (id, max) = (self.id, NodeId::HOST_MAX);
             return Err(StartError::Settings(format!(
-                "a host cannot have the id {id}; choose one up to {max}"
+                "a host cannot have the id {id:#}; choose one up to {max}"
             )));
         }
         let settings = HostSettings {

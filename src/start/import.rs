@@ -15,7 +15,7 @@ use crate::database::OpenDatabase;
 use crate::error::error_from;
 
 /// Builds the first state of a group from data that you already have, of any size and in any order.
-/// The result is a backup for [`Builder::restore`](crate::Builder::restore) or
+/// The result is a backup for [`Builder::found_from_backup`](crate::Builder::found_from_backup) or
 /// [`Host::restore`](crate::Host::restore), whose active version is that of the app.
 ///
 /// The rows wait in a temporary file beside the backup. All methods block.
@@ -84,7 +84,7 @@ impl<A: App> Import<A> {
 }
 
 /// Writes the [snapshot](StateMachine::snapshot) of a state machine as a backup for
-/// [`Builder::restore`](crate::Builder::restore) or [`Host::restore`](crate::Host::restore). The
+/// [`Builder::found_from_backup`](crate::Builder::found_from_backup) or [`Host::restore`](crate::Host::restore). The
 /// group's indexes continue after the machine's applied index, which may be that of another library.
 /// This function blocks.
 ///

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::Builder;
 use super::rejoin::Knocking;
 use crate::error::{StartError, StartErrorKind as Kind, advice};
-use crate::handle::replace::{ID_STEP, current_id};
+use crate::status::ids::{ID_STEP, current_id};
 
 /// The pause between two attempts to join.
 const JOIN_PAUSE: Duration = Duration::from_millis(250);
@@ -41,8 +41,8 @@ impl Builder {
     ///
     /// A node with an empty directory first asks the other members. If the group knows it with
     /// another disk, the leader [replaces](crate::machine::Handle::replace_member) it, and the node
-    /// joins under the new id, which [`status`](crate::machine::Handle::status) shows. That needs a
-    /// majority of the other voters. If no member answers, the node founds the group as usual,
+    /// joins as the next [generation](crate::status::GivenId) of its id. A host then gets its replicas back.
+    /// That needs a majority of the other voters. If no member answers, the node founds the group as usual,
     /// unless it must [never found](Self::never_found) one. When the others return, it stops with
     /// [`WrongDisk`](crate::StopReason::WrongDisk), and its next start joins them.
     ///
@@ -58,6 +58,7 @@ impl Builder {
         // Ids of the user's own choice may look like replacements of each other.
         let is_alike = |id: u64| id.wrapping_sub(self.id).is_multiple_of(ID_STEP);
         self.rejoins
+            || self.joins_as.is_some()
             || !self.may_found
             || self.founders.iter().filter(|it| is_alike(it.0)).count() == 1
     }
@@ -113,7 +114,7 @@ impl Builder {
         disk: Disk,
         knocking: &mut Option<Knocking>,
     ) -> Result<Result<(Discovered, NodeId), StartError>, StartError> {
-        let groups = match self.survey(id).await? {
+        let mut groups = match self.survey(id).await? {
             Ok(groups) => groups,
             Err(error) => {
                 let hint = match self.backup {
@@ -128,8 +129,8 @@ impl Builder {
         };
         // A stranger may answer too, so take the most hopeful answer.
         let places =
-            groups.into_iter().map(|Found { group, .. }| (self.place_in(&group, id, disk), group));
-        let rank = |(place, group): &(Result<NodeId, StartError>, Discovered)| {
+            groups.iter().map(|Found { group, .. }| (self.place_in(group, id, disk), group));
+        let rank = |(place, group): &(Result<NodeId, StartError>, &Discovered)| {
             match place.as_ref().map_err(StartError::kind) {
                 Ok(_) if !group.joined.is_empty() => 0,
                 Err(Kind::DiskLost) if self.rejoins => 1,
@@ -140,21 +141,52 @@ impl Builder {
             }
         };
         let (place, group) = places.min_by_key(rank).expect("one has answered");
+        let group = group.clone();
+        groups.retain(|found| found.group.cluster == group.cluster);
         match place {
             Ok(id) => Ok(Ok((group, id))),
+            Err(error) if error.kind() == Kind::NotMember && self.joins_as.is_some() => {
+                self.check_cluster(&group)?;
+                // A node that cannot listen must not become a member.
+                drop(self.bind_as(id, &group.membership).await?);
+                let obstacle = self.ask_for_place(&groups, id, false).await?.err();
+                let obstacle =
+                    obstacle.unwrap_or_else(|| "wait until the members have its entry".to_owned());
+                Ok(Err(Kind::NotMember.error(format!(
+                    "the group has not added node {id:#}; {obstacle}; {}",
+                    advice::NOT_ADDED
+                ))))
+            }
             Err(error) if error.kind() == Kind::NotMember => Ok(Err(error)),
             Err(error) if error.kind() == Kind::DiskLost && self.rejoins => {
+                let lost = self.id_in(&group.membership, id);
                 if knocking.is_none() {
-                    let lost = self.id_in(&group.membership, id);
                     *knocking = Some(Knocking::begin(self, lost, &group).await?);
                 }
+                let obstacle =
+                    self.ask_for_place(&groups[..1], lost, true).await?.err().unwrap_or_default();
                 Ok(Err(Kind::DiskLost.error(format!(
-                    "the leader has not replaced this node yet; start this node again, and check that the \
-                     leader has rejoin too: {error}"
+                    "member {lost:#} has joined with another disk, {} is empty, and no leader has replaced \
+                     the member; {obstacle}; {}",
+                    self.data_dir.display(),
+                    advice::NOT_REPLACED
                 ))))
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Fails if the settings rule out the cluster id of a group.
+    fn check_cluster(&self, found: &Discovered) -> Result<(), StartError> {
+        let ClusterId(theirs) = found.cluster;
+        if !self.accepts_cluster(theirs) || self.is_lost_cluster(theirs) {
+            return Err(Kind::WrongCluster.error(format!(
+                "the group at {} has cluster id {theirs:x}, which the settings rule out; {}",
+                self.seeds(),
+                advice::WRONG_CLUSTER
+            )));
+        }
+        Ok(())
     }
 
     /// Returns the id under which a group expects this node.
@@ -163,29 +195,22 @@ impl Builder {
         let id = if disk == Disk::Empty { self.id_in(membership, id) } else { id };
         if membership.was_removed(id) {
             return Err(Kind::Removed.error(format!(
-                "node {id} was removed from cluster {cluster}, {}",
+                "node {id:#} was removed from cluster {cluster}, {}",
                 advice::REMOVED
             )));
         }
         if membership.member(id).is_none() {
             return Err(Kind::NotMember.error(format!(
-                "node {id} is not a member of cluster {cluster}, according to node {node}. Stop \
-                 that node if its group was given up. Otherwise this node can only join: with \
-                 Handle::change_membership, {}",
+                "node {id:#} is not a member of cluster {cluster}, according to node {node:#}. Stop \
+                 that node if its group was given up. Otherwise this node can only join: start all \
+                 nodes with Builder::auto_join, or, with Handle::change_membership, {}",
                 advice::NOT_MEMBER
             )));
         }
-        let ClusterId(theirs) = *cluster;
-        if !self.accepts_cluster(theirs) || self.is_lost_cluster(theirs) {
-            return Err(Kind::WrongCluster.error(format!(
-                "the group at {} has cluster id {theirs:x}, which the settings rule out; {}",
-                self.seeds(),
-                advice::WRONG_CLUSTER
-            )));
-        }
+        self.check_cluster(found)?;
         if disk == Disk::Empty && found.joined.contains(&id) {
             return Err(Kind::DiskLost.error(format!(
-                "member {id} has already joined with another disk, says node {node}, and {} is \
+                "member {id:#} has already joined with another disk, says node {node:#}, and {} is \
                  empty. Mount its volume, or stop that node if its group was given up. {}",
                 self.data_dir.display(),
                 advice::DISK_LOST

@@ -36,6 +36,35 @@ impl Builder {
         self
     }
 
+    /// Encrypts all connections, and accepts only the nodes, callers and operators that have this secret, or
+    /// one that was [derived](crate::Secret) from it. Give all members the same one. It replaces
+    /// [`tls`](Self::tls), and is introduced into a running group in the same way.
+    ///
+    /// Every holder of the members' secret can speak for any member.
+    ///
+    /// ```no_run
+    /// # async fn example(app: impl kontiki::App) -> Result<(), kontiki::Error> {
+    /// use kontiki::{Node, Secret};
+    ///
+    /// // openssl rand -hex 32 > secret
+    /// let secret = Secret::new(std::fs::read_to_string("secret")?)?;
+    /// let node = Node::builder(1)
+    ///     .members([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "10.0.0.3:7000")])
+    ///     .secret(&secret)
+    ///     .start(app)
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    #[cfg(feature = "tls")]
+    pub fn secret(mut self, secret: &kontiki_grpc::Secret) -> Self {
+        let tls = secret.member_tls();
+        self.wrong_secret = tls.as_ref().err().map(ToString::to_string);
+        self.tls = tls.ok();
+        self
+    }
+
     /// Encrypts the connections to other nodes, and accepts only nodes with a certificate of the
     /// given authority. The certificate names the node by its id, or by the host in its address.
     /// Files are read again when they change.
@@ -78,7 +107,7 @@ impl Builder {
     /// Off by default. Set it on all members.
     ///
     /// With [TLS](Self::tls), a caller needs a certificate of `kontiki cert caller`, which allows
-    /// nothing else. Without TLS, anyone who can connect may execute commands and queries.
+    /// nothing else. With a [`secret`](Self::secret), it needs the one for callers. Without either, anyone who can connect may execute commands and queries.
     ///
     /// Under load, a batch of commands then waits up to 2 ms for the callers that were just answered.
     #[must_use]
@@ -104,6 +133,9 @@ impl Builder {
 
     /// Returns the settings of all connections of the node `id`, also of those before its start.
     pub(super) fn transport(&self, id: NodeId) -> Result<kontiki_grpc::Config, StartError> {
+        if let Some(reason) = &self.wrong_secret {
+            return Err(StartError::Settings(reason.clone()));
+        }
         if let Some(address) =
             self.address.as_ref().filter(|it| !is_address(it, self.tls.is_some()))
         {

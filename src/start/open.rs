@@ -22,6 +22,7 @@ use super::{Builder, Opened};
 use crate::database::{FILE_NAME, OpenDatabase};
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 use crate::host::CallerService;
+use crate::status::GivenId;
 
 /// The log of a node, and its way into the group.
 struct Begun {
@@ -53,6 +54,7 @@ pub(super) enum Program {
 pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opened, StartError> {
     let id = node_id(builder.id)?;
     let mut config = builder.config.config(id)?;
+    builder.join_unless_founder()?;
     builder.transport(id)?;
     builder.check_for(program, config.raft.election_timeout)?;
     if builder.platform.simulated().is_none() {
@@ -115,6 +117,7 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
         network,
         has_open_admin: builder.has_open_admin,
         rejoins: builder.rejoins,
+        accepts_joins: builder.joins_as.is_some(),
         newcomer,
         callers: builder.caller_limits.map(CallerService::new),
         dir: builder.data_dir,
@@ -162,7 +165,7 @@ impl Builder {
         }
         if lacks_address {
             return Err(StartError::Settings(format!(
-                "node {id} stopped before it had received its own address from the group; start it \
+                "node {id:#} stopped before it had received its own address from the group; start it \
                  with join, or with listen"
             )));
         }
@@ -257,7 +260,9 @@ impl Builder {
         let given: BTreeMap<u64, &str> =
             self.founders.iter().map(|(id, address)| (*id, address.as_str())).collect();
         let members = newest.members().iter();
-        let members = members.map(|member| (member.id.get(), member.address.as_str())).collect();
+        let members = members
+            .map(|member| (GivenId::of(newest, member.id).id, member.address.as_str()))
+            .collect();
         if !given.is_empty() && given != members {
             tracing::info!(dir = %self.data_dir.display(), ?members, ?given,
                 "the members in the log differ from the settings, which only give addresses");

@@ -72,6 +72,7 @@ pub struct Opened {
     pub(super) network: Network,
     pub(super) has_open_admin: bool,
     pub(super) rejoins: bool,
+    pub(super) accepts_joins: bool,
     /// Set if the log is provisional.
     pub(super) newcomer: Option<Newcomer>,
     pub(super) callers: Option<Arc<CallerService>>,
@@ -199,7 +200,7 @@ impl Opened {
             on_removed,
         );
         let states = states.map_err(storage_error).map_err(self.report)?;
-        Ok(Hosting { factory, limits, placement, states })
+        Ok(Hosting { factory, limits, placement, states, rejoins: self.rejoins })
     }
 
     fn root_snapshots(&self) -> Arc<dyn SnapshotStore> {
@@ -312,6 +313,7 @@ impl Opened {
         let node = launch.start()?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
+        super::auto_join::serve(&transport, node.link(), opened.accepts_joins);
         if opened.rejoins {
             super::rejoin::watch_disks(&node, meters.clone());
         }

@@ -155,7 +155,7 @@ impl Newcomer {
 fn advice(witness: NodeId) -> String {
     format!(
         "this node has begun with an empty directory, but its group exists already, says node \
-         {witness}; start this node again, so that it joins the group; if it stops again, add the \
-         present members to its settings, or stop node {witness} if that group was given up"
+         {witness:#}; start this node again, so that it joins the group; if it stops again, add the \
+         present members to its settings, or stop node {witness:#} if that group was given up"
     )
 }

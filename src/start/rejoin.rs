@@ -20,7 +20,7 @@ use crate::engine::link::Link;
 use crate::engine::meters::Meters;
 use crate::error::{StartError, StartErrorKind as Kind};
 use crate::handle::Handle;
-use crate::handle::replace::{current_id, next_id};
+use crate::status::ids::{current_id, next_id};
 
 /// The time between two looks of a member at the disks that it has refused.
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
@@ -39,7 +39,7 @@ impl Knocking {
     ) -> Result<Self, StartError> {
         // Fail before the member is replaced if its certificate names the old id.
         next_id(node).map(|next| builder.transport(next)).transpose()?;
-        tracing::warn!(%node, "this member has lost its disk; waiting for the leader to replace it");
+        tracing::warn!(node = %node.display(), "this member has lost its disk; waiting for the leader to replace it");
         let listeners = builder.bind_as(node, &group.membership).await?;
         let incarnation = Incarnation::new(kontiki_platform::random() | 1).expect("an odd number");
         let identity = Identity { cluster: group.cluster, node, incarnation };
@@ -91,8 +91,12 @@ async fn replace_refused<R: Send + 'static>(link: Link<R>, meters: Meters) {
                 && current_id(&group, id) == id;
             if is_lost && link.fencing_token().is_some() {
                 match link.replace_member(id).await {
-                    Ok(new) => tracing::warn!(%id, %new, "replacing a member that lost its disk"),
-                    Err(error) => tracing::debug!(%id, %error, "cannot replace a member yet"),
+                    Ok(new) => {
+                        tracing::warn!(id = %id.display(), new = %new.display(), "replacing a member that lost its disk")
+                    }
+                    Err(error) => {
+                        tracing::debug!(id = %id.display(), %error, "cannot replace a member yet")
+                    }
                 }
             }
         }

@@ -52,6 +52,21 @@ async fn a_link_to_a_missing_volume_is_named() {
     }
 }
 
+#[tokio::test]
+async fn the_log_of_another_library_is_named_and_left_alone() {
+    let site = Site::new(1);
+    let file = site.path(1).join("0000000000000001.wal");
+    fs::create_dir(site.path(1)).expect("created");
+    fs::write(&file, "the entries of another library").expect("written");
+    let refused = site.founder(1).open().await.expect_err("refused").to_string();
+    assert!(
+        refused.contains("the log of another program") && !refused.contains("meta"),
+        "{refused}"
+    );
+    assert_eq!(fs::read_to_string(&file).expect("kept"), "the entries of another library");
+    site.founder(1).data_dir(site.path("own")).open().await.expect("the advice helps");
+}
+
 #[test]
 fn a_node_ends_with_its_runtime() {
     let site = Site::new(1);

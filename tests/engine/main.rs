@@ -9,6 +9,7 @@ mod crowds;
 #[cfg(unix)]
 mod directory;
 mod durable;
+mod given_ids;
 mod hosts;
 mod identity;
 mod in_memory;
@@ -24,6 +25,7 @@ mod progress;
 mod reacting;
 mod rejoin;
 mod replay;
+mod secrets;
 mod slow_links;
 mod snapshots;
 mod start;

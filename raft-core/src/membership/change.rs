@@ -125,31 +125,31 @@ pub enum ChangeError {
 impl fmt::Display for ChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::UnknownMember(id) => write!(f, "there is no member {id}"),
-            Self::DuplicateMember(id) => write!(f, "there already is a member {id}"),
+            Self::UnknownMember(id) => write!(f, "there is no member {id:#}"),
+            Self::DuplicateMember(id) => write!(f, "there already is a member {id:#}"),
             Self::RemovedMember(id) => write!(
                 f,
-                "member {id} was removed, and removed ids cannot be used again; use another id"
+                "member {id:#} was removed, and removed ids cannot be used again; use another id"
             ),
-            Self::DuplicateAddress(id) => write!(f, "member {id} already has this address"),
+            Self::DuplicateAddress(id) => write!(f, "member {id:#} already has this address"),
             Self::AddressTooLong(id) => {
-                write!(f, "the address of member {id} is longer than {ADDRESS_BYTES_MAX} bytes")
+                write!(f, "the address of member {id:#} is longer than {ADDRESS_BYTES_MAX} bytes")
             }
             Self::MetadataTooLong(id) => {
-                write!(f, "the metadata of member {id} is longer than {METADATA_BYTES_MAX} bytes")
+                write!(f, "the metadata of member {id:#} is longer than {METADATA_BYTES_MAX} bytes")
             }
             Self::TooManyMembers => write!(f, "a group has at most {MEMBERS_MAX} members"),
             Self::Contradiction(id) => {
-                write!(f, "the changes of member {id} conflict; make them one after the other")
+                write!(f, "the changes of member {id:#} conflict; make them one after the other")
             }
             Self::NoVoterLeft => f.write_str("the group would have no voter; add one first"),
             Self::NotLearner(id) => {
-                write!(f, "member {id} is not a learner, so it cannot be promoted")
+                write!(f, "member {id:#} is not a learner, so it cannot be promoted")
             }
-            Self::NotVoter(id) => write!(f, "member {id} is not a voter"),
+            Self::NotVoter(id) => write!(f, "member {id:#} is not a voter"),
             Self::LearnerLags(id) => write!(
                 f,
-                "learner {id} does not answer, or has not caught up with the leader; try again \
+                "learner {id:#} does not answer, or has not caught up with the leader; try again \
                  when it has"
             ),
             Self::InProgress => {

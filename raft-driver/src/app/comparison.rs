@@ -107,9 +107,10 @@ pub(super) enum Naming {
 
 impl Naming {
     pub(super) fn of(self, member: u64) -> String {
+        let Some(member) = NodeId::new(member) else { return "an unknown node".to_owned() };
         match self {
-            Self::Nodes => format!("node {member}"),
-            Self::Hosts => format!("host {}", member & NodeId::HOST_MAX),
+            Self::Nodes => format!("node {member:#}"),
+            Self::Hosts => format!("host {:#}", member.host()),
         }
     }
 }

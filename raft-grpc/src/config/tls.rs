@@ -5,6 +5,13 @@ use std::path::PathBuf;
 use kontiki_core::NodeId;
 use kontiki_tls::{Authority, Identity, Pem, Protocol};
 
+/// The URI in a certificate that allows commands and queries, and nothing else.
+pub const CALLER_URI: &str = "urn:kontiki:caller";
+/// The URI in a certificate that allows the admin service, and nothing else.
+pub(crate) const OPERATOR_URI: &str = "urn:kontiki:operator";
+/// The URI in a certificate that is valid for every node, at any address.
+pub(crate) const MEMBER_URI: &str = "urn:kontiki:member";
+
 /// The certificates of a node for its connections to other nodes. Files are read again when they
 /// change.
 ///

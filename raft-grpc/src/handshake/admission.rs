@@ -53,7 +53,7 @@ impl Handshaker {
         }
         admitted.map_err(|error| {
             let reason = error.to_string();
-            if self.should_log(&reason) {
+            if !matches!(error, HandshakeError::Replaced { .. }) && self.should_log(&reason) {
                 let remote = caller.and_then(Client::remote);
                 if let HandshakeError::Duplicate { from, .. } = error {
                     tracing::error!(remote, reason, "handshake rejected");
@@ -124,7 +124,7 @@ impl Handshaker {
     fn check_started(&self) -> Result<(), Status> {
         if !self.peers.knows_members() && self.seeds.is_empty() {
             let node = self.identity.node;
-            let reason = format!("node {node} does not know its members yet; the caller retries");
+            let reason = format!("node {node:#} does not know its members yet; the caller retries");
             return Err(Status::unavailable(reason));
         }
         Ok(())
@@ -231,7 +231,7 @@ impl Handshaker {
             Added::Before(peer) => Ok(peer),
             Added::New(peer) => {
                 let address = address.to_string();
-                tracing::info!(node = %from, address, "unknown member connected");
+                tracing::info!(node = %from.display(), address, "unknown member connected");
                 report(&self.events, PeerEvent::Unknown { node: from, address });
                 Ok(peer)
             }

@@ -112,7 +112,7 @@ impl Handshaker {
                     }
                 }
                 Some((_, address, Ok(None))) => {
-                    search.failures.push(format!("{address} does not know node {from}"));
+                    search.failures.push(format!("{address} does not know node {from:#}"));
                 }
                 Some((_, address, Err(failure))) => {
                     search.failures.push(format!("{address}: {}", failure.message));

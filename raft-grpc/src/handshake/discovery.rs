@@ -10,7 +10,7 @@ use http::Uri;
 use kontiki_core::{Incarnation, Index, Membership, MembershipDecodeError, NodeId};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 use super::Handshaker;
 use crate::config::{ClusterId, Config, ConfigError};
@@ -119,9 +119,36 @@ pub struct Found {
     pub group: Discovered,
     /// The [marks](mark) of the members' disks. Empty in a new group, and in earlier releases.
     pub(crate) marks: BTreeSet<(NodeId, u32)>,
+    /// The address at which the member was asked, if it was.
+    address: Uri,
 }
 
 impl Found {
+    /// Sends a request to join to the member that has given this answer.
+    ///
+    /// # Errors
+    /// Returns the obstacle. The node may still have been added.
+    pub async fn ask_to_join(
+        &self,
+        request: proto::JoinRequest,
+        config: &Config,
+    ) -> Result<(), String> {
+        let dialer = Dialer::new(config.clone()).map_err(|error| error.to_string())?;
+        let channel = dialer.call(Expected::Host, &self.address, PATIENCE).await;
+        let channel = channel.map_err(|failure| failure.message)?;
+        let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        match timeout(config.handshake_timeout * PATIENCE, client.join(request)).await {
+            Ok(Ok(response)) => response.into_inner().obstacle.map_or(Ok(()), Err),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                Err("its release of Kontiki takes no such request; upgrade it".to_owned())
+            }
+            Ok(Err(status)) => Err(Failure::from(status).message),
+            Err(_) => {
+                Err("the group has not answered in time; check that a majority runs".to_owned())
+            }
+        }
+    }
+
     /// Returns whether the group knows a member with another disk than this one.
     pub fn knows_other_disk(&self, member: NodeId, disk: Incarnation) -> bool {
         self.marks.iter().any(|(id, known)| *id == member && *known != mark(disk))
@@ -170,7 +197,7 @@ pub(super) async fn ask(
     let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     let asked = client.introduce(Request::new(proto::IntroduceRequest {}));
     match timeout(dialer.config.handshake_timeout * PATIENCE, asked).await {
-        Ok(answer) => read(answer?.into_inner()),
+        Ok(answer) => Ok(Found { address: address.clone(), ..read(answer?.into_inner())? }),
         Err(_) => Err("connected, but the request timed out".to_owned().into()),
     }
 }
@@ -193,6 +220,7 @@ pub(crate) fn read(answer: proto::Introduction) -> Result<Found, Failure> {
     Ok(Found {
         group: Discovered { cluster, node, index, membership, joined: joined.collect() },
         marks,
+        address: Uri::default(),
     })
 }
 
@@ -201,7 +229,7 @@ impl Handshaker {
         let identity = &self.identity;
         let Some((index, membership)) = self.peers.membership() else {
             let node = identity.node;
-            return Err(Status::unavailable(format!("node {node} has not joined a cluster yet")));
+            return Err(Status::unavailable(format!("node {node:#} has not joined a cluster yet")));
         };
         let joined = membership.members().iter().filter(|it| it.incarnation.is_some());
         Ok(proto::Introduction {

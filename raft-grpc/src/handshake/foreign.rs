@@ -129,7 +129,7 @@ impl Handshaker {
                 rejection.reason = Refused::Other;
                 failure.message = format!(
                     "a node that is not known to belong to this group rejects this node, which \
-                     keeps running; check which process has the address of member {}",
+                     keeps running; check which process has the address of member {:#}",
                     peer.id
                 );
             }

@@ -151,6 +151,11 @@ impl Client {
         self.certificate.as_deref().is_some_and(Tls::is_of_caller)
     }
 
+    /// Returns whether the certificate allows nothing but the admin service.
+    pub(crate) fn may_only_operate(&self) -> bool {
+        self.certificate.as_deref().is_some_and(Tls::is_of_operator)
+    }
+
     /// Lifts the limits, unless `max` other connections have this role.
     pub(crate) fn accept_as(&self, role: Role, max: usize) -> bool {
         let mut waiting = self.connections.lock();

@@ -1,13 +1,14 @@
 //! TLS between nodes: which certificate is accepted from which node.
 //!
-//! A certificate names a node in one of two ways:
+//! A certificate names a node in one of three ways:
 //!
 //! | it contains | it is valid for |
 //! |---|---|
 //! | the URI `urn:kontiki:node:ID` ([`node_uri`]) | the node with this id, at any address |
 //! | only DNS names and IP addresses, as for etcd | the node whose address has one of these hosts |
+//! | [`MEMBER_URI`], as those from a [secret](crate::Secret) do | every node |
 //!
-//! A certificate with [`CALLER_URI`] is valid for no node.
+//! A certificate with [`CALLER_URI`] or [`OPERATOR_URI`] is valid for no node.
 //!
 //! Both sides check it. A node that connects knows which node it wants. A node that accepts a
 //! connection compares the certificate with the sender of the handshake, and with the address at
@@ -20,19 +21,17 @@ use kontiki_core::NodeId;
 use kontiki_platform::Socket;
 pub(crate) use kontiki_tls::PeerCertificate;
 use kontiki_tls::rustls::pki_types::CertificateDer;
-use kontiki_tls::rustls::{Error, InvalidMessage};
+use kontiki_tls::rustls::{CertificateError, Error, InvalidMessage};
 use kontiki_tls::{Acceptor, ClientTls, Connector, Expiry, RevocationCheck, ServerTls, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Expected;
 use super::stream::Stream;
+use crate::config::tls::{CALLER_URI, MEMBER_URI, OPERATOR_URI};
 use crate::config::{AllowedNames, PeerTls};
 use crate::protocol::refusal::HandshakeError;
 
 const NODE_URI: &str = "urn:kontiki:node:";
-
-/// The URI in a certificate that allows commands and queries, and nothing else.
-pub const CALLER_URI: &str = "urn:kontiki:caller";
 
 /// Returns the certificates that the caller has presented to another server.
 pub(crate) type ReadCertificates =
@@ -125,7 +124,11 @@ impl Tls {
     }
 
     pub(crate) fn is_of_caller(certificate: &PeerCertificate) -> bool {
-        certificate.uris().iter().any(|uri| uri == CALLER_URI)
+        has_uri(certificate, CALLER_URI)
+    }
+
+    pub(crate) fn is_of_operator(certificate: &PeerCertificate) -> bool {
+        has_uri(certificate, OPERATOR_URI)
     }
 
     /// Returns whether callers need a certificate.
@@ -147,6 +150,10 @@ impl Tls {
                 _ if Self::is_of_caller(certificate) => {
                     Err(format!("the server's certificate is for {CALLER_URI}, not for a node"))
                 }
+                _ if Self::is_of_operator(certificate) => {
+                    Err(format!("the server's certificate is for {OPERATOR_URI}, not for a node"))
+                }
+                _ if has_uri(certificate, MEMBER_URI) => Ok(()),
                 Expected::AnyNode if !named.is_empty() => Ok(()),
                 Expected::Node(node) if named.contains(&node_uri(node)) => Ok(()),
                 Expected::Node(node) if !named.is_empty() => Err(format!(
@@ -160,12 +167,16 @@ impl Tls {
         };
         let connected = self.connector.connect_if(host, stream, check).await.map_err(|error| {
             let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
-            match cause {
+            let reason = match cause {
                 Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-                    io::Error::other("the server does not use TLS; use http in its peer address")
+                    "the server does not use TLS; give it TLS too, or use http in its peer address".to_owned()
                 }
-                _ => error,
-            }
+                Some(Error::InvalidCertificate(CertificateError::BadSignature)) => {
+                    format!("{error}; the server has another secret, or another authority of the same name")
+                }
+                _ => return error,
+            };
+            io::Error::new(io::ErrorKind::InvalidData, reason)
         })?;
         let certificate = PeerCertificate::of(connected.get_ref().1);
         let revocation = certificate.map(|it| self.connector.revocation_check(it));
@@ -210,7 +221,7 @@ impl Tls {
     /// Returns whether the certificate of a caller names a host only, and has to be compared with
     /// the caller's address.
     pub(crate) fn must_name_host(&self, certificate: &PeerCertificate) -> bool {
-        self.check_caller_host && nodes(certificate).is_empty()
+        self.check_caller_host && nodes(certificate).is_empty() && !has_uri(certificate, MEMBER_URI)
     }
 }
 
@@ -228,7 +239,7 @@ fn check_own(certificate: &PeerCertificate, node: Option<NodeId>) -> Result<(), 
     match named.is_empty() || named.contains(&node_uri(node)) {
         true => Ok(()),
         false => Err(format!(
-            "it is for {}, but the id of this node is {node}; issue one for this id, for example \
+            "it is for {}, but the id of this node is {node:#}; issue one for this id, for example \
              with kontiki cert node --id {node}",
             named.join(", ")
         )),
@@ -240,4 +251,8 @@ fn nodes(certificate: &PeerCertificate) -> Vec<String> {
     let mut uris = certificate.uris();
     uris.retain(|uri| uri.starts_with(NODE_URI));
     uris
+}
+
+fn has_uri(certificate: &PeerCertificate, uri: &str) -> bool {
+    certificate.uris().iter().any(|named| named == uri)
 }

@@ -87,6 +87,8 @@ struct LaneState {
     connected: Option<Uri>,
     connects: u64,
     last_error: Option<String>,
+    /// True if the last error was a [mismatch](Failure::is_mismatch).
+    is_mismatch: bool,
 }
 
 impl Peer {
@@ -211,9 +213,18 @@ impl Peer {
     /// Returns the number and the address of the open control stream, or the reason why there is
     /// none.
     pub(crate) fn control_stream(&self) -> Result<(u64, Uri), String> {
-        let LaneState { connected, connects, last_error } = &self.lock().lanes.control;
+        let LaneState { connected, connects, last_error, .. } = &self.lock().lanes.control;
         let reason = || last_error.clone().unwrap_or_else(|| "not connected yet".to_owned());
         Ok((*connects, connected.clone().ok_or_else(reason)?))
+    }
+
+    /// Describes the last failure if the peer runs, but its settings do not fit those of this node.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let LaneState { last_error, is_mismatch, .. } = &self.lock().lanes.control;
+        last_error
+            .as_ref()
+            .filter(|_| *is_mismatch)
+            .map(|error| format!("node {:#}: {error}", self.id))
     }
 
     /// Returns the watchdog of a connection other than the control lane's.
@@ -291,11 +302,11 @@ impl Peer {
         it.connects += 1;
         state.reached_at = Some(address.clone());
         state.is_gone = false;
-        tracing::debug!(peer = %self.id, ?lane, "stream open");
+        tracing::debug!(peer = %self.id.display(), ?lane, "stream open");
         if state.is_connected() {
             state.log_limiter.clear();
             state.refused_us = None;
-            tracing::info!(peer = %self.id, %address, "connected");
+            tracing::info!(peer = %self.id.display(), %address, "connected");
         }
     }
 
@@ -310,13 +321,14 @@ impl Peer {
         self.queues.of(lane).close();
         let mut state = self.lock();
         let was_connected = state.is_connected();
-        let refused = failure.refused();
-        let Failure { message: error, is_unused, .. } = failure;
+        let is_replaced = failure.refused() == Some(Refused::Replaced);
+        let refused = failure.refused().filter(|_| !is_replaced);
+        let Failure { message: error, is_unused, is_mismatch, .. } = failure;
         if state.reached_at.as_ref() == Some(address) && is_unused && !state.is_gone {
             state.is_gone = report(events, PeerEvent::Gone { peer: self.id });
         }
-        if state.log_limiter.should_log(&error, Instant::now()) {
-            let peer = self.id;
+        if !is_replaced && state.log_limiter.should_log(&error, Instant::now()) {
+            let peer = self.id.display();
             match was_connected {
                 true => tracing::warn!(%peer, %address, ?lane, error, "connection lost"),
                 false => tracing::warn!(%peer, %address, ?lane, error, "cannot connect"),
@@ -334,6 +346,7 @@ impl Peer {
         }
         let it = state.lanes.of_mut(lane);
         (it.connected, it.last_error) = (None, Some(error));
+        it.is_mismatch = is_mismatch;
     }
 
     pub(crate) fn stats(&self) -> PeerStats {

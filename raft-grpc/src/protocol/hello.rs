@@ -127,6 +127,10 @@ impl Hello {
             let (theirs, ours) = (self.from.cluster, ours.cluster);
             return Err(HandshakeError::Cluster { from, theirs, node, ours });
         }
+        // The id of a replacement differs from the old one only above the 32nd bit.
+        if self.to != node && self.to.get() as u32 == node.get() as u32 {
+            return Err(HandshakeError::Replaced { wanted: self.to, node });
+        }
         if self.to != node {
             return Err(HandshakeError::Destination { from, wanted: self.to, node });
         }

@@ -39,6 +39,8 @@ pub enum Refused {
     NotMember,
     /// The peer's port is shared with other services, and its node does not run.
     Stopped,
+    /// The peer has lost its disk, and the member that it was still has its address. That ends by itself.
+    Replaced,
 }
 
 /// A rejection as the caller receives it.
@@ -56,84 +58,88 @@ pub(crate) enum HandshakeError {
     #[error("no handshake of a Kontiki node ({0}); check that this is a peer address")]
     InvalidHello(&'static str),
     #[error(
-        "the other side uses version {theirs} of the peer protocol, node {node} uses version \
+        "the other side uses version {theirs} of the peer protocol, node {node:#} uses version \
          {VERSION}; run releases with the same version"
     )]
     Version { theirs: u32, node: NodeId },
     #[error(
-        "node {from} belongs to cluster {theirs}, node {node} to cluster {ours}; one of them has \
+        "node {from:#} belongs to cluster {theirs}, node {node:#} to cluster {ours}; one of them has \
          the peer address or the data directory of another cluster, or began with another backup"
     )]
     Cluster { from: NodeId, theirs: ClusterId, node: NodeId, ours: ClusterId },
     #[error(
-        "node {from} connects to node {wanted}, but reached node {node}; correct the peer \
-         address of node {wanted} at node {from}"
+        "node {from:#} connects to node {wanted:#}, but reached node {node:#}; correct the peer \
+         address of node {wanted:#} at node {from:#}"
     )]
     Destination { from: NodeId, wanted: NodeId, node: NodeId },
     #[error(
-        "node {found} answers at the address of node {expected}; correct the peer \
-         address of node {expected} at node {node}"
+        "node {node:#} answers instead of node {wanted:#}, as is usual while a lost disk is replaced"
+    )]
+    Replaced { wanted: NodeId, node: NodeId },
+    #[error(
+        "node {found:#} answers at the address of node {expected:#}; correct the peer \
+         address of node {expected:#} at node {node:#}"
     )]
     Sender { found: NodeId, expected: NodeId, node: NodeId },
     #[error(
-        "node {from} was removed from the cluster, says node {node}; stop it; to add it again, \
+        "node {from:#} was removed from the cluster, says node {node:#}; stop it; to add it again, \
          give it a new id and a new data directory"
     )]
     Removed { from: NodeId, node: NodeId },
     #[error(
-        "node {from} is not a member known to node {node}, and no other member confirms it \
+        "node {from:#} is not a member known to node {node:#}, and no other member confirms it \
          ({reason}); add it to the cluster first, or correct its id"
     )]
     Unknown { from: NodeId, node: NodeId, reason: String },
     #[error(
-        "node {node} cannot confirm the handshake of node {from}: {reason}; make sure that node \
-         {from} is reachable at its peer address in the membership, or correct that address"
+        "node {node:#} cannot confirm the handshake of node {from:#}: {reason}; make sure that node \
+         {from:#} is reachable at its peer address in the membership, or correct that address"
     )]
     Unconfirmed { from: NodeId, node: NodeId, reason: String },
     #[error(
-        "the caller is not node {from}, says node {node}: node {from} has not sent this handshake; \
+        "the caller is not node {from:#}, says node {node:#}: node {from:#} has not sent this handshake; \
          give the caller its own id and data directory"
     )]
     Denied { from: NodeId, node: NodeId },
     #[error(
-        "node {from} is not a member known to node {node}, which has reached its limit of {max} \
+        "node {from:#} is not a member known to node {node:#}, which has reached its limit of {max} \
          such nodes; retry later"
     )]
     TooManyUnknown { from: NodeId, node: NodeId, max: usize },
     #[error(
-        "node {from} has another data directory than before, says node {node}: incarnation \
-         {theirs} instead of {known}; its data was lost or it runs twice: replace it with a new \
-         member: call Handle::replace_member, or start all nodes with Builder::rejoin"
+        "node {from:#} has another data directory than before, says node {node:#}: incarnation \
+         {theirs} instead of {known}; its data was lost or it runs twice: a new member must \
+         replace it, which Builder::rejoin arranges; without that, call Handle::replace_member"
     )]
     Incarnation { from: NodeId, known: Incarnation, theirs: Incarnation, node: NodeId },
     #[error(
-        "another process of node {from} with the same data directory is running, says node {node}; \
+        "another process of node {from:#} with the same data directory is running, says node {node:#}; \
          stop one of them, and delete its copy of the data"
     )]
     Duplicate { from: NodeId, node: NodeId },
     #[error(
-        "node {from} and node {node} belong to different groups, which were founded apart and have \
+        "node {from:#} and node {node:#} belong to different groups, which were founded apart and have \
          different data; find out which group is yours, then stop the nodes of the other one, or \
          correct their addresses"
     )]
     Foreign { from: NodeId, node: NodeId },
     #[error(
-        "node {from} cannot found a group with node {node}, which belongs to one already; stop node \
-         {node} if its group was given up; otherwise add this node to that group \
+        "node {from:#} cannot found a group with node {node:#}, which belongs to one already; stop node \
+         {node:#} if its group was given up; otherwise add this node to that group \
          (Handle::change_membership), and let it join with an empty directory"
     )]
     NotMember { from: NodeId, node: NodeId },
     #[error("the server runs, but its node does not")]
     Stopped,
     #[error(
-        "the caller's certificate is for {named}, not for node {from}, says node {node}; start \
+        "the caller's certificate is for {named}, not for node {from:#}, says node {node:#}; start \
          each node with its own certificate"
     )]
     #[cfg(feature = "tls")]
     Certificate { from: NodeId, named: String, node: NodeId },
     #[error(
-        "the caller's certificate names neither node {from} nor the host of its peer addresses \
-         ({addresses}), says node {node}; issue one that does"
+        "the caller's certificate names neither node {from:#} nor the host of its peer addresses \
+         ({addresses}), says node {node:#}; issue one that does"
     )]
     CertificateHost { from: NodeId, node: NodeId, addresses: String },
 }
@@ -148,6 +154,7 @@ impl From<&HandshakeError> for Refused {
             HandshakeError::Foreign { .. } => Self::Stranger,
             HandshakeError::NotMember { .. } => Self::NotMember,
             HandshakeError::Stopped => Self::Stopped,
+            HandshakeError::Replaced { .. } => Self::Replaced,
             _ => Self::Other, // A program cannot resolve these.
         }
     }
@@ -164,6 +171,7 @@ impl HandshakeError {
             Refused::Stranger => (Reason::Stranger, 0),
             Refused::NotMember => (Reason::NotMember, 0),
             Refused::Stopped => (Reason::Stopped, 0),
+            Refused::Replaced => (Reason::Replaced, 0),
             Refused::Other => (Reason::Unspecified, 0),
         };
         let wire = proto::Refused { reason: reason.into(), known, is_named_disk };
@@ -189,6 +197,7 @@ impl Rejection {
             Reason::Stranger => Refused::Stranger,
             Reason::NotMember => Refused::NotMember,
             Reason::Stopped => Refused::Stopped,
+            Reason::Replaced => Refused::Replaced,
             Reason::Unspecified => Refused::Other,
         };
         Some(Self { reason, is_named_disk: wire.is_named_disk })
@@ -211,6 +220,7 @@ mod tests {
             HandshakeError::Duplicate { from, node },
             HandshakeError::Foreign { from, node },
             HandshakeError::NotMember { from, node },
+            HandshakeError::Replaced { wanted: from, node },
             HandshakeError::Stopped,
             HandshakeError::Denied { from, node },
         ] {

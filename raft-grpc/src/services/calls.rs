@@ -79,7 +79,7 @@ impl Calls {
         question: Bytes,
     ) -> Result<Bytes, QuestionError> {
         let Some(peer) = self.handshaker.peers.get(to) else {
-            return Err(QuestionError::Failed(format!("node {to} is not a peer")));
+            return Err(QuestionError::Failed(format!("node {to:#} is not a peer")));
         };
         match self.connection_to(&peer, lane).await? {
             CallConnection::Stream(stream, free_bytes) => {

@@ -1,15 +1,72 @@
 //! The service for nodes that want to join, and for confirming handshakes. It needs no handshake itself.
 
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
 
+use kontiki_core::NodeId;
+use kontiki_platform::Boxed;
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use crate::handshake::Handshaker;
-use crate::protocol::proto::{self, discovery_server::Discovery};
+use crate::net::address;
+use crate::net::incoming::Client;
+use crate::net::tls::Tls;
+use crate::protocol::proto::{self, JoinRequest, discovery_server::Discovery};
 
-#[derive(Debug)]
+/// The most requests to join that wait for the group at a time.
+const JOINS_MAX: usize = 8;
+
+/// Decides on the request of a node to join. The error is the obstacle, with advice.
+pub type JoinFn = dyn Fn(NodeId, JoinRequest) -> Boxed<'static, Result<(), String>> + Send + Sync;
+
 pub(crate) struct DiscoveryService {
-    pub(crate) handshaker: Arc<Handshaker>,
+    handshaker: Arc<Handshaker>,
+    /// Set when the node has started.
+    pub(crate) on_join: OnceLock<Box<JoinFn>>,
+    joins: Semaphore,
+}
+
+impl DiscoveryService {
+    pub(crate) fn new(handshaker: Arc<Handshaker>) -> Self {
+        Self { handshaker, on_join: OnceLock::new(), joins: Semaphore::new(JOINS_MAX) }
+    }
+
+    /// Returns the id of the node if it could connect as a member afterwards.
+    fn check_join(&self, request: &Request<JoinRequest>) -> Result<NodeId, Status> {
+        let Handshaker { identity, dialer, .. } = &*self.handshaker;
+        let JoinRequest { cluster, node, address, .. } = request.get_ref();
+        let node = NodeId::new(*node).filter(|_| *cluster == identity.cluster.0);
+        let node =
+            node.ok_or_else(|| Status::invalid_argument("the node or the cluster is wrong"))?;
+        let addresses = dialer.parse(address).map_err(|reason| {
+            Status::invalid_argument(format!(
+                "invalid address {address:?}: {reason}; write it as host:port"
+            ))
+        })?;
+        let Some(tls) = dialer.tls.as_ref().filter(|tls| tls.has_authority()) else {
+            return Ok(node);
+        };
+        let certificate = Client::of(request).and_then(|caller| caller.certificate.as_deref());
+        let certificate = certificate.ok_or_else(|| {
+            Status::permission_denied("a node needs a certificate to join; use an https address")
+        })?;
+        Tls::check_node(certificate, node, identity.node)
+            .map_err(|error| error.into_status(None))?;
+        let is_named = |address| certificate.check_host(address::host(address)).is_ok();
+        if tls.must_name_host(certificate) && !addresses.iter().any(is_named) {
+            return Err(Status::permission_denied(format!(
+                "the certificate names neither node {node:#} nor the host of {address}; issue one that does"
+            )));
+        }
+        Ok(node)
+    }
+}
+
+impl fmt::Debug for DiscoveryService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DiscoveryService").finish_non_exhaustive()
+    }
 }
 
 #[tonic::async_trait]
@@ -28,5 +85,19 @@ impl Discovery for DiscoveryService {
         self.handshaker.check_open()?;
         let answer = self.handshaker.answer_confirm(request.get_ref());
         Ok(Response::new(proto::ConfirmResponse { answer }))
+    }
+
+    async fn join(
+        &self,
+        request: Request<JoinRequest>,
+    ) -> Result<Response<proto::JoinResponse>, Status> {
+        let on_join =
+            self.on_join.get().ok_or_else(|| Status::unavailable("the member is starting"))?;
+        let node = self.check_join(&request)?;
+        let _permit = self.joins.try_acquire().map_err(|_| {
+            Status::resource_exhausted(format!("{JOINS_MAX} other nodes are joining; retry later"))
+        })?;
+        let obstacle = on_join(node, request.into_inner()).await.err();
+        Ok(Response::new(proto::JoinResponse { obstacle }))
     }
 }

@@ -139,6 +139,10 @@ impl Cluster {
 
     async fn try_address(self: Arc<Self>, address: Uri) -> Uri {
         if let Err(obstacle) = self.run_stream(&address).await {
+            let (Obstacle::Unreachable(error) | Obstacle::Refused(error)) = &obstacle;
+            if !self.state().obstacles.contains_key(&address.to_string()) {
+                tracing::warn!(%address, error, "the caller cannot reach a member");
+            }
             self.state().obstacles.insert(address.to_string(), obstacle);
         }
         sleep(self.dialer.config.backoff_max).await;

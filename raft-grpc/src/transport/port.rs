@@ -41,7 +41,8 @@ impl PeerPort {
     ///
     /// The server must ask clients for a certificate, and present one that is valid for its node. The
     /// node checks the certificate of each request against its own authority. A revocation therefore
-    /// refuses new streams, but ends no open one.
+    /// refuses new streams, but ends no open one. With a secret, take the certificates from
+    /// [`Secret::member_tls`](crate::Secret::member_tls).
     #[cfg(feature = "tls")]
     pub fn with_tls(certificates: ReadCertificates) -> Self {
         Self { read_certificates: Some(certificates), ..Self::default() }

@@ -25,6 +25,10 @@ use crate::services::snapshots::Snapshots;
 
 /// The size limit of a request to the discovery service, and of a tick. Neither needs a handshake.
 const OPEN_REQUEST_BYTES_MAX: usize = 1 << 10;
+/// The size limit of a request to join, which has an address and metadata.
+const JOIN_BYTES_MAX: usize = 8 << 10;
+/// The beginning of the names of all services.
+const PACKAGE: &str = "kontiki.raft.v1.";
 
 /// The services of one node.
 #[derive(Debug)]
@@ -35,6 +39,7 @@ pub(crate) struct Routes {
     pub(super) snapshots: Arc<Snapshots>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) admin: Arc<AdminService>,
+    pub(crate) discovery: Arc<DiscoveryService>,
 }
 
 impl Routes {
@@ -60,6 +65,7 @@ impl Routes {
             snapshots,
             calls: Arc::new(Calls::new(Arc::clone(handshaker))),
             admin: Arc::new(admin),
+            discovery: Arc::new(DiscoveryService::new(Arc::clone(handshaker))),
         }
     }
 
@@ -69,6 +75,7 @@ impl Routes {
         mut request: Request<Body>,
     ) -> BoxFuture<Response<Body>, Infallible> {
         let may_only_call = client.may_only_call();
+        let may_only_operate = client.may_only_operate();
         request.extensions_mut().insert(client);
         let bytes_max = self.handshaker.config().message_bytes_max;
         match request.uri().path().trim_start_matches('/').split_once('/').unwrap_or_default() {
@@ -84,14 +91,23 @@ impl Routes {
                 let reason = "the certificate of a caller allows only commands and queries";
                 Box::pin(ready(Ok(Status::permission_denied(reason).into_http())))
             }
-            (discovery_server::SERVICE_NAME, _) => {
-                DiscoveryServer::new(DiscoveryService { handshaker: Arc::clone(&self.handshaker) })
-                    .max_decoding_message_size(OPEN_REQUEST_BYTES_MAX)
-                    .call(request)
-            }
             (operator_server::SERVICE_NAME, _) => OperatorServer::from_arc(Arc::clone(&self.admin))
                 .max_decoding_message_size(admin::REQUEST_BYTES_MAX)
                 .call(request),
+            // The command line first tries the services of the store, which must stay unimplemented.
+            (service, _) if may_only_operate && service.starts_with(PACKAGE) => {
+                let reason = "the certificate of an operator allows only the admin service";
+                Box::pin(ready(Ok(Status::permission_denied(reason).into_http())))
+            }
+            (discovery_server::SERVICE_NAME, method) => {
+                DiscoveryServer::from_arc(Arc::clone(&self.discovery))
+                    .max_decoding_message_size(if method == "Join" {
+                        JOIN_BYTES_MAX
+                    } else {
+                        OPEN_REQUEST_BYTES_MAX
+                    })
+                    .call(request)
+            }
             (questions_server::SERVICE_NAME, _) => {
                 QuestionsServer::from_arc(Arc::clone(&self.calls))
                     .max_decoding_message_size(bytes_max)

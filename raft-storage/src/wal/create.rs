@@ -6,6 +6,7 @@
 //!
 //! A log is deleted in one step, by a marker file. The next creation removes its files, and the marker last.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,9 +17,9 @@ use crate::disk::{
     sync_dir,
 };
 use crate::error::{CreateError, OpenError};
-use crate::files::meta::{Copies, Meta, NAMES, Records, SyncMark};
+use crate::files::meta::{Copies, Copy, Meta, NAMES, Records, SyncMark};
 use crate::files::preallocate::Preallocator;
-use crate::files::segment::{CHUNK_BYTES, Header, NEXT_NAME, header_bytes, publish};
+use crate::files::segment::{CHUNK_BYTES, Header, MAGIC, NEXT_NAME, header_bytes, publish};
 use crate::files::store::{Store, lock_dir};
 use crate::format::sector::{SECTOR_BYTES, is_zero};
 use crate::format::state::State;
@@ -51,6 +52,11 @@ impl Wal {
         }
         if copies.newest().is_some() || copies.newer(dir).is_some() {
             return Ok(true);
+        }
+        let has_own_files =
+            copies.0.iter().any(|copy| *copy != Copy::Missing) || holds_catalog(&names);
+        if !has_own_files {
+            check_not_foreign(disk, dir, &names)?;
         }
         holds_batches(disk, dir)
     }
@@ -177,6 +183,26 @@ impl<'a> EmptyDir<'a> {
         let recovered = Recovered::of(&wal, Vec::new());
         Ok((wal, recovered))
     }
+}
+
+/// Fails if the directory has files that are named like segments, but none begins like one.
+fn check_not_foreign(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<(), DiskError> {
+    let mut foreign = None;
+    for path in names.iter().filter(|name| name.ends_with(".wal")).map(|name| dir.join(name)) {
+        let failed = |error| DiskError::new("read", &path, 0, error);
+        let mut first = [0; SECTOR_BYTES];
+        read_stored(&*disk.open(&path, Access::Read).map_err(failed)?, &mut first, 0)
+            .map_err(failed)?;
+        if first.starts_with(&MAGIC) {
+            return Ok(());
+        }
+        if !is_zero(&first) {
+            foreign = Some(path);
+        }
+    }
+    let reason = "it is the log of another program, which Kontiki cannot read; import that data as a \
+                  backup, and give this node a directory of its own";
+    foreign.map_or(Ok(()), |path| Err(DiskError::new("use", path, 0, io::Error::other(reason))))
 }
 
 /// Returns whether any segment contains batches. A node with such a log may have voted.

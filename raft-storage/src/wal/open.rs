@@ -93,7 +93,9 @@ impl Wal {
             identity = %recovered.identity,
             last = ?recovered.log.last(),
             snapshot = ?recovered.snapshot,
-            hard_state = ?recovered.hard_state,
+            term = %recovered.hard_state.term,
+            vote = recovered.hard_state.vote.map(|node| tracing::field::display(node.display())),
+            commit = %recovered.hard_state.commit,
             repair_target = ?recovered.repair_target,
             segments,
             "opened the log"

@@ -96,11 +96,13 @@ impl Service {
             self.link.send(Request::ReleaseEntries).await;
             match fetched {
                 Ok(()) => {
-                    tracing::warn!(%peer, "replaced the state of this node by that of a peer");
+                    tracing::warn!(peer = %peer.display(), "replaced the state of this node by that of a peer");
                     self.publish().await;
                     return true;
                 }
-                Err(reason) => tracing::debug!(%peer, %reason, "cannot fetch the state"),
+                Err(reason) => {
+                    tracing::debug!(peer = %peer.display(), %reason, "cannot fetch the state")
+                }
             }
         }
         false

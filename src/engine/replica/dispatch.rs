@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{LogReader, Membership, NodeId, RoleChange};
+use kontiki_core::{LogReader, RoleChange};
 use kontiki_driver::{Load, MembershipUpdate};
 
 use super::Replica;
@@ -23,7 +23,7 @@ impl<R: Send + 'static> Replica<R> {
         for members in work.members.drain(..) {
             match members {
                 MembershipUpdate::InForce(index, membership) => {
-                    tracing::info!(%index, members = %describe(&membership, process_of), "membership changed");
+                    tracing::info!(%index, members = %format_args!("{membership:#}"), "membership changed");
                     self.transport.on_membership_changed(&membership);
                 }
                 MembershipUpdate::Committed(index, membership) => {
@@ -32,7 +32,7 @@ impl<R: Send + 'static> Replica<R> {
             }
         }
         for regression in work.regressions.drain(..) {
-            tracing::error!(peer = %process_of(regression.peer), acknowledged = %regression.acknowledged,
+            tracing::error!(peer = %process_of(regression.peer).display(), acknowledged = %regression.acknowledged,
                 holds = %regression.holds, "a peer has lost entries that it acknowledged");
         }
         for change in work.role_changes.drain(..) {
@@ -74,16 +74,8 @@ impl<R: Send + 'static> Replica<R> {
     }
 }
 
-/// Lists the members by the ids of their processes.
-fn describe(membership: &Membership, process_of: fn(NodeId) -> NodeId) -> String {
-    let ids = membership.members().iter().map(|member| member.id);
-    ids.fold(membership.to_string(), |text, id| {
-        text.replace(&id.to_string(), &process_of(id).to_string())
-    })
-}
-
 fn log_role(change: &RoleChange) {
-    let leader = change.leader.map(|leader| leader.to_string());
+    let leader = change.leader.map(|leader| leader.display().to_string());
     tracing::info!(term = %change.term, role = ?change.role,
         leader = leader.as_deref().unwrap_or("none"), last = ?change.last, "role changed");
 }

@@ -13,6 +13,8 @@ pub(crate) mod advice {
     pub(crate) const UNREACHABLE: &str = "pass the addresses of running members";
     pub(crate) const WRONG_CLUSTER: &str = "correct the addresses or the cluster id";
     pub(crate) const NOT_MEMBER: &str = "add it first";
+    pub(crate) const NOT_ADDED: &str = "then let this node ask again";
+    pub(crate) const NOT_REPLACED: &str = "then start this node again with its empty directory";
     pub(crate) const REMOVED: &str = "and removed ids cannot be used again; add this node with \
         another id and an empty directory";
     pub(crate) const DISK_LOST: &str = "If its vote and its log are lost, replace it with a new \
@@ -29,10 +31,13 @@ const ENDINGS: &[(&str, StartErrorKind)] = {
         (advice::UNREACHABLE, Kind::Unreachable),
         (advice::WRONG_CLUSTER, Kind::WrongCluster),
         (advice::NOT_MEMBER, Kind::NotMember),
+        (advice::NOT_ADDED, Kind::NotMember),
+        (advice::NOT_REPLACED, Kind::DiskLost),
         (advice::REMOVED, Kind::Removed),
         (advice::DISK_LOST, Kind::DiskLost),
         ("stop it, or use a different directory", Kind::Locked),
         ("with the ids stored in the directory", Kind::WrongOwner),
+        ("give this node a directory of its own", Kind::WrongOwner),
         ("use the newer version that wrote it", Kind::NewerFormat),
         ("add it anew with an empty directory", Kind::VoteLost),
         ("a new one that has an empty directory", Kind::VoteLost),

@@ -4,12 +4,14 @@ use kontiki_grpc::{LaneStats, PeerStats};
 use kontiki_storage::WriteCounts;
 use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 
-use super::family::{counted, counter, distribution, family, gauge, gauged, pair};
-use super::flag;
+use super::family::{counted, counter, distribution, family, gauge, gauged};
+use super::{flag, peer_labels};
 use crate::engine::meters::Meters;
+use crate::status::Status;
 
-pub(super) fn families(meters: &Meters) -> Vec<MetricFamily> {
-    let mut families: Vec<_> = log(&meters.log()).into_iter().chain(peers(meters)).collect();
+pub(super) fn families(meters: &Meters, status: &Status) -> Vec<MetricFamily> {
+    let mut families: Vec<_> =
+        log(&meters.log()).into_iter().chain(peers(meters, status)).collect();
     if let Some(transport) = meters.transport.upgrade() {
         families.push(gauge(
             "kontiki_conflicts",
@@ -39,11 +41,11 @@ fn log(counts: &WriteCounts) -> [MetricFamily; 2] {
     ]
 }
 
-fn peers(meters: &Meters) -> [MetricFamily; 5] {
+fn peers(meters: &Meters, status: &Status) -> [MetricFamily; 5] {
     let mut peers = meters.peers();
     peers.retain(|_, stats| !stats.guest);
     let each = |metric: &dyn Fn(&PeerStats, Vec<LabelPair>) -> Metric| {
-        peers.iter().map(|(id, stats)| metric(stats, vec![pair("peer", &id.to_string())])).collect()
+        peers.iter().map(|(id, stats)| metric(stats, peer_labels(status, *id))).collect()
     };
     let both_lanes = |name, help, count: fn(&LaneStats) -> u64| {
         let sum = |stats: &PeerStats| count(&stats.control) + count(&stats.bulk);

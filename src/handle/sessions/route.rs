@@ -137,7 +137,12 @@ impl Route for Link<Answer> {
     }
 
     fn error_of(&self, failure: Unanswered) -> ExecuteError {
-        self.explain(failure.into_error(|| self.delay()))
+        let error = self.explain(failure.into_error(|| self.delay()));
+        let refusals = self.metrics.refusals();
+        if error == NotExecuted::Unavailable.into() && !refusals.is_empty() {
+            return NotExecuted::Unreachable(refusals.join("; ")).into();
+        }
+        error
     }
 }
 

@@ -25,7 +25,7 @@ use crate::host::replicas::factory::Trial;
 /// Backups and disasters.
 impl<R: App> Host<R> {
     /// Writes one backup of the root and of all other groups, on whichever hosts they are.
-    /// [`Builder::restore`](crate::Builder::restore) founds a new cluster from the file.
+    /// [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds a new cluster from the file.
     ///
     /// The backup has every command that was acknowledged before this call. If it has a command, it also
     /// has all that had returned before that one was called, in any group.
@@ -61,9 +61,10 @@ impl<R: App> Host<R> {
     ) -> Result<(), HostError> {
         let local = &self.service.local;
         let path = backup.as_ref().to_owned();
+        let hosts = hosts.into_iter().map(|host| local.cluster.present_id(host));
         let founding = founding(group, hosts, kind)?;
         if !founding.founders().contains(&local.cluster.this_host) {
-            return Err(HostError::NotAmongHosts { group, host: local.cluster.this_host.get() });
+            return Err(HostError::NotAmongHosts { group, host: self.root.status().given.id });
         }
         let (file, term) = self
             .blocking(group, move || {
@@ -153,7 +154,7 @@ impl<R: App> Host<R> {
         let replica = ReplicaId { group, member: status.id };
         let files = Arc::clone(&self.service.local.files);
         let path = path.as_ref().to_owned();
-        let host = self.id().get();
+        let host = status.given.id;
         let membership = Arc::clone(&status.members.membership);
         let replayed = self.blocking(group, move || {
             let machine = Runner::new(app)?;

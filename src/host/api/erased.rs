@@ -15,14 +15,16 @@ use crate::error::StopReason;
 use crate::handle::Handle;
 use crate::host::error::HostError;
 use crate::host::groups::creating::{self, ChosenBy, founding};
+use crate::host::groups::locating::{self, GroupLocation};
 use crate::host::groups::status::Counts;
 use crate::host::groups::{arranging, recovery};
-use crate::host::messages::Arrangement;
+use crate::host::messages::{Absence, Arrangement};
 use crate::host::placement;
+use crate::host::remote::absence;
 use crate::host::service::HostService;
 use crate::host::table::Running;
 
-type Call<'a, T = ()> = Boxed<'a, Result<T, HostError>>;
+pub(super) type Call<'a, T = ()> = Boxed<'a, Result<T, HostError>>;
 
 impl HostService {
     pub(super) fn create<'a>(&'a self, group: GroupId, hosts: Vec<u64>, kind: &'a str) -> Call<'a> {
@@ -33,6 +35,8 @@ impl HostService {
                     Box::pin(placement::create(local, &controller.settings, group, kind)).await
                 }
                 None => {
+                    founding(group, hosts.clone(), kind)?;
+                    let hosts = creating::resolve(&local.cluster, group, hosts).await?;
                     let founding = founding(group, hosts, kind)?;
                     creating::create(local, group, &founding, ChosenBy::Application).await
                 }
@@ -79,6 +83,23 @@ impl HostService {
 
     pub(super) fn arrange(&self, group: GroupId, arrangement: Arrangement) -> Call<'_> {
         Box::pin(self.local.in_time(group, arranging::arrange(&self.local, group, arrangement)))
+    }
+
+    pub(super) fn locate(&self, group: GroupId) -> Call<'_, GroupLocation> {
+        let cluster = &self.local.cluster;
+        Box::pin(cluster.in_time(group, async move {
+            while !self.local.has_stopped() {
+                if let Some(located) = locating::locate(cluster, group).await {
+                    return Ok(located.describe(cluster));
+                }
+                match absence(cluster, group).await {
+                    Some(Absence::NoGroup) => return Err(HostError::NoGroup(group)),
+                    Some(Absence::Lost) => return Err(HostError::Lost(group)),
+                    Some(Absence::Elsewhere(_)) | None => cluster.pause().await,
+                }
+            }
+            Err(HostError::Stopped)
+        }))
     }
 
     pub(super) fn remove(&self, group: GroupId) -> Call<'_> {

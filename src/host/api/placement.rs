@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use super::Host;
 use crate::host::error::HostError;
 use crate::host::messages::Freshness;
+use crate::status::GivenId;
 
 /// [`Placement`](crate::Placement). Any host takes these calls. They need a majority of the root, which
 /// remembers their effects, and they fail with [`HostError::NoPlacement`] without the setting.
@@ -16,7 +17,17 @@ impl<R: App> Host<R> {
     /// Returns the hosts, the moves in flight, and the groups in danger, from a survey of all hosts
     /// that begins after this call.
     pub async fn placement(&self) -> Result<PlacementStatus, HostError> {
-        self.service.placement(Freshness::Next).await
+        let mut status = self.service.placement(Freshness::Next).await?;
+        let given = |host| self.service.given_id(host);
+        for host in &mut status.hosts {
+            GivenId { id: host.id, generation: host.generation } = given(host.id);
+        }
+        status.hosts.sort_by_key(|host| (host.id, host.generation));
+        for step in &mut status.moves {
+            step.from = step.from.map(|host| given(host).id);
+            step.to = given(step.to).id;
+        }
+        Ok(status)
     }
 
     /// Moves all replicas off a host, and gives its vote in the root to a learner if there is one. The
@@ -32,11 +43,15 @@ impl<R: App> Host<R> {
         let host = self.service.present_id(host);
         self.service.direct(Directive::Drain(host)).await?;
         loop {
-            let found = self.placement().await?.hosts.into_iter().find(|it| it.id == host);
+            let hosts = self.service.placement(Freshness::Next).await?.hosts;
+            let found = hosts.into_iter().find(|state| state.id == host);
             let Some(state) = found.filter(|it| !it.is_drained) else { return Ok(()) };
             let cancelled = (!state.is_draining).then(|| "undrain was called".to_owned());
             if let Some(reason) = cancelled.or(state.obstacle) {
-                return Err(HostError::CannotDrain { host, reason });
+                return Err(HostError::CannotDrain {
+                    host: self.service.given_id(host).id,
+                    reason,
+                });
             }
             sleep(self.service.local.cluster.election_timeout / 4).await;
         }

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use crate::host::cluster::Cluster;
-use crate::host::error::HostError;
+use crate::host::error::{HostError, without_advice};
 use crate::host::messages::{BackupStep, Mark, Piece, Refusal, Reply};
 use crate::host::replicas::LocalHost;
 use crate::status::Status;
@@ -94,7 +94,7 @@ pub(in crate::host) async fn answer(
             return reading.await.map_err(|error| Refusal::Failed(error.into()))?.map(Reply::Piece);
         }
         (_, None) => {
-            let host = local.cluster.this_host.get();
+            let host = local.cluster.this_host.display();
             let reason = match backups.count() {
                 BACKUPS_MAX => {
                     format!("host {host} is in {BACKUPS_MAX} other backups; retry later")
@@ -169,7 +169,12 @@ async fn capture(local: &LocalHost, captures: &Captures, group: GroupId) -> Opti
             mark
         }
         Ok(_) => Mark::Busy,
-        Err(reason) => Mark::Failed(reason),
+        // Only the leader's state counts, so no other host would succeed with the backup.
+        Err(reason) => Mark::Failed(format!(
+            "{}; that host leads the group, so repair it, or let another replica lead with \
+             Host::prefer_leader, and retry",
+            without_advice(&reason)
+        )),
     })
 }
 

@@ -1,5 +1,7 @@
 //! Moves a replica or prefers a leader, through any host that has a replica of the group.
 
+use std::sync::Arc;
+
 use kontiki_core::{ChangeError, ChangeSet, GroupId};
 use kontiki_driver::host::placement::{on_host, plan_priority};
 use kontiki_driver::host::planner::CHOSEN_PRIORITY;
@@ -57,10 +59,27 @@ async fn arrange_here(
     group: GroupId,
     arrangement: Arrangement,
 ) -> Result<(), HostError> {
+    let cluster = &local.cluster;
     match arrangement {
-        Arrangement::Move { from, to } => moving::move_replica(local, group, from, to).await,
-        Arrangement::Leader(host) => prefer_leader(local, group, host).await,
+        Arrangement::Move { from, to } => {
+            let to = cluster.present_id(to);
+            moving::move_replica(local, group, source(local, group, from, to).await, to).await
+        }
+        Arrangement::Leader(host) => prefer_leader(local, group, cluster.present_id(host)).await,
     }
+}
+
+/// Returns the generation of the host `from` that has a member of the group, or has had one last.
+async fn source(local: &LocalHost, group: GroupId, from: u64, to: u64) -> u64 {
+    let present = local.cluster.present_id(from);
+    let Ok(replica) = local.started(group).await else { return present };
+    let membership = Arc::clone(&replica.link.members.borrow().membership);
+    let is_source = |host: &u64| {
+        (from..=present).contains(host) && *host != to && local.cluster.present_id(*host) == present
+    };
+    let members = membership.members().iter().map(|member| member.id.host().get());
+    let former = membership.removed().iter().map(|id| id.host().get());
+    members.filter(is_source).min().or_else(|| former.filter(is_source).max()).unwrap_or(from)
 }
 
 fn lacks_replica(local: &LocalHost, group: GroupId, result: &Result<(), HostError>) -> bool {

@@ -4,6 +4,8 @@
 //! 2. The root registers the id. Of several calls with different arguments, only the first passes.
 //! 3. The founders store the group.
 
+use std::collections::BTreeSet;
+
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::CreateRefused;
 use kontiki_driver::protocol::{Format, Registered, Registration, Registry};
@@ -45,6 +47,26 @@ pub(in crate::host) fn founding(
     let hosts = hosts.into_iter().map(|id| NodeId::new(id).ok_or(HostError::UnknownHost(id)));
     let hosts: Vec<_> = hosts.collect::<Result<_, _>>()?;
     Founding::new(kind, hosts).ok_or(HostError::InvalidGroup(group))
+}
+
+/// Returns the members of the root that the application means by these hosts: the founders of the group
+/// if it was created with them, and otherwise their present ids.
+pub(in crate::host) async fn resolve(
+    cluster: &Cluster,
+    group: GroupId,
+    hosts: Vec<u64>,
+) -> Result<Vec<u64>, HostError> {
+    let given =
+        |hosts: &[u64]| BTreeSet::from_iter(hosts.iter().map(|host| cluster.given_id(*host).id));
+    if let Some(Registered::Created(founding)) = cluster.newest_record(group).await?
+        && let Some(founding) = Founding::decode(&founding)
+    {
+        let founders: Vec<_> = founding.founders().iter().map(|id| id.get()).collect();
+        if given(&founders) == given(&hosts) {
+            return Ok(founders);
+        }
+    }
+    Ok(hosts.into_iter().map(|host| cluster.present_id(host)).collect())
 }
 
 pub(in crate::host) async fn create(

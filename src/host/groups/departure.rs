@@ -65,6 +65,7 @@ async fn check(
     if root.member(host).is_none() {
         return Ok(()); // The core refuses the request.
     }
+    let given = cluster.given_id(host.get()).id;
     let ask = |asked| {
         let patience = cluster.election_timeout * (LEAVING_TIMEOUTS + 1);
         timeout(patience, async move {
@@ -83,7 +84,7 @@ async fn check(
         match reply {
             Ok((_, Reply::Replicas(None))) => return Ok(()),
             Ok((_, Reply::Replicas(Some((replicas, first))))) => {
-                return Err(ChangeMembershipError::HostInUse { host: host.get(), replicas, first });
+                return Err(ChangeMembershipError::HostInUse { host: given, replicas, first });
             }
             Ok((asked, _)) => _ = without_answer.insert(asked),
             Err(_) => {}
@@ -97,7 +98,7 @@ async fn check(
     }
     without_answer.remove(&host);
     match lost::first_lacking(cluster, &Vec::from_iter(without_answer)).await {
-        Some(group) => Err(ChangeMembershipError::HostSilent { host: host.get(), group }),
+        Some(group) => Err(ChangeMembershipError::HostSilent { host: given, group }),
         None => Ok(()),
     }
 }
@@ -109,7 +110,7 @@ fn is_given_up(cluster: &Cluster, host: NodeId, set: &ChangeSet) -> bool {
 
 /// Answers with the replicas that `host` keeps. Refuses if it does not answer.
 pub(in crate::host) async fn lasting_replicas(cluster: &Cluster, host: NodeId) -> Reply {
-    let mut known = Reply::Refused(format!("host {} does not answer", host.get()));
+    let mut known = Reply::Refused(format!("host {host:#} does not answer"));
     let asking = async {
         loop {
             if let Ok(Reply::Replicas(replicas)) = cluster.ask(host, Question::Replicas).await {

@@ -155,7 +155,7 @@ async fn members_elsewhere(cluster: &Cluster, group: GroupId) -> Vec<NodeId> {
 enum Unanswered {
     #[error("the root has no leader")]
     Root,
-    #[error("host {} does not answer", .0.get())]
+    #[error("host {0:#} does not answer")]
     Host(NodeId),
 }
 

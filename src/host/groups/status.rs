@@ -2,6 +2,7 @@
 
 use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::host::ReplicaState;
+use kontiki_driver::host::planner::ReplicaReport;
 
 use super::recovery;
 use crate::error::RESTART;
@@ -83,6 +84,26 @@ pub(in crate::host) async fn groups(local: &LocalHost) -> Result<Vec<GroupStatus
         GroupStatus { id, kind, is_asleep, status, failure, missing_hosts, can_accept_loss }
     };
     Ok(replicas.into_iter().map(describe).collect())
+}
+
+/// Describes a replica for another host.
+pub(in crate::host) fn report(
+    group: GroupId,
+    status: &Status,
+    has_failed: bool,
+    missing_hosts: Vec<u64>,
+) -> ReplicaReport {
+    let membership = &status.members.membership;
+    ReplicaReport {
+        group,
+        member: status.id,
+        is_sound: !has_failed && !status.is_in_doubt(),
+        is_leader: !has_failed && status.leadership.is_leader(),
+        term: status.leadership.term,
+        index: status.members.index,
+        membership: (!membership.members().is_empty()).then(|| membership.encode().into()),
+        missing_hosts,
+    }
 }
 
 fn missing_hosts(status: &Status, is_asleep: bool, live: &[NodeId]) -> impl Iterator<Item = u64> {

@@ -237,9 +237,9 @@ impl<'a> Rounds<'a> {
             return false;
         };
         if let Some(new) = group.stuck {
-            tracing::warn!(group = %group.id, to = new.host().get(), "cancelled a stuck move");
+            tracing::warn!(group = %group.id, to = %new.display(), "cancelled a stuck move");
         } else if let Some(it) = begun {
-            tracing::info!(group = %it.group, from = it.from, to = it.to, reason = %it.reason,
+            tracing::info!(group = %it.group, from = it.from.map(shown), to = shown(it.to), reason = %it.reason,
                 "moving a replica");
         }
         true
@@ -283,11 +283,15 @@ async fn is_lost(cluster: &Cluster, group: GroupId) -> bool {
     }
 }
 
+fn shown(host: u64) -> String {
+    NodeId::new(host).map(|host| host.display().to_string()).unwrap_or_default()
+}
+
 fn log_gone_hosts(earlier: Option<&PlacementStatus>, now: &PlacementStatus) {
     for host in now.hosts.iter().filter(|it| it.state == HostState::Gone) {
         let mut before = earlier.iter().flat_map(|it| &it.hosts);
         if !before.any(|it| it.id == host.id && it.state == host.state) {
-            tracing::warn!(host = host.id, replicas = host.replicas, "a host is gone");
+            tracing::warn!(host = shown(host.id), replicas = host.replicas, "a host is gone");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The part of every host in placement: it reports its replicas, and takes steps in those that lead.
 
 use kontiki_core::{ChangeSet, GroupId};
-use kontiki_driver::host::planner::{ReplicaReport, Survey};
+use kontiki_driver::host::planner::Survey;
 
 use crate::host::backup::Backups;
 use crate::host::error::HostError;
-use crate::host::groups::status::{GroupStatus, groups};
+use crate::host::groups::status::{GroupStatus, groups, report};
 use crate::host::messages::{Refusal, Reply};
 use crate::host::replicas::LocalHost;
 
@@ -17,30 +17,16 @@ pub(in crate::host) async fn survey(
     let groups = groups(local).await?;
     let has_room = local.call(|it| it.is_open && !it.host.is_full() && !it.host.lacks_groups());
     let is_starting = |it: &&GroupStatus| it.status.is_none() && it.failure.is_none();
+    let report_of = |GroupStatus { id, status, failure, missing_hosts, .. }| {
+        Some(report(id, &status?, failure.is_some(), missing_hosts))
+    };
     Ok(Survey {
         has_room: has_room.await?,
         live: local.call(|it| it.host.live_hosts().collect()).await?,
         is_backing_up: backups.is_running(),
         stored: groups.len(),
         starting: groups.iter().filter(is_starting).map(|it| it.id).collect(),
-        replicas: groups.into_iter().filter_map(report).collect(),
-    })
-}
-
-fn report(
-    GroupStatus { id, status, failure, missing_hosts, .. }: GroupStatus,
-) -> Option<ReplicaReport> {
-    let status = status?;
-    let membership = &status.members.membership;
-    Some(ReplicaReport {
-        group: id,
-        member: status.id,
-        is_sound: failure.is_none() && !status.is_in_doubt(),
-        is_leader: failure.is_none() && status.leadership.is_leader(),
-        term: status.leadership.term,
-        index: status.members.index,
-        membership: (!membership.members().is_empty()).then(|| membership.encode().into()),
-        missing_hosts,
+        replicas: groups.into_iter().filter_map(report_of).collect(),
     })
 }
 

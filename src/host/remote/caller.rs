@@ -51,7 +51,7 @@ pub struct Caller {
 #[must_use]
 pub struct CallerBuilder {
     addresses: Vec<String>,
-    tls: Option<PeerTls>,
+    tls: Result<Option<PeerTls>, String>,
     call_timeout: Duration,
     election_timeout: Duration,
 }
@@ -67,7 +67,9 @@ pub enum ConnectError {
     #[error("cannot connect to {0}")]
     Refused(String),
     /// No node has answered within the call timeout. The text has the failure at each address.
-    #[error("no node answers ({0}); check the addresses and the certificates, and retry")]
+    #[error(
+        "no node answers ({0}); check the addresses, and the secret or the certificates, and retry"
+    )]
     Unreachable(String),
 }
 
@@ -88,7 +90,7 @@ impl Caller {
     pub fn builder(addresses: impl IntoIterator<Item = impl Into<String>>) -> CallerBuilder {
         CallerBuilder {
             addresses: addresses.into_iter().map(Into::into).collect(),
-            tls: None,
+            tls: Ok(None),
             call_timeout: Duration::from_secs(7),
             election_timeout: Duration::from_secs(1),
         }
@@ -129,7 +131,15 @@ impl CallerBuilder {
     /// Sets the nodes' authority, and a certificate of `kontiki cert caller`.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: PeerTls) -> Self {
-        self.tls = Some(tls);
+        self.tls = Ok(Some(tls));
+        self
+    }
+
+    /// Sets the secret [for callers](crate::Secret::for_callers). The secret of the members works too, but
+    /// grants its holder far more.
+    #[cfg(feature = "tls")]
+    pub fn secret(mut self, secret: &kontiki_grpc::Secret) -> Self {
+        self.tls = secret.caller_tls().map(Some).map_err(|error| error.to_string());
         self
     }
 
@@ -158,6 +168,7 @@ impl CallerBuilder {
         if addresses.is_empty() || call_timeout.is_zero() || election_timeout.is_zero() {
             return Err(ConnectError::Settings("give an address, and timeouts above zero".into()));
         }
+        let tls = tls.map_err(ConnectError::Settings)?;
         let config = Config { tls, ..Config::for_timing(election_timeout / 10, election_timeout) };
         let transport = CallerTransport::start(&addresses.join(","), config);
         let transport = transport.map_err(|error| ConnectError::Settings(error.to_string()))?;

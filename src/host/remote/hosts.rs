@@ -22,6 +22,7 @@ use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
 use crate::handle::sessions::{Route, Unanswered};
 use crate::host::messages::run::PackedRun;
 use crate::host::messages::{Absence, Reply, Request};
+use crate::status::GivenId;
 use crate::sync::lock;
 
 type Results = Vec<Result<Answer, Unanswered>>;
@@ -164,11 +165,12 @@ impl Journey<'_> {
                 return None;
             }
             Attempt::Diverged(reason) => {
-                passes.unfit = Some(NotExecuted::Diverged(format!("on host {host}, {reason}")));
+                passes.unfit = Some(NotExecuted::Diverged(format!("on host {host:#}, {reason}")));
                 return None;
             }
             Attempt::Down(reason) => {
-                let down = ReplicaDown::new(ReplicaId { group, member: host }, reason);
+                let mut down = ReplicaDown::new(ReplicaId { group, member: host }, reason);
+                down.host = GivenId::of(&self.caller.origin.members(), host).id;
                 passes.unfit = Some(NotExecuted::ReplicaDown(down));
                 return None;
             }
@@ -190,12 +192,18 @@ impl Journey<'_> {
     /// Returns the failure of the entries that no host has taken.
     async fn failure_after(&self, Passes { has_replica, unfit }: Passes) -> Unanswered {
         let RemoteCaller { origin, group, .. } = self.caller;
+        let mut obstacle = origin.refusal().map(NotExecuted::Refused);
         let refusal = match unfit {
             _ if has_replica => None,
-            None => origin.absence(*group, self.deadline).await.map(|absence| match absence {
-                Absence::NoGroup => NotExecuted::NoGroup(*group),
-                Absence::Lost => NotExecuted::Lost(*group),
-            }),
+            None => match origin.absence(*group, self.deadline).await {
+                Some(Absence::NoGroup) => Some(NotExecuted::NoGroup(*group)),
+                Some(Absence::Lost) => Some(NotExecuted::Lost(*group)),
+                Some(Absence::Elsewhere(host)) => {
+                    obstacle = origin.obstacle(host).map(NotExecuted::Unreachable);
+                    None
+                }
+                None => None,
+            },
             Some(_) if self.caller.candidates().all(|host| origin.is_reachable(host)) => unfit,
             // A sound replica may come back. If none does, the call ends with this reason.
             Some(reason) => return Unanswered::postponed(reason),
@@ -203,7 +211,7 @@ impl Journey<'_> {
         if let Some(refusal) = refusal {
             return Unanswered::refused(refusal);
         }
-        let reason = origin.refusal().map_or(NotExecuted::Unavailable, NotExecuted::Refused);
+        let reason = obstacle.unwrap_or(NotExecuted::Unavailable);
         // Either outcome ends the wait.
         let _ = timeout_at(self.deadline, self.caller.wait_for_retry()).await;
         Unanswered::postponed(reason) // A replica may be starting or moving, so retry.

@@ -106,6 +106,18 @@ impl Origin {
         if let Self::Outside(outside) = self { outside.transport.refusal() } else { None }
     }
 
+    /// Says why a caller that is no member has no connection to a running host, unless it has one by now.
+    pub(super) fn obstacle(&self, host: NodeId) -> Option<String> {
+        let Self::Outside(outside) = self else { return None };
+        let obstacles = outside.transport.obstacles().join("; ");
+        (!self.is_reachable(host)).then(|| {
+            format!(
+                "host {host:#} has the group, and other hosts reach it ({obstacles}); a caller must reach \
+                 every member at its address in the membership, not only a load balancer"
+            )
+        })
+    }
+
     pub(super) fn members(&self) -> Arc<Membership> {
         match self {
             Self::Host(host) => host.local.cluster.hosts(),

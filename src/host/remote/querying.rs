@@ -23,7 +23,9 @@ use crate::sync::lock;
 #[non_exhaustive]
 pub enum QueryError {
     /// No replica has answered within the call timeout. The text has the last failure.
-    #[error("the query has timed out ({0}); check that a majority of the group runs, and retry")]
+    #[error(
+        "the query has timed out ({0}); check that a majority of the group runs and is reachable, and retry"
+    )]
     Unavailable(String),
     /// The replicas do not know the query or its argument, it has panicked, or it exceeds a limit.
     #[error("the query {name:?} was refused: {reason}")]
@@ -60,8 +62,8 @@ error_from!(QueryError);
 impl<A: App> Remote<A> {
     /// Asks a query, which sees every command that was executed anywhere before this call.
     ///
-    /// A [waiting](Query::waiting) query has no timeout while its group is available, and follows
-    /// failovers and moves. Drop the future to cancel it.
+    /// A [waiting](Query::waiting) query has no timeout. It follows failovers and moves, and waits
+    /// through an outage of its group. Drop the future to cancel it.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -96,8 +98,13 @@ impl<A: App> Remote<A> {
         };
         let wait = if query.may_wait() { WAIT_MAX } else { Duration::ZERO };
         loop {
-            if let Some(answer) = self.caller.query(call.clone(), wait).await? {
-                return decode_value(&answer).map_err(QueryError::Codec);
+            match self.caller.query(call.clone(), wait).await {
+                Ok(Some(answer)) => return decode_value(&answer).map_err(QueryError::Codec),
+                Ok(None) => {}
+                Err(QueryError::Unavailable(reason)) if query.may_wait() => {
+                    tracing::warn!(group = %self.caller.group, reason, "a waiting query also waits for its group");
+                }
+                Err(error) => return Err(error),
             }
         }
     }
@@ -150,7 +157,7 @@ impl RemoteCaller {
                     // During an upgrade, another replica may know the query.
                     Some(Queried::Refused(reason)) => refusal = Some(reason),
                     Some(Queried::Failed(reason)) => {
-                        failure = Some(format!("on node {host}, {reason}"));
+                        failure = Some(format!("on node {host:#}, {reason}"));
                         if began.elapsed() >= call.patience {
                             self.on_late(host);
                         }
@@ -162,12 +169,13 @@ impl RemoteCaller {
             if let Some(reason) = refusal {
                 return Err(QueryError::Refused { name: call.name, reason });
             }
-            if !has_replica && let Some(absence) = Box::pin(origin.absence(*group, deadline)).await
-            {
-                return Err(match absence {
-                    Absence::NoGroup => QueryError::NoGroup(*group),
-                    Absence::Lost => QueryError::Lost(*group),
-                });
+            if !has_replica {
+                match Box::pin(origin.absence(*group, deadline)).await {
+                    Some(Absence::NoGroup) => return Err(QueryError::NoGroup(*group)),
+                    Some(Absence::Lost) => return Err(QueryError::Lost(*group)),
+                    Some(Absence::Elsewhere(host)) => failure = origin.obstacle(host),
+                    None => {}
+                }
             }
             patience = patience.saturating_mul(2);
             origin.pause().await;

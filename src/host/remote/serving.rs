@@ -19,6 +19,7 @@ use crate::engine::batching::WAIT_MAX;
 use crate::engine::reads::Consistency;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
+use crate::host::groups::locating::locate;
 use crate::host::groups::search::{self, Search};
 use crate::host::groups::status::could_not_start;
 use crate::host::messages::{Absence, Reply, Request, run};
@@ -82,8 +83,15 @@ pub(in crate::host) async fn answer_on_host(
     request: Request,
 ) -> Reply {
     if let Request::Absence(group) = request {
-        let search =
-            timeout_at(local.cluster.root().link().deadline(), absence(&local.cluster, group));
+        let cluster = &local.cluster;
+        let search = timeout_at(cluster.root().link().deadline(), async {
+            if matches!(sender, Sender::Outside)
+                && let Some(located) = locate(cluster, group).await
+            {
+                return Some(Absence::Elsewhere(located.report.member.host()));
+            }
+            absence(cluster, group).await
+        });
         return Reply::Absence(Box::pin(search).await.ok().flatten());
     }
     match local.started(request.group()).await {
@@ -133,7 +141,7 @@ async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> R
 }
 
 /// Returns the reason why no host has a replica, if waiting does not help.
-pub(super) async fn absence(cluster: &Cluster, group: GroupId) -> Option<Absence> {
+pub(in crate::host) async fn absence(cluster: &Cluster, group: GroupId) -> Option<Absence> {
     let record = || cluster.registry().look(|it| it.get(cluster.id, group.0));
     let mut known = record().await;
     if known.is_none() {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, NodeId};
+use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, Membership, NodeId};
 use kontiki_platform::Boxed;
 
 use crate::engine::link::{HostRules, Link};
@@ -32,6 +32,10 @@ impl HostRules for GroupRules {
 
     fn process_of(&self, member: NodeId) -> NodeId {
         member.host()
+    }
+
+    fn hosts(&self) -> Option<Arc<Membership>> {
+        Some(Arc::clone(&self.root.link().members.borrow().membership))
     }
 
     fn named_group(&self) -> Option<GroupId> {

@@ -38,8 +38,14 @@ fn state(group: GroupStatus) -> GroupState {
     GroupState {
         role: if is_sound { status.role_name().to_owned() } else { idle.role },
         term: status.leadership.term.0,
-        leader: leader.map_or(0, |leader| leader.host().get()),
-        hosts: status.members.membership.members().iter().map(|it| it.id.host().get()).collect(),
+        leader: leader.map_or(0, |leader| status.given_id(leader).id),
+        hosts: status
+            .members
+            .membership
+            .members()
+            .iter()
+            .map(|member| status.given_id(member.id).id)
+            .collect(),
         applied: status.applied.0,
         missing_hosts,
         ..idle

@@ -11,12 +11,17 @@ use tokio::time::timeout;
 
 use super::groups::LISTED_MAX;
 use crate::host::{Freshness, HostError, HostPlacement, HostService, Move, PlacementStatus};
+use crate::status::GivenId;
 
 /// The time for which the status of a host waits for the leader of the root.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) async fn inspect(host: &HostService) -> Option<PlacementState> {
-    timeout(PATIENCE, host.placement(Freshness::Last)).await.ok()?.ok().map(describe)
+    timeout(PATIENCE, host.placement(Freshness::Last))
+        .await
+        .ok()?
+        .ok()
+        .map(|status| describe(host, status))
 }
 
 pub(super) async fn place(
@@ -38,10 +43,10 @@ pub(super) async fn place(
         };
         service.direct(directive).await?;
     }
-    Ok(PlacementState { host, ..describe(service.placement(Freshness::Next).await?) })
+    Ok(PlacementState { host, ..describe(service, service.placement(Freshness::Next).await?) })
 }
 
-fn describe(status: PlacementStatus) -> PlacementState {
+fn describe(service: &HostService, status: PlacementStatus) -> PlacementState {
     let ids = |groups: Vec<GroupId>| GroupIds {
         count: groups.len() as u64,
         first: groups.iter().take(LISTED_MAX).map(|it| it.0).collect(),
@@ -50,7 +55,11 @@ fn describe(status: PlacementStatus) -> PlacementState {
         is_paused: status.is_paused,
         is_at_rest: status.is_at_rest,
         obstacle: status.obstacle,
-        hosts: status.hosts.into_iter().map(describe_host).collect(),
+        hosts: status
+            .hosts
+            .into_iter()
+            .map(|host| describe_host(service.given_id(host.id), host))
+            .collect(),
         moves: status.moves.into_iter().take(LISTED_MAX).map(describe_move).collect(),
         at_risk: Some(ids(status.at_risk)),
         unavailable: Some(ids(status.unavailable)),
@@ -60,10 +69,21 @@ fn describe(status: PlacementStatus) -> PlacementState {
     }
 }
 
-fn describe_host(host: HostPlacement) -> PlacedHost {
+fn describe_host(GivenId { id: given_id, generation }: GivenId, host: HostPlacement) -> PlacedHost {
     let state = host.state.to_string();
     let HostPlacement { id, zone, is_draining, is_drained, replicas, leaders, obstacle, .. } = host;
-    PlacedHost { id, zone, state, is_draining, is_drained, replicas, leaders, obstacle }
+    PlacedHost {
+        id,
+        given_id,
+        generation,
+        zone,
+        state,
+        is_draining,
+        is_drained,
+        replicas,
+        leaders,
+        obstacle,
+    }
 }
 
 fn describe_move(Move { group, from, to, reason, .. }: Move) -> ReplicaMove {

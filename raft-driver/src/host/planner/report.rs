@@ -40,8 +40,12 @@ pub struct PlacementStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct HostPlacement {
-    /// The id of the host.
+    /// The id that the host was given.
     pub id: u64,
+    /// The number of disks that the host has lost. An earlier generation is listed too, for as long as
+    /// groups have members on it.
+    #[serde(default)]
+    pub generation: u32,
     /// The zone, or an empty text.
     pub zone: String,
     /// The state of the host.
@@ -181,7 +185,7 @@ impl View {
             );
         }
         let silent = self.hosts.iter().filter(|it| it.state == HostState::Silent);
-        let silent = silent.min_by_key(|it| !it.is_draining).map(|it| it.id.get());
+        let silent = silent.min_by_key(|it| !it.is_draining).map(|it| it.id.display());
         match (silent, self.missing.first()) {
             (Some(host), Some(group)) => Some(format!(
                 "host {host} is silent, and may have the only replica of group {group}; start it"
@@ -198,7 +202,7 @@ impl View {
                 format!(
                     "host {} has a replica that is down, and takes only repairs; correct the cause \
                      that its status names",
-                    host.get()
+                    host.display()
                 )
             }),
         }
@@ -222,6 +226,7 @@ impl View {
                 };
             HostPlacement {
                 id: host.id.get(),
+                generation: 0,
                 zone: host.zone.clone(),
                 state: host.state,
                 is_draining: host.is_draining,

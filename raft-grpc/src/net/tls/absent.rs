@@ -35,6 +35,10 @@ impl PeerTls {
         match *self {}
     }
 
+    pub(crate) fn is_of_operator(&self) -> bool {
+        match *self {}
+    }
+
     pub(crate) fn has_authority(&self) -> bool {
         match *self {}
     }

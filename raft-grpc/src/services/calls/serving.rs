@@ -145,7 +145,7 @@ impl Lines for Calls {
         if self.handshaker.dialer.has_authority() && !caller.may_only_call() {
             return Err(Status::permission_denied(
                 "this node needs the certificate of a caller; make one with kontiki cert caller, \
-                 and use an https address",
+                 or pass the secret for callers, and use an https address",
             ));
         }
         self.handshaker.introduction()?;

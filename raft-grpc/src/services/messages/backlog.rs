@@ -86,7 +86,7 @@ impl Backlog {
         }
         self.queued.notify_one();
         if dropped > 0 && lock(&self.log_limiter).should_log("overload", now) {
-            tracing::warn!(peer = %self.peer, dropped, "groups are overloaded; messages dropped");
+            tracing::warn!(peer = %self.peer.display(), dropped, "groups are overloaded; messages dropped");
         }
     }
 

@@ -104,7 +104,7 @@ struct Transfer {
 impl Connection {
     async fn run(mut self, from: NodeId) {
         if let Err(status) = self.receive(from).await {
-            tracing::debug!(%from, %status, "snapshot not received");
+            tracing::debug!(from = %from.display(), %status, "snapshot not received");
             let max_wait = self.snapshots.handshaker.config().handshake_timeout;
             // Ignore the error: the stream ended.
             let _ = self.receipts.send_timeout(Err(status), max_wait).await;
@@ -254,7 +254,7 @@ async fn answer(
 ) -> Result<State, Status> {
     let from = offer.from;
     if let Some((term, snapshot)) = published {
-        tracing::info!(%from, last = ?snapshot.last, "snapshot received");
+        tracing::info!(from = %from.display(), last = ?snapshot.last, "snapshot received");
         let reported = events.send(PeerEvent::SnapshotReceived { from, term, snapshot }).await;
         reported.map_err(|_| Status::unavailable("the node has stopped"))?;
     }
@@ -263,7 +263,7 @@ async fn answer(
         (Some(Receipt::Delivered), _) => Ok(State::Delivered(proto::Delivered {})),
         (Some(Receipt::Failed), incident) => {
             let mut reason = incident.to_string();
-            tracing::warn!(%from, reason, "snapshot not published");
+            tracing::warn!(from = %from.display(), reason, "snapshot not published");
             reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
             Ok(State::PublishFailed(reason))
         }

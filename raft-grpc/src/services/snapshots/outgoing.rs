@@ -31,7 +31,7 @@ use crate::protocol::refusal::Refused;
 #[non_exhaustive]
 pub enum SnapshotSendError {
     /// The node is not a peer.
-    #[error("node {0} is not a peer; add it with set_peer first")]
+    #[error("node {0:#} is not a peer; add it with set_peer first")]
     NotAPeer(NodeId),
     /// A newer transfer to the same peer has begun.
     #[error("replaced by a newer snapshot to the same peer")]
@@ -119,8 +119,10 @@ impl Snapshots {
                 ended = transfer.run() => ended.map(|()| last),
             };
             match &ended {
-                Ok(last) => tracing::info!(peer = %to, ?last, "snapshot delivered"),
-                Err(error) => tracing::warn!(peer = %to, ?last, %error, "snapshot not delivered"),
+                Ok(last) => tracing::info!(peer = %to.display(), ?last, "snapshot delivered"),
+                Err(error) => {
+                    tracing::warn!(peer = %to.display(), ?last, %error, "snapshot not delivered")
+                }
             }
             drop(stopped);
             let _ = done.send(ended); // Ignore the error: the caller dropped the future.
@@ -179,7 +181,7 @@ impl Transfer {
             if self.sender.on_loss(self.began.elapsed()) != Step::Offer {
                 return Err(self.no_progress(last_error));
             }
-            tracing::debug!(peer = %self.peer.id, last_error, "snapshot transfer interrupted");
+            tracing::debug!(peer = %self.peer.id.display(), last_error, "snapshot transfer interrupted");
             if self.sender.deadline() > deadline_before {
                 backoff.reset();
             }

@@ -1,0 +1,117 @@
+//! The calls with which a host begins, at each of its starts, and with which it ends.
+
+use std::sync::Arc;
+
+use kontiki_core::{Founding, GroupId};
+use kontiki_driver::App;
+
+use super::Host;
+use super::erased::Call;
+use crate::error::{ChangeMembershipError, StopReason};
+use crate::host::error::HostError;
+use crate::host::service::HostService;
+
+/// The same code on every host, at every start. These calls have no timeout; drop the future to cancel one.
+impl<R: App> Host<R> {
+    /// Creates a group unless it exists. Unlike [`create`](Self::create), the call waits for hosts that start
+    /// later. It also succeeds if the group is down or lost, so that one group cannot keep a host from starting.
+    ///
+    /// # Errors
+    /// Those of `create` that a retry would not cure, such as [`HostError::Conflict`].
+    pub async fn ensure(
+        &self,
+        group: GroupId,
+        hosts: impl IntoIterator<Item = u64>,
+        kind: &str,
+    ) -> Result<(), HostError> {
+        let hosts = hosts.into_iter().take(Founding::FOUNDERS_MAX + 1).collect();
+        self.service.ensure(group, hosts, kind.to_owned()).await
+    }
+
+    /// Works like [`ensure`](Self::ensure) for a group with a replica on every host, and returns when this
+    /// host has its own. A service runs a second group on the port of its root in this way.
+    ///
+    /// Call it on every host, at each start. While the host runs, its replica votes if the host votes in the
+    /// root. The replica of a host that has left the root is removed. Placement does not move these replicas,
+    /// so remove a running host with [`leave`](Self::leave).
+    ///
+    /// # Errors
+    /// See `ensure`.
+    pub async fn ensure_everywhere(&self, group: GroupId, kind: &str) -> Result<(), HostError> {
+        self.service.ensure_everywhere(group, kind).await
+    }
+
+    /// Removes this host from the cluster for good, and waits until it has stopped. With placement, the host
+    /// is [drained](Self::drain) first.
+    ///
+    /// # Errors
+    /// [`HostError::CannotDrain`], or [`ChangeMembershipError::HostInUse`] without placement, if replicas are
+    /// left. The host then stays a member, and the call can be repeated.
+    pub async fn leave(&self) -> Result<(), HostError> {
+        if self.root.status().stopped == Some(StopReason::Removed) {
+            return Ok(());
+        }
+        let _withdrawn = self.service.everywhere.withdraw().await?;
+        if self.service.controller.is_some() {
+            self.drain(self.id().get()).await?;
+        }
+        Ok(self.root.leave().await?)
+    }
+}
+
+impl HostService {
+    fn ensure(self: &Arc<Self>, group: GroupId, hosts: Vec<u64>, kind: String) -> Call<'_> {
+        Box::pin(async move {
+            let cluster = &self.local.cluster;
+            let is_registered =
+                || cluster.registry().look(|registry| registry.get(cluster.id, group.0).is_some());
+            let existed = is_registered().await;
+            loop {
+                match self.create(group, hosts.clone(), &kind).await {
+                    // The first creation may have been interrupted, so this one goes on.
+                    Err(HostError::TimedOut(_)) if existed => break,
+                    Err(HostError::TimedOut(_)) => {
+                        tracing::warn!(%group, "waiting for a majority of the root and of the group's hosts");
+                    }
+                    Err(error @ (HostError::ReplicaDown(_) | HostError::Lost(_))) => {
+                        tracing::warn!(%group, %error, "a group exists, but does not serve");
+                        return Ok(());
+                    }
+                    created => return created,
+                }
+            }
+            let this = Arc::clone(self);
+            cluster.root().link().platform.spawn(async move {
+                while let Err(HostError::TimedOut(_)) =
+                    this.create(group, hosts.clone(), &kind).await
+                {}
+            });
+            Ok(())
+        })
+    }
+
+    fn ensure_everywhere<'a>(self: &'a Arc<Self>, group: GroupId, kind: &'a str) -> Call<'a> {
+        Box::pin(async move {
+            let cluster = &self.local.cluster;
+            let root = loop {
+                match cluster.root().link().newest_members().await {
+                    Ok(members) => break members.membership,
+                    Err(ChangeMembershipError::Stopped) => return Err(HostError::Stopped),
+                    Err(_) => cluster.pause().await,
+                }
+            };
+            let voters = root.voters().take(Founding::FOUNDERS_MAX).map(|id| id.get()).collect();
+            match self.ensure(group, voters, kind.to_owned()).await {
+                // The root had other voters at the creation.
+                Err(HostError::Conflict { hosts, kind: other, .. }) if other == kind => {
+                    self.ensure(group, hosts, other).await?;
+                }
+                ensured => ensured?,
+            }
+            self.everywhere
+                .add(group)
+                .await
+                .map_err(|error| error.with_hosts(|host| self.given_id(host).id))
+        })
+    }
+}

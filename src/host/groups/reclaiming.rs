@@ -1,0 +1,71 @@
+//! Gets the replicas of a host back after it has lost its disk, if there is no placement to do that.
+//!
+//! The host is a new member of the root, and groups still name its former id. It surveys the other hosts,
+//! and lets the leader of each such group move that member here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use kontiki_core::{Change, GroupId};
+use kontiki_driver::host::placement::{member_for, plan_move};
+use kontiki_driver::host::planner::ReplicaReport;
+use tokio::time::{sleep, timeout_at};
+
+use super::locating::Located;
+use crate::host::cluster::Cluster;
+use crate::host::messages::{Question, Reply};
+use crate::host::replicas::LocalHost;
+use crate::status::ids::ID_STEP;
+
+/// The most requests to leaders in flight.
+const REQUESTS_MAX: usize = 32;
+/// The longest pause between two surveys, in election timeouts. They never end, because a silent host may
+/// return with a group that nobody else knows.
+const PAUSE_TIMEOUTS_MAX: u32 = 64;
+
+/// Runs until the host stops.
+pub(in crate::host) async fn run(local: Arc<LocalHost>) {
+    let cluster = &*local.cluster;
+    let mut timeouts = 1;
+    while cluster.this_host.get() > ID_STEP {
+        sleep(cluster.election_timeout * timeouts).await;
+        let Ok(is_full) = local.call(|groups| groups.host.is_full()).await else { return };
+        let groups = survey(cluster).await.into_values().filter_map(Located::among);
+        let moves = groups.filter_map(|group| Some((plan(cluster, &group)?, group)));
+        let moves: Vec<_> = moves.filter(|_| !is_full).collect();
+        let leading = moves.iter().filter(|(_, group)| group.report.is_leader).count();
+        if leading > 0 {
+            tracing::info!(groups = leading, "getting replicas back after the loss of the disk");
+        }
+        timeouts = if leading > 0 { 1 } else { (2 * timeouts).min(PAUSE_TIMEOUTS_MAX) };
+        let request =
+            |(changes, group): (_, Located)| async move { group.change(cluster, changes).await };
+        stream::iter(moves).for_each_concurrent(REQUESTS_MAX, request).await;
+    }
+}
+
+/// Returns the changes that move a member from a former id of this host, if any are due.
+fn plan(cluster: &Cluster, group: &Located) -> Option<Vec<Change>> {
+    let own = cluster.this_host;
+    let hosts = group.membership.members().iter().map(|member| member.id.host().get());
+    let former =
+        hosts.filter(|host| *host != own.get() && cluster.present_id(*host) == own.get()).max()?;
+    let changes = plan_move(&group.membership, former, member_for(&group.membership, own)).ok()?;
+    (!changes.is_empty()).then_some(changes)
+}
+
+async fn survey(cluster: &Cluster) -> BTreeMap<GroupId, Vec<ReplicaReport>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for host in cluster.reachable_hosts() {
+        let asking =
+            timeout_at(cluster.root().link().deadline(), cluster.ask(host, Question::Survey));
+        if let Ok(Ok(Reply::Survey(survey))) = asking.await {
+            survey
+                .replicas
+                .into_iter()
+                .for_each(|report| groups.entry(report.group).or_default().push(report));
+        }
+    }
+    groups
+}

@@ -1,0 +1,132 @@
+//! Nodes and callers that share a secret.
+
+use std::time::Duration;
+
+use kontiki::host::ConnectError;
+use kontiki::{
+    Caller, CallerLimits, ExecuteError, JoinAs, Node, NotExecuted, PeerPort, Secret, SecretError,
+};
+use kontiki_grpc::{Connections, listen};
+use tonic::transport::Server;
+
+use crate::kit::journals::{Journal, note};
+use crate::kit::site::Site;
+use crate::kit::{eventually, simulate};
+
+const OLD: &str = "0123456789abcdef0123456789abcdef";
+const NEW: &str = "fedcba9876543210fedcba9876543210";
+
+fn secret(text: &str) -> Secret {
+    Secret::new(text).expect("a good secret")
+}
+
+async fn start(site: &Site, number: u64, text: &str) -> Node<Journal> {
+    let builder = site.founder(number).secret(&secret(text)).serve_callers(CallerLimits::default());
+    builder.start(Journal::default()).await.expect("starts")
+}
+
+async fn connect(site: &Site, text: &str) -> Result<Caller, ConnectError> {
+    let connecting = Caller::builder(&site.addresses).secret(&secret(text)).connect();
+    site.machine(9).expect("simulated").spawn(connecting).await.expect("it runs")
+}
+
+#[test]
+fn a_secret_that_could_be_guessed_is_refused_and_none_is_printed() {
+    for text in ["", "\n", "hunter2", &"ab".repeat(40), &format!("{OLD}\nshort")] {
+        assert_eq!(Secret::new(text), Err(SecretError::Weak), "{text}");
+    }
+    assert!(SecretError::Weak.to_string().ends_with("openssl rand -hex 32"));
+    assert_eq!(secret(&format!("\u{feff}{OLD} \r\n\r\n")), secret(OLD));
+    let token = secret(OLD).for_callers().expect("derived");
+    assert_eq!(Secret::new(&token[..token.len() - 9]), Err(SecretError::Damaged));
+
+    let key = token.split('.').nth(1).expect("a key");
+    let builder = Node::builder(1).secret(&secret(OLD));
+    let caller = Caller::builder(["a:1"]).secret(&secret(&token));
+    let printed = format!("{:?} {builder:?} {caller:?}", secret(OLD));
+    assert!(![OLD, key, "PRIVATE"].iter().any(|text| printed.contains(text)), "{printed}");
+}
+
+#[test]
+fn a_callers_secret_of_this_release_is_accepted_and_grants_nothing_else() {
+    simulate(async {
+        let site = Site::new(1);
+        let _node = start(&site, 1, OLD).await;
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats/callers-1.secret");
+        let token = &std::fs::read_to_string(file).expect("the test data");
+        let caller = connect(&site, token).await.expect("connects");
+        caller.root::<Journal>().execute(note("a")).await.expect("executed");
+
+        let member = site.node(2).secret(&secret(token)).start(Journal::default()).await;
+        assert!(member.expect_err("refused").to_string().contains("the secret of callers"));
+        // The same without the check of the builder.
+        for tls in [secret(token).caller_tls(), secret(OLD).operator_tls()] {
+            let builder = site.node(2).tls(tls.expect("derived")).address(site.new_address(2));
+            let builder = builder.join(&site.addresses).auto_join(JoinAs::Voter);
+            let error = builder.start(Journal::default()).await.expect_err("refused");
+            assert!(error.to_string().contains("allows only"), "{error}");
+        }
+        let operator = secret(OLD).operator_tls().expect("derived");
+        let connecting = Caller::builder(&site.addresses).tls(operator).connect();
+        let refused = site.machine(9).expect("simulated").spawn(connecting).await.expect("it runs");
+        refused.expect_err("an operator is no caller");
+        connect(&site, NEW).await.expect_err("it has another secret");
+    });
+}
+
+#[test]
+fn a_secret_is_rotated_in_three_rolling_restarts() {
+    simulate(async {
+        let site = Site::new(3);
+        let mut nodes = Vec::new();
+        for number in 1..=3 {
+            nodes.push(start(&site, number, OLD).await);
+        }
+        for text in [format!("{OLD}\n{NEW}"), format!("{NEW}\n{OLD}"), NEW.to_owned()] {
+            for (at, number) in (0..3).zip(1..) {
+                nodes[at].shutdown().await;
+                nodes[at] = start(&site, number, &text).await;
+                for node in &nodes {
+                    node.execute(note("a")).await.expect("every node serves");
+                }
+            }
+        }
+        connect(&site, OLD).await.expect_err("the old secret is worthless");
+        connect(&site, NEW).await.expect("connects");
+        let log = crate::kit::world().timeline().concat();
+        assert!(!log.contains(OLD) && !log.contains(NEW));
+    });
+}
+
+#[test]
+fn a_member_with_another_secret_is_refused_and_the_others_say_so() {
+    simulate(async {
+        let site = Site::new(3);
+        let (one, _two) = (start(&site, 1, OLD).await, start(&site, 2, OLD).await);
+        let three = start(&site, 3, NEW).await;
+        one.execute(note("a")).await.expect("a majority agrees");
+        three.read(|_| ()).await.expect_err("it is not admitted");
+        let refusals = one.status().refusals;
+        assert!(matches!(&refusals[..], [text] if text.contains("secret")), "{refusals:?}");
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mounted_port_without_tls_is_not_taken_for_a_dead_majority() {
+    let site = Site::new(2);
+    let mut nodes = Vec::new();
+    for (number, address) in (1..).zip(&site.addresses) {
+        let port = PeerPort::new();
+        let connections = Connections::from(listen(address).await.expect("a free address"));
+        tokio::spawn(Server::builder().add_service(port.clone()).serve_with_incoming(connections));
+        let builder = site.founder(number).mount(&port).secret(&secret(OLD));
+        let builder = builder.call_timeout(Duration::from_millis(500));
+        nodes.push(builder.start(Journal::default()).await.expect("starts"));
+    }
+    eventually("a refusal", || !nodes[0].status().refusals.is_empty()).await;
+    let error = nodes[0].execute(note("a")).await.expect_err("there is no leader");
+    assert!(
+        matches!(&error, ExecuteError::NotExecuted(NotExecuted::Unreachable(text)) if text.contains("TLS")),
+        "{error}"
+    );
+}
