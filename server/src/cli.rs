@@ -9,6 +9,7 @@ mod elect;
 mod embedded;
 mod external;
 mod failure;
+mod ids;
 mod import;
 mod kv;
 mod logging;
@@ -16,6 +17,7 @@ mod member;
 mod placement;
 mod recover;
 mod roles;
+mod secret;
 mod serve;
 mod snapshot;
 mod status;
@@ -92,6 +94,9 @@ enum Command {
     /// Make the certificates of a cluster: an authority, members and clients
     #[command(subcommand)]
     Cert(cert::CertCommand),
+    /// Derive the secrets of callers and operators from that of an embedded group
+    #[command(subcommand)]
+    Secret(secret::SecretCommand),
     /// Compute how long writes stop when the leader's machine dies
     Timeouts(timeouts::TimeoutsArgs),
     /// Inspect and verify the log of a node, without changing it
@@ -133,6 +138,7 @@ pub fn main() -> ExitCode {
         Command::Import(args) => import::run(args),
         Command::Recover(args) => recover::run(args),
         Command::Cert(command) => cert::run(command),
+        Command::Secret(command) => secret::run(&command),
         Command::Timeouts(args) => timeouts::run(args),
         Command::Wal(command) => wal::run(command),
         Command::Bench(args) => external::BENCH.run(args),

@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 use kontiki::NodeId;
 use tempfile::NamedTempFile;
 
-use super::member::member_id;
+use super::ids::member_id;
 use super::{Failure, show};
 use crate::certificates::{Authority, CertificateAndKey, Holder, member_in, new_authority};
 use crate::config::{HttpUrl, MemberList, WordList, check_name, member_id as derived_id};

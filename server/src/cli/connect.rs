@@ -7,10 +7,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use kontiki::Secret;
 use kontiki_client::tls::{Authority, ClientTls, Connector, Identity, Pem, Protocol};
 use kontiki_client::{Client, ClientUrl, Options, Timeouts, User};
 
 use super::embedded::Group;
+use super::secret::SecretFile;
 use super::{Failure, seconds};
 use crate::cluster::process::quote;
 
@@ -52,6 +54,15 @@ pub struct Access {
     /// Accept any certificate of a server, for tests only
     #[arg(long, env = "KONTIKI_INSECURE_SKIP_TLS_VERIFY")]
     insecure_skip_tls_verify: bool,
+    /// File with the secret of an embedded group, for its operators or its members
+    #[arg(
+        long,
+        env = "KONTIKI_SECRET_FILE",
+        value_name = "FILE",
+        value_parser = SecretFile::read,
+        conflicts_with_all = ["cacert", "cert", "insecure_skip_tls_verify"]
+    )]
+    secret_file: Option<SecretFile>,
     /// User name; without a password, the command asks for it or reads a line of standard input
     #[arg(long, env = "KONTIKI_USER", value_name = "NAME[:PASSWORD]", hide_env_values = true)]
     user: Option<String>,
@@ -82,12 +93,20 @@ impl Connect {
     /// Returns the flags with which another command in a shell reaches `endpoints` with the same
     /// credentials. The password is left out, so that command asks for it.
     pub(super) fn flags_for(&self, endpoints: &[String]) -> String {
-        let Access { cacert, cert, key_file, insecure_skip_tls_verify, user, password } =
-            &self.access;
+        let Access {
+            cacert,
+            cert,
+            key_file,
+            insecure_skip_tls_verify,
+            secret_file,
+            user,
+            password,
+        } = &self.access;
         let mut flags = vec![format!("--endpoints={}", endpoints.join(","))];
         for (flag, file) in [("cacert", cacert), ("cert", cert), ("key", key_file)] {
             flags.extend(file.as_ref().map(|file| format!("--{flag}={}", file.display())));
         }
+        flags.extend(secret_file.as_ref().map(|file| format!("--secret-file={}", file.path)));
         flags.extend(insecure_skip_tls_verify.then(|| "--insecure-skip-tls-verify".to_owned()));
         flags.extend(user.as_deref().map(|user| match (password, user.split_once(':')) {
             (None, Some((name, _))) => format!("--user={name}"),
@@ -103,10 +122,32 @@ impl Access {
     /// # Errors
     /// Fails if a certificate cannot be used, or if no password can be read.
     pub fn options(&self, timeouts: Timeouts) -> Result<Options, Failure> {
-        Ok(Options { timeouts, tls: self.tls()?, user: self.user()?, ..Options::default() })
+        let server_name = self.secret_file.as_ref().map(|_| Secret::SERVER_NAME.to_owned());
+        Ok(Options {
+            timeouts,
+            tls: self.tls()?,
+            server_name,
+            user: self.user()?,
+            ..Options::default()
+        })
     }
 
     fn tls(&self) -> Result<Option<Connector>, Failure> {
+        let tls = match &self.secret_file {
+            Some(file) => {
+                let tls = file.secret.operator_tls().map_err(Failure::usage)?;
+                Some(ClientTls {
+                    servers: tls.authority,
+                    identity: Some(tls.identity),
+                    protocol: tls.protocol,
+                })
+            }
+            None => self.certificates()?,
+        };
+        tls.map(Connector::new).transpose().map_err(Failure::usage)
+    }
+
+    fn certificates(&self) -> Result<Option<ClientTls>, Failure> {
         let identity = self.cert.clone().zip(self.key_file.clone());
         let identity = identity
             .map(|(cert, key)| Identity { certificate: Pem::file(cert), key: Pem::file(key) });
@@ -116,8 +157,7 @@ impl Access {
             None if identity.is_none() => return Ok(None),
             None => Some(Authority::system().map_err(Failure::usage)?),
         };
-        let tls = ClientTls { servers, identity, protocol: Protocol::default() };
-        Connector::new(tls).map(Some).map_err(Failure::usage)
+        Ok(Some(ClientTls { servers, identity, protocol: Protocol::default() }))
     }
 
     fn user(&self) -> Result<Option<User>, Failure> {

@@ -19,6 +19,7 @@ use serde_json::json;
 
 use self::addresses::PeerAddresses;
 use super::embedded::of_store;
+use super::ids::MemberArg;
 use super::{Connect, Failure, block_on, show};
 
 #[derive(Subcommand)]
@@ -72,8 +73,7 @@ pub(super) struct AddArgs {
 #[derive(Args)]
 pub(super) struct IdArgs {
     /// Id of the member, as printed by kontiki member list
-    #[arg(value_parser = node_id)]
-    id: NodeId,
+    id: MemberArg,
     #[command(flatten)]
     connect: Connect,
 }
@@ -81,8 +81,7 @@ pub(super) struct IdArgs {
 #[derive(Args)]
 pub(super) struct RemoveArgs {
     /// Id of the member, as printed by kontiki member list
-    #[arg(value_parser = node_id)]
-    id: NodeId,
+    id: MemberArg,
     /// Remove the member even if the remaining voters have no live quorum, or a silent host may have
     /// the only replica of a group
     #[arg(long)]
@@ -94,8 +93,7 @@ pub(super) struct RemoveArgs {
 #[derive(Args)]
 pub(super) struct UpdateArgs {
     /// Id of the member, as printed by kontiki member list
-    #[arg(value_parser = node_id)]
-    id: NodeId,
+    id: MemberArg,
     /// New peer URLs of the member, comma-separated; in an embedded group also HOST:PORT
     #[arg(long, value_name = "URLS")]
     peer_urls: PeerAddresses,
@@ -106,8 +104,7 @@ pub(super) struct UpdateArgs {
 #[derive(Args)]
 pub(super) struct ReplaceArgs {
     /// Id of the member to remove, as printed by kontiki member list
-    #[arg(value_parser = node_id)]
-    id: NodeId,
+    id: MemberArg,
     /// Value of --name that the new member will be started with; in an embedded group, its id in
     /// hexadecimal [default, only in an embedded group: a new member at the same address]
     #[arg(requires = "peer_urls")]
@@ -132,8 +129,7 @@ pub(super) struct CancelArgs {
 #[derive(Args)]
 pub(super) struct PriorityArgs {
     /// Id of the member, as printed by kontiki member list
-    #[arg(value_parser = node_id)]
-    id: NodeId,
+    id: MemberArg,
     /// Priority, 0 to 255
     priority: u8,
     #[command(flatten)]
@@ -143,8 +139,7 @@ pub(super) struct PriorityArgs {
 #[derive(Args)]
 pub(super) struct MoveLeaderArgs {
     /// Id of the new leader [default: the most suitable member]
-    #[arg(value_parser = member_id)]
-    id: Option<u64>,
+    id: Option<MemberArg>,
     #[command(flatten)]
     connect: Connect,
 }
@@ -154,71 +149,69 @@ pub(super) fn run(command: MemberCommand) -> Result<ExitCode, Failure> {
         MemberCommand::List(args) => list(&args),
         MemberCommand::Add(args) => add(&args),
         MemberCommand::Remove(RemoveArgs { id, force, connect }) => {
-            change(&connect, Change::Remove(id.get()), GroupChange::Remove(id), force)?;
+            change(&connect, id, Change::Remove, GroupChange::Remove, force)?;
             show(format!("Member {id} removed\n").as_bytes())
         }
         MemberCommand::Update(args) => update(&args),
         MemberCommand::Promote(IdArgs { id, connect }) => {
-            change(&connect, Change::Promote(id.get()), GroupChange::Promote(id), false)?;
+            change(&connect, id, Change::Promote, GroupChange::Promote, false)?;
             show(format!("Member {id} promoted to voter\n").as_bytes())
         }
         MemberCommand::Demote(IdArgs { id, connect }) => {
-            change(&connect, Change::Demote(id.get()), GroupChange::Demote(id), false)?;
+            change(&connect, id, Change::Demote, GroupChange::Demote, false)?;
             show(format!("Member {id} demoted to learner\n").as_bytes())
         }
         MemberCommand::Replace(args) => replace(&args),
         MemberCommand::Cancel(CancelArgs { connect }) => {
-            change(&connect, Change::Cancel(true), GroupChange::Cancel, false)?;
+            if !change_store(&connect, Change::Cancel(true), false)? {
+                embedded::change(&connect, false, |_| Ok(vec![GroupChange::Cancel]))?;
+            }
             show(b"Pending membership changes cancelled\n")
         }
         MemberCommand::SetPriority(PriorityArgs { id, priority, connect }) => {
-            let new = Change::SetPriority(NewPriority { id: id.get(), priority: priority.into() });
-            change(&connect, new, GroupChange::SetPriority(id, priority), false)?;
+            let store = |id| Change::SetPriority(NewPriority { id, priority: priority.into() });
+            change(&connect, id, store, |id| GroupChange::SetPriority(id, priority), false)?;
             show(format!("Priority of member {id} set to {priority}\n").as_bytes())
         }
         MemberCommand::MoveLeader(MoveLeaderArgs { id, connect }) => {
-            let to = id.unwrap_or(0);
+            let to = id.map_or(0, |id| id.hex.get());
             let leader = match of_store(block_on(connect.client()?.transfer_leadership(to))?)? {
-                Some(response) => response.leader,
-                None => embedded::move_leader(&connect, to)?,
+                Some(response) => format!("{:x}", response.leader),
+                None => embedded::move_leader(&connect, id)?,
             };
-            show(format!("Leadership transferred to member {leader:x}\n").as_bytes())
+            show(format!("Leadership transferred to member {leader}\n").as_bytes())
         }
     }
 }
 
-/// Parses a member id in hexadecimal.
-pub(super) fn member_id(text: &str) -> Result<u64, String> {
-    node_id(text).map(NodeId::get)
-}
-
-fn node_id(text: &str) -> Result<NodeId, String> {
-    let id = u64::from_str_radix(text, 16).ok().and_then(NodeId::new);
-    id.ok_or_else(|| "expected a member id as printed by kontiki member list".to_owned())
-}
-
-/// Makes a change in the form that the endpoints take: that of the store, or of an embedded group.
+/// Changes a member in the form that the endpoints take: that of the store, or of an embedded group.
 fn change(
     connect: &Connect,
-    store: Change,
-    group: GroupChange,
+    id: MemberArg,
+    store: impl FnOnce(u64) -> Change,
+    group: impl FnOnce(NodeId) -> GroupChange,
     force: bool,
 ) -> Result<(), Failure> {
-    let answer = block_on(connect.client()?.change_members(request(vec![store], force)))?;
-    if of_store(answer)?.is_none() {
-        embedded::change(connect, force, |_| Ok(vec![group]))?;
+    if !change_store(connect, store(id.hex.get()), force)? {
+        embedded::change(connect, force, |node| Ok(vec![group(id.in_group(node)?)]))?;
     }
     Ok(())
 }
 
+/// Returns false if the endpoints are those of an embedded group.
+fn change_store(connect: &Connect, change: Change, force: bool) -> Result<bool, Failure> {
+    let answer = block_on(connect.client()?.change_members(request(vec![change], force)))?;
+    Ok(of_store(answer)?.is_some())
+}
+
 fn update(UpdateArgs { id, peer_urls, connect }: &UpdateArgs) -> Result<ExitCode, Failure> {
-    let group = GroupChange::SetAddress(*id, peer_urls.to_string());
+    let group = |id| GroupChange::SetAddress(id, peer_urls.to_string());
     match peer_urls.for_store(None, connect)? {
         Some(urls) => {
-            let address = NewAddress { id: id.get(), peer_urls: url_strings(&urls.0) };
-            change(connect, Change::SetAddress(address), group, false)?;
+            let store = |id| Change::SetAddress(NewAddress { id, peer_urls: url_strings(&urls.0) });
+            change(connect, *id, store, group, false)?;
         }
-        None => drop(embedded::change(connect, false, |_| Ok(vec![group]))?),
+        None => drop(embedded::change(connect, false, |node| Ok(vec![group(id.in_group(node)?)]))?),
     }
     show(format!("Member {id} updated: peer URLs {peer_urls}\n").as_bytes())
 }
@@ -265,7 +258,7 @@ fn replace(args: &ReplaceArgs) -> Result<ExitCode, Failure> {
     let Some(peer_urls) = addresses.for_store(Some(name), connect)? else {
         return embedded::replace(args, name, addresses);
     };
-    let old = id.get();
+    let old = id.hex.get();
     let new = NewMember { id: 0, peer_urls: url_strings(&peer_urls.0) };
     let request = request(vec![Change::AddVoter(new), Change::Remove(old)], *force);
     let client = connect.client()?;
@@ -351,15 +344,6 @@ fn member_json(member: &Member) -> serde_json::Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_ids_as_the_member_list_prints_them() {
-        assert_eq!(member_id("ff"), Ok(255));
-        assert_eq!(member_id("e523799dd04a89ff"), Ok(0xe523_799d_d04a_89ff));
-        for text in ["", "0", "n1", "0x7", "-1", "1e523799dd04a89ff"] {
-            assert!(member_id(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn a_member_with_https_urls_needs_a_certificate_with_its_id() {

@@ -52,9 +52,10 @@ pub(super) fn run(command: PlacementCommand) -> Result<ExitCode, Failure> {
 
 async fn drain(hosts: &Group, id: u64) -> Result<ExitCode, Failure> {
     let mut state = hosts.place(Some(PlaceAction::Drain(id))).await?;
-    let id = state.host;
+    // The member differs from the given id if the host has lost a disk.
+    let member = state.host;
     let mut shown = String::new();
-    while let Some(host) = state.hosts.iter().find(|it| it.id == id && !it.is_drained) {
+    while let Some(host) = state.hosts.iter().find(|it| it.id == member && !it.is_drained) {
         if !host.is_draining {
             return Err(Failure::new(format!("the drain of host {id} was cancelled")));
         }
@@ -64,7 +65,8 @@ async fn drain(hosts: &Group, id: u64) -> Result<ExitCode, Failure> {
                  cancel it, run kontiki placement undrain {id}"
             )));
         }
-        let moving = state.moves.iter().filter(|it| it.from == Some(id) && it.group != 0).count();
+        let moving =
+            state.moves.iter().filter(|it| it.from == Some(member) && it.group != 0).count();
         let obstacle = state.obstacle.as_ref().filter(|_| moving == 0);
         let obstacle = obstacle.map(|it| format!("; {it}")).unwrap_or_default();
         let progress =
@@ -76,5 +78,7 @@ async fn drain(hosts: &Group, id: u64) -> Result<ExitCode, Failure> {
         tokio::time::sleep(PAUSE).await;
         state = hosts.place(None).await?;
     }
-    show(format!("Host {id} is empty. To remove it: kontiki member remove {id:x}\n").as_bytes())
+    // With a leading zero, hexadecimal digits cannot be taken for decimal ones.
+    let argument = if id < 10 { id.to_string() } else { format!("0{id:x}") };
+    show(format!("Host {id} is empty. To remove it: kontiki member remove {argument}\n").as_bytes())
 }

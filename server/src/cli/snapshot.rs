@@ -273,7 +273,7 @@ fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
     if embedded::verify(&args.file)?.is_some() {
         return Err(Failure::usage(format!(
             "{} is a backup of an embedded group, not of the store; start each founder of the new \
-             group with Builder::restore and this file. Hosts get their other groups only from a file \
+             group with Builder::found_from_backup and this file. Hosts get their other groups only from a file \
              of snapshot save --all-groups",
             args.file.display()
         )));

@@ -19,6 +19,7 @@ use serde_json::json;
 
 use super::embedded::{Group, of_store};
 use super::failure::print_error;
+use super::ids::in_group;
 use super::{Align, Connect, Failure, Table, block_on, show};
 
 #[derive(Args)]
@@ -112,7 +113,7 @@ async fn ask(
 fn tables(answers: &[Answer]) -> String {
     let has_store = answers.iter().any(|answer| answer.embedded.is_none());
     let has_embedded = answers.iter().any(|answer| answer.embedded.is_some());
-    let members = best_informed(answers).map(member_table);
+    let members = best_informed(answers).map(|(inspected, node)| member_table(inspected, node));
     let tables = [
         has_store.then(|| status_table(answers)),
         has_embedded.then(|| embedded::table(answers)),
@@ -149,12 +150,14 @@ fn problems_of(answers: &[Answer]) -> Vec<String> {
 
 /// Returns the response of the leader with the highest term, which knows the replication progress.
 /// Without a leader, any response has at least the member list.
-fn best_informed(answers: &[Answer]) -> Option<&InspectResponse> {
-    let inspected = answers.iter().filter_map(|answer| answer.inspected.as_ref());
-    inspected.max_by_key(|it| (it.leader == it.member_id && it.leader != 0, it.term))
+fn best_informed(answers: &[Answer]) -> Option<(&InspectResponse, Option<&NodeState>)> {
+    let inspected = answers
+        .iter()
+        .filter_map(|answer| Some((answer.inspected.as_ref()?, answer.embedded.as_ref())));
+    inspected.max_by_key(|(it, _)| (it.leader == it.member_id && it.leader != 0, it.term))
 }
 
-pub(super) fn member_table(inspected: &InspectResponse) -> Table {
+pub(super) fn member_table(inspected: &InspectResponse, embedded: Option<&NodeState>) -> Table {
     let mut table = Table::new([
         ("MEMBER", Align::Left),
         ("NAME", Align::Left),
@@ -177,7 +180,7 @@ pub(super) fn member_table(inspected: &InspectResponse) -> Table {
             matched => inspected.last.saturating_sub(matched).to_string(),
         };
         table.row([
-            format!("{:x}", member.id),
+            embedded.map_or(format!("{:x}", member.id), |node| in_group(node, member.id)),
             member.name.clone(),
             if is_leader { "leader".to_owned() } else { member.state.clone() },
             member.priority.to_string(),
@@ -253,7 +256,7 @@ fn answer_json(answer: &Answer) -> serde_json::Value {
         "raft_index": status.raft_index,
         "raft_applied_index": status.raft_applied_index,
         "errors": status.errors,
-        "inspected": inspected.as_ref().map(inspected_json),
+        "inspected": inspected.as_ref().map(|inspected| inspected_json(inspected, embedded.as_ref())),
     });
     if let (Some(node), Some(fields)) = (embedded, json.as_object_mut()) {
         fields.retain(|name, _| !STORE_FIELDS.contains(&name.as_str()));
@@ -263,7 +266,7 @@ fn answer_json(answer: &Answer) -> serde_json::Value {
     json
 }
 
-fn inspected_json(inspected: &InspectResponse) -> serde_json::Value {
+fn inspected_json(inspected: &InspectResponse, embedded: Option<&NodeState>) -> serde_json::Value {
     let id = |id: u64| (id != 0).then(|| format!("{id:x}"));
     json!({
         "role": inspected.role,
@@ -275,12 +278,15 @@ fn inspected_json(inspected: &InspectResponse) -> serde_json::Value {
         "is_storage_stalled": inspected.is_storage_stalled,
         "transferring_to": id(inspected.transferring_to),
         "membership_index": inspected.membership_index,
-        "members": inspected.members.iter().map(member_json).collect::<Vec<_>>(),
+        "members": inspected.members.iter().map(|member| member_json(member, embedded)).collect::<Vec<_>>(),
     })
 }
 
-pub(super) fn member_json(member: &InspectedMember) -> serde_json::Value {
-    json!({
+pub(super) fn member_json(
+    member: &InspectedMember,
+    embedded: Option<&NodeState>,
+) -> serde_json::Value {
+    let mut json = json!({
         "id": format!("{:x}", member.id),
         "name": member.name,
         "peer_urls": member.peer_urls,
@@ -296,7 +302,13 @@ pub(super) fn member_json(member: &InspectedMember) -> serde_json::Value {
             "snapshot_sent_bytes": it.snapshot_sent_bytes,
             "snapshot_len_bytes": it.snapshot_len_bytes,
         })),
-    })
+    });
+    let mut views = embedded.iter().flat_map(|node| &node.members);
+    if let Some(view) = views.find(|view| view.id == member.id && view.given_id != 0) {
+        json["given_id"] = view.given_id.into();
+        json["generation"] = view.generation.into();
+    }
+    json
 }
 
 /// Formats a number of bytes with a decimal unit, such as `20.5 kB`.

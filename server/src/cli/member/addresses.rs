@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use kontiki_client::ClientUrl;
 
-use super::node_id;
 use crate::cli::embedded::of_store;
+use crate::cli::ids::node_id;
 use crate::cli::{Connect, Failure, block_on};
 use crate::config::{UrlError, UrlList};
 

@@ -8,19 +8,22 @@ use kontiki::kontiki_grpc::internal::operator::NodeState;
 use kontiki::membership::{Change, ChangeSet, NewMember};
 use serde_json::json;
 
-use super::{AddArgs, ListArgs, PeerAddresses, ReplaceArgs, node_id};
+use super::{AddArgs, ListArgs, PeerAddresses, ReplaceArgs};
 use crate::admin::inspected;
 use crate::cli::embedded::of_store;
+use crate::cli::ids::{MemberArg, in_group, is_named, node_id};
 use crate::cli::status::{member_json, member_table};
 use crate::cli::{Connect, Failure, block_on, show};
 
 pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
-    let inspected = inspected(&block_on(args.connect.group()?.inspect())??);
+    let node = block_on(args.connect.group()?.inspect())??;
+    let inspected = inspected(&node);
     if args.json {
-        let members: Vec<_> = inspected.members.iter().map(member_json).collect();
+        let members: Vec<_> =
+            inspected.members.iter().map(|member| member_json(member, Some(&node))).collect();
         return show(format!("{:#}\n", json!(members)).as_bytes());
     }
-    show(member_table(&inspected).without_empty_columns().boxed().as_bytes())
+    show(member_table(&inspected, Some(&node)).without_empty_columns().boxed().as_bytes())
 }
 
 pub(super) fn add(args: &AddArgs) -> Result<ExitCode, Failure> {
@@ -29,7 +32,7 @@ pub(super) fn add(args: &AddArgs) -> Result<ExitCode, Failure> {
         let new = NewMember { id, address: spelled_as_known(&args.peer_urls, node) };
         Ok(vec![if args.learner { Change::AddLearner(new) } else { Change::AddVoter(new) }])
     })?;
-    let head = format!("Member {id} added to cluster {:x}\n", node.cluster);
+    let head = format!("Member {id:#} added to cluster {:x}\n", node.cluster);
     show((head + &how_to_start(id, &node, None)).as_bytes())
 }
 
@@ -38,23 +41,26 @@ pub(super) fn replace(
     name: &str,
     addresses: &PeerAddresses,
 ) -> Result<ExitCode, Failure> {
-    let (old, id) = (args.id, new_id(name)?);
+    let (typed, id) = (args.id, new_id(name)?);
     let node = change(&args.connect, args.force, |node| {
+        let old = typed.in_group(node)?;
         let address = spelled_as_known(addresses, node);
-        if node.members.iter().any(|member| member.id == old.get() && member.address == address) {
+        if node.members.iter().any(|member| is_named(member, old) && member.address == address) {
             return Err(Failure::usage(format!(
-                "member {old} has this address; to keep it, run kontiki member replace {old} \
+                "member {typed} has this address; to keep it, run kontiki member replace {typed} \
                  without a new id and --peer-urls"
             )));
         }
         Ok(vec![Change::AddVoter(NewMember { id, address }), Change::Remove(old)])
     })?;
-    let head = format!("Member {id} added; member {old} will be removed when {id} has caught up\n");
+    let old = typed.in_group(&node)?;
+    let head =
+        format!("Member {id:#} added; member {old:#} will be removed when {id:#} has caught up\n");
     show((head + &how_to_start(id, &node, Some(old))).as_bytes())
 }
 
 /// Replaces a member that has lost its disk by a new one with the same address.
-pub(super) fn replace_in_place(old: NodeId, connect: &Connect) -> Result<ExitCode, Failure> {
+pub(super) fn replace_in_place(old: MemberArg, connect: &Connect) -> Result<ExitCode, Failure> {
     if of_store(block_on(connect.client()?.status())?)?.is_some() {
         return Err(Failure::usage(format!(
             "the store needs the name and the URLs of the new member; run kontiki member replace \
@@ -62,14 +68,13 @@ pub(super) fn replace_in_place(old: NodeId, connect: &Connect) -> Result<ExitCod
         )));
     }
     let group = connect.group()?;
-    let new = block_on(async {
-        group.inspect().await?;
-        group.replace_member(old.get()).await
+    let old = block_on(async {
+        let old = old.in_group(&group.inspect().await?)?;
+        group.replace_member(old.get()).await.map(|_| old)
     })??;
     let text = format!(
-        "Member {new:x} added at the address of member {old}, which will be removed when {new:x} \
-         has caught up\nStart the node with its former settings, Builder::never_found and an empty \
-         data directory\n"
+        "Member {old:#} has a new generation, which takes its place when it has caught up\nStart the node \
+         with its former settings, Builder::never_found and an empty data directory\n"
     );
     show(text.as_bytes())
 }
@@ -89,11 +94,13 @@ pub(super) fn change(
     })?
 }
 
-pub(super) fn move_leader(connect: &Connect, to: u64) -> Result<u64, Failure> {
+/// Returns the name of the new leader.
+pub(super) fn move_leader(connect: &Connect, to: Option<MemberArg>) -> Result<String, Failure> {
     let group = connect.group()?;
     block_on(async {
-        group.inspect().await?;
-        group.transfer_leadership(to).await
+        let node = group.inspect().await?;
+        let to = to.map(|member| member.in_group(&node)).transpose()?;
+        Ok(in_group(&node, group.transfer_leadership(to.map_or(0, NodeId::get)).await?))
     })?
 }
 
@@ -118,7 +125,8 @@ fn spelled_as_known(addresses: &PeerAddresses, node: &NodeState) -> String {
 
 /// Returns the call that starts the new member.
 fn how_to_start(id: NodeId, node: &NodeState, replaced: Option<NodeId>) -> String {
-    let others = node.members.iter().filter(|member| NodeId::new(member.id) != replaced);
+    let others =
+        node.members.iter().filter(|member| !replaced.is_some_and(|old| is_named(member, old)));
     let others = others.map(|member| member.address.as_str());
     let others: Vec<&str> = others.filter(|address| !address.is_empty()).collect();
     // The builder takes a number, which people write in decimal.

@@ -8,7 +8,7 @@ use crate::proto::kontiki::InspectedMember;
 
 /// Returns a problem for each member whose data is corrupt.
 pub(super) fn problems(answers: &[Answer], connect: &Connect) -> Vec<String> {
-    let members = best_informed(answers).into_iter().flat_map(|it| &it.members);
+    let members = best_informed(answers).into_iter().flat_map(|(node, _)| &node.members);
     let (corrupt, sound): (Vec<_>, Vec<_>) = members.partition(|member| {
         member.alarms.iter().any(|alarm| alarm == AlarmType::Corrupt.as_str_name())
     });

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::{Answer, groups, size};
 use crate::admin::inspected;
+use crate::cli::ids::in_group;
 use crate::cli::{Align, Table};
 use crate::proto::etcdserverpb::{ResponseHeader, StatusResponse};
 
@@ -35,13 +36,14 @@ fn problems(node: &NodeState) -> Vec<String> {
         problems.push("a write to the log is stalled; check the disk".to_owned());
     }
     if !node.awaited_voters.is_empty() {
-        let voters: Vec<String> = node.awaited_voters.iter().map(|id| format!("{id:x}")).collect();
+        let voters: Vec<String> =
+            node.awaited_voters.iter().map(|id| in_group(node, *id)).collect();
         problems.push(format!("restored, and waiting for the voters {}", voters.join(", ")));
     }
     if let Some(target) = node.replay_target {
         problems.push(format!("replaying its log, at entry {} of {target}", node.applied));
     }
-    problems.extend(node.conflicts.iter().cloned());
+    problems.extend(node.conflicts.iter().chain(&node.refusals).cloned());
     problems.extend(node.app.as_ref().and_then(|app| app.divergence.clone()));
     problems.extend(node.host.iter().flat_map(groups::problems));
     problems
@@ -67,7 +69,7 @@ pub(super) fn table(answers: &[Answer]) -> Table {
             |format: fn(&AppState) -> String| node.app.as_ref().map(format).unwrap_or_default();
         table.row([
             endpoint.to_string(),
-            format!("{:x}", node.node),
+            in_group(node, node.node),
             node.role.clone(),
             node.term.to_string(),
             node.committed.to_string(),
@@ -106,7 +108,7 @@ mod tests {
         assert_eq!(problems_of(&answers), ["a:1: entries 5 to 9 differ"]);
         let text = table(&answers).markdown().replace(' ', "");
         assert!(text.contains("|VERSION|ACTIVEVERSION|STATESIZE|DIVERGED|\n"), "{text}");
-        assert!(text.contains("|a:1|1f|") && text.ends_with("|3|2|0B|true|\n"), "{text}");
+        assert!(text.contains("|a:1|31|") && text.ends_with("|3|2|0B|true|\n"), "{text}");
         let json = answer_json(&answers[0]);
         assert_eq!(
             (&json["app"]["version"], &json["app"]["active_version"]),
@@ -124,7 +126,7 @@ mod tests {
         let expected = [
             "no leader",
             "a write to the log is stalled; check the disk",
-            "restored, and waiting for the voters 2, a",
+            "restored, and waiting for the voters 2, 10",
         ];
         assert_eq!(problems(&node), expected);
     }

@@ -6,6 +6,7 @@ use kontiki::kontiki_grpc::internal::operator::{
 use serde_json::json;
 
 use super::Answer;
+use crate::cli::ids::shown;
 use crate::cli::{Align, Table};
 
 /// The most ids in a line.
@@ -20,7 +21,7 @@ pub(super) fn text(answers: &[Answer]) -> String {
     let Some(state) = state(answers) else { return String::new() };
     let mut text = hosts(&state.hosts).boxed();
     if !state.moves.is_empty() {
-        text += &moves(&state.moves).boxed();
+        text += &moves(state).boxed();
     }
     let summary = match &state.obstacle {
         _ if state.is_paused => "paused",
@@ -37,7 +38,7 @@ pub(super) fn text(answers: &[Answer]) -> String {
 pub(super) fn problems(answers: &[Answer]) -> Vec<String> {
     let Some(state) = state(answers) else { return Vec::new() };
     let blocked = |it: &PlacedHost| {
-        Some(format!("the replicas of host {} stay: {}", it.id, it.obstacle.as_ref()?))
+        Some(format!("the replicas of host {} stay: {}", host_name(it), it.obstacle.as_ref()?))
     };
     let groups = [
         ids(&state.lost)
@@ -58,7 +59,7 @@ fn hosts(hosts: &[PlacedHost]) -> Table {
     for host in hosts {
         let draining = if host.is_draining { ", draining" } else { "" };
         table.row([
-            host.id.to_string(),
+            host_name(host),
             host.zone.escape_debug().to_string(),
             host.state.clone() + if host.is_drained { ", drained" } else { draining },
             host.replicas.to_string(),
@@ -68,16 +69,18 @@ fn hosts(hosts: &[PlacedHost]) -> Table {
     table.without_empty_columns()
 }
 
-fn moves(moves: &[ReplicaMove]) -> Table {
+fn moves(state: &PlacementState) -> Table {
+    let host =
+        |id: u64| state.hosts.iter().find(|host| host.id == id).map_or(shown(id, 0, 0), host_name);
     let mut table = Table::new([
         ("MOVING GROUP", Align::Right),
         ("FROM", Align::Right),
         ("TO", Align::Right),
         ("REASON", Align::Left),
     ]);
-    for ReplicaMove { group, from, to, reason } in moves {
-        let from = from.map(|it| it.to_string()).unwrap_or_default();
-        table.row([name(group), from, to.to_string(), reason.clone()]);
+    for ReplicaMove { group, from, to, reason } in &state.moves {
+        let from = from.map(host).unwrap_or_default();
+        table.row([name(group), from, host(*to), reason.clone()]);
     }
     table
 }
@@ -90,6 +93,10 @@ fn ids(groups: &Option<GroupIds>) -> Option<String> {
     Some(names.join(", "))
 }
 
+fn host_name(host: &PlacedHost) -> String {
+    shown(host.id, host.given_id, host.generation)
+}
+
 fn name(group: &u64) -> String {
     if *group == 0 { "root".to_owned() } else { group.to_string() }
 }
@@ -98,6 +105,8 @@ pub(super) fn json(state: &PlacementState) -> serde_json::Value {
     let host = |it: &PlacedHost| {
         json!({
             "id": it.id,
+            "given_id": if it.given_id == 0 { it.id } else { it.given_id },
+            "generation": it.generation,
             "zone": it.zone,
             "state": it.state,
             "is_draining": it.is_draining,

@@ -46,7 +46,7 @@ impl Replica {
             builder = builder.trace(trace.sink());
         }
         if config.is_restored && damage.is_none() {
-            builder = builder.restored();
+            builder = builder.rolled_back();
         }
         let sources = rebuild::sources(&path);
         if !sources.is_empty() {

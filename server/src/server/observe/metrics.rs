@@ -27,6 +27,7 @@ use prometheus::{IntCounter, IntGauge, Registry};
 use tonic::Status;
 
 pub(crate) use calls::{Call, Calls, Frames, code_name};
+pub(crate) use engine::peer_of;
 pub(crate) use latencies::Latencies;
 
 use crate::config::MetricsDetail;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kontiki::kontiki_grpc::{Config, discover};
-use kontiki::{Builder, Caller, CallerLimits, Node, PeerTls};
+use kontiki::{Builder, Caller, CallerLimits, Node, PeerTls, Secret};
 use kontiki_harness::free_address;
 
 use super::group::{Group, Sum, kontiki};
@@ -161,4 +161,33 @@ async fn the_certificate_of_a_caller_allows_calls_and_nothing_else() {
     let config = Config { tls: Some(tls("app")), ..Config::for_timing(patience / 10, patience) };
     let error = discover(address, &config).await.expect_err("it cannot join");
     assert!(error.to_string().contains(only), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_a_secret_the_command_line_needs_that_of_operators_or_members() {
+    let group = Group::planned(1);
+    let address = &group.addresses[0];
+    let file = |name: &str, text: &str| {
+        let path = group.dir.path().join(name);
+        std::fs::write(&path, text).expect("written");
+        path.display().to_string()
+    };
+    let text = "0123456789abcdef0123456789abcdef\n";
+    let secret = Secret::new(text).expect("a good secret");
+    let _node = start(group.builder(12).members([(12, address)]).secret(&secret)).await;
+    let members = file("members", text);
+    let derive = async |kind| file(kind, &kontiki(&["secret", kind, &members]).await.succeeded());
+    let (operator, caller) = (derive("operator").await, derive("caller").await);
+
+    for file in [&members, &operator] {
+        group.run(&["member", "set-priority", "12", "3", "--secret-file", file]).await.succeeded();
+        let table = group.run(&["member", "list", "--secret-file", file]).await.succeeded();
+        assert!(table.replace(' ', "").contains("|12|leader|3|"), "{table}");
+    }
+    group.run(&["status", "--secret-file", &caller]).await.failed(2, "the secret of callers");
+    kontiki(&["secret", "operator", &caller]).await.failed(2, "the secret of callers");
+    kontiki(&["secret", "caller", &file("weak", "hunter2")]).await.failed(2, "openssl rand");
+    let other = file("other", &text.replace('0', "x"));
+    let flags = ["status", "--command-timeout=0.3", "--secret-file", &other];
+    group.run(&flags).await.failed(1, address);
 }

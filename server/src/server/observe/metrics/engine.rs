@@ -1,6 +1,6 @@
 //! The metrics of the engine under etcd's names.
 
-use prometheus::proto::{LabelPair, MetricFamily, MetricType};
+use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 
 use kontiki::NodeId;
 use kontiki::internal::metrics::family::{gauge, gauged, pair};
@@ -70,11 +70,16 @@ fn renamed(mut family: MetricFamily, name: &str) -> MetricFamily {
     family
 }
 
-/// Replaces the label `peer` of each metric.
+/// Replaces the labels of each metric by those for its peer, whose id etcd writes in hexadecimal.
 fn relabelled(mut family: MetricFamily, labels: impl Fn(&str) -> Vec<LabelPair>) -> MetricFamily {
     for metric in family.mut_metric() {
-        let new = metric.get_label().iter().flat_map(|peer| labels(peer.value())).collect();
+        let new = peer_of(metric).map(|peer| labels(&format!("{peer:x}"))).unwrap_or_default();
         metric.set_label(new);
     }
     family
+}
+
+/// Returns the member that a metric of the engine describes.
+pub(crate) fn peer_of(metric: &Metric) -> Option<u64> {
+    metric.get_label().iter().find(|label| label.name() == "peer")?.value().parse().ok()
 }

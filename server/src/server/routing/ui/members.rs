@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::state::{age_ms, text};
 use crate::server::api::Api;
 use crate::server::api::overview::{CURRENT_MAX, Peer};
+use crate::server::observe::metrics::peer_of;
 
 /// Returns the members, ordered by name, so that each keeps its place on the page.
 pub(super) fn describe(api: &Api, status: &Status) -> Vec<Value> {
@@ -60,5 +61,5 @@ fn connected(api: &Api) -> Vec<String> {
     let families = kontiki::internal::metrics::families(&api.node);
     let family = families.iter().filter(|family| family.name() == "kontiki_peer_connected");
     let open = family.flat_map(|it| it.get_metric()).filter(|it| it.get_gauge().get_value() > 0.0);
-    open.flat_map(|it| it.get_label()).map(|peer| peer.value().to_owned()).collect()
+    open.filter_map(peer_of).map(|peer| format!("{peer:x}")).collect()
 }
