@@ -175,6 +175,11 @@ impl World {
         self.shared.timeline.note(text);
     }
 
+    /// Returns the last 100,000 faults, notes and log messages, each with its time and its machine.
+    pub fn timeline(&self) -> Vec<String> {
+        self.shared.timeline.lines()
+    }
+
     /// Sets the virtual time at which the run fails as stuck. One hour by default.
     pub fn set_time_limit(&self, limit: Duration) {
         *lock(&self.shared.time_limit) = limit;

@@ -18,6 +18,7 @@
 //! | The episodes of real networks | `engine/networks.rs` |
 //! | Hosts that place their groups, and a caller outside | `engine/placed.rs` |
 //! | Restores and other beginnings, with stale settings and empty disks | `engine/beginnings.rs` |
+//! | Hosts that join, leave and lose disks with the same start-up code, and advice | `engine/growth.rs` |
 //! | Batches whose runs are cut by faults | `engine/runs.rs` |
 //! | Merges and transfers of large tables | `engine/tables.rs` |
 //! | The repairs after an episode, and the checks | `engine/runbook.rs` |
@@ -26,6 +27,7 @@ pub(super) mod beginnings;
 mod callers;
 mod calm;
 mod episodes;
+pub(super) mod growth;
 mod networks;
 mod operator;
 pub(super) mod placed;
@@ -72,6 +74,9 @@ pub(crate) struct Arguments {
     /// Run large tables, whose merges and transfers meet power failures and broken connections.
     #[arg(long, conflicts_with_all = ["placement", "beginnings", "runs", "histories"])]
     tables: bool,
+    /// Run hosts that join, leave and lose their disks with the same start-up code, and follow the advice of errors.
+    #[arg(long, conflicts_with_all = ["placement", "beginnings", "runs", "tables", "histories"])]
+    growth: bool,
     /// Run each seed twice, and fail if the runs differ.
     #[arg(long)]
     twice: bool,
@@ -117,6 +122,7 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
         }
         Arguments { runs: true, .. } => search(arguments, runs::run_seed, " --runs"),
         Arguments { tables: true, .. } => search(arguments, tables::run_seed, " --tables"),
+        Arguments { growth: true, .. } => search(arguments, growth::run_seed, " --growth"),
         _ => search(arguments, run_seed, ""),
     }
 }

@@ -152,7 +152,7 @@ impl Machine {
     /// `/raft`. The world does not restart or check a node that the test starts with them.
     pub fn builder(&self, id: u64) -> Builder {
         let builder = Platform::of(self.process()).enter(|| Node::builder(id)).data_dir("/raft");
-        if self.state().is_restored { builder.restored() } else { builder }
+        if self.state().is_restored { builder.rolled_back() } else { builder }
     }
 }
 
@@ -228,7 +228,7 @@ impl Machine {
     }
 
     /// Kills the process, and puts an earlier [image](SimDisk::image) of the disk back. The program
-    /// starts as [restored](Builder::restored) until a start succeeds.
+    /// starts as [restored](Builder::rolled_back) until a start succeeds.
     pub fn restore_disk(&self, image: Image) {
         self.kill();
         self.note("gets an earlier image of its disk");

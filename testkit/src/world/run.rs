@@ -131,7 +131,7 @@ impl World {
             Ok(output) => {
                 Ok(Run { output, elapsed: timeline.elapsed(), fingerprint: timeline.fingerprint() })
             }
-            Err(reason) => Err(Failure { seed, reason, timeline: timeline.take_lines() }),
+            Err(reason) => Err(Failure { seed, reason, timeline: timeline.lines() }),
         };
         // A program may own a clone of the world.
         let machines = mem::take(&mut *lock(&world.machines));

@@ -53,8 +53,8 @@ impl Timeline {
         lock(&self.hasher).finish()
     }
 
-    pub(super) fn take_lines(&self) -> Vec<String> {
-        lock(&self.lines).drain(..).collect()
+    pub(super) fn lines(&self) -> Vec<String> {
+        lock(&self.lines).iter().cloned().collect()
     }
 
     /// Attributes the following log messages to a machine.

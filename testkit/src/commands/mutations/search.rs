@@ -89,6 +89,18 @@ const BEGINNINGS: Paths = &[
 ];
 
 #[cfg(feature = "world")]
+const GROWTH: Paths = &[
+    "raft-grpc/src/protocol/hello.rs",
+    "src/host/api/lifecycle.rs",
+    "src/host/backup/capturing.rs",
+    "src/host/groups/everywhere.rs",
+    "src/host/groups/reclaiming.rs",
+    "src/host/remote/querying.rs",
+    "src/start/auto_join.rs",
+    "src/status/",
+];
+
+#[cfg(feature = "world")]
 const RUNS: Paths = &[
     "raft-core/src/run.rs",
     "raft-driver/src/sessions",
@@ -153,6 +165,8 @@ const SEARCHERS: &[Searcher] = &[
     Searcher { name: "model", how: How::States, code: CORE, most: u64::MAX },
     #[cfg(feature = "world")]
     seeds("runs", runs, Code { within: &[RUNS], except: &[] }, 300),
+    #[cfg(feature = "world")]
+    seeds("growth", growth, Code { within: &[GROWTH], except: &[] }, 40),
     #[cfg(feature = "world")]
     seeds("tables", tables, Code { within: &[TABLES, STREAMS], except: &[] }, 60),
     #[cfg(feature = "world")]
@@ -220,6 +234,12 @@ fn placement(seed: u64) {
 #[cfg(feature = "world")]
 fn beginnings(seed: u64) {
     let run = crate::commands::engine::beginnings::run_seed(seed);
+    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
+}
+
+#[cfg(feature = "world")]
+fn growth(seed: u64) {
+    let run = crate::commands::engine::growth::run_seed(seed);
     run.unwrap_or_else(|failure| panic!("{}", failure.reason));
 }
 

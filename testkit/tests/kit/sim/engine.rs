@@ -29,6 +29,19 @@ fn seeds_of_beginnings_pass_and_repeat_exactly() {
 }
 
 #[test]
+#[ignore = "slow: runs whole seeds of the search twice"]
+fn hosts_grow_and_shrink_by_themselves_and_their_seeds_repeat() {
+    assert_passes_twice("3", &["--growth"]);
+}
+
+#[test]
+fn following_the_advice_of_each_error_helps() {
+    for seed in ["3", "7", "11", "15", "19"] {
+        assert_passes_twice("1", &["--growth", "--first", seed]);
+    }
+}
+
+#[test]
 fn seeds_of_cut_runs_pass_and_repeat_exactly() {
     assert_passes_twice("2", &["--runs"]);
 }
