@@ -39,9 +39,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         std::fs::remove_dir_all(dir(id))?;
     }
 
-    let one = node(1).restore(&file).start(Notes::default()).await?;
-    let two = node(2).restore(&file).start(Notes::default()).await?;
-    let three = node(3).restore(&file).start(Notes::default()).await?;
+    let one = node(1).found_from_backup(&file).start(Notes::default()).await?;
+    let two = node(2).found_from_backup(&file).start(Notes::default()).await?;
+    let three = node(3).found_from_backup(&file).start(Notes::default()).await?;
 
     one.execute("after the restore".into()).await?;
     println!("restored: {:?}", three.read(|notes| notes.0.clone()).await?);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kontiki::host::HostedMachine;
 use kontiki::machine::{self, Entry, StateMachine};
 use kontiki::sessions::{Answer, Sessions};
-use kontiki::{App, Consistency, Context, Error, GroupId, Host, Index, Node};
+use kontiki::{Consistency, Error, GroupId, Host, Index, Node};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -104,21 +104,11 @@ impl HostedMachine for Logbook {
     }
 }
 
-#[derive(Serialize, Deserialize)]
-struct Root;
-
-impl App for Root {
-    type Command = ();
-    type Response = ();
-
-    fn apply(&mut self, _: &Context, (): ()) {}
-}
-
-async fn start(id: u64, data: &Path) -> Result<Host<Root>, Error> {
+async fn start(id: u64, data: &Path) -> Result<Host<()>, Error> {
     let builder = Node::builder(id)
         .members([1, 2].map(|id| (id, format!("127.0.0.1:749{id}"))))
         .data_dir(data.join(id.to_string()));
-    let host = builder.start_host(Root, |group| group.start_machine(Logbook::open)).await?;
+    let host = builder.start_host((), |group| group.start_machine(Logbook::open)).await?;
     Ok(host)
 }
 

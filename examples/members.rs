@@ -41,6 +41,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     println!("node 1 has stopped: {}", one.stopped().await);
     println!("node 4 reads {:?}", four.read(|notes| notes.0.clone()).await?);
-    println!("members: {}", two.membership().current().membership);
+    println!("members: {:#}", two.membership().current().membership);
     Ok(())
 }

@@ -1,15 +1,15 @@
 //! cargo run --example object_cluster
 //!
-//! The object store of `objects.rs` on five processes, with a client that is no member. While the client
-//! writes, one host is killed for good and another is drained. Then everything is restored from a backup.
+//! The object store of `objects.rs` on several processes, with a client that is no member. While the client
+//! writes, one host joins, one is killed for good and one leaves. Then all is restored from a backup.
 
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use kontiki::{
-    App, Caller, CallerLimits, Context, GroupId, Host, Node, Placement, Queries, Query, Table,
-    Tables,
+    App, Caller, CallerLimits, Context, GroupId, JoinAs, Node, Placement, Queries, Query, Secret,
+    Table, Tables,
 };
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -18,6 +18,9 @@ use tokio::process::{Child, Command};
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const SHARDS: u64 = 10;
+
+/// Make your own with `openssl rand -hex 32`, and read it from a file.
+const SECRET: &str = "an example: 7c1e9b04d2a85f36e0b7";
 
 /// The number of changes that a shard remembers.
 const FEED_MAX: u64 = 100_000;
@@ -83,17 +86,6 @@ impl Shard {
     }
 }
 
-/// The root group, which has nothing to remember: a hash gives each bucket its shard.
-#[derive(Serialize, Deserialize)]
-struct Root;
-
-impl App for Root {
-    type Command = ();
-    type Response = ();
-
-    fn apply(&mut self, _: &Context, (): ()) {}
-}
-
 fn shard_of(bucket: &str) -> GroupId {
     GroupId(1 + bucket.bytes().map(u64::from).sum::<u64>() % SHARDS)
 }
@@ -102,34 +94,29 @@ fn address(id: u64) -> String {
     format!("127.0.0.1:761{id}")
 }
 
-async fn start(id: u64, data: &Path, backup: &Path) -> Result<Host<Root>> {
+/// Runs a host until its input ends. The lines of the input stand in for an operator.
+async fn serve(id: u64, data: &Path, backup: &Path) -> Result<()> {
     let zone = ["east", "west", "north"][id as usize % 3];
     let mut builder = Node::builder(id)
-        .members((1..=5).map(|id| (id, address(id))))
+        .members((1..=3).map(|id| (id, address(id))))
+        .address(address(id))
+        .auto_join(JoinAs::Learner)
+        .secret(&Secret::new(SECRET)?)
         .data_dir(data.join(id.to_string()))
         .placement(Placement::new(3).zone(zone).gone_after(Duration::from_secs(3)))
         .serve_callers(CallerLimits::default());
     if backup.exists() {
-        builder = builder.restore(backup);
+        builder = builder.found_from_backup(backup);
     }
-    let host = builder.start_host(Root, |group| group.start(Shard::default())).await?;
+    let host = builder.start_host((), |group| group.start(Shard::default())).await?;
     for shard in 1..=SHARDS {
-        // One shard in trouble must not stop the host.
-        if let Err(error) = host.create(GroupId(shard), [], "shard").await {
-            eprintln!("{error}");
-        }
+        host.ensure(GroupId(shard), [], "shard").await?;
     }
-    Ok(host)
-}
-
-/// Runs a host until its input ends. The lines of the input stand in for an operator.
-async fn serve(id: u64, data: &Path, backup: &Path) -> Result<()> {
-    let host = start(id, data, backup).await?;
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
     while let Some(order) = orders.next_line().await? {
-        match order.split_once(' ') {
-            Some(("drain", id)) => host.drain(id.parse()?).await?,
-            Some(("back", "up")) => drop(host.backup(backup).await?),
+        match order.as_str() {
+            "leave" => host.leave().await?,
+            "back up" => drop(host.backup(backup).await?),
             _ => while !host.placement().await?.is_at_rest {},
         }
         println!();
@@ -137,9 +124,9 @@ async fn serve(id: u64, data: &Path, backup: &Path) -> Result<()> {
     Ok(())
 }
 
-async fn spawn_hosts(data: &Path, backup: &Path) -> Result<Vec<Child>> {
+async fn spawn(ids: &[u64], data: &Path, backup: &Path) -> Result<Vec<Child>> {
     let mut hosts = Vec::new();
-    for id in 1..=5 {
+    for id in ids {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg(id.to_string()).args([data, backup]).kill_on_drop(true);
         hosts.push(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
@@ -177,14 +164,9 @@ async fn write(caller: &Caller, is_done: impl Fn() -> bool) -> Result<Vec<String
     Ok(names)
 }
 
-async fn verify(names: &[String]) -> Result<()> {
-    let caller = Caller::connect([address(1), address(2)]).await?;
-    for bucket in buckets() {
-        let shard = caller.remote::<Shard>(shard_of(&bucket));
-        assert_eq!(shard.query(LIST, (bucket, String::new())).await?, names);
-        assert_eq!(shard.query(CHANGES, 0).await?.len(), names.len());
-    }
-    Ok(())
+async fn connect() -> Result<Caller> {
+    let secret = Secret::new(Secret::new(SECRET)?.for_callers()?)?;
+    Ok(Caller::builder([address(1), address(2)]).secret(&secret).connect().await?)
 }
 
 #[tokio::main]
@@ -193,30 +175,37 @@ async fn main() -> Result<()> {
         return serve(id.parse()?, data.as_ref(), backup.as_ref()).await;
     }
     let dir = tempfile::tempdir()?;
-    let backup = dir.path().join("backup");
-    let mut hosts = spawn_hosts(&dir.path().join("old"), &backup).await?;
-    println!("{SHARDS} shards run on five hosts");
+    let [old, new, backup] = ["old", "new", "backup"].map(|name| dir.path().join(name));
+    let mut hosts = spawn(&[1, 2, 3, 4], &old, &backup).await?;
+    println!("{SHARDS} shards run on four hosts");
 
-    let caller = Caller::connect([address(4), address(5)]).await?;
+    let caller = connect().await?;
     let is_done = std::cell::Cell::new(false);
     let operations = async {
-        hosts[4].kill().await?;
+        hosts.extend(spawn(&[5], &old, &backup).await?);
+        println!("host 5 has joined, and has its share of the replicas");
+        hosts.remove(2).kill().await?;
         order(&mut hosts[0], "rest").await?;
-        println!("host 5 is dead, and its replicas are rebuilt");
-        order(&mut hosts[0], "drain 4").await?;
-        println!("host 4 is drained");
+        println!("host 3 is dead, and its replicas are rebuilt");
+        order(&mut hosts[2], "leave").await?;
+        println!("host 4 has left");
         is_done.set(true);
         Ok(())
     };
     let (names, ()) = tokio::try_join!(write(&caller, || is_done.get()), operations)?;
 
     order(&mut hosts[0], "back up").await?;
-    for host in &mut hosts[..4] {
+    for host in &mut hosts {
         host.kill().await?;
     }
-    let hosts = spawn_hosts(&dir.path().join("new"), &backup).await?;
-    verify(&names).await?;
-    println!("five new hosts have restored the backup, with every write exactly once");
+    let hosts = spawn(&[1, 2, 3], &new, &backup).await?;
+    let caller = connect().await?;
+    for bucket in buckets() {
+        let shard = caller.remote::<Shard>(shard_of(&bucket));
+        assert_eq!(shard.query(LIST, (bucket, String::new())).await?, names);
+        assert_eq!(shard.query(CHANGES, 0).await?.len(), names.len());
+    }
+    println!("three new hosts have restored the backup, with every write exactly once");
     for mut host in hosts {
         host.kill().await?;
     }

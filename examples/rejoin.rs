@@ -54,7 +54,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let three = start(node(3)).await?;
 
     println!("node 3 reads {:?}", three.read(|notes| notes.0.clone()).await?);
-    println!("its id is now {}", three.status().id.get());
-    println!("members: {}", one.membership().current().membership);
+    println!("it is now member {}", three.status().given);
+    println!("members: {:#}", one.membership().current().membership);
     Ok(())
 }

@@ -110,7 +110,8 @@ async fn import(old: &Connection, data: &Path) -> Result<Node<Stock>, Box<dyn Er
         import.change(|stock| stock.tables.insert(COUNTS, item, &count))?;
     }
     import.finish()?;
-    let node = Node::builder(1).data_dir(data).restore(&file).start(Stock::default()).await?;
+    let node =
+        Node::builder(1).data_dir(data).found_from_backup(&file).start(Stock::default()).await?;
     Ok(node)
 }
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use kontiki::{App, Context, GroupId, Host};
+use kontiki::{App, Caller, CallerLimits, Context, GroupId, Host, JoinAs, Placement};
 use kontiki_testkit::world::{Cluster, Fault, World};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -49,4 +49,36 @@ fn main() {
         assert_eq!(moved.read(|counter| counter.0).await, Ok(1000));
     });
     println!("the shard has moved in every run");
+    World::search(0..2, lose_a_zone);
+    println!("the caller has outlasted the loss of a zone in every run");
+}
+
+/// Runs six hosts in three zones, and a caller on a machine of its own. Then one zone loses its power.
+async fn lose_a_zone(world: World) {
+    let zone = |id: u64| ["east", "west", "north"][id as usize % 3];
+    let founders = [1, 2, 3].map(|id| (id, world.machine(id).address()));
+    for id in 1..=6 {
+        let (founders, address) = (founders.clone(), world.machine(id).address());
+        world.machine(id).install(move |builder| {
+            let builder =
+                builder.members(founders.clone()).address(&address).auto_join(JoinAs::Learner);
+            let builder = builder.placement(Placement::new(3).zone(zone(id)));
+            let builder = builder.serve_callers(CallerLimits::default());
+            builder.start_host((), |group| group.start(Counter::default()))
+        });
+    }
+    world.settle().await;
+    let host = world.cluster::<Host<()>>().get(1).await;
+    host.ensure(SHARD, [], "counter").await.expect("created");
+
+    // A caller uses the network of the machine on which it connects.
+    let connecting = world.machine(9).spawn(Caller::connect([world.machine(1).address()]));
+    let caller = connecting.await.expect("the machine runs").expect("a host answers");
+    let shard = caller.remote::<Counter>(SHARD);
+    assert_eq!(shard.execute(1).await, Ok(1));
+
+    for machine in world.machines().iter().filter(|machine| zone(machine.id()) == "west") {
+        machine.cut_power();
+    }
+    assert_eq!(shard.execute(1).await, Ok(2));
 }
