@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use rustls::sign::CertifiedKey;
 
@@ -16,6 +16,10 @@ use crate::{PeerCertificate, TlsError};
 
 /// The first byte of a sequence in DER format.
 const SEQUENCE: u8 = 0x30;
+
+/// The advice for a file with revocation lists in both forms.
+pub(crate) const CONVERT: &str =
+    "convert each binary list with: openssl crl -inform DER -outform PEM";
 
 /// Text in PEM format: a file, which is read again when it changes, or a constant.
 #[derive(Clone, PartialEq, Eq)]
@@ -69,7 +73,10 @@ impl Pem {
         expected: &'static str,
     ) -> Result<Vec<T>, TlsError> {
         let items: Result<Vec<T>, _> = T::pem_slice_iter(text).collect();
-        let items = items.map_err(|error| self.invalid(error))?;
+        let items = items.map_err(|error| match error {
+            pem::Error::MissingSectionEnd { .. } => self.invalid("its last part is cut off"),
+            other => self.invalid(other),
+        })?;
         if items.is_empty() {
             return Err(TlsError::Missing { source_name: self.name(), expected });
         }
@@ -82,6 +89,10 @@ impl Pem {
         // etcd reads lists in binary form (DER), which begin with the tag of a sequence.
         if text.first() == Some(&SEQUENCE) {
             return Ok(text.to_vec());
+        }
+        // The parser would skip a binary list as if it were a comment.
+        if text.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace()) {
+            return Err(self.invalid(format!("it has both text and binary data; {CONVERT}")));
         }
         let lists: Vec<CertificateRevocationListDer<'_>> =
             self.items_in(&text, "revocation list")?;

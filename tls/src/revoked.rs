@@ -20,6 +20,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate, 
 use crate::algorithms::Signed;
 use crate::certificate::{parse, text};
 use crate::expiry::Expiry;
+use crate::pem::CONVERT;
 
 /// The certificates that the authorities have revoked.
 #[derive(Debug, Default)]
@@ -57,8 +58,9 @@ impl Revocations {
         let trusted: Vec<_> = authorities.iter().filter_map(|der| parse(der).ok()).collect();
         let mut lists = Vec::new();
         while !ders.is_empty() {
-            let (rest, list) =
-                CertificateRevocationList::from_der(ders).map_err(|error| error.to_string())?;
+            let (rest, list) = CertificateRevocationList::from_der(ders).map_err(|error| {
+                format!("a list cannot be read ({error}); if the file has several, {CONVERT}")
+            })?;
             lists.push(List::new(&ders[..ders.len() - rest.len()], &list, &trusted)?);
             ders = rest;
         }

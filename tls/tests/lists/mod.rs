@@ -101,6 +101,8 @@ async fn no_list_of_a_file_is_skipped() {
     let ders = lists.each_ref().map(|list| pem::parse(list).expect("a list").into_contents());
     assert_eq!(files.refused(&ders.concat()).await, Ok(vec!["node", "below"]));
     files.refused(&[&ders[0][..], &ders[1][..20]].concat()).await.expect_err("half a list");
+    let mixed = files.refused(&[&lists[0][..], &ders[1]].concat()).await;
+    assert!(mixed.expect_err("the parser does not see the second list").contains("openssl crl"));
     let marked = ["\u{feff}".as_bytes(), &lists[0], &lists[1]].concat();
     let error = files.refused(&marked).await.expect_err("the parser does not see the first list");
     assert!(error.contains("a revocation list cannot be read"), "{error}");
