@@ -133,7 +133,7 @@ pub(super) fn advise(mut error: clap::Error) -> clap::Error {
         && !program.starts_with('-')
     {
         let command = command.display();
-        let advice = format!("put -- before the program: kontiki {command} NAME -- {program}");
+        let advice = format!("put -- before the program: kontiki {command} NAME -- {program} …");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
     }
     error
@@ -145,6 +145,7 @@ fn run(
     options: LockOptions,
     umask: Umask,
 ) -> Result<ExitCode, Failure> {
+    output::queue_stderr();
     let timing = Timing::new(args.ttl, args.grace)?;
     let Some(program) = args.command.first() else {
         if std::env::args_os().next_back().is_some_and(|last| last == "--") {
@@ -157,7 +158,6 @@ fn run(
     program::check(program)?;
     let client = args.connect.client()?;
     rustix::process::umask(umask);
-    output::queue_stderr();
     let exit = block_on(async {
         if let Some(address) = args.listen_metrics {
             metrics::serve(address, client.clone()).await?;

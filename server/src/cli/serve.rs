@@ -80,6 +80,7 @@ pub(super) fn translate_args(args: Vec<OsString>) -> Result<Translated, Failure>
 }
 
 pub(super) fn run(mut args: ServeArgs, warnings: Vec<String>) -> Result<ExitCode, Failure> {
+    crate::output::queue_stderr();
     args.settings.warnings = warnings;
     let mut settings = match &args.config_file {
         Some(path) => args.settings.or(Settings::from_file(path)?),

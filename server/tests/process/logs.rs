@@ -1,6 +1,6 @@
 //! A node whose log nobody reads.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, PipeReader, PipeWriter, Write};
 
 use kontiki_harness::Process;
 use rustix::process::Signal;
@@ -36,4 +36,31 @@ async fn a_blocked_log_stops_neither_writes_nor_the_shutdown_and_lost_lines_are_
     write_until_lines_are_lost(lost).await;
     node.signal(Signal::TERM);
     assert_eq!(node.wait().expect("it ends").code(), Some(0));
+}
+
+fn full_pipe() -> (PipeReader, PipeWriter) {
+    let (reader, mut writer) = std::io::pipe().expect("a pipe");
+    rustix::io::ioctl_fionbio(&writer, true).expect("set");
+    while writer.write(&[0; 4096]).is_ok() {}
+    rustix::io::ioctl_fionbio(&writer, false).expect("set");
+    (reader, writer)
+}
+
+#[tokio::test]
+async fn a_log_that_is_blocked_from_the_start_delays_neither_the_start_nor_a_failure() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let serve = single_node(&dir, "node");
+    let (_reader, writer) = full_pipe();
+    let spawn = |args: &[String]| {
+        Process::spawn(command().args(args).stderr(writer.try_clone().expect("a pipe")))
+    };
+    let _node = spawn(&[&serve.args()[..], &["--audit-log=stderr".into()]].concat());
+    let failing = [&["lock", "e", "--", "./none"][..], &["serve", "--config-file=none"]];
+    let failing =
+        failing.map(|args| spawn(&args.iter().map(ToString::to_string).collect::<Vec<_>>()));
+    Client::new(serve.client_port).put_with_retry("key", "value").await;
+    assert_eq!(
+        failing.map(|mut process| process.wait().expect("it ends").code()),
+        [Some(127), Some(2)]
+    );
 }

@@ -21,6 +21,9 @@ pub(super) const STOPS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
 /// The signals that are passed on to the program.
 const PASSED: [Signal; 5] = [Signal::QUIT, Signal::USR1, Signal::USR2, Signal::TSTP, Signal::WINCH];
 
+/// The signals that say that another command of the pipeline needs the terminal.
+pub(super) const FOR_TERMINAL: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
+
 /// The signals of a candidate.
 pub(super) struct Signals {
     listeners: Vec<(Signal, unix::Signal)>,
@@ -81,7 +84,7 @@ impl Signals {
         while self.stop.is_none() {
             match self.next().await {
                 Signal::QUIT => self.stop = Some(Signal::QUIT),
-                Signal::TSTP => suspend(),
+                Signal::TSTP | Signal::TTIN | Signal::TTOU => suspend(),
                 _ => {}
             }
         }
@@ -99,6 +102,11 @@ impl Broadcasts {
             flags.push((signal, flag));
         }
         Ok(Self(flags))
+    }
+
+    /// Forgets the signals so far, which cannot have reached a program that starts now.
+    pub(super) fn clear(&self) {
+        self.0.iter().for_each(|(_, flag)| flag.store(false, Ordering::SeqCst));
     }
 
     /// Returns whether the signal has arrived since the last call.
@@ -135,6 +143,7 @@ fn handled() -> impl Iterator<Item = Signal> {
     STOPS
         .into_iter()
         .chain(PASSED)
+        .chain(FOR_TERMINAL)
         .filter(move |&signal| is_always_handled(signal) || !is_ignored(signal))
 }
 

@@ -2,13 +2,15 @@
 //!
 //! The program has a process group of its own, so the kernel stops it when it first reads the terminal
 //! or changes its modes. Only then does it become the foreground. Until then, Ctrl-C reaches the calling
-//! script, and other commands of a pipeline can use the terminal.
+//! script. Another command of the pipeline, such as a pager, gets the terminal back in the same way.
 
 use std::fs::File;
 
 use nix::sys::signal::{SigSet, Signal::SIGTTOU};
 use nix::unistd::{tcgetpgrp, tcsetpgrp};
 use rustix::process::{Pid, Signal, WaitStatus, getpgid, getpgrp, getppid, kill_process_group};
+
+use super::signals::FOR_TERMINAL;
 
 /// The controlling terminal, as the watchdog sees it. Dropping it returns the terminal to the caller.
 pub(super) struct Terminal {
@@ -40,8 +42,16 @@ impl Terminal {
         }
     }
 
+    /// Continues a command in the caller's group that needs the terminal, or suspends a job in the background.
+    pub(super) fn on_caller_suspended(&self) {
+        self.pass(self.program, self.caller);
+        let has_terminal = foreground(&self.file) == Some(self.caller);
+        let _ =
+            kill_process_group(self.caller, if has_terminal { Signal::CONT } else { Signal::TSTP });
+    }
+
     fn on_suspended(&self, signal: Signal) {
-        let needs_terminal = [Signal::TTIN, Signal::TTOU].contains(&signal);
+        let needs_terminal = FOR_TERMINAL.contains(&signal);
         // Ignore errors: the group has ended.
         if needs_terminal && self.pass(self.caller, self.program) {
             let _ = kill_process_group(self.program, Signal::CONT);

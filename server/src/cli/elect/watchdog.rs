@@ -17,9 +17,10 @@ use tokio::time::sleep;
 
 use super::link::{Ending, Link, Order, WATCHDOG_NAME};
 use super::program;
-use super::signals::{self, Broadcasts};
+use super::signals::{self, Broadcasts, FOR_TERMINAL};
 use super::terminal::Terminal;
 use super::tree::Tree;
+use crate::cli::failure::print_warning;
 use crate::cli::{Failure, block_on};
 use crate::output;
 
@@ -70,6 +71,7 @@ impl Watchdog {
         if deadline.remaining().is_zero() {
             return self.link.send(&Ending::NotStarted).await;
         }
+        self.broadcasts.clear();
         let ending = match program::start(command, token, &key) {
             Ok(program) => self.supervise(program, deadline).await?,
             Err(error) => Ending::CannotStart(error),
@@ -110,6 +112,11 @@ impl Watchdog {
                     now + TICK
                 }
                 Some(at) if now >= at => {
+                    if has_ended && !is_terminating {
+                        print_warning(
+                            "stopping the processes that the program has left; to give them longer, raise --grace",
+                        );
+                    }
                     // The program may have started further processes since the first signal.
                     if !is_terminating || ended.is_some() {
                         self.tree.terminate();
@@ -129,6 +136,9 @@ impl Watchdog {
                     Some(Order::Stop { signal, is_ctrl_c }) => {
                         let delay = self.on_stop(program, signal, is_ctrl_c && !has_ended);
                         advance(&mut stop_at, BootInstant::now() + delay);
+                    }
+                    Some(Order::Pass { signal }) if FOR_TERMINAL.map(Signal::as_raw).contains(&signal) => {
+                        terminal.iter().for_each(Terminal::on_caller_suspended);
                     }
                     // After the end of the program, another process may have its id.
                     Some(Order::Pass { .. }) if has_ended => {}

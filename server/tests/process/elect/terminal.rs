@@ -88,3 +88,15 @@ async fn ctrl_z_suspends_the_program_until_its_job_is_continued() {
         assert_eq!(code(&mut terminal.process), Some(5), "{beginning}");
     }
 }
+
+#[tokio::test]
+async fn a_pager_gets_the_terminal_back_from_the_program() {
+    let stage = Stage::start().await;
+    let pager = r#"read -r line; read -r key </dev/tty; echo "$line $key" >pager"#;
+    let caller = format!("set -m; $LOCK | sh -c '{pager}'");
+    let program = "read -r line; echo $line; until [ -e pager ]; do sleep 0.02; done";
+    let mut terminal = Terminal::start(&stage, &caller, program);
+    terminal.press("yes\nq\n");
+    assert_eq!(code(&mut terminal.process), Some(0));
+    assert_eq!(stage.read("pager"), "yes q\n");
+}

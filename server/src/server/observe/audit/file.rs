@@ -41,7 +41,10 @@ impl AuditFile {
     pub(crate) fn open(config: &AuditConfig) -> Result<Self, ServeError> {
         let failed = |error| ServeError::AuditLog { output: config.output.word(), error };
         let mut output = Output { to: config.output.clone(), file: None, warned_at: None };
-        output.write(b"").map_err(failed)?;
+        // Only a file can fail to open. A stream could block.
+        if matches!(output.to, LogOutput::File(_)) {
+            output.write(b"").map_err(failed)?;
+        }
         let write = move |text: &[u8], gap| output.write_after_gap(text, gap);
         // The lines that are being written take as much again.
         let queue = Queue::start("audit", AUDIT_BYTES_MAX / 2, write).map_err(failed)?;
