@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = tempfile::tempdir()?;
     let data = dir.path();
     // Make your own with `openssl rand -hex 32`.
-    std::fs::write(data.join("secret"), "an example: 5d08c7a1f4b93e62a7c0")?;
+    std::fs::write(data.join("secret"), "example-5d08c7a1f4b93e62a7c0d19e4b")?;
     let (one, _two, _three) = tokio::try_join!(start(1, data), start(2, data), start(3, data))?;
     one.execute("written before the growth".into()).await?;
 

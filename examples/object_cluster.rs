@@ -20,7 +20,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const SHARDS: u64 = 10;
 
 /// Make your own with `openssl rand -hex 32`, and read it from a file.
-const SECRET: &str = "an example: 7c1e9b04d2a85f36e0b7";
+const SECRET: &str = "example-7c1e9b04d2a85f36e0b7c4a91d";
 
 /// The number of changes that a shard remembers.
 const FEED_MAX: u64 = 100_000;

@@ -235,15 +235,13 @@ impl Status {
         }
     }
 
-    /// Returns the member that a caller means by `id`: the one that has it, or else the newest one whose
-    /// node was given it.
+    /// Returns the member that a caller means by `id`. During a replacement, that is the one that is leaving.
     pub(crate) fn member_named(&self, id: NodeId) -> NodeId {
-        let members = || self.members.membership.members().iter().map(|member| member.id);
-        let given = || members().filter(|member| self.given_id(*member).id == id.get());
-        members()
-            .find(|member| *member == id)
-            .or_else(|| given().max_by_key(|member| self.given_id(*member)))
-            .unwrap_or(id)
+        let members = self.members.membership.members().iter().map(|member| member.id);
+        // Larger ids may be made of two numbers, and then only look like generations of each other.
+        let is_given = |member| id.get() < ids::ID_STEP && self.given_id(member).id == id.get();
+        let named = members.filter(|member| *member == id || is_given(*member));
+        named.min_by_key(|member| (*member != id, self.given_id(*member))).unwrap_or(id)
     }
 
     /// Returns the role as operators see it, in metrics and in `kontiki status`.

@@ -71,8 +71,13 @@ impl GrpcTransport {
     }
 
     /// Describes the members that answer, but with which the settings allow no connection.
-    pub fn refusals(&self) -> Vec<String> {
-        self.handshaker.peers.all().iter().filter_map(|peer| peer.refusal()).collect()
+    pub fn refusals(&self) -> Vec<(NodeId, String)> {
+        self.handshaker
+            .peers
+            .all()
+            .iter()
+            .filter_map(|peer| Some((peer.id, peer.refusal()?)))
+            .collect()
     }
 
     /// Sets the standing of this node. Call this before it has peers.

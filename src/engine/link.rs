@@ -22,8 +22,8 @@ use crate::engine::reads::{Consistency, ReadPermit};
 use crate::engine::removal;
 use crate::engine::sources::Sources;
 use crate::error::{
-    ChangeMembershipError, InGroup, NamesMember, ReadError, ReplicaDown, SnapshotError, StopReason,
-    Symptom, TransferLeadershipError,
+    ChangeMembershipError, InGroup, NamesMember, NotExecuted, ReadError, ReplicaDown,
+    SnapshotError, StopReason, Symptom, TransferLeadershipError,
 };
 use crate::peers::Questions;
 use crate::status::{FencingToken, GivenId, Leadership, LeadershipWatch, Members, Status};
@@ -172,6 +172,19 @@ impl<R: Send + 'static> Link<R> {
             NoAnswer::TimedOut => Err(self.read_delay()),
         });
         result.map_err(|error| self.explain(error))
+    }
+
+    /// Returns the reason why no leader has taken a command.
+    pub(crate) fn unavailable(&self) -> NotExecuted {
+        let (mut ids, causes): (Vec<_>, Vec<_>) = self.metrics.refusals().into_iter().unzip();
+        let status = lock(&self.status);
+        let group = &status.members.membership;
+        ids.retain(|id| group.is_voter(*id));
+        let blocks = match status.leadership.leader {
+            Some(leader) => ids.contains(&leader),
+            None => !ids.is_empty() && 2 * ids.len() >= group.voters().count(),
+        };
+        if blocks { NotExecuted::Unreachable(causes.join("; ")) } else { NotExecuted::Unavailable }
     }
 
     /// Returns the reason why a read has timed out. A node that has applied its log waits for the leader.
@@ -325,7 +338,7 @@ impl<R: Send + 'static> Link<R> {
         status.given = status.given_id(status.id);
         status.stopped = self.stopped.borrow().clone();
         status.conflicts = self.metrics.conflicts();
-        status.refusals = self.metrics.refusals();
+        status.refusals = self.metrics.refusals().into_iter().map(|(_, cause)| cause).collect();
         status
     }
 

@@ -27,7 +27,7 @@ impl Sources {
     }
 
     /// Describes the members with which the settings allow no connection.
-    pub(crate) fn refusals(&self) -> Vec<String> {
+    pub(crate) fn refusals(&self) -> Vec<(kontiki_core::NodeId, String)> {
         #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
         if let Some(transport) = self.meters.get().and_then(|meters| meters.transport.upgrade()) {
             return transport.refusals();

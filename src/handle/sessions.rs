@@ -152,7 +152,7 @@ impl Session {
         match leadership.leader {
             Some(_) if applied < committed => NotExecuted::Behind { applied, committed },
             Some(_) => NotExecuted::Overloaded,
-            None => NotExecuted::Unavailable,
+            None => self.link.unavailable(),
         }
     }
 

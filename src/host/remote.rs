@@ -23,6 +23,7 @@ use kontiki_driver::sessions::{Outcome, RESPONSES_MAX};
 use kontiki_driver::{App, Rejected};
 use tokio::time::Instant;
 
+use super::messages::Absence;
 use crate::app::conclude;
 use crate::app::identity::AppId;
 use crate::engine::batching::Batching;
@@ -60,6 +61,8 @@ struct RemoteCaller {
     retrying: tokio::sync::Mutex<()>,
     /// The time at which the group has last answered an entry.
     answered_at: Mutex<Option<Instant>>,
+    /// The host with a replica that another host has named last.
+    elsewhere: Mutex<Option<NodeId>>,
 }
 
 impl<A> Remote<A> {
@@ -81,6 +84,7 @@ impl<A> Remote<A> {
             is_unavailable: AtomicBool::new(false),
             retrying: Default::default(),
             answered_at: Mutex::default(),
+            elsewhere: Mutex::default(),
         };
         let caller = Arc::new(caller);
         Self {
@@ -234,14 +238,28 @@ impl RemoteCaller {
         lock(&self.order).on_failed(host, all);
     }
 
+    /// Asks why no reachable host has the group. A question that the deadline cuts short keeps the last answer.
+    async fn absence(&self, deadline: Instant) -> Option<Absence> {
+        let absence = self.origin.absence(self.group, deadline).await;
+        let mut elsewhere = lock(&self.elsewhere);
+        match absence {
+            Some(Absence::Elsewhere(host)) => *elsewhere = Some(host),
+            None if Instant::now() >= deadline => return elsewhere.map(Absence::Elsewhere),
+            _ => *elsewhere = None,
+        }
+        absence
+    }
+
     /// Returns the reason why a call has waited behind others until it timed out.
     fn delay(&self) -> NotExecuted {
         let is_recent = |at: Instant| at.elapsed() < 2 * self.origin.election_timeout();
         if lock(&self.answered_at).is_some_and(is_recent) {
-            NotExecuted::Overloaded
-        } else {
-            NotExecuted::Unavailable
+            return NotExecuted::Overloaded;
         }
+        let obstacle = lock(&self.elsewhere).and_then(|host| self.origin.obstacle(host));
+        obstacle
+            .or_else(|| self.origin.mismatch())
+            .map_or(NotExecuted::Unavailable, NotExecuted::Unreachable)
     }
 
     /// Spaces the retries of all calls, until one of them succeeds.

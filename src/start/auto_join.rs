@@ -9,6 +9,7 @@ use kontiki_grpc::internal::{Found, JoinRequest};
 
 use super::Builder;
 use crate::engine::link::Link;
+use crate::engine::meters::Meters;
 use crate::error::{ChangeMembershipError, StartError};
 
 /// The role for which a node [asks](Builder::auto_join).
@@ -84,21 +85,28 @@ impl Builder {
     }
 }
 
+/// The requests that a member grants.
+#[derive(Clone, Copy)]
+pub(super) struct Grants {
+    pub(super) joins: bool,
+    pub(super) rejoins: bool,
+}
+
 /// Answers requests to join. A member that does not accept them says so.
-pub(super) fn serve<R: Send + 'static>(transport: &GrpcTransport, link: Link<R>, accepts: bool) {
+pub(super) fn serve<R: Send + 'static>(transport: &GrpcTransport, link: Link<R>, grants: Grants) {
     transport.serve_joins(Box::new(move |id, request| {
-        Box::pin(answer(link.clone(), accepts, id, request))
+        Box::pin(answer(link.clone(), grants, id, request))
     }));
 }
 
 async fn answer<R: Send + 'static>(
     link: Link<R>,
-    accepts: bool,
+    grants: Grants,
     id: NodeId,
     request: JoinRequest,
 ) -> Result<(), String> {
     let JoinRequest { address, is_voter, metadata, has_lost_disk, .. } = request;
-    if !accepts && !has_lost_disk {
+    if !grants.joins && !has_lost_disk {
         return Err(
             "it accepts no requests to join; start the members with Builder::auto_join".to_owned()
         );
@@ -110,10 +118,26 @@ async fn answer<R: Send + 'static>(
                 .to_owned(),
         );
     };
-    if has_lost_disk {
+    let status = link.current_status();
+    let peers = link.metrics.meters.get().map(Meters::peers).unwrap_or_default();
+    let is_running = status.id == id || peers.get(&id).is_some_and(|peer| peer.connected);
+    if let Some(other) =
+        status.members.membership.member(id).filter(|other| is_running && other.address != address)
+    {
         return Err(format!(
-            "node {leader:#} leads; start it with Builder::rejoin too, and check that it reaches {address}"
+            "member {id:#} is running at {}; give this node an id of its own",
+            other.address
         ));
+    }
+    if has_lost_disk {
+        let advice = match (grants.rejoins, link.leadership().current().is_leader()) {
+            (true, true) => {
+                format!("check that it reaches {address}, and a majority of the other voters")
+            }
+            (true, false) => format!("check that it reaches {address}, and has the setting rejoin"),
+            (false, _) => "start it with Builder::rejoin too".to_owned(),
+        };
+        return Err(format!("node {leader:#} leads; {advice}"));
     }
     let new = NewMember { id, address: address.clone() };
     let add = if is_voter { Change::AddVoter(new) } else { Change::AddLearner(new) };

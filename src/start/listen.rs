@@ -96,6 +96,12 @@ pub(super) async fn bind(
             };
             kind.error(format!("cannot listen on {address} for peers: {error}; {hint}"))
         })?;
+        if has_tls && scheme == Some("http") {
+            tracing::warn!(
+                address,
+                "this address accepts peers without TLS, because it begins with http://"
+            );
+        }
         listeners.push(PeerListener { listener, is_encrypted: has_tls && scheme != Some("http") });
     }
     Ok(listeners)

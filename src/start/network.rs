@@ -40,7 +40,8 @@ impl Builder {
     /// one that was [derived](crate::Secret) from it. Give all members the same one. It replaces
     /// [`tls`](Self::tls), and is introduced into a running group in the same way.
     ///
-    /// Every holder of the members' secret can speak for any member.
+    /// Every holder of the members' secret can speak for any member. An address that begins with `http://`
+    /// stays unprotected, so that the secret can be introduced.
     ///
     /// ```no_run
     /// # async fn example(app: impl kontiki::App) -> Result<(), kontiki::Error> {

@@ -14,6 +14,7 @@ use kontiki_storage::{Options, Recovered, Wal};
 use tokio::sync::mpsc;
 
 use super::addresses::Addresses;
+use super::auto_join;
 use super::causes::{Report, storage_error};
 use super::connect::{Network, pass_on};
 use super::lost_state::usable_groups;
@@ -313,7 +314,8 @@ impl Opened {
         let node = launch.start()?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
-        super::auto_join::serve(&transport, node.link(), opened.accepts_joins);
+        let grants = auto_join::Grants { joins: opened.accepts_joins, rejoins: opened.rejoins };
+        auto_join::serve(&transport, node.link(), grants);
         if opened.rejoins {
             super::rejoin::watch_disks(&node, meters.clone());
         }

@@ -24,9 +24,19 @@ pub struct GivenId {
 impl GivenId {
     /// Follows the replacements of `member` back, as far as `group` knows them.
     pub(crate) fn of(group: &Membership, member: NodeId) -> Self {
-        let earlier = |id: &NodeId| {
-            NodeId::new(id.get().wrapping_sub(ID_STEP)).filter(|id| is_known(group, *id))
+        if !is_known(group, member) && (ID_STEP..ID_STEP << 6).contains(&member.get()) {
+            // A replacement has not received its own entry yet.
+            return Self {
+                id: member.get() % ID_STEP,
+                generation: (member.get() / ID_STEP) as u32,
+            };
+        }
+        // A replaced member gives up its address. One that has an address is another node with a similar id.
+        let is_replaced = |id: &NodeId| {
+            group.was_removed(*id)
+                || group.member(*id).is_some_and(|member| member.address.is_empty())
         };
+        let earlier = |id: &NodeId| NodeId::new(id.get().wrapping_sub(ID_STEP)).filter(is_replaced);
         let (generation, first) =
             (0..).zip(std::iter::successors(Some(member), earlier)).last().unwrap_or((0, member));
         Self { id: first.get(), generation }

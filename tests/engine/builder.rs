@@ -393,7 +393,7 @@ fn a_member_with_an_empty_disk_is_rejected() {
         crate::kit::world().network().heal();
         let reason = timeout(LIMIT, three.stopped()).await.expect("it is rejected");
         let StopReason::WrongDisk(reason) = reason else { panic!("{reason}") };
-        assert!(reason.contains("replace it with a new member"), "{reason}");
+        assert!(reason.contains("a new member must replace it"), "{reason}");
         timeout(LIMIT, one.leader()).await.expect("in time").expect("running");
         one.propose(Bytes::from_static(b"x")).await.expect("the other members still commit");
     });

@@ -73,3 +73,22 @@ fn a_node_that_asks_to_be_a_learner_does_not_vote() {
         assert_eq!(format!("{:#}", one.status().members.membership), "1, 12 (learner)");
     });
 }
+
+#[test]
+fn ids_that_only_look_like_generations_name_different_members() {
+    simulate(async {
+        let site = Site::new(3);
+        let ids = [1 << 32 | 1, 2 << 32 | 1, 3 << 32 | 1];
+        let mut nodes = Vec::new();
+        for (number, id) in (1..).zip(ids) {
+            let builder = site.machine(number).expect("simulated").builder(id);
+            let builder = builder.members(ids.into_iter().zip(&site.addresses));
+            nodes.push(builder.start(Journal::default()).await.expect("starts"));
+        }
+        nodes[2].execute(note("a")).await.expect("executed");
+        assert_eq!(nodes[1].status().given.id, ids[1]);
+        let remove = async || nodes[2].change_membership(Change::Remove(id(ids[0])).into()).await;
+        remove().await.expect("removed");
+        remove().await.expect_err("a repeated removal must not hit the next member");
+    });
+}

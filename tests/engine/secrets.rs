@@ -35,6 +35,8 @@ fn a_secret_that_could_be_guessed_is_refused_and_none_is_printed() {
     for text in ["", "\n", "hunter2", &"ab".repeat(40), &format!("{OLD}\nshort")] {
         assert_eq!(Secret::new(text), Err(SecretError::Weak), "{text}");
     }
+    let commented = format!("# the secret of our cluster, which nobody may see\n{OLD}");
+    assert_eq!(Secret::new(commented), Err(SecretError::Comment));
     assert!(SecretError::Weak.to_string().ends_with("openssl rand -hex 32"));
     assert_eq!(secret(&format!("\u{feff}{OLD} \r\n\r\n")), secret(OLD));
     let token = secret(OLD).for_callers().expect("derived");
@@ -82,6 +84,8 @@ fn a_secret_is_rotated_in_three_rolling_restarts() {
         for number in 1..=3 {
             nodes.push(start(&site, number, OLD).await);
         }
+        nodes[0].execute(note("a")).await.expect("executed");
+        let old = connect(&site, OLD).await.expect("connects").root::<Journal>();
         for text in [format!("{OLD}\n{NEW}"), format!("{NEW}\n{OLD}"), NEW.to_owned()] {
             for (at, number) in (0..3).zip(1..) {
                 nodes[at].shutdown().await;
@@ -91,7 +95,8 @@ fn a_secret_is_rotated_in_three_rolling_restarts() {
                 }
             }
         }
-        connect(&site, OLD).await.expect_err("the old secret is worthless");
+        let error = old.execute(note("b")).await.expect_err("the old secret is worthless");
+        assert!(matches!(error, ExecuteError::NotExecuted(NotExecuted::Unreachable(_))), "{error}");
         connect(&site, NEW).await.expect("connects");
         let log = crate::kit::world().timeline().concat();
         assert!(!log.contains(OLD) && !log.contains(NEW));
@@ -102,12 +107,18 @@ fn a_secret_is_rotated_in_three_rolling_restarts() {
 fn a_member_with_another_secret_is_refused_and_the_others_say_so() {
     simulate(async {
         let site = Site::new(3);
-        let (one, _two) = (start(&site, 1, OLD).await, start(&site, 2, OLD).await);
+        let (one, two) = (start(&site, 1, OLD).await, start(&site, 2, OLD).await);
         let three = start(&site, 3, NEW).await;
         one.execute(note("a")).await.expect("a majority agrees");
         three.read(|_| ()).await.expect_err("it is not admitted");
+        let error = three.execute(note("b")).await.expect_err("it is not admitted");
+        assert!(matches!(error, ExecuteError::NotExecuted(NotExecuted::Unreachable(_))), "{error}");
         let refusals = one.status().refusals;
         assert!(matches!(&refusals[..], [text] if text.contains("secret")), "{refusals:?}");
+        two.shutdown().await;
+        tokio::time::sleep(crate::kit::LIMIT).await;
+        let error = one.execute(note("b")).await.expect_err("there is no majority");
+        assert_eq!(error, NotExecuted::Unavailable.into(), "one refusal is not the whole cause");
     });
 }
 

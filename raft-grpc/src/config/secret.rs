@@ -62,6 +62,12 @@ pub enum SecretError {
          make one with: openssl rand -hex 32"
     )]
     Weak,
+    /// A line is a comment or a phrase. It would be accepted as a secret, and could be guessed.
+    #[error(
+        "a line of the secret has a space or begins with #; remove all comments, and make the secret \
+         with: openssl rand -hex 32"
+    )]
+    Comment,
     /// The text has too many lines.
     #[error("the secret has more than {LINES_MAX} lines; keep the present one and its successor")]
     TooMany,
@@ -216,6 +222,9 @@ impl Line {
                     Credentials::parse(token).ok_or(SecretError::Damaged)?,
                 ));
             }
+        }
+        if text.starts_with('#') || text.contains(char::is_whitespace) {
+            return Err(SecretError::Comment);
         }
         let different: BTreeSet<char> = text.chars().collect();
         if text.chars().count() < CHARS_MIN || different.len() < DIFFERENT_MIN {

@@ -140,10 +140,7 @@ impl Handshaker {
         self.check_reason(hello)?;
         let known = self.peers.get(from);
         let confirming = known.as_ref().map_or(&self.confirming, |known| &known.confirming);
-        let late = || {
-            let reason = "no answer in time; the caller retries".to_owned();
-            HandshakeError::Unconfirmed { from, node, reason }
-        };
+        let late = || HandshakeError::Late { from, node };
         let confirmed = timeout(self.config().handshake_timeout * 3 / 4, async {
             let permit = Arc::clone(confirming).acquire_owned().await;
             let (handshaker, hello) = (Arc::clone(self), *hello);

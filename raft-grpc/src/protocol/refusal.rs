@@ -55,7 +55,9 @@ pub(crate) struct Rejection {
 /// A failed handshake. The messages name both nodes and the action to take.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HandshakeError {
-    #[error("no handshake of a Kontiki node ({0}); check that this is a peer address")]
+    #[error(
+        "no handshake of a Kontiki node ({0}); check that this is a peer address, and that the node behind a proxy runs"
+    )]
     InvalidHello(&'static str),
     #[error(
         "the other side uses version {theirs} of the peer protocol, node {node:#} uses version \
@@ -82,8 +84,8 @@ pub(crate) enum HandshakeError {
     )]
     Sender { found: NodeId, expected: NodeId, node: NodeId },
     #[error(
-        "node {from:#} was removed from the cluster, says node {node:#}; stop it; to add it again, \
-         give it a new id and a new data directory"
+        "node {from:#} was removed from the cluster, says node {node:#}; unless it is rejoining with a \
+         new disk, stop it; to add it again, give it a new id and a new data directory"
     )]
     Removed { from: NodeId, node: NodeId },
     #[error(
@@ -96,6 +98,11 @@ pub(crate) enum HandshakeError {
          {from:#} is reachable at its peer address in the membership, or correct that address"
     )]
     Unconfirmed { from: NodeId, node: NodeId, reason: String },
+    #[error(
+        "node {node:#} cannot confirm the handshake of node {from:#} in time, so the caller retries; only \
+         if that lasts, check that node {from:#} is reachable at its peer address"
+    )]
+    Late { from: NodeId, node: NodeId },
     #[error(
         "the caller is not node {from:#}, says node {node:#}: node {from:#} has not sent this handshake; \
          give the caller its own id and data directory"

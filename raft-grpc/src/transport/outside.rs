@@ -50,6 +50,8 @@ struct State {
 
 enum Obstacle {
     Unreachable(String),
+    /// The node runs, but the settings of TLS differ.
+    Mismatch(String),
     Refused(String),
 }
 
@@ -93,6 +95,14 @@ impl CallerTransport {
         obstacles.iter().find(|(_, it)| matches!(it, Obstacle::Refused(_))).map(describe)
     }
 
+    /// Describes a node whose TLS does not fit that of this caller, unless any node is connected.
+    pub fn mismatch(&self) -> Option<String> {
+        let State { streams, obstacles, .. } = &*self.cluster.state();
+        let found =
+            obstacles.iter().find(|(_, obstacle)| matches!(obstacle, Obstacle::Mismatch(_)));
+        found.filter(|_| !streams.values().any(CallStream::is_open)).map(describe)
+    }
+
     /// Describes the last failure at each address.
     pub fn obstacles(&self) -> Vec<String> {
         self.cluster.state().obstacles.iter().map(describe).collect()
@@ -100,7 +110,8 @@ impl CallerTransport {
 }
 
 fn describe((address, obstacle): (&String, &Obstacle)) -> String {
-    let (Obstacle::Unreachable(reason) | Obstacle::Refused(reason)) = obstacle;
+    let (Obstacle::Unreachable(reason) | Obstacle::Mismatch(reason) | Obstacle::Refused(reason)) =
+        obstacle;
     format!("{}: {reason}", address.trim_end_matches('/'))
 }
 
@@ -139,7 +150,9 @@ impl Cluster {
 
     async fn try_address(self: Arc<Self>, address: Uri) -> Uri {
         if let Err(obstacle) = self.run_stream(&address).await {
-            let (Obstacle::Unreachable(error) | Obstacle::Refused(error)) = &obstacle;
+            let (Obstacle::Unreachable(error)
+            | Obstacle::Mismatch(error)
+            | Obstacle::Refused(error)) = &obstacle;
             if !self.state().obstacles.contains_key(&address.to_string()) {
                 tracing::warn!(%address, error, "the caller cannot reach a member");
             }
@@ -170,7 +183,10 @@ impl Cluster {
     async fn open(&self, address: &Uri) -> Result<(NodeId, CallStream, Replies), Obstacle> {
         let watchdog = Watchdog::strict(&self.dialer.config);
         let channel = self.dialer.keep(Expected::AnyNode, address, watchdog, PATIENCE_MAX).await;
-        let channel = channel.map_err(|failure| Obstacle::Unreachable(failure.message))?;
+        let channel = channel.map_err(|failure| match failure.is_mismatch {
+            true => Obstacle::Mismatch(failure.message),
+            false => Obstacle::Unreachable(failure.message),
+        })?;
         let (mut stream, calls) = CallStream::new(0);
         let response = client(&channel).of_caller(calls).await?;
         let mut replies = stream.replies(response.into_inner(), channel);

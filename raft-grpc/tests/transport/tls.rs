@@ -213,7 +213,7 @@ async fn callers_without_certificate_or_tls_are_refused() {
 async fn a_node_with_tls_names_the_cause_if_the_other_has_none() {
     let issuer = Issuer::new("ours");
     let configs = [issuer.config(issuer.node(1)), Config::default()];
-    let answer = "the server does not use TLS; use http in its peer address";
+    let answer = "the server does not use TLS; give it TLS too, or use http in its peer address";
     assert_refused(configs, identity(1), 2, answer).await;
 }
 

@@ -264,7 +264,7 @@ fn reopen(path: &Path, options: &Options, model: &Model) -> Wal {
 }
 
 #[test]
-fn formats_node_ids_in_hexadecimal() {
-    let owner = Owner { cluster_id: 0xabc, node_id: NodeId::new(0x8e9e).expect("not zero") };
-    assert_eq!(owner.to_string(), "node 8e9e of cluster abc");
+fn names_a_node_by_the_id_that_it_was_given() {
+    let owner = Owner { cluster_id: 0xabc, node_id: NodeId::new(26).expect("not zero") };
+    assert_eq!(owner.to_string(), "node 26 of cluster abc");
 }

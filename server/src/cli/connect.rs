@@ -12,7 +12,7 @@ use kontiki_client::tls::{Authority, ClientTls, Connector, Identity, Pem, Protoc
 use kontiki_client::{Client, ClientUrl, Options, Timeouts, User};
 
 use super::embedded::Group;
-use super::secret::SecretFile;
+use super::secret::{self, SecretFile};
 use super::{Failure, seconds};
 use crate::cluster::process::quote;
 
@@ -59,7 +59,8 @@ pub struct Access {
         long,
         env = "KONTIKI_SECRET_FILE",
         value_name = "FILE",
-        value_parser = SecretFile::read,
+        value_parser = secret::Reader,
+        hide_env_values = true,
         conflicts_with_all = ["cacert", "cert", "insecure_skip_tls_verify"]
     )]
     secret_file: Option<SecretFile>,

@@ -3,7 +3,7 @@
 use std::fmt::{self, Display};
 use std::process::ExitCode;
 
-use kontiki_client::ClientError;
+use kontiki_client::{ClientError, ClientUrl};
 use tonic::Code;
 
 use crate::output;
@@ -54,6 +54,18 @@ pub(crate) fn print_warning(message: impl Display) {
     output::print(format!("warning: {message}"));
 }
 
+/// Returns the advice for the failures of connections, if they show a mistake with TLS.
+pub(super) fn tls_advice(failures: &[(ClientUrl, String)]) -> &'static str {
+    let has = |text| failures.iter().any(|(_, reason)| reason.contains(text));
+    if has("frame with invalid size") {
+        "\nthe endpoint may use TLS; pass --cacert, or the --secret-file of an embedded group"
+    } else if has("invalid peer certificate") {
+        "\ncheck --cacert, or the --secret-file of an embedded group"
+    } else {
+        ""
+    }
+}
+
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let advice = match &error {
@@ -71,6 +83,7 @@ impl From<ClientError> for Failure {
                 "etcdserver: user name not found" => "; pass --user, or the certificate of a user",
                 _ => "",
             },
+            ClientError::Unreachable(failures) => tls_advice(failures),
             _ => "",
         };
         Self::new(format!("{error}{advice}"))

@@ -27,16 +27,21 @@ impl MemberArg {
     /// Fails if each reading names another member. Former members count, so that a repeated removal does not
     /// hit a second member.
     pub(super) fn in_group(self, node: &NodeState) -> Result<NodeId, Failure> {
-        let is_member = |id: &NodeId| node.members.iter().any(|member| is_named(member, *id));
         let hex = self.hex;
-        match self.decimal.filter(|decimal| *decimal != hex).filter(is_member) {
-            Some(decimal) if is_member(&hex) || node.removed.contains(&hex.get()) => {
+        let was_removed = |id: NodeId| node.removed.contains(&id.get());
+        let is_given = |id: NodeId| node.members.iter().any(|member| member.given_id == id.get());
+        let is_hex_known =
+            was_removed(hex) || node.members.iter().any(|member| is_named(member, hex));
+        // A node of an earlier release has no given ids.
+        let has_given_ids = node.members.iter().any(|member| member.given_id != 0);
+        match self.decimal.filter(|&id| id != hex && has_given_ids) {
+            Some(decimal) if is_hex_known && (is_given(decimal) || was_removed(decimal)) => {
                 Err(Failure::usage(format!(
                     "{hex} is ambiguous, because ids may be hexadecimal; pass 0{decimal} for member \
                      {decimal:#}, or 0{hex} for member {hex:#}"
                 )))
             }
-            decimal => Ok(decimal.unwrap_or(hex)),
+            decimal => Ok(decimal.filter(|_| !is_hex_known).unwrap_or(hex)),
         }
     }
 }
@@ -72,11 +77,11 @@ pub(super) fn is_named(member: &MemberView, id: NodeId) -> bool {
     [member.id, member.given_id].contains(&id.get())
 }
 
-/// Formats a member of the group of `node`.
+/// Formats a member of the group of `node`. A node of an earlier release knows only hexadecimal ids.
 pub(super) fn in_group(node: &NodeState, id: u64) -> String {
-    match node.members.iter().find(|member| member.id == id) {
+    match node.members.iter().find(|member| member.id == id && member.given_id != 0) {
         Some(member) => shown(id, member.given_id, member.generation),
-        None => shown(id, 0, 0),
+        None => format!("{id:x}"),
     }
 }
 
@@ -108,8 +113,8 @@ mod tests {
             let id = given_id + (u64::from(generation) << 32);
             MemberView { id, given_id, generation, ..Default::default() }
         };
-        let members = [(2, 0), (10, 0), (16, 0), (12, 1), (11, 0)].map(member).to_vec();
-        let node = NodeState { members, removed: vec![12, 17], ..Default::default() };
+        let members = [(2, 0), (10, 0), (16, 0), (12, 1), (11, 0), (20, 0)].map(member).to_vec();
+        let node = NodeState { members, removed: vec![12, 14, 17], ..Default::default() };
         let meant = |text: &str| {
             let member = text.parse::<MemberArg>().expect("an id").in_group(&node);
             member.map(NodeId::get).map_err(|failure| failure.to_string())
@@ -120,6 +125,7 @@ mod tests {
         let advice = "pass 0a for member 10, or 010 for member 16";
         assert!(meant("10").expect_err("ambiguous").ends_with(advice));
         assert!(meant("11").is_err(), "member 17 was removed");
+        assert!(meant("14").is_err(), "member 14 was removed, and member 20 must stay");
         assert_eq!(in_group(&node, 12 + (1 << 32)), "12 (generation 1)");
     }
 }

@@ -66,6 +66,9 @@ pub(super) struct AddArgs {
     /// Keep the member a learner until it is promoted manually
     #[arg(long)]
     learner: bool,
+    /// Read the id of the new member of an embedded group in decimal, as Node::builder takes it
+    #[arg(long)]
+    decimal: bool,
     #[command(flatten)]
     connect: Connect,
 }
@@ -116,6 +119,9 @@ pub(super) struct ReplaceArgs {
     /// replica of a group
     #[arg(long, requires = "name")]
     force: bool,
+    /// Read the id of the new member of an embedded group in decimal, as Node::builder takes it
+    #[arg(long, requires = "name")]
+    decimal: bool,
     #[command(flatten)]
     connect: Connect,
 }
@@ -149,16 +155,16 @@ pub(super) fn run(command: MemberCommand) -> Result<ExitCode, Failure> {
         MemberCommand::List(args) => list(&args),
         MemberCommand::Add(args) => add(&args),
         MemberCommand::Remove(RemoveArgs { id, force, connect }) => {
-            change(&connect, id, Change::Remove, GroupChange::Remove, force)?;
+            let id = change(&connect, id, Change::Remove, GroupChange::Remove, force)?;
             show(format!("Member {id} removed\n").as_bytes())
         }
         MemberCommand::Update(args) => update(&args),
         MemberCommand::Promote(IdArgs { id, connect }) => {
-            change(&connect, id, Change::Promote, GroupChange::Promote, false)?;
+            let id = change(&connect, id, Change::Promote, GroupChange::Promote, false)?;
             show(format!("Member {id} promoted to voter\n").as_bytes())
         }
         MemberCommand::Demote(IdArgs { id, connect }) => {
-            change(&connect, id, Change::Demote, GroupChange::Demote, false)?;
+            let id = change(&connect, id, Change::Demote, GroupChange::Demote, false)?;
             show(format!("Member {id} demoted to learner\n").as_bytes())
         }
         MemberCommand::Replace(args) => replace(&args),
@@ -170,7 +176,8 @@ pub(super) fn run(command: MemberCommand) -> Result<ExitCode, Failure> {
         }
         MemberCommand::SetPriority(PriorityArgs { id, priority, connect }) => {
             let store = |id| Change::SetPriority(NewPriority { id, priority: priority.into() });
-            change(&connect, id, store, |id| GroupChange::SetPriority(id, priority), false)?;
+            let id =
+                change(&connect, id, store, |id| GroupChange::SetPriority(id, priority), false)?;
             show(format!("Priority of member {id} set to {priority}\n").as_bytes())
         }
         MemberCommand::MoveLeader(MoveLeaderArgs { id, connect }) => {
@@ -184,18 +191,19 @@ pub(super) fn run(command: MemberCommand) -> Result<ExitCode, Failure> {
     }
 }
 
-/// Changes a member in the form that the endpoints take: that of the store, or of an embedded group.
+/// Changes a member in the form that the endpoints take: that of the store, or of an embedded group. Returns
+/// its id for a message.
 fn change(
     connect: &Connect,
     id: MemberArg,
     store: impl FnOnce(u64) -> Change,
     group: impl FnOnce(NodeId) -> GroupChange,
     force: bool,
-) -> Result<(), Failure> {
-    if !change_store(connect, store(id.hex.get()), force)? {
-        embedded::change(connect, force, |node| Ok(vec![group(id.in_group(node)?)]))?;
+) -> Result<String, Failure> {
+    if change_store(connect, store(id.hex.get()), force)? {
+        return Ok(id.to_string());
     }
-    Ok(())
+    embedded::change_member(connect, id, group, force)
 }
 
 /// Returns false if the endpoints are those of an embedded group.
@@ -206,13 +214,13 @@ fn change_store(connect: &Connect, change: Change, force: bool) -> Result<bool, 
 
 fn update(UpdateArgs { id, peer_urls, connect }: &UpdateArgs) -> Result<ExitCode, Failure> {
     let group = |id| GroupChange::SetAddress(id, peer_urls.to_string());
-    match peer_urls.for_store(None, connect)? {
+    let id = match peer_urls.for_store(None, connect)? {
         Some(urls) => {
             let store = |id| Change::SetAddress(NewAddress { id, peer_urls: url_strings(&urls.0) });
-            change(connect, *id, store, group, false)?;
+            change(connect, *id, store, group, false)?
         }
-        None => drop(embedded::change(connect, false, |node| Ok(vec![group(id.in_group(node)?)]))?),
-    }
+        None => embedded::change_member(connect, *id, group, false)?,
+    };
     show(format!("Member {id} updated: peer URLs {peer_urls}\n").as_bytes())
 }
 
@@ -235,7 +243,7 @@ fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
 }
 
 fn add(args: &AddArgs) -> Result<ExitCode, Failure> {
-    let AddArgs { name, peer_urls, learner, connect } = args;
+    let AddArgs { name, peer_urls, learner, connect, .. } = args;
     let Some(peer_urls) = peer_urls.for_store(Some(name), connect)? else {
         return embedded::add(args);
     };
@@ -251,7 +259,7 @@ fn add(args: &AddArgs) -> Result<ExitCode, Failure> {
 }
 
 fn replace(args: &ReplaceArgs) -> Result<ExitCode, Failure> {
-    let ReplaceArgs { id, name, peer_urls, force, connect } = args;
+    let ReplaceArgs { id, name, peer_urls, force, connect, .. } = args;
     let (Some(name), Some(addresses)) = (name, peer_urls) else {
         return embedded::replace_in_place(*id, connect);
     };

@@ -18,7 +18,7 @@ use kontiki_client::{Client, ClientError, ClientUrl};
 use serde_json::json;
 
 use super::embedded::{Group, of_store};
-use super::failure::print_error;
+use super::failure::{print_error, tls_advice};
 use super::ids::in_group;
 use super::{Align, Connect, Failure, Table, block_on, show};
 
@@ -95,8 +95,12 @@ async fn ask(
     let status = match store.status().await {
         // The client's own message would say that no endpoint has answered.
         Err(ClientError::Unreachable(failures)) if !is_alone => {
+            let advice = tls_advice(&failures);
             let reasons: Vec<_> = failures.into_iter().map(|(_, reason)| reason).collect();
-            return Err(Failure::new(format!("{endpoint}: no answer: {}", reasons.join("; "))));
+            return Err(Failure::new(format!(
+                "{endpoint}: no answer: {}{advice}",
+                reasons.join("; ")
+            )));
         }
         status => status,
     };

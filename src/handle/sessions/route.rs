@@ -137,12 +137,10 @@ impl Route for Link<Answer> {
     }
 
     fn error_of(&self, failure: Unanswered) -> ExecuteError {
-        let error = self.explain(failure.into_error(|| self.delay()));
-        let refusals = self.metrics.refusals();
-        if error == NotExecuted::Unavailable.into() && !refusals.is_empty() {
-            return NotExecuted::Unreachable(refusals.join("; ")).into();
+        match self.explain(failure.into_error(|| self.delay())) {
+            ExecuteError::NotExecuted(NotExecuted::Unavailable) => self.unavailable().into(),
+            error => error,
         }
-        error
     }
 }
 

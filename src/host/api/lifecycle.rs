@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{Founding, GroupId};
+use kontiki_core::{Founding, GroupId, Membership, NodeId};
 use kontiki_driver::App;
+use tokio::time::sleep;
 
 use super::Host;
 use super::erased::Call;
@@ -14,7 +15,7 @@ use crate::host::service::HostService;
 /// The same code on every host, at every start. These calls have no timeout; drop the future to cancel one.
 impl<R: App> Host<R> {
     /// Creates a group unless it exists. Unlike [`create`](Self::create), the call waits for hosts that start
-    /// later. It also succeeds if the group is down or lost, so that one group cannot keep a host from starting.
+    /// or join later. It also succeeds if the group is down or lost, so that one group cannot keep a host from starting.
     ///
     /// # Errors
     /// Those of `create` that a retry would not cure, such as [`HostError::Conflict`].
@@ -36,7 +37,7 @@ impl<R: App> Host<R> {
     /// so remove a running host with [`leave`](Self::leave).
     ///
     /// # Errors
-    /// See `ensure`.
+    /// See `ensure`; also [`HostError::Lost`]. While the group has no leader, a host without a replica waits.
     pub async fn ensure_everywhere(&self, group: GroupId, kind: &str) -> Result<(), HostError> {
         self.service.ensure_everywhere(group, kind).await
     }
@@ -46,12 +47,18 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// [`HostError::CannotDrain`], or [`ChangeMembershipError::HostInUse`] without placement, if replicas are
-    /// left. The host then stays a member, and the call can be repeated.
+    /// left. The host then stays a member, and the call can be repeated. After a failed drain, it
+    /// stays draining, and its groups of `ensure_everywhere` get new replicas, so [open](Self::open) them again.
     pub async fn leave(&self) -> Result<(), HostError> {
         if self.root.status().stopped == Some(StopReason::Removed) {
             return Ok(());
         }
-        let _withdrawn = self.service.everywhere.withdraw().await?;
+        let everywhere = &self.service.everywhere;
+        let has_others = self.groups().await?.iter().any(|group| !everywhere.has(group.id));
+        if has_others && self.service.controller.is_none() {
+            return Ok(self.root.leave().await?); // It fails before any replica is given up.
+        }
+        let _withdrawn = everywhere.withdraw().await?;
         if self.service.controller.is_some() {
             self.drain(self.id().get()).await?;
         }
@@ -66,12 +73,19 @@ impl HostService {
             let is_registered =
                 || cluster.registry().look(|registry| registry.get(cluster.id, group.0).is_some());
             let existed = is_registered().await;
+            let mut awaited = None;
             loop {
                 match self.create(group, hosts.clone(), &kind).await {
                     // The first creation may have been interrupted, so this one goes on.
                     Err(HostError::TimedOut(_)) if existed => break,
                     Err(HostError::TimedOut(_)) => {
                         tracing::warn!(%group, "waiting for a majority of the root and of the group's hosts");
+                    }
+                    Err(HostError::UnknownHost(host)) if may_join(&cluster.hosts(), host) => {
+                        if awaited.replace(host) != Some(host) {
+                            tracing::warn!(%group, host, "waiting for a host of the group to join the root");
+                        }
+                        sleep(cluster.election_timeout / 4).await;
                     }
                     Err(error @ (HostError::ReplicaDown(_) | HostError::Lost(_))) => {
                         tracing::warn!(%group, %error, "a group exists, but does not serve");
@@ -103,10 +117,15 @@ impl HostService {
             let voters = root.voters().take(Founding::FOUNDERS_MAX).map(|id| id.get()).collect();
             match self.ensure(group, voters, kind.to_owned()).await {
                 // The root had other voters at the creation.
-                Err(HostError::Conflict { hosts, kind: other, .. }) if other == kind => {
+                Err(HostError::Conflict { hosts, kind: other, .. })
+                    if other == kind && !hosts.is_empty() =>
+                {
                     self.ensure(group, hosts, other).await?;
                 }
                 ensured => ensured?,
+            }
+            if let Err(error @ HostError::Lost(_)) = self.locate(group).await {
+                return Err(error);
             }
             self.everywhere
                 .add(group)
@@ -114,4 +133,8 @@ impl HostService {
                 .map_err(|error| error.with_hosts(|host| self.given_id(host).id))
         })
     }
+}
+
+fn may_join(root: &Membership, host: u64) -> bool {
+    NodeId::new(host).is_some_and(|id| host <= NodeId::HOST_MAX && !root.was_removed(id))
 }

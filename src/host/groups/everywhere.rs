@@ -8,11 +8,12 @@ use std::sync::{Arc, Mutex};
 
 use kontiki_core::{Change, GroupId, MemberState, Membership, NewMember, NodeId};
 use kontiki_driver::host::placement::{member_for, on_host};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::locating::{Located, locate, own_report};
 use crate::host::error::HostError;
 use crate::host::replicas::LocalHost;
+use crate::status::ids::current_id;
 use crate::sync::lock;
 
 /// The groups that have a replica on every host.
@@ -35,6 +36,8 @@ impl Everywhere {
             local.cluster.root().link().platform.spawn(Arc::clone(self).follow_root(group));
         }
         let host = local.cluster.this_host.get();
+        let link = local.cluster.root().link();
+        let mut warn_at = link.deadline();
         loop {
             let look = local.call(move |groups| {
                 let here = &groups.host;
@@ -46,7 +49,15 @@ impl Everywhere {
                 (_, _, true) => return Err(HostError::TooManyGroups { group, host }),
                 _ => local.cluster.pause().await,
             }
+            if Instant::now() >= warn_at {
+                tracing::warn!(%group, "waiting for the leader of a group to add this host");
+                warn_at = link.deadline();
+            }
         }
+    }
+
+    pub(in crate::host) fn has(&self, group: GroupId) -> bool {
+        lock(&self.groups).contains(&group)
     }
 
     /// Gives up this host's replicas. It asks for them again when the result is dropped.
@@ -59,6 +70,14 @@ impl Everywhere {
         Ok(turn)
     }
 
+    async fn has_room_for(&self, group: GroupId) -> bool {
+        let look = self.local.call(move |groups| {
+            let here = &groups.host;
+            !here.has_banned(group) && (here.replica(group).is_some() || !here.is_full())
+        });
+        look.await == Ok(true)
+    }
+
     async fn follow_root(self: Arc<Self>, group: GroupId) {
         let cluster = &*self.local.cluster;
         while !self.local.has_stopped() {
@@ -66,7 +85,7 @@ impl Everywhere {
             let plan = |group: &Located| plan(&cluster.hosts(), cluster.this_host, group);
             // At rest, the own replica shows that nothing is to be done, and no message is sent.
             if Located::among(own_report(&self.local, group)).is_none_or(|own| plan(&own).is_some())
-                && self.local.call(move |groups| groups.host.has_banned(group)).await == Ok(false)
+                && self.has_room_for(group).await
                 && let Some(located) = locate(cluster, group).await
             {
                 located.change(cluster, Vec::from_iter(plan(&located))).await;
@@ -92,9 +111,16 @@ fn plan(root: &Membership, host: NodeId, group: &Located) -> Option<Change> {
         MemberState::LEARNER if is_voter => Some(Change::Promote(own.id)),
         MemberState::VOTER if !is_voter => Some(Change::Demote(own.id)),
         _ if group.report.is_leader && group.report.member == own.id => {
+            // A host with a new disk first gets its replica, so that the group keeps its size.
+            let has_left = |host: NodeId| {
+                let present = current_id(root, host);
+                root.was_removed(host)
+                    && (root.was_removed(present)
+                        || on_host(&group.membership, present.get()).is_some())
+            };
             let mut members = group.membership.members().iter();
             members
-                .find(|member| root.was_removed(member.id.host()))
+                .find(|member| has_left(member.id.host()))
                 .map(|member| Change::Remove(member.id))
         }
         _ => None,

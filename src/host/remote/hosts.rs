@@ -192,10 +192,13 @@ impl Journey<'_> {
     /// Returns the failure of the entries that no host has taken.
     async fn failure_after(&self, Passes { has_replica, unfit }: Passes) -> Unanswered {
         let RemoteCaller { origin, group, .. } = self.caller;
-        let mut obstacle = origin.refusal().map(NotExecuted::Refused);
+        let mut obstacle = origin
+            .refusal()
+            .map(NotExecuted::Refused)
+            .or_else(|| origin.mismatch().map(NotExecuted::Unreachable));
         let refusal = match unfit {
             _ if has_replica => None,
-            None => match origin.absence(*group, self.deadline).await {
+            None => match self.caller.absence(self.deadline).await {
                 Some(Absence::NoGroup) => Some(NotExecuted::NoGroup(*group)),
                 Some(Absence::Lost) => Some(NotExecuted::Lost(*group)),
                 Some(Absence::Elsewhere(host)) => {

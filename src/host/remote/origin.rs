@@ -106,6 +106,11 @@ impl Origin {
         if let Self::Outside(outside) = self { outside.transport.refusal() } else { None }
     }
 
+    /// Says how the TLS of a caller that is no member differs from that of the nodes.
+    pub(super) fn mismatch(&self) -> Option<String> {
+        if let Self::Outside(outside) = self { outside.transport.mismatch() } else { None }
+    }
+
     /// Says why a caller that is no member has no connection to a running host, unless it has one by now.
     pub(super) fn obstacle(&self, host: NodeId) -> Option<String> {
         let Self::Outside(outside) = self else { return None };

@@ -170,7 +170,7 @@ impl RemoteCaller {
                 return Err(QueryError::Refused { name: call.name, reason });
             }
             if !has_replica {
-                match Box::pin(origin.absence(*group, deadline)).await {
+                match Box::pin(self.absence(deadline)).await {
                     Some(Absence::NoGroup) => return Err(QueryError::NoGroup(*group)),
                     Some(Absence::Lost) => return Err(QueryError::Lost(*group)),
                     Some(Absence::Elsewhere(host)) => failure = origin.obstacle(host),

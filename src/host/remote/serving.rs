@@ -10,7 +10,7 @@ use kontiki_driver::protocol::Registered;
 use kontiki_driver::sessions::client::NoAnswer;
 use kontiki_grpc::{CallerLimits, GrpcTransport};
 use kontiki_platform::Boxed;
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 use crate::app::Service;
 use crate::app::querying::Queried;
@@ -86,7 +86,8 @@ pub(in crate::host) async fn answer_on_host(
         let cluster = &local.cluster;
         let search = timeout_at(cluster.root().link().deadline(), async {
             if matches!(sender, Sender::Outside)
-                && let Some(located) = locate(cluster, group).await
+                // The caller waits for one election timeout.
+                && let Ok(Some(located)) = timeout(cluster.election_timeout / 2, locate(cluster, group)).await
             {
                 return Some(Absence::Elsewhere(located.report.member.host()));
             }

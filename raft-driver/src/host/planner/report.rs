@@ -290,7 +290,9 @@ impl View {
         } else if group.is_changing() || has_left && group.broken.is_none() {
             None
         } else if !group.is_movable {
-            Some("is pinned; move it yourself, or unpin it")
+            Some(
+                "is pinned; move it yourself, or unpin it; if it is on every host, call Host::leave",
+            )
         } else if targets.peek().is_none() && has_left {
             Some("has moved, but a replica is down; correct the cause, or add a host")
         } else if targets.peek().is_none() {

@@ -27,7 +27,7 @@ pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
 }
 
 pub(super) fn add(args: &AddArgs) -> Result<ExitCode, Failure> {
-    let id = new_id(&args.name)?;
+    let id = new_id(&args.name, args.decimal)?;
     let node = change(&args.connect, false, |node| {
         let new = NewMember { id, address: spelled_as_known(&args.peer_urls, node) };
         Ok(vec![if args.learner { Change::AddLearner(new) } else { Change::AddVoter(new) }])
@@ -41,7 +41,7 @@ pub(super) fn replace(
     name: &str,
     addresses: &PeerAddresses,
 ) -> Result<ExitCode, Failure> {
-    let (typed, id) = (args.id, new_id(name)?);
+    let (typed, id) = (args.id, new_id(name, args.decimal)?);
     let node = change(&args.connect, args.force, |node| {
         let old = typed.in_group(node)?;
         let address = spelled_as_known(addresses, node);
@@ -79,6 +79,17 @@ pub(super) fn replace_in_place(old: MemberArg, connect: &Connect) -> Result<Exit
     show(text.as_bytes())
 }
 
+/// Changes one member, and returns its given id.
+pub(super) fn change_member(
+    connect: &Connect,
+    id: MemberArg,
+    make: impl FnOnce(NodeId) -> Change,
+    force: bool,
+) -> Result<String, Failure> {
+    let node = change(connect, force, |node| Ok(vec![make(id.in_group(node)?)]))?;
+    Ok(format!("{:#}", id.in_group(&node)?))
+}
+
 /// Makes the changes that `decide` returns for the state of a node. Returns that state.
 pub(super) fn change(
     connect: &Connect,
@@ -104,11 +115,12 @@ pub(super) fn move_leader(connect: &Connect, to: Option<MemberArg>) -> Result<St
     })?
 }
 
-fn new_id(name: &str) -> Result<NodeId, Failure> {
-    node_id(name).map_err(|_| {
+fn new_id(name: &str, is_decimal: bool) -> Result<NodeId, Failure> {
+    let id = if is_decimal { name.parse().ok().and_then(NodeId::new) } else { node_id(name).ok() };
+    id.ok_or_else(|| {
         Failure::usage(format!(
             "members of an embedded group have no names; instead of {name:?}, pass the id of the \
-             new member in hexadecimal"
+             new member in hexadecimal, or in decimal with --decimal"
         ))
     })
 }

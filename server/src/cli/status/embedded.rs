@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(problems_of(&answers), ["a:1: entries 5 to 9 differ"]);
         let text = table(&answers).markdown().replace(' ', "");
         assert!(text.contains("|VERSION|ACTIVEVERSION|STATESIZE|DIVERGED|\n"), "{text}");
-        assert!(text.contains("|a:1|31|") && text.ends_with("|3|2|0B|true|\n"), "{text}");
+        assert!(text.contains("|a:1|1f|") && text.ends_with("|3|2|0B|true|\n"), "{text}");
         let json = answer_json(&answers[0]);
         assert_eq!(
             (&json["app"]["version"], &json["app"]["active_version"]),
@@ -126,7 +126,7 @@ mod tests {
         let expected = [
             "no leader",
             "a write to the log is stalled; check the disk",
-            "restored, and waiting for the voters 2, 10",
+            "restored, and waiting for the voters 2, a",
         ];
         assert_eq!(problems(&node), expected);
     }

@@ -187,7 +187,11 @@ async fn with_a_secret_the_command_line_needs_that_of_operators_or_members() {
     group.run(&["status", "--secret-file", &caller]).await.failed(2, "the secret of callers");
     kontiki(&["secret", "operator", &caller]).await.failed(2, "the secret of callers");
     kontiki(&["secret", "caller", &file("weak", "hunter2")]).await.failed(2, "openssl rand");
+    let mistaken = kontiki(&["secret", "caller", text.trim()]).await;
+    assert!(!mistaken.stderr.contains(text.trim()));
+    mistaken.failed(2, "not the secret itself");
     let other = file("other", &text.replace('0', "x"));
     let flags = ["status", "--command-timeout=0.3", "--secret-file", &other];
-    group.run(&flags).await.failed(1, address);
+    group.run(&flags).await.failed(1, "--secret-file");
+    group.run(&flags[..2]).await.failed(1, "--secret-file");
 }

@@ -38,7 +38,7 @@ async fn a_backup_of_several_chunks_is_saved_verified_and_restored() {
 
     let dir = group.data_dir(2);
     let restore = ["snapshot", "restore", &file, &format!("--data-dir={}", dir.display())];
-    kontiki(&restore).await.failed(2, "Builder::restore");
+    kontiki(&restore).await.failed(2, "Builder::found_from_backup");
     assert!(!dir.exists());
     // The directory is a link to a new volume.
     let volume = group.dir.path().join("volume");

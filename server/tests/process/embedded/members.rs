@@ -40,11 +40,11 @@ async fn a_member_is_added_promoted_made_leader_demoted_and_removed() {
     let group = Group::start(2).await;
     group.nodes[0].execute(7).await.expect("executed");
     let (wrong, address) = (free_address(), free_address());
-    let add = ["member", "add", "1f", "--learner", "--peer-urls", &wrong];
+    let add = ["member", "add", "31", "--decimal", "--learner", "--peer-urls", &wrong];
     let text = run_until_accepted(&group, &add).await;
     assert!(text.contains(&format!("Node::builder(31).join({:?})", group.addresses)), "{text}");
     assert_eq!(member(&group, 31).map(|it| (it.state, it.address)), Some((LEARNER, wrong)));
-    group.run(&["member", "promote", "1f"]).await.failed(1, "learner 1f does not answer");
+    group.run(&["member", "promote", "1f"]).await.failed(1, "learner 31 does not answer");
     run_until_accepted(&group, &["member", "update", "1f", "--peer-urls", &address]).await;
 
     let node = join(&group, 31).await;
@@ -52,15 +52,15 @@ async fn a_member_is_added_promoted_made_leader_demoted_and_removed() {
     run_until_accepted(&group, &["member", "promote", "1f"]).await;
     becomes(&group, 31, Some(VOTER)).await;
     let list = group.run(&["member", "list"]).await.succeeded();
-    assert!(list.lines().any(|it| it.starts_with("| 1f ") && it.contains(&address)), "{list}");
+    assert!(list.lines().any(|it| it.starts_with("| 31 ") && it.contains(&address)), "{list}");
 
     let text = run_until_accepted(&group, &["member", "move-leader", "1f"]).await;
-    assert_eq!(text, "Leadership transferred to member 1f\n");
+    assert_eq!(text, "Leadership transferred to member 31\n");
     until("it leads", async || node.fencing_token()).await;
     run_until_accepted(&group, &["member", "set-priority", "1", "9"]).await;
     assert_eq!(member(&group, 1).map(|it| it.priority), Some(9));
 
-    run_until_accepted(&group, &["member", "demote", "1f"]).await;
+    run_until_accepted(&group, &["member", "demote", "31"]).await;
     becomes(&group, 31, Some(LEARNER)).await;
     run_until_accepted(&group, &["member", "remove", "1f"]).await;
     assert_eq!(with_deadline("it stops", node.stopped()).await, StopReason::Removed);
@@ -98,11 +98,13 @@ async fn a_member_that_lost_its_disk_is_replaced_at_its_address() {
     group.nodes[2].shutdown().await;
     std::fs::remove_dir_all(group.data_dir(3)).expect("removed");
     let text = run_until_accepted(&group, &["member", "replace", "3"]).await;
-    assert!(text.starts_with("Member 100000003 added at the address of member 3"), "{text}");
+    assert!(text.starts_with("Member 3 has a new generation"), "{text}");
 
     let node = group.founder(3).never_found().start(Sum::default()).await.expect("starts");
     becomes(&group, 3, None).await;
     becomes(&group, 0x1_0000_0003, Some(VOTER)).await;
+    let list = group.run(&["member", "list"]).await.succeeded();
+    assert!(list.contains("| 3 (generation 1) |"), "{list}");
     assert_eq!(until("it serves", async || node.read(|sum| sum.0).await.ok()).await, 7);
 }
 
