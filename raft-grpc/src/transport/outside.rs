@@ -44,6 +44,8 @@ struct State {
     cluster: Option<Found>,
     members: Arc<Membership>,
     streams: BTreeMap<NodeId, CallStream>,
+    /// The members that have had a stream.
+    reached: BTreeSet<NodeId>,
     /// The last failure at each address that has no stream.
     obstacles: BTreeMap<String, Obstacle>,
 }
@@ -83,6 +85,11 @@ impl CallerTransport {
     pub async fn call(&self, node: NodeId, payload: Bytes) -> Result<Bytes, CallError> {
         let stream = self.cluster.state().streams.get(&node).cloned();
         stream.ok_or(CallError::NotSent)?.call(payload).await
+    }
+
+    /// Returns whether this caller has ever been connected to the member.
+    pub fn has_reached(&self, node: NodeId) -> bool {
+        self.cluster.state().reached.contains(&node)
     }
 
     /// Returns a node's reason to refuse this caller, if all addresses have failed.
@@ -198,7 +205,9 @@ impl Cluster {
 
     /// Returns false if the node has a stream through another address.
     fn adopt(&self, address: &Uri, node: NodeId, stream: CallStream) -> bool {
-        let State { streams, obstacles, .. } = &mut *self.state();
+        let State { streams, reached, obstacles, members, .. } = &mut *self.state();
+        reached.retain(|id| members.member(*id).is_some());
+        reached.insert(node);
         obstacles.remove(&address.to_string());
         streams.retain(|_, stream| stream.is_open());
         let is_new = !streams.contains_key(&node);

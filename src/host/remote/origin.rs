@@ -111,11 +111,11 @@ impl Origin {
         if let Self::Outside(outside) = self { outside.transport.mismatch() } else { None }
     }
 
-    /// Says why a caller that is no member has no connection to a running host, unless it has one by now.
+    /// Says why a caller that is no member has never reached a running host. A lost connection may come back.
     pub(super) fn obstacle(&self, host: NodeId) -> Option<String> {
         let Self::Outside(outside) = self else { return None };
         let obstacles = outside.transport.obstacles().join("; ");
-        (!self.is_reachable(host)).then(|| {
+        (!outside.transport.has_reached(host)).then(|| {
             format!(
                 "host {host:#} has the group, and other hosts reach it ({obstacles}); a caller must reach \
                  every member at its address in the membership, not only a load balancer"

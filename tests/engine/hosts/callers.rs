@@ -60,13 +60,7 @@ fn a_command_whose_answer_is_lost_is_executed_once() {
 
         (3..=4).for_each(|host| world.network().cut_one_way(host, OUTSIDE));
         assert_eq!(texts.execute("c".into()).await, Err(ExecuteError::Unknown));
-        for _ in 0..5 {
-            let error = texts.execute("d".into()).await.expect_err("only host 1 answers");
-            assert!(
-                matches!(error, ExecuteError::NotExecuted(NotExecuted::Unreachable(_))),
-                "{error}"
-            );
-        }
+        assert_eq!(texts.execute("d".into()).await, Err(NotExecuted::Unavailable.into()));
     });
 }
 

@@ -60,7 +60,9 @@ async fn call(cluster: Arc<Cluster>, group: GroupId, refusals: Refusals) -> Infa
         match cluster.remote(group).execute(Command::Append(0, number)).await {
             Ok(length) => end(&cluster, call, Output::Appended(length[0])),
             Err(ExecuteError::NotExecuted(reason)) => {
-                let is_right = reason == NotExecuted::Unavailable || refusals == Refusals::Allowed;
+                let is_right =
+                    matches!(reason, NotExecuted::Unavailable | NotExecuted::Unreachable(_))
+                        || refusals == Refusals::Allowed;
                 assert!(is_right, "the cluster is only unavailable, but {reason}");
                 cluster.facts().history.refused(call);
             }

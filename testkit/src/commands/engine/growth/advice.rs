@@ -117,6 +117,10 @@ async fn call_through_one_address(world: &World) {
     let shard = connect(world, vec![FOUNDERS[0]]).await.remote::<Fragile>(SHARD);
     let error = shard.execute(false).await.expect_err("no replica is reachable").to_string();
     world.note(format_args!("the operator reads: {error}"));
+    for _ in 0..5 {
+        let again = shard.execute(false).await.expect_err("no replica is reachable");
+        assert_eq!(again.to_string(), error, "the advice changes from call to call");
+    }
     if error.contains("must reach every member at its address") {
         world.network().heal();
     }

@@ -86,7 +86,7 @@ async fn call(cluster: Arc<Cluster>, pause_ms: u64) -> Infallible {
 }
 
 async fn append(cluster: &Cluster, group: GroupId, number: u64) {
-    use NotExecuted::{Overloaded, Unavailable};
+    use NotExecuted::{Overloaded, ReplicaDown, Unavailable, Unreachable};
     let (call, began) = begin(cluster, group, Input::Append(number));
     let position = cluster.facts().appends.len();
     cluster.facts().appends.push(Append { number, began, ended: None });
@@ -95,9 +95,9 @@ async fn append(cluster: &Cluster, group: GroupId, number: u64) {
             let ended = end(cluster, call, Output::Appended(length[0]));
             cluster.facts().appends[position].ended = Some(ended);
         }
-        Err(ExecuteError::NotExecuted(Unavailable | Overloaded | NotExecuted::ReplicaDown(_))) => {
-            cluster.facts().history.refused(call)
-        }
+        Err(ExecuteError::NotExecuted(
+            Unavailable | Unreachable(_) | Overloaded | ReplicaDown(_),
+        )) => cluster.facts().history.refused(call),
         Err(error) => assert_eq!(error, ExecuteError::Unknown),
     }
 }

@@ -97,7 +97,10 @@ fn is_at_risk(status: &PlacementStatus, members: &Members) -> bool {
 
 fn working_voters<'a>(status: &'a PlacementStatus, members: &Members) -> Vec<&'a HostPlacement> {
     let votes = |host: &&HostPlacement| {
-        members.membership.voters().any(|voter| voter.host().get() == host.id)
+        members
+            .membership
+            .voters()
+            .any(|voter| voter.host().get() == host.id + (u64::from(host.generation) << 32))
     };
     up(status).filter(votes).collect()
 }
