@@ -124,13 +124,7 @@ impl Access {
     /// Fails if a certificate cannot be used, or if no password can be read.
     pub fn options(&self, timeouts: Timeouts) -> Result<Options, Failure> {
         let server_name = self.secret_file.as_ref().map(|_| Secret::SERVER_NAME.to_owned());
-        Ok(Options {
-            timeouts,
-            tls: self.tls()?,
-            server_name,
-            user: self.user()?,
-            ..Options::default()
-        })
+        Ok(Options { timeouts, tls: self.tls()?, server_name, user: self.user()? })
     }
 
     fn tls(&self) -> Result<Option<Connector>, Failure> {
