@@ -1,9 +1,10 @@
 //! Kontiki: build a service whose state is replicated with Raft, and that stays available when
 //! nodes fail.
 //!
-//! You write the state and the effect of each command on it. Kontiki keeps a copy on every node of
-//! a group, executes the commands in the same order everywhere, and elects the leader that puts
-//! them in order. Everything runs inside your process: there is no server to install.
+//! You write a state, and a function that applies a command to it. Kontiki keeps a copy of the
+//! state on every node of a *group* (a Raft cluster), and applies the same commands in the same
+//! order to each copy. The log, the snapshots and the transport are included. Everything runs
+//! inside your process, so there is no server to install.
 //!
 //! ```no_run
 //! use kontiki::{App, Context, Node};
@@ -38,49 +39,39 @@
 //! }
 //! ```
 //!
-//! # The contract
+//! # Rules for your service
 //!
-//! Kontiki promises:
+//! - **[`App::apply`] must be deterministic.** Its effect and its response may depend only on the
+//!   state, the command and the [`Context`]. If it uses the machine's clock, random numbers, I/O or
+//!   the iteration order of a `HashMap`, the nodes get different states. Let the caller put these
+//!   values into the command instead.
+//! - **A data directory belongs to one node permanently.** If a node loses its directory, add a
+//!   node with a new id, or let [`rejoin`](Builder::rejoin) do that for you. If you restore a
+//!   directory from a copy, start its node once with [`rolled_back`](Builder::rolled_back).
+//! - **Protect the peer port.** The nodes trust the network between them, unless you give them a
+//!   shared [secret](Builder::secret) or [certificates](Builder::tls).
 //!
-//! - **Exactly once.** [`Node::execute`] executes a command once, on all nodes, at the same place
-//!   in the order of all commands. It works on any node, and retries automatically when the leader
-//!   changes. A second call is a second command: if your clients repeat requests, let them send an
-//!   id, and let `apply` ignore an id that it knows.
-//! - **Durable.** Once `execute` has returned, the effect survives crashes of all nodes, and the
-//!   loss of any minority of their disks.
-//! - **Linearizable reads.** [`Node::read`] sees the effect of every command that was executed
-//!   anywhere before the read began.
-//! - **Available with a majority.** Three nodes tolerate the loss of one, five the loss of two.
-//!   Without a majority, calls fail and nothing is lost.
-//! - **Three outcomes.** [`Node::execute`] ends within the [call timeout](Builder::call_timeout), and
-//!   [`ExecuteError`] says whether the command was executed, was not executed, or may have been.
-//! - **Right, or refusing.** The nodes compare their states. One that differs from the group, or
-//!   whose release cannot read a command, does not serve and says why. A value is refused if
-//!   decoding would change what its `Serialize` has written.
+//! # Guarantees
 //!
-//! A diverged node can still answer in these cases, and in no others:
+//! - **Exactly once.** You can call [`Node::execute`] on any node. The call retries automatically
+//!   when the leader changes, and its command still takes effect only once. A second call is a
+//!   second command: if your clients repeat requests, let them send an id, and let `apply` ignore
+//!   an id that it has seen.
+//! - **Durable.** Once `execute` has returned a response, the effect survives a crash of all nodes,
+//!   and the loss of the disks of any minority.
+//! - **Linearizable reads.** [`Node::read`] sees the effect of every command that completed on any
+//!   node before the read began.
+//! - **Available with a majority.** Three nodes tolerate the loss of one, and five nodes the loss
+//!   of two. Without a majority, calls fail, but no acknowledged command is lost.
+//! - **Three outcomes.** [`Node::execute`] returns within the [call timeout](Builder::call_timeout).
+//!   If it fails, [`ExecuteError`] says whether the command was executed, was not executed, or has
+//!   an unknown outcome.
 //!
-//! - The next comparison is not finished yet. That takes up to 15 seconds, and longer if the state
-//!   exceeds a few hundred megabytes, or if the other voters do not report. An idle group is not
-//!   compared before its next command or start.
-//! - The node has just started, and no majority has answered within two seconds plus three times
-//!   the time of a digest. A [stale](Consistency::Stale) read does not wait for that at all.
-//! - A majority of the voters has made the same mistake, or the node is the only voter.
-//! - The digests do not cover the difference: the order of a map or set, any order in a response, a
-//!   field that serde skips or that a node has nowhere, the structure beyond 1,024 fields, or the
-//!   arrangement of a set or a wrapped list between releases whose fields differ.
-//! - A member still runs a release of Kontiki before format 3, whose digests miss more orders.
-//!
-//! You have to keep these rules:
-//!
-//! - **[`App::apply`] is deterministic.** The effect and the response depend only on the state, the
-//!   command and the [`Context`]. Do not use the clock of the machine, randomness, I/O, or the
-//!   order of a `HashMap` in it: nodes would get different states. Pass such values in the command.
-//! - **A data directory belongs to one node permanently.** Never give the id of a lost node to
-//!   another one: add a new node with a new id instead. After you have put the directory back from
-//!   a copy, start the node as [`rolled_back`](Builder::rolled_back).
-//! - **The network between the nodes is trusted**, unless they share a [secret](Builder::secret) or
-//!   have [certificates](Builder::tls).
+//! Kontiki also checks your service. The nodes compare digests of their states, and a node that
+//! differs from the group stops serving and reports where it differs. A node also stops at a command
+//! that its release cannot decode, and refuses a value that decoding would change. The comparison
+//! takes time and misses some differences, so it does not replace the first rule above. The page
+//! `docs/learn/guarantees.md` in the repository lists the exceptions, and the fault model.
 //!
 //! # What happens to a command
 //!
@@ -90,81 +81,98 @@
 //!      └───────────────────────── response ───────────────────────┘
 //! ```
 //!
-//! 1. The node encodes the command with serde and sends it to the leader.
-//! 2. The leader appends it to its log and sends it to the other nodes. When a majority of them has
-//!    written it to disk, it is *committed*: no later leader can undo it.
-//! 3. Every node applies the committed commands in the order of the log, one at a time, and the
-//!    node that was called returns the response.
-//! 4. Now and then a node writes its state to a *snapshot* and removes the log before it. After a
-//!    restart it loads the snapshot and applies the rest of the log. You do nothing for this.
+//! 1. The node encodes the command with serde and forwards it to the leader.
+//! 2. The leader appends the command to its log and replicates it to the other nodes. When a
+//!    majority has synced it to disk, the command is *committed*: no later leader can undo it.
+//! 3. Every node applies the committed commands in log order, one at a time. The node that you
+//!    called returns the response.
+//! 4. When its log has grown, a node automatically writes its state to a *snapshot* and compacts
+//!    the log. After a restart, it loads the snapshot and applies the remaining entries again.
 //!
 //! # Write an `App`
 //!
-//! - **State**: any type that serde can serialize and deserialize; see [`codec::Encoding`]. It lives
-//!   in memory, except for its [`Tables`].
-//! - **Failures are responses.** For "this job does not exist", return a `Result` or an `Option` as
-//!   the [response](App::Response); an error of `execute` is a failure of the
-//!   group, and says whether the command was executed.
-//! - **Time**: [`Context::time`] is a clock that all nodes agree on and that never goes back. With
-//!   [`Timers`], a command schedules another one.
-//! - **Bad commands are rejected.** A command that cannot be decoded, or on which `apply` panics,
-//!   changes nothing on any node, and its caller gets [`NotExecuted::Rejected`].
-//! - **The next release** may add fields and variants. If it changes `apply`, it needs a new
-//!   [`VERSION`](App::VERSION), which the group [activates](Node::activate_version).
+//! - **State**: use any type that serde can serialize and deserialize; see [`codec::Encoding`]. The
+//!   state is kept in memory, except for its [`Tables`].
+//! - **Errors**: to report an error of your service, such as "this job does not exist", use a
+//!   `Result` or an `Option` as the [response](App::Response). An error of `execute` itself means
+//!   that Kontiki could not execute the command, or could not return its response.
+//! - **Time**: [`Context::time`] is the same on all nodes, and never goes back. It is not the time
+//!   of day. With [`Timers`], a command can schedule another command.
+//! - **Bad commands**: if a command cannot be decoded, or `apply` panics on it, the command changes
+//!   nothing on any node, and its caller gets [`NotExecuted::Rejected`].
+//! - **Upgrades**: your next release may add variants, and fields that have a default. If it
+//!   changes what `apply` does, it needs a new [`VERSION`](App::VERSION), which you
+//!   [activate](Node::activate_version) once all members run that release.
 //!
 //! # Run a group
 //!
-//! - **Start**: give all founders the same [`members`](Builder::members). Without members, a node
-//!   is a group of its own, which suits development and tests.
-//! - **Restart**: start the node with the same directory. Calls on the other nodes continue.
-//! - **Grow, shrink, replace**: let new nodes [ask to join](Builder::auto_join), and old ones
-//!   [leave](machine::Handle::leave). Or change the [`membership`] yourself.
-//! - **Act on the leader only**, for example to run a periodic job: use
-//!   [`while_leader`](machine::Handle::while_leader), and send its fencing token along with
-//!   everything done outside of the group. [`Node::wait_for`] waits for the state.
+//! - **Start**: give the same [`members`](Builder::members) to all nodes of a new group. A node
+//!   without members forms a group of one, which suits development and tests.
+//! - **Restart**: start the node with the same directory. The other nodes keep serving meanwhile,
+//!   if they are a majority.
+//! - **Add and remove nodes**: let new nodes [ask to join](Builder::auto_join), and let old nodes
+//!   [leave](machine::Handle::leave). You can also change the [`membership`] yourself.
+//! - **Run a task on the leader only**, such as a periodic job: use
+//!   [`while_leader`](machine::Handle::while_leader). Send its fencing token with every write to
+//!   another system, so that the other system can reject a former leader.
+//! - **React to the state**: [`Node::wait_for`] returns when the state satisfies a condition.
 //! - **Observe**: [`status`](machine::Handle::status) shows the role, the log and the peers, and
-//!   [`metrics`](machine::Handle::metrics) has them for Prometheus. Events are logged with `tracing`.
-//! - **Back up** with [`backup`](machine::Handle::backup), and restore with [`found_from_backup`](Builder::found_from_backup).
-//! - **Notice failures**: a node stops by itself when its disk fails or it was removed.
-//!   [`stopped`](machine::Handle::stopped) returns the reason.
-//! - **Stop**: [`shutdown`](Node::shutdown) hands leadership over first.
+//!   [`metrics`](machine::Handle::metrics) returns text for Prometheus. Events go to `tracing`.
+//! - **Back up**: call [`backup`](machine::Handle::backup), and restore with
+//!   [`found_from_backup`](Builder::found_from_backup).
+//! - **Notice failures**: a node stops by itself, for example when its disk fails or it is removed
+//!   from the group. [`stopped`](machine::Handle::stopped) waits for that and returns the reason.
+//! - **Stop**: call [`shutdown`](Node::shutdown). A leader transfers its leadership first.
 //!
 //! Most of these methods are on [`machine::Handle`], to which a [`Node`] dereferences.
 //!
 //! # Run many groups
 //!
-//! One leader orders all commands of a group. To scale beyond it, give each shard a group of its
-//! own. A [`Host`] runs thousands of groups in one process, on one log and one set of connections,
-//! and its idle groups sleep. [`Builder::start_host`] starts one. With a [`Placement`], the hosts
-//! rebuild lost replicas and stay balanced.
+//! One leader orders all commands of a group, which limits the group's throughput. To scale
+//! further, split the state into shards, and run one group for each shard. A [`Host`] runs replicas
+//! of thousands of groups in one process, with one shared log and one set of connections. Idle
+//! groups send no heartbeats. [`Builder::start_host`] starts a host. With a [`Placement`], the hosts
+//! replace lost replicas and balance the replicas among themselves.
 //!
 //! # Call from another process
 //!
-//! A [`Caller`] has neither a log nor a vote. It executes commands exactly once, and reads with a
-//! [`Query`].
+//! A [`Caller`] is a client of a group. It is not a member, and stores no log. It executes commands
+//! exactly once, and reads the state with a [`Query`].
 //!
 //! # Test your service
 //!
-//! `apply` is a plain function: call it with `&Context::default()`. For failures, add the test kit,
-//! the crate `kontiki-testkit`, as a dev-dependency:
+//! `apply` is a plain function, so a unit test can call it with `&Context::default()`. To test with
+//! failures, add the crate `kontiki-testkit` as a dev-dependency:
 //!
-//! - `kontiki_testkit::simulation` runs your `App` on a simulated group, in virtual time. Script
-//!   crashes and partitions, or let it search for a failure and shrink it to a short test.
-//! - `kontiki_testkit::nodes` starts real nodes in memory, to test the code that calls a [`Node`].
+//! - `kontiki_testkit::simulation` runs your `App` on a simulated group, in virtual time. You can
+//!   script crashes and partitions, or let it search for a failure and shrink that to a short test.
+//! - `kontiki_testkit::nodes` starts real nodes in memory, to test code that calls a [`Node`].
 //!
-//! # A state that does not fit
+//! The page `docs/test/choose.md` compares all ways to test.
 //!
-//! Commands wait while the state of an `App` is encoded for a snapshot, unless it offers a
-//! [cheap copy](App::cheap_copy). Rows in [`Tables`] stay on disk, and need neither.
-//! For a state in a database such as SQLite, implement
-//! [`machine::StateMachine`]; [`sessions`] gives it commands that are executed
-//! exactly once. [`machine::start`] also takes a log store and a transport of your own.
+//! # Large states
+//!
+//! Commands wait while the state of an `App` is encoded for a snapshot, unless the `App` provides a
+//! [cheap copy](App::cheap_copy) for another thread to encode. If the state does not fit into
+//! memory, keep its rows in [`Tables`], which are stored on disk.
+//!
+//! To keep the state in a database of your own, such as SQLite, implement
+//! [`machine::StateMachine`]. The module [`sessions`] adds exactly-once commands to a state machine.
+//! To bring your own log store or transport, use [`machine::start`].
 //!
 //! # Features
 //!
-//! `wal` is the log that ships, `tables` the database of [`Tables`], and `grpc` the transport, which
-//! includes `tls`. All are on by default.
-//! For a faster build without certificates, turn the defaults off, and name `wal` and `grpc-plaintext`.
+//! All features are on by default.
+//!
+//! | feature | provides |
+//! |---|---|
+//! | `wal` | the built-in log |
+//! | `tables` | the database that stores [`Tables`] on disk; includes `wal` |
+//! | `grpc-plaintext` | the built-in transport, without certificates and shared secrets |
+//! | `grpc`, `tls` | the built-in transport, with certificates and shared secrets |
+//!
+//! `Node::builder`, [`Host`] and [`Caller`] need `wal` and `grpc-plaintext`. For a faster build,
+//! turn the default features off and name only these two.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -1,4 +1,4 @@
-//! A client for the etcd v3 API. It works with Kontiki and with etcd itself.
+//! A client for the etcd v3 API. It works with the Kontiki store and with etcd itself.
 //!
 //! [`Client`] reads, writes and watches keys, and manages leases and members. The module
 //! [`concurrency`] builds sessions, leader elections, locks and fencing on top of it. Every error
@@ -40,8 +40,8 @@
 //!
 //! # Watch keys
 //!
-//! A [`Watcher`] returns every event once and in order. It reconnects to another member when its
-//! own fails. If events were compacted in the meantime, it returns an error.
+//! A [`Watcher`] returns every event once and in order. If its member fails, it reconnects to
+//! another member. It returns an error if the events that it missed have been compacted.
 //!
 //! ```no_run
 //! # use kontiki_client::proto::etcdserverpb::WatchCreateRequest;
@@ -86,7 +86,7 @@
 //! # }
 //! ```
 //!
-//! The directory `client/examples` has a program for each of them.
+//! The directory `client/examples` has complete programs.
 //!
 //! # Was a failed write executed?
 //!
@@ -109,19 +109,20 @@
 //! |---|---|---|
 //! | cannot connect | tries the next endpoint | tries the next endpoint: nothing was sent |
 //! | cannot connect to any endpoint | returns `Unreachable` at once | the same |
-//! | connection closed before the call was sent | tries again until the deadline | the same |
-//! | the server has fallen silent | tries the next endpoint | returns `Unknown` |
+//! | connection closed before the call was sent | retries until the deadline | the same |
+//! | the server stops responding | tries the next endpoint | returns `Unknown` |
 //! | outcome unknown | retries until the deadline | returns `Unknown`, never resends |
 //! | rejected by the server | returns `Refused` | the same |
 //!
-//! A server whose machine loses power leaves its connections open. If a call has no answer after a
-//! quarter of a second, the client asks the server for its health. If nothing arrives for as long
-//! again, it closes the connection, so that all calls and watches continue elsewhere. It waits longer
-//! if the network or the server is usually slow. It leaves neither a server that only has no leader
-//! nor the only endpoint. Without calls, pings notice a silent server after nine seconds at most.
+//! When a server's machine loses power, its connections stay open, so the client has to detect the
+//! failure itself. If a call has no answer after 250 ms, the client sends a health check. If another
+//! 250 ms pass without any data, it closes the connection, and all calls and watches move to another
+//! endpoint. The client waits longer if the network or the server is usually slow. It keeps the
+//! connection if the server responds but has no leader, or if there is no other endpoint. While no
+//! call is pending, pings detect a silent server within nine seconds.
 //!
-//! Connections are opened on first use and closed with the last clone of the client. Apart from
-//! them and these checks, only sessions run in the background.
+//! Connections are opened on first use, and closed when the last clone of the client is dropped.
+//! Only the connections, the health checks and the sessions run in the background.
 
 mod advice;
 mod client;

@@ -1,5 +1,5 @@
-//! Fuzz targets for `kontiki-server` and `kontiki-grpc`, on which the testkit does not depend. All
-//! other targets are in `kontiki_testkit::fuzz`.
+//! Fuzz targets for `kontiki-server` and `kontiki-grpc`. All other targets are in
+//! `kontiki_testkit::fuzz`.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "kv")]

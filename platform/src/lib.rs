@@ -1,11 +1,12 @@
-//! The seam between Kontiki and the machine that runs it. It is not part of the stable API.
+//! The interface between Kontiki and the machine that runs it. It is not part of the stable API.
 //!
-//! The engine and the transport take tasks, threads, randomness, the time of day, the disk and
-//! sockets from a [`Platform`], and their timers from tokio. The default is the real machine. The
-//! test kit provides a [`Simulated`] one, on which a seed repeats a run.
+//! The engine and the transport get tasks, threads, randomness, the time of day, the disk and
+//! sockets from a [`Platform`]. Their timers come from tokio. The default platform is the real
+//! machine. The test kit provides a [`Simulated`] platform, on which the same seed gives the same run.
 //!
-//! Like tokio's runtime, a platform is *current* for the code that runs on it, and tasks inherit it.
-//! A value whose methods other tasks may call keeps the platform on which it was created.
+//! Like a tokio runtime, a platform is *current* for the code that runs on it, and spawned tasks
+//! inherit it. A value that is shared between tasks stores the platform on which it was created,
+//! because its callers may run on another platform.
 #![doc(hidden)]
 
 mod pool;

@@ -10,9 +10,9 @@
 //! |---|---|
 //! | Terms: newer ones are adopted, older messages rejected (§5.1) | `raft/receive.rs` |
 //! | Transitions between the roles (§5.2) | `raft/roles.rs` |
-//! | Elections: when a silent leader is lost | `pauses.rs` |
+//! | Elections: when a follower gives up on a silent leader | `pauses.rs` |
 //! | Elections: the candidate, PreVote | `candidate.rs` |
-//! | Elections: who gets a vote (§5.4.1) | `vote.rs` |
+//! | Elections: the conditions for granting a vote (§5.4.1) | `vote.rs` |
 //! | Votes and acknowledgements are durable before they are sent | `node/outbox.rs` |
 //! | AppendEntries on the follower (§5.3) | `follower.rs`, `log.rs` |
 //! | Replication and the commit index (§5.3, §5.4.2) | `leader.rs`, `leader/replication.rs` |
@@ -21,10 +21,10 @@
 //! | Leadership transfer (thesis §3.10) | `leader/transfer.rs` |
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
 //! | Offering, resuming and publishing a snapshot | `transfer.rs` |
-//! | A disk that went back in time | `raft/reports.rs` |
-//! | Sleep of idle groups | `raft/sleep.rs`, `leader/quiet.rs` |
+//! | Detecting a disk that was restored from an older copy | `raft/reports.rs` |
+//! | Pausing the heartbeats of idle groups | `raft/sleep.rs`, `leader/quiet.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
-//! | A state machine that is behind its log | `backlog.rs` |
+//! | A state machine that lags behind the commit index | `backlog.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
 // changes to them with `benches/pump.rs`.

@@ -1,11 +1,12 @@
 //! The engine logic of a Raft node, without I/O.
 //!
-//! [`Driver`] passes events to the core and turns its effects into work. [`Applier`] runs the state
-//! machine. [`sessions`] execute a command once even if it is proposed again. [`build_snapshot`]
-//! writes a snapshot.
+//! [`Driver`] passes events to the Raft core, and turns the core's effects into work for the log,
+//! the transport and the state machine. [`Applier`] runs the state machine. The module [`sessions`]
+//! makes a command take effect once, even if it is proposed again. [`build_snapshot`] writes a
+//! snapshot.
 //!
-//! This crate uses no threads, clocks or sockets. The tokio engine (the crate `kontiki`) and the
-//! simulator (`kontiki-testkit`) therefore run the same code.
+//! This crate uses no threads, clocks or sockets, so both the tokio engine (the crate `kontiki`)
+//! and the simulator (`kontiki-testkit`) can run it.
 //!
 //! ```text
 //!            ┌──────────── engine, or simulator ────────────┐
@@ -17,6 +18,10 @@
 //!
 //! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions. The
 //! modules [`host`], [`protocol`], [`start`] and [`transfer`] are for the authors of an engine.
+//!
+//! The module [`host`] has only a part of the logic of a host with many groups: it routes messages,
+//! schedules the replicas, batches their writes and plans moves. The async procedures that create,
+//! move, back up and call groups are in the crate `kontiki`.
 
 mod app;
 mod applier;

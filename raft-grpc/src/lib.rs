@@ -4,28 +4,28 @@
 //! own connection, so votes, heartbeats and read requests never queue behind entries. Queues are
 //! bounded and sending never blocks: when a queue is full, messages are dropped, which Raft
 //! tolerates. Snapshots use a separate stream. They are sent in checksummed chunks and resume after
-//! a broken connection. [Questions](GrpcTransport::ask) and their answers have connections of their
-//! own, too.
+//! a broken connection. [Questions](GrpcTransport::ask), which are requests between nodes outside
+//! of Raft, also have their own connections.
 //!
-//! A [*host*](GrpcTransport::start_host) runs many groups. Their messages share the two streams to
-//! each peer with the *root* group, whose members are the nodes. The root group has priority and
-//! its own limits, and [the other groups take turns](GrpcTransport::send_to_hosts). A peer that is
-//! not a host receives only the messages of the root group.
+//! A [*host*](GrpcTransport::start_host) is a node that runs many groups. All hosts are members of
+//! the *root* group. The messages of all groups share the two streams to each peer. The root group
+//! has priority and its own limits, and [the other groups take turns](GrpcTransport::send_to_hosts).
+//! A peer that is not a host receives only the messages of the root group.
 //!
 //! Every stream begins with a handshake, in which both sides check the other's cluster, node id and
-//! incarnation (the identity of its data directory). The transport also accepts a limited number of
-//! members that this node does not know yet. It rejects nodes that were removed, that
-//! have another data directory, or that run twice, and reports the reason as a
-//! [`PeerEvent::RefusedUs`]. A group knows itself by the incarnations in its membership, so the nodes
-//! of another group are [refused and reported](GrpcTransport::conflicts), whatever their cluster id.
+//! incarnation (the identity of its data directory). The transport rejects a node that was removed,
+//! has a different data directory, or runs twice, and the rejected node gets the reason as a
+//! [`PeerEvent::RefusedUs`]. It accepts a limited number of members that this node does not know
+//! yet. A group is identified by the incarnations in its membership, so a node of a foreign group is
+//! [refused and reported](GrpcTransport::conflicts) even if it has the same cluster id.
 //!
-//! The receiver of a handshake confirms it with the node that it names, at that node's address in
-//! the membership, so each node must be reachable there. Other callers can neither impersonate a
-//! member nor use much memory. This does not stop an attacker that can take over a member's address
-//! or read the network; use a [`Secret`] or [certificates](PeerTls) against those.
+//! To verify a handshake, the receiver calls the sender back at the sender's address in the
+//! membership, so each node must be reachable at that address. Other callers can neither impersonate
+//! a member nor use much memory. The check does not stop an attacker who can take over a member's
+//! address or read the network. Use a [`Secret`] or [certificates](PeerTls) in that case.
 //!
-//! The crate depends only on the core's message types. It does not interpret messages, and knows
-//! neither the engine nor storage.
+//! The crate uses the message types of the core, but does not interpret the messages. It depends on
+//! neither the engine nor the storage.
 //!
 //! # Layers
 //!
@@ -35,7 +35,7 @@
 //! |---|---|---|
 //! | `transport` | [`GrpcTransport`], the server and its routes, [`PeerPort`] | the services |
 //! | `services` | messages, snapshots, calls, discovery and admin calls | each service has its own |
-//! | `handshake` | decides who is at the other end of a stream; connects and reconnects | this node's identity |
+//! | `handshake` | identifies the peer of a stream; connects and reconnects | this node's identity |
 //! | `peers` | the table of peers, and each peer's queues, open streams and calls in flight | one entry for each peer |
 //! | `net` | sockets, TLS, HTTP/2, the detection of dead connections | the certificates, and a copy of the settings |
 //! | `protocol` | protobuf messages, their encoding and their sizes | none |
@@ -90,8 +90,8 @@
 //! # }
 //! ```
 //!
-//! The payloads of entries in [`Inbound`] share their receive buffer. Copy a payload to keep it for
-//! long.
+//! The payloads of entries in [`Inbound`] share their receive buffer, so one payload keeps the
+//! whole buffer allocated. Copy a payload if you keep it for a long time.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

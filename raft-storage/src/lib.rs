@@ -1,7 +1,7 @@
 //! The write-ahead log and the snapshot files of a Kontiki node.
 //!
 //! [`Wal`] implements [`LogStore`](kontiki_core::LogStore) of `kontiki-core` with blocking file
-//! I/O. The crate uses neither tokio nor the network nor the wall clock, and does not depend on the
+//! I/O. The crate does not use tokio, the network or the wall clock, and does not depend on the
 //! engine.
 //!
 //! ```
@@ -42,8 +42,8 @@
 //!   never reappear: replay processes all records in the order in which they were written.
 //! - `{term, vote, commit}` is one record, so a vote is never recovered without its term.
 //! - A change to any durable byte is detected and never mistaken for a torn write. The module
-//!   comment of `repair/single/replay.rs` explains how the two are told apart, and names the one
-//!   exception. `repair/tail.rs` erases a torn write.
+//!   comment of `repair/single/replay.rs` explains how recovery tells the two apart, and names the
+//!   one exception. `repair/tail.rs` erases a torn write.
 //! - After the first failed write or sync, every later call fails with the same error.
 //! - A full disk loses no acknowledged write. Space is allocated ahead, so the error usually occurs
 //!   before a batch is written. A copy-on-write file system, such as btrfs, ZFS or APFS, also needs new
@@ -66,7 +66,7 @@
 //! | `error`, `options` | the errors of the public calls; the identity and the settings |
 //! | `disk` | the [`Disk`] trait, and the file system of the operating system |
 //!
-//! One write takes this way through them:
+//! A write passes through the layers in this order:
 //!
 //! 1. `wal` receives the call of [`persist`](kontiki_core::LogStore::persist). It refuses the call if
 //!    an earlier write has failed, and otherwise passes it to the writer of the log's format.
@@ -125,9 +125,9 @@
 //!   0        4         8         12     13     14      16      24     32
 //! ```
 //!
-//! One record can hold many consecutive commands, as a run: see [`kontiki_core::run`]. A log writes runs only after
-//! [`on_members_upgraded`](kontiki_core::LogStore::on_members_upgraded). Its meta files then have
-//! format 4, which earlier releases refuse.
+//! One record can hold many consecutive commands, as a run: see [`kontiki_core::run`]. A log
+//! writes runs only after [`on_members_upgraded`](kontiki_core::LogStore::on_members_upgraded). Its
+//! meta files then have format 4, which Kontiki 0.1.2 and earlier refuse.
 //!
 //! The segment header is described in `files/segment.rs`, the meta file in `files/meta.rs`, and
 //! snapshots in `snapshots.rs`.
@@ -136,8 +136,8 @@
 //!
 //! A host writes all of its groups to one log with [`Wal::persist_groups`], still with one write and
 //! one sync for each batch. [`Wal::saved_groups`] returns them after a restart, and [`GroupFiles`]
-//! has their readers and snapshots. The first write of another group converts the directory to
-//! format 3, which releases without groups refuse:
+//! provides their readers and snapshots. The first write of a group other than the root group
+//! converts the directory to format 3, which Kontiki 0.1.0 refuses:
 //!
 //! ```text
 //!   LOCK  meta.0  meta.1  meta.2  next.tmp  as above, and so are the snapshots of the root
@@ -152,9 +152,10 @@
 //!   one batch if that is larger. `next.tmp` takes up to one more.
 //! - An idle log writes nothing. A replica without a snapshot has no file of its own.
 //! - Memory holds the encoded state of each replica, and 12 bytes for each of its entries.
-//! - Damage takes entries only from the groups that it touches, and no vote or tombstone. Opening
-//!   fails if both catalogs are lost, or if the log was not closed and the damage is at its end: in
-//!   the last batch, or larger than a page and in the block of 64 KiB or 1 MiB that is being filled.
+//! - Damage loses entries only in the groups whose records it hits, and never loses a vote or a
+//!   tombstone. Opening fails if both catalogs are lost. It also fails if the log was not closed
+//!   cleanly and its end is damaged. That means damage in the last batch, or damage of more than a
+//!   page in the block (64 KiB or 1 MiB) that was being filled.
 //!
 //! The module comment of `logs/shared.rs` explains the design, and the files in `logs/shared/` the
 //! layouts.
@@ -172,7 +173,7 @@
 //! module comment of `repair.rs` explains why a repair forgets no vote and loses no acknowledged
 //! entry. [`Wal::scrubber`] finds damage early, while other members still have the data. When a
 //! majority of a cluster is permanently lost, [`force_new_cluster`] starts a new cluster from one
-//! member's log. When all are lost, [`Wal::restore`] starts one from a [`Backup`].
+//! member's log. When all members are lost, [`Wal::restore`] starts a new cluster from a [`Backup`].
 
 mod backup;
 mod disk;

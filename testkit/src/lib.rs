@@ -1,18 +1,21 @@
-//! Deterministic tests for services on Kontiki, and for parts that replace ours. Simulations depend
-//! on no wall clock, OS randomness or sockets, so one seed gives one run.
+//! Deterministic tests for services on Kontiki, and for custom log stores and transports.
+//!
+//! The simulations use no wall clock, OS randomness or sockets, so the same seed gives the same run.
+//! To test a service, start with [`simulation`]. The page `docs/test/choose.md` in the repository
+//! compares the ways to test.
 //!
 //! | To | Use |
 //! |---|---|
 //! | script your service, or search for a failure and shrink it | [`simulation`] |
 //! | do the same for many groups on shared hosts | [`simulation::hosts`] |
-//! | run the simulator on a plan of faults, with clients of your own | [`sim`] |
+//! | run the simulator with your own fault plan and clients | [`sim`] |
 //! | drive bare Raft cores, message by message | [`cores`] |
 //! | test code that uses a `Node`, on real nodes in memory | [`nodes`] |
 //! | run real nodes, hosts and your async code on simulated machines | [`world`] |
 //! | check your own log, snapshot store or transport | [`conformance`] |
-//! | check that the calls of clients are linearizable | [`history`] |
+//! | check that a history of client calls is linearizable | [`history`] |
 //! | check or draw the trace of a cluster | [`trace`] |
-//! | cut the power of a disk, or damage it | [`disk`] |
+//! | simulate power cuts and damage on a disk | [`disk`] |
 
 mod clock;
 pub mod conformance;

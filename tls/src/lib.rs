@@ -1,12 +1,13 @@
-//! TLS settings from certificate files, which are read again when they change.
+//! TLS for servers and clients, from certificate files that are reloaded when they change.
 //!
 //! [`ServerTls`] and [`ClientTls`] are plain settings. [`Acceptor`] and [`Connector`] load the files
-//! and check them, so that a wrong path or a key that does not fit its certificate is reported at
+//! and check them, so that a wrong path or a key that does not match its certificate is reported at
 //! startup. Each handshake uses the current files. If new files are invalid, the last valid ones
 //! stay in use, a warning is logged, and loading is retried each second.
 //!
-//! Chains are verified by the rules of Go's `crypto/x509`, as in etcd. So the dates, purposes and
-//! constraints of a trusted certificate count too, and only an authority can vouch for others.
+//! Certificate chains are verified by the rules of Go's `crypto/x509`, as in etcd. The validity
+//! period, key usages and constraints of a trusted certificate are therefore checked too, and only
+//! a CA certificate may sign other certificates.
 //!
 //! Keys may be RSA, Ed25519, or ECDSA with P-256 or P-384. The feature `all-curves` adds P-521, and
 //! ECDSA with SHA-512. One self-signed certificate may serve as authority, server and client.
