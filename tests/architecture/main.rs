@@ -1,8 +1,9 @@
 //! Checks of the architecture: which crate may depend on which, which APIs each crate must not
-//! use, the order of the layers, and the tests of the guarantees.
+//! use, the order of the layers, the tests of the guarantees, and the list of messages.
 
 mod guarantees;
 mod layers;
+mod messages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
