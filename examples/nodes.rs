@@ -1,6 +1,6 @@
 //! Tests of code that uses a `Node`, on real nodes in memory and in virtual time.
 //!
-//! `cargo test --example nodes` runs them. docs/test/nodes.md explains them.
+//! `cargo test --example nodes` runs them. docs/test/choose.md explains them.
 
 use kontiki::{App, Context, ExecuteError, Node};
 use kontiki_testkit::nodes::Nodes;

@@ -68,7 +68,8 @@ impl Diagram {
 pub(super) fn describe(written: &io::Result<PathBuf>) -> String {
     match written {
         Ok(path) => format!(
-            "diagram: {}\nto watch it, after `cargo install kontiki-play`: kontiki-play open {:?}",
+            "diagram: {}\nto watch it, after `cargo install --locked --path play` in a clone of Kontiki: \
+             kontiki-play open {:?}",
             path.display(),
             path.with_extension("json")
         ),
