@@ -158,7 +158,7 @@ impl Builder {
     /// Sets the number of the group, 0 by default. Groups tell each other apart without it, but only a
     /// number catches a node that is started with the directory of another. A node that joins a group
     /// or restarts takes its number, and refuses to start with another one. A group that was
-    /// [restored](Self::restore) or [recovered](Self::recover) has a number derived from this one,
+    /// [restored](Self::found_from_backup) or [recovered](Self::recover) has a number derived from this one,
     /// which is accepted too.
     #[must_use]
     pub fn cluster_id(mut self, cluster_id: u64) -> Self {

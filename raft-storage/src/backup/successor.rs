@@ -13,7 +13,7 @@ const FIRST_TERM_MAX: u64 = 1 << 62;
 /// The time from which terms are counted: 2026-01-01 00:00 UTC.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 /// The time in which the jump grows by one term. A finer clock would soon exceed 2^32 terms, and
-/// the first release cannot join a group beyond that.
+/// a node of 0.1.0 cannot join a group beyond that.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The bits that a successor keeps of a cluster id.

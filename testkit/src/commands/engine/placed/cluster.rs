@@ -149,12 +149,14 @@ impl Cluster {
         } else {
             builder
         };
+        // Tables let their log go at each saving. Some keep it, so that new replicas also begin from entries.
+        let keeps_log = HAS_TABLES.get() && !self.paces_snapshots();
         let placement = Placement::new(REPLICAS).zone(self.zone_of(id));
         builder
             .placement(placement.gone_after(GONE_AFTER).moves_max(self.moves_max))
             .serve_callers(CallerLimits::default())
             .snapshot_entries(self.snapshot_entries)
-            .log_retention(Duration::ZERO)
+            .log_retention(if keeps_log { Duration::from_secs(60) } else { Duration::ZERO })
     }
 
     /// Returns whether replicas with tables soon need snapshots, which are then sent slowly.
