@@ -103,7 +103,8 @@ fn a_host_that_returns_with_an_empty_disk_gets_its_replicas_back() {
         world.machine(3).lose_disk();
         world.settle().await;
         let status = status_when(&one, |it| it.is_at_rest && it.at_risk.is_empty()).await;
-        assert_eq!((replicas(&status), status.hosts[2].id), (vec![3; 3], 3 + (1 << 32)));
+        let returned = &status.hosts[2];
+        assert_eq!((replicas(&status), returned.id, returned.generation), (vec![3; 3], 3, 1));
         let error = one.drain(3).await.expect_err("three replicas need three hosts");
         assert!(error.to_string().contains("group 1 finds no other host"), "{error}");
         one.create(GroupId(4), [], "texts").await.expect("created");

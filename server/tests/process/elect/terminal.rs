@@ -18,8 +18,9 @@ impl Terminal {
     fn start(stage: &Stage, caller: &str, program: &str) -> Self {
         std::fs::write(stage.path("caller.sh"), caller).expect("written");
         std::fs::write(stage.path("program.sh"), program).expect("written");
-        let mut script =
-            stage.prepare(command("script"), &["-qec", "exec bash caller.sh", "/dev/null"]);
+        // A test run in the background of a script ignores SIGINT, and bash would inherit that.
+        let shell = "exec env --default-signal bash caller.sh";
+        let mut script = stage.prepare(command("script"), &["-qec", shell, "/dev/null"]);
         script.env("LOCK", format!("{BINARY} lock e {LONG} -- sh program.sh"));
         script.env("SHELL", "/bin/sh").stdin(Stdio::piped());
         let mut process = Process::spawn_logging(&mut script, &stage.path("log"));
