@@ -129,6 +129,8 @@ impl Candidate {
                 Err(error) => print_warning(format!("cannot keep {name} for --hold: {error}")),
             }
         }
+        // The next candidate need not wait for a late signal to this one.
+        drop(leadership);
         self.exit(ending).await
     }
 
