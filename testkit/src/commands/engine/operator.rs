@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki::GroupId;
 use kontiki::host::HostError;
+use kontiki::{ActivateError, GroupId};
 use kontiki_testkit::Dice;
 use kontiki_testkit::world::Machine;
 use tokio::time::{sleep, timeout};
@@ -35,7 +35,10 @@ async fn operate(site: Arc<Site>) {
     }
     let result = match dice.below(if group == GroupId::ROOT { 8 } else { 20 }) {
         0 => return upgrade(&site, machine).await,
-        1 => on!(machine, |it| text(it.open(group).await.ok()?.activate_version(2).await)),
+        1 => on!(machine, |it| {
+            let activated = it.open(group).await.ok()?.activate_version(2).await;
+            text(activated.inspect_err(check_names_hosts))
+        }),
         2 => on!(machine, |it| text(it.open(group).await.ok()?.transfer_leadership(None).await)),
         3 | 4 => on!(machine, |it| text(it.open(group).await.ok()?.snapshot().await)),
         5..8 => return create(&site, machine, dice).await,
@@ -151,6 +154,14 @@ pub(super) async fn move_between(
     let moved = on!(machine, |it| it.host().move_replica(group, from, to).await);
     report(site, machine, action, moved.clone().and_then(text));
     moved == Some(Ok(()))
+}
+
+/// Checks the fields of an error, because its message shows a member like its host.
+fn check_names_hosts(error: &ActivateError) {
+    if let ActivateError::Behind { members, .. } = error {
+        let is_right = members.iter().all(|(node, _)| *node == node.host());
+        assert!(is_right, "an error names a member as if it were a node: {members:?}");
+    }
 }
 
 pub(super) fn text<T>(result: Result<T, impl Display>) -> Option<String> {
