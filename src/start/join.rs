@@ -42,7 +42,9 @@ impl Builder {
     /// A node with an empty directory first asks the other members. If the group knows it with
     /// another disk, the leader [replaces](crate::machine::Handle::replace_member) it, and the node
     /// joins as the next [generation](crate::status::GivenId) of its id. A host then gets its replicas back.
-    /// That needs a majority of the other voters. If no member answers, the node founds the group as usual,
+    /// The replacement needs a majority of the other voters.
+    ///
+    /// If no member answers, the node founds the group as usual,
     /// unless it must [never found](Self::never_found) one. When the others return, it stops with
     /// [`WrongDisk`](crate::StopReason::WrongDisk), and its next start joins them.
     ///

@@ -108,7 +108,8 @@ impl Builder {
     /// Off by default. Set it on all members.
     ///
     /// With [TLS](Self::tls), a caller needs a certificate of `kontiki cert caller`, which allows
-    /// nothing else. With a [`secret`](Self::secret), it needs the one for callers. Without either, anyone who can connect may execute commands and queries.
+    /// nothing else. With a [`secret`](Self::secret), it needs the one for callers.
+    /// Without either, anyone who can connect may execute commands and queries.
     ///
     /// Under load, a batch of commands then waits up to 2 ms for the callers that were just answered.
     #[must_use]

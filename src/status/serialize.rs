@@ -41,7 +41,7 @@ struct Listed<'a> {
     address: &'a str,
     priority: u8,
     metadata: &'a str,
-    /// Only the leader knows this, and only of the others.
+    /// The progress of a follower. It is set only in the status of the leader.
     replication: Option<Replication>,
 }
 

@@ -18,7 +18,7 @@ impl<R: App> Host<R> {
     /// or join later. It also succeeds if the group is down or lost, so that one group cannot keep a host from starting.
     ///
     /// # Errors
-    /// Those of `create` that a retry would not cure, such as [`HostError::Conflict`].
+    /// Returns the errors of `create` that a retry would not cure, such as [`HostError::Conflict`].
     pub async fn ensure(
         &self,
         group: GroupId,

@@ -1,7 +1,7 @@
 //! Keeps a replica of some groups on this host, with the role that the host has in the root.
 //!
-//! Nothing is stored for this. Every host names such groups at each start, and then asks their leaders for
-//! its own changes. The host that leads also removes the members of hosts that have left the root.
+//! The list of these groups is not stored. Every host names them at each start, and then asks their leaders
+//! for its own changes. The host that leads also removes the members of hosts that have left the root.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
