@@ -46,7 +46,7 @@ struct Options {
     /// The systems to compare, separated by commas
     #[arg(long, value_delimiter = ',')]
     #[arg(
-        default_value = "execute,many,tables,earlier,earlier-many,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
+        default_value = "execute,many,tables,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
     )]
     systems: Vec<System>,
     /// Workloads or sets of them, separated by commas; see below

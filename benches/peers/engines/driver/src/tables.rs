@@ -21,12 +21,12 @@ pub struct Table {
 
 /// Returns the tables that the page does not take from a default run.
 pub fn details(results: &Results) -> [Table; 3] {
-    [cpu, overload, rows].map(|table| table(results))
+    [cpu, overload, rows].map(|table| table(results).without_empty_columns())
 }
 
 /// Returns the tables of the page. Those whose workloads have not run are empty.
 pub fn tables(results: &Results) -> [Table; 3] {
-    [throughput, latency, arrangements].map(|table| table(results))
+    [throughput, latency, arrangements].map(|table| table(results).without_empty_columns())
 }
 
 fn throughput(results: &Results) -> Table {
@@ -173,6 +173,18 @@ impl Table {
         self.rows.push([label].into_iter().chain(cells).collect());
     }
 
+    /// Removes the columns of the systems that have run none of the table's workloads.
+    fn without_empty_columns(mut self) -> Self {
+        for column in (1..self.header.len()).rev() {
+            if self.rows.iter().all(|row| row[column] == "–") {
+                for row in self.rows.iter_mut().chain([&mut self.header]) {
+                    row.remove(column);
+                }
+            }
+        }
+        self
+    }
+
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -227,6 +239,15 @@ mod tests {
         ]);
         let row = ["16 bytes, 64 callers", "6,000", "–", "3,000", "–", "failed", "2,000", "2,400"];
         assert_eq!(throughput(&results).rows, [[&row[..], &["–"; 3]].concat()]);
+    }
+
+    #[test]
+    fn only_systems_that_have_run_get_a_column() {
+        let results = results(&[("disk/16/1", Execute, &[900.0]), ("disk/16/64", Aeron, &[-1.0])]);
+        let [table, ..] = tables(&results);
+        assert_eq!(table.header, ["calls per second", "`execute`", "Aeron"]);
+        let rows = [["16 bytes, 1 caller", "900", "–"], ["16 bytes, 64 callers", "–", "failed"]];
+        assert_eq!(table.rows, rows);
     }
 
     #[test]
