@@ -209,14 +209,14 @@ impl Comparison {
 
     /// Forgets all checks, because the state of `node` is the group's from `index` on.
     pub(super) fn force(&mut self, index: Index, node: u64) {
-        *self =
-            Self { node: self.node, base: index, forced: Some((node, index)), ..Self::default() };
+        self.reset(index);
+        self.forced = Some((node, index));
         self.update();
     }
 
     /// Forgets all checks, because the state was replaced.
     pub(super) fn reset(&mut self, base: Index) {
-        *self = Self { node: self.node, base, ..Self::default() };
+        *self = Self { node: self.node, naming: self.naming, base, ..Self::default() };
     }
 
     /// Returns the standing, and the last check at which a majority agreed with this replica.
@@ -349,5 +349,22 @@ impl Check {
             Own::Skipped | Own::Pending => None,
         };
         state.or_else(|| describe("responses", &self.responses, &report.responses))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn findings_still_name_hosts_after_the_state_was_replaced() {
+        let mut comparison = Comparison { naming: Naming::Hosts, ..Comparison::default() };
+        comparison.identify(1);
+        comparison.reset(Index(5));
+        comparison.force(Index(7), 2);
+        let (Standing::Diverged(divergence), _) = comparison.result() else {
+            panic!("the state of another member was forced");
+        };
+        assert_eq!(divergence.finding, "entry 7 made the state of host 2 that of the group");
     }
 }
