@@ -262,8 +262,9 @@ impl Builder {
         self
     }
 
-    /// Sets the longest time that a call may take. A call waits for a leader until one election
-    /// timeout before its end, so make it longer than an election. 7 s by default.
+    /// Sets the longest time that a command, a linearizable read or a membership change may take. A
+    /// call waits for a leader until one election timeout before its end, so make this longer than an
+    /// election. 7 s by default.
     #[must_use]
     pub fn call_timeout(mut self, timeout: Duration) -> Self {
         self.config.call_timeout = Some(timeout);

@@ -23,7 +23,8 @@ impl Builder {
         self.rejoin()
     }
 
-    /// Sets the limits that the groups of a host share. All other settings apply to each group.
+    /// Sets the limits that the groups of a host share. The timeouts, and the settings for entries,
+    /// snapshots and retention, apply to each group.
     #[must_use]
     pub fn host_limits(mut self, limits: HostLimits) -> Self {
         self.host_limits = limits;
