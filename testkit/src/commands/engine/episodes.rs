@@ -46,6 +46,7 @@ pub(super) async fn play(site: &Arc<Site>, kind: u64) {
         15 if site.has_hosts => runbook::copy_group(site, dice).await,
         16..19 if site.has_hosts => traffic::drain(site, machine, dice).await,
         19 if site.has_hosts => traffic::call_over_slow_links(site, machine, dice).await,
+        20 | 21 => unknown_leader(site, machine, dice).await,
         24 => networks::stranger(site, machine, dice).await,
         25 => networks::late_founder(site, dice).await,
         26 | 27 => networks::relocate(site, faults, dice).await,
@@ -203,6 +204,29 @@ async fn replace(site: &Arc<Site>, old: &Machine, dice: &mut Dice) {
     if runbook::committed_hosts(site).await.member(new_id).is_some() {
         site.install(new.id(), 2);
     }
+}
+
+/// Lets a new machine join and lead while a member is down. That member must then follow a leader of
+/// which it has never heard.
+async fn unknown_leader(site: &Arc<Site>, absent: &Machine, dice: &mut Dice) {
+    let others = site.world.machines().into_iter().filter(|other| other.id() != absent.id());
+    let caller = pick(dice, others).expect("three members");
+    absent.kill();
+    sleep(FAILOVER).await;
+    let new = site.world.machine(site.facts().releases.len() as u64 + 1);
+    let id = NodeId::new(new.id()).expect("not zero");
+    let addition = Change::AddVoter(NewMember { id, address: new.address() });
+    assert_eq!(request(site, &caller, &[addition]).await, Some(Ok(())), "a majority runs");
+    site.install(new.id(), 2);
+    new.start().await.expect("a majority runs");
+    runbook::retry(async || {
+        let handed_over = on!(caller, |server| server.root.transfer_leadership(Some(id)).await);
+        handed_over.expect("it runs").map_err(|error| format!("{new:?} cannot lead: {error}"))
+    })
+    .await;
+    absent.start().await.expect("there is no fault");
+    let called = callers::execute(site, absent, GroupId::ROOT, Command::Read(0)).await;
+    assert!(called.is_ok(), "under a leader that it did not know, {absent:?} answers {called:?}");
 }
 
 async fn request(
