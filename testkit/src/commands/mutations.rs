@@ -10,6 +10,7 @@ use clap::Args;
 use kontiki_testkit::mutations::{self, VARIABLE};
 
 mod search;
+mod searchers;
 
 /// Stands for the source code without a mutation.
 const NONE: &str = "none";
@@ -35,7 +36,7 @@ pub(crate) struct Arguments {
     /// The number of threads; by default one for each core.
     #[arg(long)]
     jobs: Option<u64>,
-    /// Stops at the first harness that finds a mutation.
+    /// Lets the harnesses take turns, and stops at the first that finds a mutation.
     #[arg(long)]
     smoke: bool,
 }

@@ -2,6 +2,7 @@
 //! seed panics is asked, so every oracle and every assertion of the code itself takes part.
 
 use std::any::Any;
+use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,9 +29,15 @@ pub struct Found {
 /// Runs the seeds from 0 on, `seeds_max` of them, on so many threads. The result does not depend
 /// on the threads: it is the first seed that breaks something.
 pub fn hunt(harness: Harness, seeds_max: u64, jobs: u64) -> Option<Found> {
-    let (first, found) = (AtomicU64::new(seeds_max), Mutex::new(Vec::new()));
+    hunt_among(harness, 0..seeds_max, jobs)
+}
+
+/// Like [`hunt`], with a range of seeds.
+pub fn hunt_among(harness: Harness, seeds: Range<u64>, jobs: u64) -> Option<Found> {
+    let first = AtomicU64::new(seeds.end);
+    let found = Mutex::new(Vec::new());
     let search = |job: u64| {
-        for seed in (job..seeds_max).step_by(jobs as usize) {
+        for seed in (seeds.start + job..seeds.end).step_by(jobs as usize) {
             if seed > first.load(Ordering::SeqCst) {
                 return;
             }
@@ -77,5 +84,6 @@ mod tests {
             assert_eq!(found, Some(Found { seed: 11, words: "seed 11 is too much".into() }));
         }
         assert_eq!(hunt(harness, 11, 2), None);
+        assert_eq!(hunt_among(harness, 13..30, 2).map(|found| found.seed), Some(13));
     }
 }
