@@ -18,8 +18,12 @@ jobs:
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
       - run: sudo --preserve-env=CI,PATH,HOME .ci/run
 
-  # Mutation tests, fuzzers, and the randomised tests with new seeds.
-  searches:
+  # Mutation tests, fuzzers, the randomised tests with new seeds, and the crates as their users get them.
+  fresh:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [properties, simulator, engine, processes, api, benchmarks, mutations, etcd, fuzzers, peers, packages, portability]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
@@ -27,16 +31,7 @@ jobs:
         with:
           fetch-depth: 0
       - run: rustup toolchain install stable --profile minimal --component clippy
-      - run: sudo --preserve-env=CI,PATH,HOME .ci/fresh
-
-  # The crates as their users get them, with the newest versions of all dependencies.
-  packages:
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - run: .ci/packages
+      - run: sudo --preserve-env=CI,PATH,HOME .ci/fresh ${{ matrix.part }}
 
   # The library crates. Tests that start processes need Linux.
   libraries:
