@@ -47,6 +47,7 @@ pub(super) async fn play(site: &Arc<Site>, kind: u64) {
         16..19 if site.has_hosts => traffic::drain(site, machine, dice).await,
         19 if site.has_hosts => traffic::call_over_slow_links(site, machine, dice).await,
         20 | 21 => unknown_leader(site, machine, dice).await,
+        22 if site.has_hosts => strand(site, machine, dice).await,
         24 => networks::stranger(site, machine, dice).await,
         25 => networks::late_founder(site, dice).await,
         26 | 27 => networks::relocate(site, faults, dice).await,
@@ -100,19 +101,9 @@ async fn damage(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mu
     for group in site.groups().into_iter().filter(|_| dice.chance(700)) {
         on!(machine, |it| text(it.open(group).await.ok()?.snapshot().await));
     }
-    let disk = machine.disk();
     let (extension, count) =
         dice.pick(&[("snap", 9), ("snap", 9), (if site.has_hosts { "seg" } else { "wal" }, 1)]);
-    let files = disk
-        .files()
-        .into_iter()
-        .filter(|(path, _)| path.extension().is_some_and(|it| it == extension));
-    for (path, bytes) in pick_some(dice, files, count) {
-        let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
-        let offset = dice.below(used as u64);
-        site.world.note(format_args!("damage {path:?} of machine {} at {offset}", machine.id()));
-        disk.corrupt(&path, offset, |byte| byte ^ 1);
-    }
+    flip_bits(site, machine, extension, count, dice);
     if site.has_hosts && extension == "snap" && dice.chance(500) {
         traffic::move_away(site, machine, None, dice).await;
     } else if dice.chance(500) {
@@ -123,6 +114,34 @@ async fn damage(site: &Arc<Site>, machine: &Machine, faults: &[Fault], dice: &mu
     site.facts().casualty = Some(machine.id());
     operator::restart(site, machine).await;
     work(site, faults, dice).await;
+}
+
+/// Damages the snapshot of a group's only replica, which then does not even know its members.
+async fn strand(site: &Site, machine: &Machine, dice: &mut Dice) {
+    let Some(host) = root(machine).map(|root| root.status().id.get()) else { return };
+    let group = operator::create_on(site, machine, vec![host]).await;
+    let ballast = Command::ballast(10_000);
+    callers::execute(site, machine, group, ballast).await.expect("there is no fault");
+    on!(machine, |server| text(server.open(group).await.ok()?.snapshot().await));
+    machine.stop().await;
+    site.facts().casualty = Some(machine.id());
+    flip_bits(site, machine, "snap", usize::MAX, dice);
+    drop(machine.start().await);
+}
+
+/// Flips one bit in each of up to `count` files that have the extension.
+fn flip_bits(site: &Site, machine: &Machine, extension: &str, count: usize, dice: &mut Dice) {
+    let disk = machine.disk();
+    let files = disk
+        .files()
+        .into_iter()
+        .filter(|(path, _)| path.extension().is_some_and(|it| it == extension));
+    for (path, bytes) in pick_some(dice, files, count) {
+        let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+        let offset = dice.below(used as u64);
+        site.world.note(format_args!("damage {path:?} of machine {} at {offset}", machine.id()));
+        disk.corrupt(&path, offset, |byte| byte ^ 1);
+    }
 }
 
 /// Lets a machine start with a missing, an outdated or a damaged file of tables.

@@ -75,9 +75,15 @@ pub(super) async fn create(site: &Site, machine: &Machine, dice: &mut Dice) {
     let Some(root) = root(machine).filter(|_| has_room) else { return };
     let count = dice.pick(&[1, 3]);
     let founders = pick_some(dice, hosts_of(&root), count);
+    create_on(site, machine, founders).await;
+}
+
+/// Asks a machine to create a new group on the hosts `founders`.
+pub(super) async fn create_on(site: &Site, machine: &Machine, founders: Vec<u64>) -> GroupId {
     let group = next_group(site);
     site.facts().groups.insert(group, Group { founders, is_created: false });
     repeat_creation(site, machine, group).await;
+    group
 }
 
 pub(super) fn next_group(site: &Site) -> GroupId {
