@@ -142,7 +142,11 @@ impl Site {
     }
 
     async fn lose_disk(&mut self, dice: &mut Dice) {
-        let id = dice.pick(&self.ids());
+        // A host with an empty disk needs another founder to find the group.
+        let mut ids = self.ids();
+        let is_present = |founder: &u64| self.generations.contains_key(founder);
+        ids.retain(|id| FOUNDERS.iter().any(|founder| founder != id && is_present(founder)));
+        let id = dice.pick(&ids);
         self.generations.entry(id).and_modify(|generation| *generation += 1);
         let machine = self.world.machine(id);
         machine.lose_disk();
