@@ -62,9 +62,10 @@ async fn main() -> Result<(), kontiki::Error> {
     println!("node {id} is serving");
     tokio::spawn(keep_stocked(node.clone()));
 
+    let mut ctrl_c = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
         tokio::select! {
-            _ = tokio::signal::ctrl_c() => break,
+            _ = &mut ctrl_c => break,
             reason = node.stopped() => return Err(reason.into()),
             () = sleep(Duration::from_secs(1)) => {}
         }
