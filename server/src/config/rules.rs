@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use super::declare::Given;
 use super::{ConfigError, LogOutput, Period, ServerUrl, UrlList, WordList};
@@ -124,10 +124,15 @@ pub(super) fn log_level(given: Given<String>) -> Checked<String> {
         "dpanic" | "panic" | "fatal" => "error".to_owned(),
         level => level.to_owned(),
     };
-    match log_level.parse::<Targets>() {
-        Ok(_) if !log_level.is_empty() => Ok(log_level),
-        Ok(_) => Err(ConfigError::Empty { setting: "log-level" }),
-        Err(error) => Err(ConfigError::LogLevel { log_level, reason: error.to_string() }),
+    // A filter would take a misspelt level for the name of a module.
+    let mistake = match log_level.contains(['=', ',']) {
+        true => log_level.parse::<Targets>().err().map(|error| error.to_string()),
+        false => log_level.parse::<LevelFilter>().err().map(|_| "unknown level".to_owned()),
+    };
+    match mistake {
+        None if !log_level.is_empty() => Ok(log_level),
+        None => Err(ConfigError::Empty { setting: "log-level" }),
+        Some(reason) => Err(ConfigError::LogLevel { log_level, reason }),
     }
 }
 

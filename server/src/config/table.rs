@@ -216,8 +216,7 @@ declare! {
         tls_protocol: Protocol,
         /// The interval between heartbeats of the leader.
         heartbeat_interval: Duration,
-        /// The minimum time without a leader before a node starts an election. The actual time is
-        /// random and at most twice as long.
+        /// The longest silence of a leader before its followers replace it.
         election_timeout: Duration,
         /// The leader lease for linearizable reads. `None`: disabled.
         lease_reads: Option<LeaseReads>,
