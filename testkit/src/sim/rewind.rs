@@ -27,14 +27,15 @@ pub(super) fn add_restores(plan: &mut Plan) {
     while at < plan.settings.fault_phase_ms && !nodes.is_empty() {
         let id = dice.pick(&nodes);
         let mut stale: Vec<NodeId> = (1..=plan.nodes).map(node).filter(|it| *it != id).collect();
-        // The only voter is no minority: a copy of its disk names no one who could correct it.
-        if stale.iter().all(|other| may_have_lost_vote(plan, *other, at)) {
-            break;
-        }
         stale.rotate_left(dice.below(plan.nodes - 1) as usize);
         let informed = stale.split_off(plan.nodes as usize / 2);
         let with_restored = |others: &[NodeId]| [others, &[id]].concat();
         let restored_at = at + dice.pick(&[100, 700, 3000]);
+        // The only voter is no minority: no one else has the entries that its copy lacks.
+        let mut others = stale.iter().chain(&informed);
+        if others.all(|other| may_have_lost_vote(plan, *other, restored_at)) {
+            break;
+        }
         let alone_at = restored_at + dice.pick(&[0, 0, 30, 300]);
         let healed_at = alone_at + dice.pick(&[500, 3000, 3000]);
         let restore = dice.pick(&[DiskAction::Restore, DiskAction::RestoreSecretly]);

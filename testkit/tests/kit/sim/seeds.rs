@@ -168,9 +168,12 @@ fn the_only_voter_shows_that_it_has_lost_entries_of_a_learner() {
     assert!(report.has_lost_quorum);
 }
 
-/// This seed removes N2 and demotes N1, and then chooses N3 for a restore.
+/// These seeds choose a node for a restore that becomes the only voter: before its disk is copied, and
+/// between the copy and the restore.
 #[test]
 fn a_generated_plan_does_not_restore_the_only_voter() {
-    let plan = sim::plan(3_230_802_404, &Faults::all(), Some(3));
-    sim::run(&plan).unwrap_or_else(|violation| panic!("{violation}\n{plan}"));
+    for seed in [3_230_802_404, 1_590_325_794] {
+        let plan = sim::plan(seed, &Faults::all(), Some(3));
+        sim::run(&plan).unwrap_or_else(|violation| panic!("{violation}\n{plan}"));
+    }
 }
