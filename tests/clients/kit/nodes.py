@@ -16,6 +16,8 @@ from . import packages
 
 READY_S = 60
 STOP_S = 10
+# Each is handed out once, and lies below the ports that the kernel gives to outgoing connections.
+UNUSED_PORTS = iter(range(24000, 32768))
 
 
 @dataclass(frozen=True)
@@ -225,12 +227,14 @@ def poll(what: str, seconds: float, attempt):
 
 def free_ports(count: int, first: int | None) -> list[int]:
     """Returns free ports: any, or a range that starts at `first`."""
-    wanted = range(first, first + count) if first else [0] * count
-    sockets = []
-    try:
-        for port in wanted:
-            sockets.append(socket.create_server(("127.0.0.1", port)))
-        return [held.getsockname()[1] for held in sockets]
-    finally:
-        for held in sockets:
-            held.close()
+    wanted = iter(range(first, first + count)) if first else UNUSED_PORTS
+    ports: list[int] = []
+    while len(ports) < count:
+        port = next(wanted)
+        try:
+            socket.create_server(("127.0.0.1", port)).close()
+            ports.append(port)
+        except OSError:
+            if first:
+                raise
+    return ports
