@@ -206,18 +206,16 @@ fn generated_certificates_are_not_verified() {
     assert_eq!(config.peer_tls.as_ref().map(|tls| tls.authority.is_none()), Some(true));
     assert_eq!(config.to_settings().peer_auto_tls, Some(true));
     assert_eq!(config.warnings, [""; 0]);
-}
 
-#[test]
-fn warns_of_restrictions_on_peers_whose_certificates_are_not_verified() {
-    let restrictions =
-        "peer-trusted-ca-file = 'ca.crt'\npeer-client-cert-auth = true\npeer-cert-allowed-cn = 'a'";
+    // etcd ignores these settings silently.
+    let config = resolve(
+        "listen-peer-urls = 'https://localhost:2380'\npeer-auto-tls = true\n\
+         peer-trusted-ca-file = 'ca.crt'\npeer-client-cert-auth = true\npeer-cert-allowed-cn = 'a'",
+    );
+    let warnings = config.expect("as in etcd").warnings;
+    let [warning] = &warnings[..] else { panic!("{warnings:?}") };
     let ignored = "ignored: peer-trusted-ca-file, peer-client-cert-auth, peer-cert-allowed-cn;";
-    for tls in ["", "listen-peer-urls = 'https://localhost:2380'\npeer-auto-tls = true"] {
-        let warnings = resolve(&format!("{tls}\n{restrictions}")).expect("as in etcd").warnings;
-        let [warning] = &warnings[..] else { panic!("{warnings:?}") };
-        assert!(warning.contains(ignored), "{warning}");
-    }
+    assert!(warning.contains(ignored), "{warning}");
 }
 
 #[test]

@@ -50,10 +50,7 @@ pub(super) fn peer_tls<'a>(
             warnings.extend(ignored_warning(settings));
             return automatic(settings, protocol, &own.listen).map(Some);
         }
-        (None, None) => {
-            warnings.extend(ignored_warning(settings));
-            return Ok(None);
-        }
+        (None, None) => return Ok(None),
         (None, Some(url)) => return Err(ConfigError::PeerCertificateMissing { url: url.clone() }),
     };
     if let Some(url) = own.listen.iter().find(|url| !url.is_https()) {
@@ -80,7 +77,7 @@ pub(super) fn peer_tls<'a>(
 }
 
 /// Returns a warning if the settings restrict the certificates of members, which are not verified
-/// without `peer-cert-file`. etcd ignores these settings too, so that it is not an error.
+/// with `peer-auto-tls`. etcd ignores these settings too, so that it is not an error.
 fn ignored_warning(settings: &Settings) -> Option<String> {
     let is_file = |path: &Option<String>| file(path).is_some();
     let is_list = |list: &Option<WordList>| list.as_ref().is_some_and(|list| !list.0.is_empty());
@@ -95,9 +92,9 @@ fn ignored_warning(settings: &Settings) -> Option<String> {
     let given = given.collect::<Vec<_>>().join(", ");
     (!given.is_empty()).then(|| {
         format!(
-            "without peer-cert-file, anyone who reaches the peer port is accepted without a \
+            "with peer-auto-tls, anyone who reaches the peer port is accepted without a \
              certificate, and these settings are ignored: {given}; to put them in force, set \
-             peer-cert-file and use https:// URLs for peers"
+             peer-cert-file instead of peer-auto-tls"
         )
     })
 }
