@@ -21,6 +21,7 @@ mod identity;
 mod ignored;
 mod initial;
 mod list;
+mod log_level;
 mod period;
 mod rules;
 mod table;
@@ -53,6 +54,7 @@ pub use identity::{cluster_id, member_id, restored_cluster_id};
 pub use initial::InitialCluster;
 pub use kontiki_client::{HttpUrl, ServerUrl, UrlError};
 pub use list::{MemberList, UrlList, WordList};
+pub(crate) use log_level::log_filter;
 pub use period::{Period, PeriodError};
 pub(crate) use rules::ANY;
 pub use table::{ServeConfig, Settings};
@@ -110,9 +112,6 @@ impl ServeConfig {
         let features = Features::parse(settings.feature_gates.clone(), &mut warnings)?;
         let others = members.iter().flat_map(|member| &member.peer_urls);
         let peer_tls = tls::peer_tls(&settings, &tls_protocol, &peer, others, &mut warnings)?;
-        if peer_tls.is_none() {
-            warnings.extend(checks::unused_peer_names(&settings));
-        }
         let combined = Combined {
             name,
             data_dir,

@@ -3,34 +3,21 @@
 use std::fs::File;
 use std::io::IsTerminal;
 
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::Subscriber;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::Failure;
-use crate::config::{LogFormat, LogOutput, ServeConfig};
+use crate::config::{LogFormat, LogOutput, ServeConfig, log_filter};
 use crate::output::{self, Queue};
-
-/// Levels of the libraries when `--log-level` is a bare level. Below them, the libraries log every
-/// frame and poll. A filter such as `debug,h2=trace` enables these events.
-const LIBRARIES: &str = "h2=info,hyper=info,hyper_util=info,tower=info,tonic=info,fjall=info,\
-                         lsm_tree=info";
 
 /// Installs the global log subscriber that `config` describes.
 pub(super) fn start(config: &ServeConfig) -> Result<(), Failure> {
     // Errors and panics go to standard error in any case.
     output::queue_stderr();
-    let level = &config.log_level;
-    let directives = if level.contains(['=', ',']) {
-        level.clone()
-    } else {
-        format!("{level},{}", libraries_at_most(level))
-    };
-    let filter: Targets = directives
-        .parse()
-        .map_err(|error| Failure::usage(format!("log-level {level}: {error}")))?;
+    let filter = log_filter(&config.log_level).map_err(Failure::usage)?;
     let builder = Subscriber::builder()
         .with_max_level(LevelFilter::TRACE)
         .with_writer(writer(&config.log_outputs)?)
@@ -74,18 +61,4 @@ fn open(output: &LogOutput) -> Result<Queue, Failure> {
     queue.ok_or_else(|| {
         Failure::new("cannot start a thread for the log; raise the limit of threads")
     })
-}
-
-/// Returns the directives that limit the libraries, without making them more verbose than `level`.
-fn libraries_at_most(level: &str) -> String {
-    match level.to_ascii_lowercase().as_str() {
-        "debug" | "trace" => LIBRARIES.to_owned(),
-        // At `info`, these two log every file that they open, and dumps of errors that the store
-        // reports itself.
-        "info" => {
-            let quiet = LIBRARIES.replace("fjall=info", "fjall=off");
-            quiet.replace("lsm_tree=info", "lsm_tree=off")
-        }
-        quieter => LIBRARIES.replace("=info", &format!("={quieter}")),
-    }
 }

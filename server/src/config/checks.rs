@@ -143,14 +143,3 @@ pub(super) fn data_dir(data_dir: Option<PathBuf>, name: &str) -> Result<PathBuf,
     }
     Ok(data_dir)
 }
-
-/// Returns a warning for each list of names in certificates of members, which have none.
-pub(super) fn unused_peer_names(settings: &Settings) -> impl Iterator<Item = String> {
-    let lists = [
-        ("peer-cert-allowed-cn", &settings.peer_cert_allowed_cn),
-        ("peer-cert-allowed-hostname", &settings.peer_cert_allowed_hostname),
-    ];
-    let given =
-        lists.into_iter().filter(|(_, list)| list.as_ref().is_some_and(|it| !it.0.is_empty()));
-    given.map(|(name, _)| format!("no effect without --peer-cert-file: --{name}"))
-}

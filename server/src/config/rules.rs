@@ -4,10 +4,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use tracing_subscriber::filter::{LevelFilter, Targets};
-
 use super::declare::Given;
-use super::{ConfigError, LogOutput, Period, ServerUrl, UrlList, WordList};
+use super::{ConfigError, LogOutput, Period, ServerUrl, UrlList, WordList, log_filter};
 
 /// The value of `--cors` and `--host-whitelist` that allows all origins or hosts.
 pub(crate) const ANY: &str = "*";
@@ -124,16 +122,8 @@ pub(super) fn log_level(given: Given<String>) -> Checked<String> {
         "dpanic" | "panic" | "fatal" => "error".to_owned(),
         level => level.to_owned(),
     };
-    // A filter would take a misspelt level for the name of a module.
-    let mistake = match log_level.contains(['=', ',']) {
-        true => log_level.parse::<Targets>().err().map(|error| error.to_string()),
-        false => log_level.parse::<LevelFilter>().err().map(|_| "unknown level".to_owned()),
-    };
-    match mistake {
-        None if !log_level.is_empty() => Ok(log_level),
-        None => Err(ConfigError::Empty { setting: "log-level" }),
-        Some(reason) => Err(ConfigError::LogLevel { log_level, reason }),
-    }
+    log_filter(&log_level)?;
+    Ok(log_level)
 }
 
 /// Converts a checked value back into its setting.

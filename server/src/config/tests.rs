@@ -48,18 +48,6 @@ fn zero_streams_are_no_limit() {
 }
 
 #[test]
-fn warns_about_names_of_peers_that_have_no_certificates() {
-    let warnings = |tls| {
-        let text = format!("peer-cert-allowed-cn = 'n1'\n{tls}");
-        resolve(&text).expect("valid settings").warnings
-    };
-    let expected = ["no effect without --peer-cert-file: --peer-cert-allowed-cn"];
-    assert_eq!(warnings(""), expected);
-    let files = "peer-cert-file = 'c'\npeer-key-file = 'k'\npeer-trusted-ca-file = 'a'";
-    assert!(!warnings(files).contains(&expected[0].to_owned()));
-}
-
-#[test]
 fn settings_take_precedence_over_the_fallback() {
     let top = settings("name = 'top'\nheartbeat-interval = 10");
     let fallback = settings("name = 'fallback'\nelection-timeout = 700\nlog-format = 'json'");
@@ -206,16 +194,24 @@ fn generated_certificates_are_not_verified() {
     assert_eq!(config.peer_tls.as_ref().map(|tls| tls.authority.is_none()), Some(true));
     assert_eq!(config.to_settings().peer_auto_tls, Some(true));
     assert_eq!(config.warnings, [""; 0]);
+}
 
-    // etcd ignores these settings silently.
-    let config = resolve(
-        "listen-peer-urls = 'https://localhost:2380'\npeer-auto-tls = true\n\
-         peer-trusted-ca-file = 'ca.crt'\npeer-client-cert-auth = true\npeer-cert-allowed-cn = 'a'",
-    );
-    let warnings = config.expect("as in etcd").warnings;
-    let [warning] = &warnings[..] else { panic!("{warnings:?}") };
-    let ignored = "ignored: peer-trusted-ca-file, peer-client-cert-auth, peer-cert-allowed-cn;";
-    assert!(warning.contains(ignored), "{warning}");
+#[test]
+fn warns_of_restrictions_on_peers_whose_certificates_are_not_verified() {
+    let restrictions =
+        "peer-trusted-ca-file = 'ca.crt'\npeer-client-cert-auth = true\npeer-cert-allowed-cn = 'a'";
+    let ignored =
+        "ignored: --peer-trusted-ca-file, --peer-client-cert-auth, --peer-cert-allowed-cn;";
+    for tls in ["", "listen-peer-urls = 'https://localhost:2380'\npeer-auto-tls = true"] {
+        let warnings = resolve(&format!("{tls}\n{restrictions}")).expect("as in etcd").warnings;
+        let [warning] = &warnings[..] else { panic!("{warnings:?}") };
+        assert!(warning.contains(ignored), "{warning}");
+    }
+
+    let tls =
+        "listen-peer-urls = 'https://localhost:2380'\npeer-cert-file = 'c'\npeer-key-file = 'k'";
+    let verified = resolve(&format!("{tls}\n{restrictions}")).expect("valid settings");
+    assert_eq!(verified.warnings, [""; 0]);
 }
 
 #[test]

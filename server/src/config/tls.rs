@@ -50,7 +50,10 @@ pub(super) fn peer_tls<'a>(
             warnings.extend(ignored_warning(settings));
             return automatic(settings, protocol, &own.listen).map(Some);
         }
-        (None, None) => return Ok(None),
+        (None, None) => {
+            warnings.extend(ignored_warning(settings));
+            return Ok(None);
+        }
         (None, Some(url)) => return Err(ConfigError::PeerCertificateMissing { url: url.clone() }),
     };
     if let Some(url) = own.listen.iter().find(|url| !url.is_https()) {
@@ -77,7 +80,7 @@ pub(super) fn peer_tls<'a>(
 }
 
 /// Returns a warning if the settings restrict the certificates of members, which are not verified
-/// with `peer-auto-tls`. etcd ignores these settings too, so that it is not an error.
+/// without `peer-cert-file`. etcd ignores these settings too, so that it is not an error.
 fn ignored_warning(settings: &Settings) -> Option<String> {
     let is_file = |path: &Option<String>| file(path).is_some();
     let is_list = |list: &Option<WordList>| list.as_ref().is_some_and(|list| !list.0.is_empty());
@@ -88,13 +91,13 @@ fn ignored_warning(settings: &Settings) -> Option<String> {
         ("peer-cert-allowed-cn", is_list(&settings.peer_cert_allowed_cn)),
         ("peer-cert-allowed-hostname", is_list(&settings.peer_cert_allowed_hostname)),
     ];
-    let given = given.iter().filter(|(_, is_given)| *is_given).map(|(name, _)| *name);
-    let given = given.collect::<Vec<_>>().join(", ");
+    let given = given.iter().filter(|(_, is_given)| *is_given);
+    let given = given.map(|(name, _)| format!("--{name}")).collect::<Vec<_>>().join(", ");
     (!given.is_empty()).then(|| {
         format!(
-            "with peer-auto-tls, anyone who reaches the peer port is accepted without a \
+            "without --peer-cert-file, anyone who reaches the peer port is accepted without a \
              certificate, and these settings are ignored: {given}; to put them in force, set \
-             peer-cert-file instead of peer-auto-tls"
+             --peer-cert-file and use https:// URLs for peers"
         )
     })
 }
