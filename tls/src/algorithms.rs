@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::SignatureVerificationAlgorithm;
 use x509_parser::asn1_rs::{Any, FromDer, Oid};
 use x509_parser::objects::{oid_registry, oid2sn};
@@ -12,7 +12,7 @@ use x509_parser::public_key::PublicKey;
 #[cfg(feature = "all-curves")]
 pub(crate) use crate::curves::provider;
 #[cfg(not(feature = "all-curves"))]
-pub(crate) use rustls::crypto::ring::default_provider as provider;
+pub(crate) use ring_provider as provider;
 
 /// The sizes of RSA keys whose signatures can be verified.
 const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
@@ -64,6 +64,12 @@ impl<'a> Signed<'a> {
         let all = supported().all.iter().copied();
         all.filter(|algorithm| *algorithm.signature_alg_id() == *self.algorithm)
     }
+}
+
+/// Returns the algorithms of `ring`.
+#[allow(deprecated, reason = "since rustls 0.23.48, because ring has no post-quantum algorithms")]
+pub(crate) fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 pub(crate) fn supported() -> WebPkiSupportedAlgorithms {

@@ -17,6 +17,8 @@ use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 use sha2::{Digest, Sha256, Sha384, Sha512};
 
+use crate::algorithms::ring_provider;
+
 /// The scheme of handshakes that P-521 keys sign.
 const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
 
@@ -34,7 +36,7 @@ static WITH_SHORTER_HASHES: &[&dyn SignatureVerificationAlgorithm] =
 pub(crate) fn provider() -> CryptoProvider {
     static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
         let WebPkiSupportedAlgorithms { all, mapping } =
-            ring::default_provider().signature_verification_algorithms;
+            ring_provider().signature_verification_algorithms;
         WebPkiSupportedAlgorithms {
             all: [all, WITH_SHA512, WITH_SHORTER_HASHES].concat().leak(),
             mapping: [mapping, &[(SCHEME, WITH_SHA512)]].concat().leak(),
@@ -43,7 +45,7 @@ pub(crate) fn provider() -> CryptoProvider {
     CryptoProvider {
         signature_verification_algorithms: *ALGORITHMS,
         key_provider: &Keys,
-        ..ring::default_provider()
+        ..ring_provider()
     }
 }
 
