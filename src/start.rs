@@ -384,8 +384,8 @@ impl Builder {
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn start<A: App>(self, app: A) -> Result<Node<A>, StartError> {
-        let opened = self.open_for(Program::App).await?;
         let machine = Runner::new(app).map_err(StartError::State)?.erase();
+        let opened = self.open_for(Program::App).await?;
         let started = opened.start_app(typed::of::<A>(), machine, None)?;
         Ok(Node::new(started.handle, started.service))
     }

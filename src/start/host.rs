@@ -75,8 +75,8 @@ impl Builder {
             placement: self.placement.clone(),
             on_removed: self.on_removed.clone(),
         };
-        let opened = self.open_for(Program::Host).await?;
         let machine = Runner::new(root).map_err(StartError::State)?.erase();
+        let opened = self.open_for(Program::Host).await?;
         let started = opened.start_app(typed::of::<R>(), machine, Some(settings))?;
         let root = Node::new(started.handle, started.service);
         Ok(Host::new(root, started.host.expect("a host was requested")))

@@ -153,6 +153,7 @@ impl Builder {
         settings.snapshot_bytes_per_second = self.snapshot_bytes_per_second;
         settings.seeds = self.seeds();
         settings.tls = self.tls.as_ref().map(|tls| checked(tls, id)).transpose()?;
+        settings.validate().map_err(|error| StartError::Settings(error.to_string()))?;
         Ok(settings)
     }
 }

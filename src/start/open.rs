@@ -63,6 +63,7 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
     }
     let mut options = builder.platform.log_options();
     options.segment_bytes = builder.segment_bytes.unwrap_or(options.segment_bytes);
+    options.validate().map_err(|error| Kind::Settings.error(error))?;
     // `Opened` checks later whether the state machine needs the snapshot.
     options.state_kept = StateKept::Elsewhere;
 

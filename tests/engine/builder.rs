@@ -52,11 +52,19 @@ async fn rejects_invalid_settings_with_the_reason() {
             "invalid metadata of a member: there is no member 2",
         ),
         (base(1).entry_bytes_max(0), "entry_bytes_max is zero; set it to at least 1"),
+        (
+            base(1).snapshot_bytes_per_second(0),
+            "snapshot_bytes_per_second is zero; set it to at least 1",
+        ),
+        (
+            base(1).join([free_address()]).segment_bytes(1),
+            "segment_bytes is 1; set it to at least 4096 (the default is 64 MiB)",
+        ),
     ];
     for (builder, reason) in cases {
         assert_eq!(refusal(builder).await, reason);
+        assert!(!path.exists(), "the data directory was created: {reason}");
     }
-    assert!(!path.exists(), "the data directory was created");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

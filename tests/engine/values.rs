@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use kontiki::machine::SnapshotError;
-use kontiki::{App, Context, ExecuteError, NotExecuted};
+use kontiki::{App, Context, ExecuteError, Node, NotExecuted, StartErrorKind};
 use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize};
 
@@ -91,6 +91,22 @@ async fn a_state_that_would_come_back_changed_keeps_its_log_and_shows_why() {
     nodes.crash(1).await;
     nodes.restart(1).await.expect("restarts");
     assert_eq!(nodes[1].read(|shop| (shop.0.len(), shop.1.is_some())).await, Ok((5 << 20, false)));
+}
+
+#[tokio::test]
+async fn an_initial_state_that_would_come_back_changed_founds_no_group() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("data");
+    let builder = || Node::builder(1).data_dir(&path);
+    let shop = || Shop(String::new(), Some(Order::Paid { amount: 7, receipt: 2 }));
+
+    let refused = builder().start(shop()).await.err();
+    assert_eq!(refused.map(|error| error.kind()), Some(StartErrorKind::State));
+    assert!(!path.exists(), "the node created its data directory");
+
+    let refused = builder().start_host(shop(), |group| group.start(Echo)).await.err();
+    assert_eq!(refused.map(|error| error.kind()), Some(StartErrorKind::State));
+    assert!(!path.exists(), "the host created its data directory");
 }
 
 /// Assigns the workers in the order of a hash set, which differs between nodes.
