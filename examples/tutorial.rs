@@ -56,10 +56,10 @@ async fn main() -> Result<(), kontiki::Error> {
     let id = std::env::args().nth(1).and_then(|id| id.parse().ok()).unwrap_or(1);
     let node = Node::builder(id)
         .members([(1, "127.0.0.1:7401"), (2, "127.0.0.1:7402"), (3, "127.0.0.1:7403")])
-        .data_dir(format!("shop/{id}"))
-        .start(Shop::default())
+        .data_dir(format!("data/{id}"))
+        .start(Shop { stock: 200, ..Shop::default() })
         .await?;
-    println!("node {id} is serving");
+    println!("node {id} has started");
     tokio::spawn(keep_stocked(node.clone()));
 
     let mut ctrl_c = std::pin::pin!(tokio::signal::ctrl_c());
@@ -69,9 +69,10 @@ async fn main() -> Result<(), kontiki::Error> {
             reason = node.stopped() => return Err(reason.into()),
             () = sleep(Duration::from_secs(1)) => {}
         }
+        let role = node.status().leadership.role;
         match node.execute(Command::Sell).await {
-            Ok(Ok(stock)) => println!("sold one, {stock} left"),
-            Ok(Err(refusal)) => println!("not sold: {refusal:?}"),
+            Ok(Ok(stock)) => println!("{role:?}: sold one, {stock} left"),
+            Ok(Err(refusal)) => println!("{role:?}: not sold: {refusal:?}"),
             Err(error) => println!("{error}"),
         }
     }
@@ -103,7 +104,7 @@ async fn keep_stocked(node: Node<Shop>) {
 /// Sends an order to the supplier, a database outside of the group. It accepts an order only if it
 /// has seen no larger token.
 fn order(token: FencingToken, items: u32) -> rusqlite::Result<bool> {
-    let supplier = Connection::open("shop/supplier.sqlite")?;
+    let supplier = Connection::open("data/supplier.sqlite")?;
     supplier.execute_batch("CREATE TABLE IF NOT EXISTS orders (token INTEGER, items INTEGER)")?;
     let accept = "INSERT INTO orders SELECT ?1, ?2
                   WHERE ?1 >= (SELECT coalesce(max(token), 0) FROM orders)";

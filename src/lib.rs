@@ -39,6 +39,8 @@
 //! }
 //! ```
 //!
+//! A real service keeps its node running, because the other nodes need it for their majority.
+//!
 //! # Rules for your service
 //!
 //! - **[`App::apply`] must be deterministic.** Its effect and its response may depend only on the

@@ -263,8 +263,8 @@ impl Builder {
     }
 
     /// Sets the longest time that a command, a linearizable read or a membership change may take. A
-    /// call waits for a leader until one election timeout before its end, so make this longer than an
-    /// election. 7 s by default.
+    /// call waits for a leader until one election timeout before its end, so make this at least three
+    /// election timeouts. 7 s by default, whatever the election timeout is.
     #[must_use]
     pub fn call_timeout(mut self, timeout: Duration) -> Self {
         self.config.call_timeout = Some(timeout);
