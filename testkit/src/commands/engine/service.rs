@@ -167,8 +167,13 @@ impl<A: App + Default> Server<A> {
         }
     }
 
+    /// Repeats a failed call once, as its error advises if the log was compacted during the call.
     pub(super) async fn salvage(&self, group: GroupId, file: &str) -> Result<(), HostError> {
-        self.host().salvage(group, A::default(), file).await.map(drop)
+        let salvage = || self.host().salvage(group, A::default(), file);
+        match salvage().await {
+            Err(HostError::Unsalvageable { .. }) => salvage().await.map(drop),
+            outcome => outcome.map(drop),
+        }
     }
 
     pub(super) fn remote(&self, group: GroupId) -> kontiki::host::Remote<A> {
