@@ -15,12 +15,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kontiki_storage::{Access, Disk, DiskFile, DiskLock};
 
+mod device;
 mod fault;
 mod image;
 
 pub use fault::{Fault, Operation};
 pub use image::{Image, Outcomes};
 
+use device::Device;
 use fault::Faults;
 use image::InodeId;
 
@@ -38,8 +40,9 @@ struct State {
     image: Image,
     locks: BTreeSet<PathBuf>,
     faults: Faults,
-    /// The largest total size of all files, in bytes.
-    capacity: Option<u64>,
+    device: Device,
+    /// The total size of all files at which their growth ends, in bytes.
+    growth_end: Option<u64>,
     operations: usize,
     /// The image before each operation, if history is enabled.
     history: Option<Vec<Image>>,
@@ -137,6 +140,7 @@ impl SimDisk {
 
     /// Removes all scheduled faults, also a power cut.
     pub fn forget_faults(&self) {
+        self.fail_reads(0, 0);
         let mut state = self.lock();
         state.faults.forget();
         state.off_after = None;
@@ -145,7 +149,7 @@ impl SimDisk {
     /// Limits the growth of all files together. `None` removes the limit.
     pub fn limit_growth(&self, bytes: Option<u64>) {
         let mut state = self.lock();
-        state.capacity = bytes.map(|bytes| state.image.bytes() + bytes);
+        state.growth_end = bytes.map(|bytes| state.image.bytes() + bytes);
     }
 
     /// Changes a byte in both the visible and the durable contents.
@@ -172,6 +176,13 @@ impl SimDisk {
     /// Creates a durable file.
     pub fn put_file(&self, path: &Path, bytes: &[u8]) {
         self.lock().image.put(path, bytes);
+    }
+
+    /// Returns the number of syncs of files and directories.
+    #[cfg(feature = "world")]
+    pub(crate) fn syncs(&self) -> u64 {
+        let faults = &self.lock().faults;
+        faults.count(Operation::Sync) + faults.count(Operation::SyncDir)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -224,14 +235,15 @@ impl State {
     /// Returns the disk that replaces this one after a crash.
     fn successor(&self, image: Image) -> SimDisk {
         let disk = SimDisk::from_image(image);
+        disk.lock().device = self.device;
         disk.lock().lies = self.lies;
         disk.lock().unreadable = self.unreadable.clone();
         disk
     }
 
     fn make_room(&self, growth: u64) -> io::Result<()> {
-        match self.capacity {
-            Some(capacity) if self.image.bytes() + growth > capacity => {
+        match self.growth_end.into_iter().chain(self.device.capacity).min() {
+            Some(capacity) if growth > 0 && self.image.bytes() + growth > capacity => {
                 Err(io::Error::from_raw_os_error(Fault::NO_SPACE))
             }
             Some(_) | None => Ok(()),
@@ -299,7 +311,8 @@ struct SimFile {
 impl SimFile {
     /// Reads, unless `fails` holds for whether an unreadable byte in the range is cached.
     fn read(&self, buffer: &mut [u8], offset: u64, fails: fn(bool) -> bool) -> io::Result<usize> {
-        let (state, fault) = self.disk.begin(Operation::Read)?;
+        let (mut state, fault) = self.disk.begin(Operation::Read)?;
+        state.device.read()?;
         let most = fault.map_or(buffer.len(), |fault| fault.shortened(buffer.len()));
         let end = (offset + most as u64).next_multiple_of(PAGE_BYTES);
         let range = (self.inode, offset - offset % PAGE_BYTES)..(self.inode, end);

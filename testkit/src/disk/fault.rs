@@ -72,8 +72,11 @@ pub(super) struct Faults {
 
 impl Faults {
     pub(super) fn add(&mut self, operation: Operation, nth: u64, fault: Fault) {
-        let count = self.counts.get(&operation).copied().unwrap_or(0);
-        self.planned.insert((operation, count + nth), fault);
+        self.planned.insert((operation, self.count(operation) + nth), fault);
+    }
+
+    pub(super) fn count(&self, operation: Operation) -> u64 {
+        self.counts.get(&operation).copied().unwrap_or(0)
     }
 
     pub(super) fn forget(&mut self) {

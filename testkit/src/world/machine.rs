@@ -45,6 +45,7 @@ struct State {
     /// True from a restore of the disk until a start succeeds.
     is_restored: bool,
     clock_rate: f64,
+    sync_time: Duration,
     program: Option<Arc<Program>>,
     process: Option<Arc<Process>>,
     phase: Phase,
@@ -191,6 +192,17 @@ impl Machine {
         self.process().delay_disk(delay);
     }
 
+    /// Adds this time to each sync of a file or a directory. It is a property of the machine, so it
+    /// outlasts restarts, new disks and [`heal`](Self::heal).
+    pub fn set_sync_time(&self, time: Duration) {
+        self.note(format_args!("has syncs that take {time:?}"));
+        let mut state = self.state();
+        state.sync_time = time;
+        if let Some(process) = &state.process {
+            process.set_sync_time(time);
+        }
+    }
+
     /// Multiplies the time of each [computation](super::compute), until the machine is healed or its
     /// process ends.
     pub fn slow_down(&self, factor: u32) {
@@ -252,6 +264,7 @@ impl Machine {
             disk: SimDisk::new(),
             is_restored: false,
             clock_rate: 1.0,
+            sync_time: Duration::ZERO,
             program: None,
             process: None,
             phase: Phase::Ended(End::Killed),
@@ -305,8 +318,12 @@ impl Machine {
 
     /// Returns the process, and begins one if there is none.
     fn process(&self) -> Arc<Process> {
-        let State { process, disk, clock_rate, .. } = &mut *self.state();
-        let start = || Process::start(&self.world, self.id, disk.clone(), *clock_rate);
+        let State { process, disk, clock_rate, sync_time, .. } = &mut *self.state();
+        let start = || {
+            let process = Process::start(&self.world, self.id, disk.clone(), *clock_rate);
+            process.set_sync_time(*sync_time);
+            process
+        };
         Arc::clone(process.get_or_insert_with(start))
     }
 

@@ -49,6 +49,9 @@ struct State {
     /// Set while the process is frozen, with the tasks that want to run.
     frozen: Option<Vec<Waker>>,
     disk_delay: Duration,
+    sync_time: Duration,
+    /// The number of syncs for which a thread has waited.
+    syncs: u64,
 }
 
 impl Shared {
@@ -140,6 +143,20 @@ impl Process {
         self.delay_changed.notify_waiters();
     }
 
+    pub(super) fn set_sync_time(&self, time: Duration) {
+        lock(&self.state).sync_time = time;
+    }
+
+    /// Keeps the thread busy for the syncs of the code that has just run.
+    fn wait_for_syncs(&self) {
+        let mut state = lock(&self.state);
+        let total = self.disk.syncs();
+        let count = total - mem::replace(&mut state.syncs, total);
+        if count > 0 {
+            threads::block_for(state.sync_time.saturating_mul(count as u32));
+        }
+    }
+
     fn check_running(&self) -> io::Result<()> {
         match lock(&self.state).has_ended {
             true => Err(io::Error::other("the process has ended")),
@@ -188,7 +205,11 @@ impl Simulated for Process {
             return Poll::Pending;
         }
         self.world.timeline.set_machine(self.machine);
-        let polled = self.workers.poll(context, |context| self.world.supervise(|| poll(context)));
+        let polled = self.workers.poll(context, |context| {
+            let polled = self.world.supervise(|| poll(context));
+            self.wait_for_syncs();
+            polled
+        });
         self.world.timeline.set_machine(0);
         polled
     }
@@ -210,6 +231,7 @@ impl Simulated for Process {
     }
 
     fn take_busy_until(&self) -> Option<Instant> {
+        self.wait_for_syncs();
         threads::take_busy_until()
     }
 

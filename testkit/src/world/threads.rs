@@ -28,8 +28,11 @@ thread_local! {
 /// Call it from `apply`, a query or a read. It returns at once, but the result of its job or task is
 /// delayed. Outside of the tasks and jobs of a world, it does nothing.
 pub fn compute(time: Duration) -> Instant {
-    let begin = BUSY_UNTIL.get().unwrap_or_else(Instant::now);
-    let end = begin + time * SLOWDOWN.get().unwrap_or(0);
+    block_for(time * SLOWDOWN.get().unwrap_or(0))
+}
+
+pub(super) fn block_for(time: Duration) -> Instant {
+    let end = BUSY_UNTIL.get().unwrap_or_else(Instant::now) + time;
     block_until(end);
     end
 }
