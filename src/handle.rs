@@ -239,6 +239,9 @@ impl<R: Send + 'static> Handle<R> {
     /// leadership. The task's future is dropped when the leadership ends or the node stops. A task
     /// that returns is not started again before the next leadership.
     ///
+    /// A panic of the task is logged as an error, and the task is started again with the same token
+    /// after a second. The pause doubles with each panic in one leadership, up to a minute.
+    ///
     /// A leader learns late that it was deposed, so the tasks of two nodes may overlap. Send the
     /// token along with everything that the task does outside of the group.
     ///

@@ -129,3 +129,21 @@ async fn a_follower_sees_the_state_of_the_applied_index() {
     group[follower].shutdown().await;
     assert_eq!(applied.at_least(Index(u64::MAX)).await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_panics_is_started_again_after_growing_pauses() {
+    let group = Group::new(2);
+    let leader = group.leader().await;
+    let mut task = Task::spawn(leader, || async { panic!("a mistake") });
+    let token = task.started().await;
+    for seconds in [1, 2] {
+        assert_eq!(task.next().await, Some(Event::Dropped));
+        let panicked = tokio::time::Instant::now();
+        assert_eq!(task.started().await, token);
+        assert_eq!(panicked.elapsed().as_secs(), seconds);
+    }
+    assert_eq!(task.next().await, Some(Event::Dropped));
+    transfer(&group, group.followers().await[0]).await;
+    transfer(&group, leader.status().id).await;
+    assert!(task.started().await > token);
+}
