@@ -94,6 +94,11 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
         Self { replica: Mutex::new(Replica { machine, index, is_whole: true }), reader, snapshots }
     }
 
+    /// Returns the state machine.
+    pub fn into_machine(self) -> S {
+        self.replica.into_inner().unwrap_or_else(PoisonError::into_inner).machine
+    }
+
     /// Calls `look` with the state machine, between two tasks.
     pub fn look<T>(&self, look: impl FnOnce(&S) -> T) -> T {
         look(&self.replica.lock().unwrap_or_else(PoisonError::into_inner).machine)

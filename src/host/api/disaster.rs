@@ -16,11 +16,16 @@ use super::Host;
 use crate::engine::reads::Consistency;
 use crate::error::ReadError;
 use crate::host::backup;
-use crate::host::backup::single::{Failure, checksum, first_snapshot, replay, save, state_of};
+use crate::host::backup::single::{
+    Failure, Replayed, checksum, first_snapshot, replay, save, state_of,
+};
 use crate::host::error::HostError;
 use crate::host::groups::creating::{self, ChosenBy, Reserved, check, founding, presence};
 use crate::host::messages::Presence;
 use crate::host::replicas::factory::Trial;
+
+/// The most replays in one salvage. A replica that still runs may compact its log during each.
+const REPLAYS_MAX: usize = 8;
 
 /// Backups and disasters.
 impl<R: App> Host<R> {
@@ -150,24 +155,34 @@ impl<R: App> Host<R> {
         app: A,
         path: impl AsRef<Path>,
     ) -> Result<Backup, HostError> {
-        let status = self.open::<A>(group).await?.status();
-        let replica = ReplicaId { group, member: status.id };
-        let files = Arc::clone(&self.service.local.files);
+        let node = self.open::<A>(group).await?;
         let path = path.as_ref().to_owned();
-        let host = status.given.id;
-        let membership = Arc::clone(&status.members.membership);
-        let replayed = self.blocking(group, move || {
-            let machine = Runner::new(app)?;
-            machine.view().load(&files.states.database, replica, Use::Copy)?;
-            Ok(replay(machine, &status, files.log.reader(replica), files.log.snapshots(replica)))
-        });
-        let (last, state) = replayed.await?.map_err(|error| HostError::Unsalvageable {
-            group,
-            host,
-            reason: error.to_string(),
-        })?;
-        let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
-        self.blocking(group, move || save(&snapshot, state, path)).await
+        let host = node.status().given.id;
+        let unsalvageable = |reason| HostError::Unsalvageable { group, host, reason };
+        let mut machine = self.blocking(group, move || Ok(Runner::new(app)?)).await?;
+        for _ in 0..REPLAYS_MAX {
+            let status = node.status();
+            let replica = ReplicaId { group, member: status.id };
+            let files = Arc::clone(&self.service.local.files);
+            let membership = Arc::clone(&status.members.membership);
+            let replayed = self.blocking(group, move || {
+                machine.view().load(&files.states.database, replica, Use::Copy)?;
+                Ok(replay(
+                    machine,
+                    &status,
+                    files.log.reader(replica),
+                    files.log.snapshots(replica),
+                ))
+            });
+            match replayed.await?.map_err(|error| unsalvageable(error.to_string()))? {
+                Replayed::Complete(last, state) => {
+                    let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
+                    return self.blocking(group, move || save(&snapshot, state, path)).await;
+                }
+                Replayed::Compacted(overtaken) => machine = overtaken,
+            }
+        }
+        Err(unsalvageable(format!("its log was compacted during each of {REPLAYS_MAX} attempts")))
     }
 
     async fn blocking<T: Send + 'static>(

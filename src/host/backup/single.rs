@@ -19,9 +19,17 @@ use kontiki_storage::{Backup, BackupWriter, GroupReader, SnapshotFile};
 use crate::status::Status;
 
 const CHUNK_BYTES: usize = 256 << 10;
-const CHANGED: &str = "its log has changed during the call, which can be repeated";
 
 pub(in crate::host) type Failure = Box<dyn Error + Send + Sync>;
+
+/// The end of a [`replay`].
+pub(in crate::host) enum Replayed<A> {
+    /// The last entry, and the encoded state after it.
+    Complete(LogPosition, Box<dyn Read + Send>),
+    /// The log was compacted during the replay. Another replay can continue with this state machine: a
+    /// newer snapshot replaces all entries that it has applied.
+    Compacted(Runner<A>),
+}
 
 /// Returns a reader of the state in a backup.
 pub(in crate::host) fn state_of(file: &Arc<SnapshotFile>) -> impl Read + Send + Sync + use<> {
@@ -56,31 +64,17 @@ pub(in crate::host) fn first_snapshot(
     Snapshot { last: file.snapshot().last, membership, membership_index: Index::ZERO }
 }
 
-/// Executes all of a replica's log. Returns its last entry, and the encoded state after it.
+/// Executes all of a replica's log.
 pub(in crate::host) fn replay<A: App>(
     mut machine: Runner<A>,
     status: &Status,
     reader: GroupReader,
     snapshots: Arc<dyn SnapshotStore>,
-) -> Result<(LogPosition, Box<dyn Read + Send>), Failure> {
-    let position = |index| -> Result<LogPosition, Failure> {
-        let mut entries = Vec::new();
-        reader.read(index, index, 0, &mut entries)?;
-        Ok(entries.first().ok_or(CHANGED)?.position())
-    };
+) -> Result<Replayed<A>, Failure> {
     let file = snapshots.newest()?.map_or(LogPosition::ZERO, |it| it.snapshot().last);
-    // Saved tables serve like a snapshot that is installed already.
-    let snapshot = match machine.applied() {
-        index if index <= file.index => file,
-        index if status.base < index && index <= status.durable => position(index)?,
-        // The entry is gone. A backup needs only a term that is not below its term.
-        index => LogPosition { term: status.leadership.term, index },
+    let Some((snapshot, last)) = span(machine.applied(), file, status, &reader)? else {
+        return Ok(Replayed::Compacted(machine));
     };
-    // A snapshot that was received, but not installed, may contradict the log.
-    let continues = snapshot.index < status.durable
-        && (snapshot.index <= status.base || position(snapshot.index)? == snapshot);
-    let last = if continues { position(status.durable)? } else { snapshot };
-
     let (view, log) = (machine.view(), TermRuns::starting_after(last));
     preview(
         &mut machine,
@@ -94,16 +88,47 @@ pub(in crate::host) fn replay<A: App>(
     perform(Task::Install(snapshot))?;
     let first = snapshot.index.next();
     perform(Task::Apply(Batch { first, last: last.index, entries: None, waiters: Vec::new() }))?;
+    if view.look(Replica::applied) != last.index {
+        return Ok(Replayed::Compacted(applier.into_machine()));
+    }
     if view.look(Replica::phase) == Phase::New {
         return Err("the replica has no state".into());
     }
     let TaskOutput::Captured(captured) = perform(Task::Capture)? else {
         unreachable!("a capture returns the state");
     };
-    match captured? {
-        captured if captured.index == last.index => Ok((last, captured.state)),
-        _ => Err(CHANGED.into()),
+    Ok(Replayed::Complete(last, captured?.state))
+}
+
+/// Returns the entry after which a replay begins, and its last entry. `None` if the log was compacted
+/// since `status`.
+fn span(
+    applied: Index,
+    file: LogPosition,
+    status: &Status,
+    reader: &GroupReader,
+) -> Result<Option<(LogPosition, LogPosition)>, Failure> {
+    let position = |index| -> Result<Option<LogPosition>, Failure> {
+        let mut entries = Vec::new();
+        reader.read(index, index, 0, &mut entries)?;
+        Ok(entries.first().map(|entry| entry.position()))
+    };
+    // Saved tables serve like a snapshot that is installed already.
+    let snapshot = match applied {
+        index if index <= file.index => Some(file),
+        index if status.base < index && index <= status.durable => position(index)?,
+        // The entry is gone. A backup needs only a term that is not below its term.
+        index => Some(LogPosition { term: status.leadership.term, index }),
+    };
+    let Some(snapshot) = snapshot else { return Ok(None) };
+    let mut continues = snapshot.index < status.durable;
+    if continues && snapshot.index > status.base {
+        // A snapshot that was received, but not installed, may contradict the log.
+        let Some(logged) = position(snapshot.index)? else { return Ok(None) };
+        continues = logged == snapshot;
     }
+    let last = if continues { position(status.durable)? } else { Some(snapshot) };
+    Ok(last.map(|last| (snapshot, last)))
 }
 
 pub(in crate::host) fn save(

@@ -1,7 +1,10 @@
 //! Restoring one group from a backup, and saving one that has lost its majority.
 
-use kontiki::GroupId;
+use std::time::Duration;
+
 use kontiki::host::{Group, HostError};
+use kontiki::{App, Context, GroupId};
+use serde::{Deserialize, Serialize};
 
 use super::versions::Release;
 use super::{Root, Texts, Watch, found, open, start, stop, texts, until};
@@ -176,4 +179,55 @@ fn after_a_restore_of_the_root_each_group_is_restored_under_its_old_id() {
         assert_eq!(texts(&host, 7).await, ["a"]);
         stop([host]).await;
     });
+}
+
+/// Counts commands. Calls a function during the first one.
+#[derive(Default, Serialize, Deserialize)]
+struct Interrupted {
+    count: usize,
+    #[serde(skip)]
+    interruption: Option<Box<dyn FnOnce() + Send + Sync>>,
+}
+
+impl App for Interrupted {
+    type Command = String;
+    type Response = usize;
+
+    fn apply(&mut self, _: &Context, _: String) -> usize {
+        if let Some(interruption) = self.interruption.take() {
+            interruption();
+        }
+        self.count += 1;
+        self.count
+    }
+}
+
+/// Runs in real time, because the replay blocks its thread.
+#[tokio::test]
+async fn a_salvage_continues_after_its_log_was_compacted() {
+    let site = Site::new(1);
+    let builder = site.founder(1).log_retention(Duration::ZERO);
+    let host = builder.start_host(Root, |group| group.start(Interrupted::default()));
+    let host = host.await.expect("starts");
+    host.create(GroupId(7), [1], "").await.expect("created");
+    let node = host.open::<Interrupted>(GroupId(7)).await.expect("opens");
+    for _ in 0..2 {
+        // The replay needs a read for each.
+        node.execute("a".repeat(600_000)).await.expect("executed");
+    }
+    let runtime = tokio::runtime::Handle::current();
+    let compact = move || {
+        runtime.block_on(async {
+            node.snapshot().await.expect("written");
+            node.execute("b".into()).await.expect("executed");
+        });
+    };
+    let app = Interrupted { count: 0, interruption: Some(Box::new(compact)) };
+    let file = site.path("salvaged");
+    host.salvage(GroupId(7), app, &file).await.expect("salvaged");
+
+    host.restore(GroupId(8), [1], "", &file).await.expect("restored");
+    let restored = host.open::<Interrupted>(GroupId(8)).await.expect("opens");
+    assert_eq!(restored.read(|app| app.count).await, Ok(3));
+    stop([host]).await;
 }
