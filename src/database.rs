@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `file` | creates and opens the file, and sets it aside if it is damaged |
+//! | `set_aside` | takes the readable states back from such files |
 //! | `loss` | starts a replica whose state is gone |
 //! | `btree` | keeps ordered rows in redb, and buffers scattered writes |
 //! | `pages` | verifies each page that redb reads |
@@ -15,6 +16,7 @@ mod file;
 mod loss;
 #[cfg(feature = "tables")]
 mod pages;
+mod set_aside;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -30,6 +32,7 @@ use tokio::time::{sleep, timeout};
 use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use file::TableFile;
 pub(crate) use loss::Loss;
+pub(crate) use set_aside::{LogStart, SetAside};
 
 pub(crate) const FILE_NAME: &str = "tables.db";
 /// The longest time for which changes wait before they are saved.

@@ -18,8 +18,8 @@ mod unreadable;
 
 pub use error::DiskError;
 pub use real::RealDisk;
-pub(crate) use unreadable::has_unreadable_page;
 pub use unreadable::{OnDevice, read_stored};
+pub(crate) use unreadable::{has_unreadable_page, is_unreadable};
 
 /// A file system.
 pub trait Disk: Debug + Send + Sync + 'static {

@@ -125,8 +125,8 @@ pub enum OpenError {
     /// vote could vote twice in one term, so the member must be replaced.
     #[error(
         "{0}; this is corruption of synced data, and the newest vote of this node may be lost, so \
-         the node must not vote again; nothing was changed. Check the disk, then replace this \
-         member (Handle::replace_member) with a new one that has an empty directory"
+         the node must not vote again; nothing was changed. Check the disk, and start again if it has had \
+         read errors. Otherwise replace this member (Handle::replace_member) with a new one that has an empty directory"
     )]
     VoteLost(Damage),
     /// The snapshot that the log needs is unusable.
@@ -246,7 +246,8 @@ pub enum RecoverError {
     /// The log is damaged and misses entries that it once held. The new cluster would lose them.
     #[error(
         "{} is damaged: it held entries up to {repair_target:?}, but now ends at {last:?}. Use the \
-         directory of another member. If all are damaged, start one of them, save its state \
+         directory of another member. If all are damaged, restart them once their disks work, and \
+         keep the files *.damaged. If the damage stays, start one of them, save its state \
          (kontiki snapshot save works without a leader), and restore that", dir.display()
     )]
     Incomplete {

@@ -9,3 +9,4 @@ pub(crate) mod removal;
 pub(crate) mod segment;
 pub(crate) mod store;
 pub(crate) mod stream;
+pub(crate) mod witness;

@@ -87,7 +87,8 @@
 //!   next.tmp                                preallocated, zero-filled space for the next segment
 //!   00000000000003e8-0000000000000002.snap  a snapshot up to index 1000, term 2
 //!   *.snap.tmp  *.part                      snapshots being built and being received
-//!   *.damaged                               quarantined files, kept for manual inspection
+//!   *.damaged                               quarantined files; needed until the repair is complete
+//!   *.undo                                  describes the logs before an incomplete repair
 //! ```
 //!
 //! All numbers are little-endian. Every file except `LOCK` starts with a 16-byte preamble that is

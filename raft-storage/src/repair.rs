@@ -14,11 +14,14 @@
 //! - Which entries before the damage are still valid and were not replaced later.
 //!
 //! If the end of the log is damaged, the newest vote may be lost, and the log cannot be repaired.
+//!
+//! A repair can be undone until it is complete, because a read error may pass (`undo.rs`).
 
 pub(crate) mod scrub;
 pub(crate) mod shared;
 pub(crate) mod single;
 pub(crate) mod tail;
+pub(crate) mod undo;
 
 use kontiki_core::LogPosition;
 

@@ -36,7 +36,7 @@ pub(crate) mod groups;
 mod sink;
 mod source;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kontiki_core::{
@@ -44,7 +44,7 @@ use kontiki_core::{
     SnapshotStoreError,
 };
 
-use crate::disk::{Disk, DiskError, sync_dir};
+use crate::disk::{Disk, DiskError};
 use crate::error::{Damage, SnapshotError};
 use directory::Directory;
 use format::Name;
@@ -70,8 +70,11 @@ impl Snapshots {
     /// Returns an error if the snapshot does not exist, is damaged, belongs to another cluster, or
     /// has a newer format.
     pub fn at(&self, last: LogPosition) -> Result<SnapshotFile, SnapshotError> {
-        let source =
-            self.directory.source(&self.directory.dir.join(Name::Complete(last).file()))?;
+        self.open(&self.directory.dir.join(Name::Complete(last).file()), last)
+    }
+
+    fn open(&self, path: &Path, last: LogPosition) -> Result<SnapshotFile, SnapshotError> {
+        let source = self.directory.source(path)?;
         if source.snapshot().last != last {
             let reason = "the file name does not match the header";
             return Err(Damage::new(source.path(), 0, reason).into());
@@ -110,12 +113,34 @@ impl Snapshots {
     /// # Errors
     /// Returns an error if the disk fails or the snapshot does not exist.
     pub fn set_aside(&self, last: LogPosition) -> Result<(), SnapshotError> {
-        let Directory { disk, dir, .. } = &*self.directory;
-        let source = dir.join(Name::Complete(last).file());
-        let target = dir.join(format!("{}.damaged", Name::Complete(last).file()));
-        disk.rename(&source, &target).map_err(|e| DiskError::new("rename", &source, 0, e))?;
-        sync_dir(&**disk, dir)?;
-        Ok(())
+        let [usable, aside] = self.paths(last);
+        Ok(self.rename(&usable, &aside)?)
+    }
+
+    /// Sets the snapshots after `last` aside. A log that is being repaired may need one of them again.
+    pub(crate) fn set_aside_after(&self, last: LogPosition) -> Result<(), DiskError> {
+        let later = self.directory.complete()?.into_iter().filter(|other| other.index > last.index);
+        later
+            .map(|other| self.paths(other))
+            .try_for_each(|[usable, aside]| self.rename(&usable, &aside))
+    }
+
+    /// Undoes [`set_aside`](Self::set_aside) if all of the snapshot is intact.
+    pub(crate) fn take_back(&self, last: LogPosition) -> Result<(), SnapshotError> {
+        let [usable, aside] = self.paths(last);
+        self.open(&aside, last)?.verify()?;
+        Ok(self.rename(&aside, &usable)?)
+    }
+
+    /// Returns the path of a snapshot, and its path when it is set aside.
+    fn paths(&self, last: LogPosition) -> [PathBuf; 2] {
+        ["", ".damaged"].map(|suffix| self.directory.dir.join(Name::Complete(last).file() + suffix))
+    }
+
+    fn rename(&self, source: &Path, target: &Path) -> Result<(), DiskError> {
+        let renamed = self.directory.disk.rename(source, target);
+        renamed.map_err(|error| DiskError::new("rename", source, 0, error))?;
+        self.directory.sync_dir()
     }
 
     /// Returns the newest snapshot.

@@ -2,7 +2,8 @@
 //! fault stops the node or the host, because all of its replicas share the file.
 //!
 //! A damaged file is renamed at once. To the next start it is then missing, so one mechanism rebuilds
-//! a damaged, a missing and an outdated file.
+//! a damaged, a missing and an outdated file. The states that are still readable return from the renamed
+//! file (`set_aside.rs`).
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -39,6 +40,8 @@ pub(super) struct Health {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     fault: OnceLock<Fault>,
+    /// Set if the file was renamed before it was opened.
+    is_set_aside: bool,
     needs_merge: AtomicBool,
     news: Arc<Notify>,
 }
@@ -184,7 +187,16 @@ impl Store for TableFile {
 
 impl Health {
     pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, news: Arc<Notify>) -> Arc<Self> {
-        Arc::new(Self { disk, path, fault: OnceLock::new(), needs_merge: false.into(), news })
+        Arc::new(Self::intact(disk, path, news))
+    }
+
+    pub(super) fn of_set_aside(disk: Arc<dyn Disk>, path: PathBuf) -> Arc<Self> {
+        Arc::new(Self { is_set_aside: true, ..Self::intact(disk, path, Arc::default()) })
+    }
+
+    fn intact(disk: Arc<dyn Disk>, path: PathBuf, news: Arc<Notify>) -> Self {
+        let fault = OnceLock::new();
+        Self { disk, path, fault, is_set_aside: false, needs_merge: false.into(), news }
     }
 
     #[cfg_attr(not(feature = "tables"), allow(dead_code))]
@@ -196,6 +208,9 @@ impl Health {
     /// Records a fault unless there is one. Returns the message of the first one.
     pub(super) fn fail(&self, fault: Fault) -> String {
         let first = self.fault.get_or_init(|| {
+            if self.is_set_aside {
+                return fault;
+            }
             tracing::error!(file = %self.path.display(), %fault, "the file of the tables has failed");
             match matches!(fault, Fault::Damaged(_)).then(|| self.set_aside()) {
                 Some(Err(error)) => Fault::Failed(format!("it {fault}, and cannot be renamed: {error}")),
@@ -216,9 +231,15 @@ impl Health {
 
     /// Keeps earlier damaged files, which may have the only rows of a group.
     fn set_aside(&self) -> io::Result<()> {
-        let mut names =
-            (1..).map(|number| self.path.with_added_extension(format!("{number}.damaged")));
-        let name = names.find(|name| self.disk.open(name, Access::Read).is_err()).expect("endless");
+        let mut number = 1;
+        let name = loop {
+            let name = self.path.with_added_extension(format!("{number}.damaged"));
+            match self.disk.open(&name, Access::Read) {
+                Ok(_) => number += 1,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => break name,
+                Err(error) => return Err(error),
+            }
+        };
         self.disk.rename(&self.path, &name)?;
         self.sync_dir()
     }

@@ -78,8 +78,8 @@ impl ReplicaDown {
             ),
         };
         let reason = format!(
-            "{loss} entries, and it knows no other member that has them; restore a \
-             backup{or_salvage} as a new group"
+            "{loss} entries, and it knows no other member that has them; restart the host if its \
+             disk has had read errors, or else restore a backup{or_salvage} as a new group"
         );
         Box::new(Self { awaits_repair: true, ..*Self::new(replica, reason) })
     }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use kontiki_core::{GroupId, Index, ReplicaId};
-use kontiki_driver::protocol::{AnyApp, Replica, Use};
+use kontiki_driver::protocol::{AnyApp, Database, Replica, Use};
 use kontiki_driver::{Runner, StateMachine};
+use kontiki_storage::internal::{take_back_log, witnessed};
 use kontiki_storage::{Identity, SavedGroups, SnapshotError, StateKept, Wal};
 
 use super::Opened;
 use super::causes::{open_error, storage_error};
-use crate::database::{FILE_NAME, Loss, OpenDatabase};
+use crate::database::{FILE_NAME, LogStart, Loss, OpenDatabase, SetAside};
 use crate::error::{StartError, StartErrorKind as Kind};
 use crate::host::{StateFiles, lacks_snapshot};
 
@@ -51,12 +52,17 @@ impl Opened {
     pub(super) fn load(mut self, machine: &Runner<dyn AnyApp>) -> Result<Self, StartError> {
         let report = self.report;
         let Identity { node_id, incarnation, .. } = self.recovered.identity;
-        let disk = Arc::clone(&self.options.disk);
-        let open =
-            OpenDatabase::open(disk, self.dir.join(FILE_NAME), incarnation).map_err(report)?;
+        let disk = witnessed(Arc::clone(&self.options.disk), &self.dir);
+        let open = OpenDatabase::open(Arc::clone(&disk), self.dir.join(FILE_NAME), incarnation)
+            .map_err(report)?;
         let root = ReplicaId { group: GroupId::ROOT, member: node_id };
         let resumed = open.database().resume(root, self.recovered.snapshot.index);
         resumed.map_err(storage_error).map_err(report)?;
+        let found = SetAside::find(disk, &self.dir, incarnation);
+        let found = found.map_err(|error| format!("cannot list {}: {error}", self.dir.display()));
+        if let Some(files) = found.map_err(storage_error).map_err(report)? {
+            self.take_back_tables(&files, open.database(), root).map_err(report)?;
+        }
         let loaded = machine.view().load(open.database(), root, Use::Replica);
         loaded.map_err(|error| Kind::State.error(error))?;
         self.database = Some(open);
@@ -71,6 +77,31 @@ impl Opened {
         Ok(self)
     }
 
+    /// Looks in the files for the states of all replicas that have no snapshot.
+    fn take_back_tables(
+        &self,
+        files: &SetAside,
+        database: &Database,
+        root: ReplicaId,
+    ) -> Result<(), StartError> {
+        let mut logs = Vec::new();
+        if self.is_state_lost(database.saved_index(root))? {
+            let base = self.recovered.log.base().index;
+            logs.push(LogStart { replica: root, base, snapshot: self.recovered.snapshot.index });
+        }
+        for replica in self.log.saved_groups().replicas {
+            if lacks_snapshot(&self.log.groups(), &replica) {
+                let base = replica.saved.log.base().index;
+                logs.push(LogStart {
+                    replica: replica.id,
+                    base,
+                    snapshot: replica.saved.snapshot.index,
+                });
+            }
+        }
+        files.take_back(database, &logs).map_err(storage_error)
+    }
+
     /// Checks the snapshot if the state machine needs it.
     ///
     /// If the snapshot is lost, the log starts again from nothing, and the other members send the
@@ -78,10 +109,17 @@ impl Opened {
     /// lost, not the log. The log may contain entries that no other member has, so it stays
     /// unchanged.
     pub(super) fn with_snapshot_for(
-        self,
+        mut self,
         applied: Index,
         kept: Option<Index>,
     ) -> Result<Self, StartError> {
+        // The state may have returned since the log was given up.
+        if applied > self.recovered.log.last_index()
+            && let Some(recovered) = take_back_log(&mut self.log, applied).map_err(open_error)?
+        {
+            tracing::warn!(repairs = ?recovered.repairs, "repaired the log");
+            self.recovered = recovered;
+        }
         let (base, last) = (self.recovered.log.base().index, self.recovered.snapshot);
         if base <= applied {
             return Ok(self);

@@ -168,6 +168,11 @@ impl SimDisk {
         state.unreadable.insert((inode, offset), true);
     }
 
+    /// Ends the errors of [`make_unreadable`](Self::make_unreadable). The pages have kept their contents.
+    pub fn make_readable(&self) {
+        self.lock().unreadable.clear();
+    }
+
     /// Returns all files with their visible contents.
     pub fn files(&self) -> Vec<(PathBuf, Vec<u8>)> {
         self.lock().image.files()

@@ -1,6 +1,7 @@
 //! Apps with tables, on simulated machines.
 
 mod faults;
+mod read_errors;
 mod snapshots;
 
 use std::cell::Cell;

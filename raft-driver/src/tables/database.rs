@@ -6,6 +6,7 @@
 //!
 //! The engine calls [`save`](Database::save) and [`collect`](Database::collect) on other threads.
 
+mod copy;
 mod head;
 mod received;
 mod store;

@@ -2,6 +2,7 @@
 //!
 //! A bad sector fails with `EIO`, and so does a wrong checksum in btrfs or ZFS. Every format has checksums
 //! of its own, and a repair for bytes that fail them. So an unreadable page is read as such bytes.
+//! An outage of the whole disk arrives here as another error (`files/witness.rs`).
 
 use std::io;
 
@@ -46,7 +47,7 @@ pub(crate) fn has_unreadable_page(file: &dyn DiskFile) -> bool {
     matches!(read, Ok(Err(error)) if is_unreadable(&error))
 }
 
-fn is_unreadable(error: &io::Error) -> bool {
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
     /// `EIO`, or `ERROR_CRC` on Windows.
     const CODE: i32 = if cfg!(windows) { 23 } else { 5 };
     error.raw_os_error() == Some(CODE)

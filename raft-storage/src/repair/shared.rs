@@ -3,12 +3,13 @@
 //! Opening verifies the whole log before it changes anything. It then proceeds in this order:
 //! 1. The last batch is rewritten, a torn tail is zeroed, and both are synced (see `tail.rs`).
 //! 2. If the newest segment is damaged, a new one is added.
-//! 3. The catalog is written, with the state of the repaired replicas.
+//! 3. The catalog is written, with the state of the repaired replicas. An undo file has their former state.
 //! 4. The live entries of damaged segments are copied, and these segments are quarantined.
 //! 5. Snapshots that no replica has marked are removed.
 //!
 //! After an interruption, the next open finds the same damage and continues.
 
+pub(crate) mod former;
 pub(crate) mod replay;
 mod replica;
 mod scan;
@@ -19,13 +20,14 @@ use std::sync::Arc;
 
 use kontiki_core::{GroupId, LogPosition, ReplicaId};
 
-use crate::disk::{Access, Disk, DiskError, DiskLock, remove_file, sync_dir};
+use crate::disk::{Access, DiskError, DiskLock, remove_file, sync_dir};
 use crate::error::{Damage, OpenError, WalError};
 use crate::files::meta::Meta;
 use crate::files::preallocate::Preallocator;
 use crate::files::removal::remove_snapshots;
 use crate::files::segment::{self, NEXT_NAME};
 use crate::files::store::Store;
+use crate::files::witness::WitnessedDisk;
 use crate::format::sector::SECTOR_BYTES;
 use crate::format::state::State;
 use crate::logs::shared::collect::BATCH_BYTES;
@@ -36,6 +38,7 @@ use crate::logs::shared::writer::SharedLog;
 use crate::logs::shared::{catalog_file, segments};
 use crate::options::{OnDamage, Options, StateKept};
 use crate::repair::tail::make_tail_durable;
+use crate::repair::undo::{Content, FormerLog, UndoFile};
 use crate::repair::{Opened, snapshot_damage};
 use crate::snapshots::groups::{SnapshotDirs, dir_of};
 use replay::SharedReplay;
@@ -43,6 +46,7 @@ use replay::SharedReplay;
 /// Opens a locked directory with a shared log. `repairs` describes the faults of the meta files, and
 /// gets a description of each repair.
 pub(crate) fn open(
+    disk: &WitnessedDisk,
     dir: &Path,
     options: &Options,
     chosen: fn(GroupId) -> bool,
@@ -50,7 +54,6 @@ pub(crate) fn open(
     lock: Box<dyn DiskLock>,
     repairs: &mut Vec<String>,
 ) -> Result<Opened<SharedLog>, OpenError> {
-    let disk = &*options.disk;
     let identity = meta.first_identity();
     let files = GroupFiles::new(Arc::clone(&options.disk), dir, identity);
     let mut replay = SharedReplay::read(disk, dir, &meta, Access::ReadWrite)?;
@@ -98,6 +101,7 @@ pub(crate) fn open(
     // The conversion may have been interrupted. It is durable now.
     let old = replay.names.iter().filter(|name| segment::number_in(name).is_some());
     store.preallocator.remove(old.map(|name| dir.join(name)));
+    log.keep_former_logs(&store)?;
     log.quarantine(&mut store, &replay.damage.into_keys().collect())?;
     log.collect(&mut store)?;
     log.remove_unmarked_snapshots(&store)?;
@@ -119,7 +123,7 @@ impl SharedLog {
                 renamed.map_err(|error| segment.error("rename", 0, error))?;
                 sync_dir(&*store.disk, &store.dir)?;
             } else {
-                store.preallocator.remove([segment.path.clone()]);
+                self.remove_segment(store, &segment);
             }
         }
         Ok(())
@@ -129,7 +133,12 @@ impl SharedLog {
         let dirs = self.files.snapshot_dirs();
         for id in dirs.replicas()?.into_iter().chain([self.files.root()]) {
             match self.catalog.replica(id.group).filter(|it| it.member == id.member) {
-                Some(replica) => dirs.of(id).keep_only(replica.state.snapshot)?,
+                Some(replica) => {
+                    if self.kept.targets.iter().any(|(repairing, _)| *repairing == id) {
+                        dirs.of(id).set_aside_after(replica.state.snapshot)?;
+                    }
+                    dirs.of(id).keep_only(replica.state.snapshot)?;
+                }
                 None => remove_snapshots(&*store.disk, &dir_of(&store.dir, id)),
             }
         }
@@ -160,7 +169,7 @@ impl SharedReplay {
         lost_snapshots: &BTreeMap<GroupId, Damage>,
         dirs: &SnapshotDirs,
         meta: &mut Meta,
-        disk: &dyn Disk,
+        disk: &WitnessedDisk,
         dir: &Path,
         repairs: &mut Vec<String>,
     ) -> Result<Vec<GroupId>, DiskError> {
@@ -168,6 +177,16 @@ impl SharedReplay {
             lost_snapshots.contains_key(&id.group) || self.index.missing(id.group).next().is_some()
         };
         let damaged: Vec<_> = self.index.sizes().map(|(id, _)| id).filter(is_damaged).collect();
+        let former = |id: &ReplicaId| {
+            let content = Content::Shared(self.catalog.replica(id.group)?.state);
+            let needs_snapshot = lost_snapshots.contains_key(&id.group);
+            Some(FormerLog { replica: *id, needs_snapshot, content })
+        };
+        let logs: Vec<_> =
+            damaged.iter().filter_map(former).filter(|log| log.may_return(disk)).collect();
+        if !logs.is_empty() {
+            UndoFile::write(disk, dir, meta.identity.incarnation, self.checkpoint.segment, &logs)?;
+        }
         for &id in &damaged {
             let mut group = self.catalog.slots[&id.group].group();
             let replica = group.replica.as_mut().expect("the index has only replicas");

@@ -8,6 +8,7 @@
 //! If the log is damaged, a repair is planned, recorded in the meta file and executed (see
 //! `single/repair.rs`). Afterwards everything is verified again.
 
+pub(crate) mod former;
 mod log_end;
 mod repair;
 pub(crate) mod replay;
@@ -15,18 +16,22 @@ pub(crate) mod replay;
 use std::path::Path;
 use std::sync::Arc;
 
+use kontiki_core::{GroupId, ReplicaId};
+
 use crate::disk::{Access, DiskError, DiskLock, list_dir, remove_file, sync_dir};
 use crate::error::OpenError;
 use crate::files::meta::{Meta, SyncMark};
 use crate::files::preallocate::Preallocator;
 use crate::files::segment::{NEXT_NAME, number_in};
 use crate::files::store::Store;
+use crate::files::witness::WitnessedDisk;
 use crate::format::state::State;
 use crate::logs::shared::convert::remove_leftovers;
 use crate::logs::single::SingleLog;
 use crate::logs::single::map::Map;
 use crate::options::{Options, StateKept};
 use crate::repair::tail::{ReplayedSegment, Tail, make_tail_durable};
+use crate::repair::undo::{Content, FormerLog, UndoFile};
 use crate::repair::{Opened, snapshot_damage};
 use crate::snapshots::Snapshots;
 use repair::DamagedLog;
@@ -35,13 +40,13 @@ use replay::{Failure, Replay};
 /// Opens a locked directory with a single log. `repairs` describes the faults of the meta files, and
 /// gets a description of each repair.
 pub(crate) fn open(
+    disk: &WitnessedDisk,
     dir: &Path,
     options: &Options,
     mut meta: Meta,
     lock: Box<dyn DiskLock>,
     repairs: &mut Vec<String>,
 ) -> Result<Opened<SingleLog>, OpenError> {
-    let disk = &*options.disk;
     let stale = !repairs.is_empty();
     let mut is_planned = false;
     let (found, state, map) = loop {
@@ -55,7 +60,15 @@ pub(crate) fn open(
             return Err(OpenError::Corrupt(damaged.damage));
         }
         is_planned = true;
+        let former = FormerLog {
+            replica: ReplicaId { group: GroupId::ROOT, member: meta.identity.node_id },
+            needs_snapshot: damaged.is_log_intact,
+            content: Content::Single(meta.generation),
+        };
         repairs.extend(repair::plan(&mut meta, *damaged, dir, options)?);
+        if former.may_return(disk) {
+            UndoFile::write(disk, dir, meta.identity.incarnation, 0, &[former])?;
+        }
         meta.generation += 1;
         meta.write(disk, dir)?;
     };
@@ -76,6 +89,11 @@ pub(crate) fn open(
     let mut log = SingleLog::new(state, map);
     log.finish_opening(&mut store)?;
     let snapshots = Snapshots::new(Arc::clone(&options.disk), dir, store.meta.first_cluster_id);
+    if store.meta.repair_target.is_some() {
+        snapshots.set_aside_after(log.state.snapshot)?;
+    } else {
+        UndoFile::list(disk, dir)?.iter().try_for_each(|file| remove_file(disk, &file.path))?;
+    }
     snapshots.keep_only(log.state.snapshot)?;
     Ok(Opened { log, store, segments: found.len() })
 }

@@ -44,7 +44,7 @@ impl Wal {
     /// # Errors
     /// Returns an error if the disk fails.
     pub fn exists(dir: &Path, options: &Options) -> Result<bool, DiskError> {
-        let disk = &*options.disk;
+        let disk = &*options.witnessed(dir).disk;
         let copies = Copies::read(disk, dir)?;
         let names = list_dir_or_empty(disk, dir)?;
         if is_deleted(&names) {
@@ -71,7 +71,7 @@ impl Wal {
         if !Self::exists(dir, options)? {
             return Ok(None);
         }
-        let copies = Copies::read(&*options.disk, dir)?;
+        let copies = Copies::read(&*options.witnessed(dir).disk, dir)?;
         Ok(Some(copies.usable(dir)?.identity))
     }
 
@@ -153,6 +153,7 @@ impl<'a> EmptyDir<'a> {
         before: State,
     ) -> Result<(Wal, Recovered), DiskError> {
         let Self { dir, identity, options, lock } = self;
+        let options = &options.witnessed(dir);
         let disk = &options.disk;
         let preallocator = Preallocator::new(dir, options)?;
         let founders = Arc::new(founders.clone());

@@ -42,7 +42,7 @@ impl Wal {
     pub fn repair_snapshot(&mut self, id: ReplicaId) -> Result<Option<SavedReplica>, WalError> {
         self.check_usable()?;
         let Self { writer: Writer::Shared(log), store, .. } = self else { return Ok(None) };
-        let Some(replica) = log.without_unusable_snapshot(id, &store.meta.founders)? else {
+        let Some(replica) = log.without_unusable_snapshot(store, id)? else {
             return Ok(None);
         };
         log.update_replica(id.group, |old| old.clone_from(&replica));

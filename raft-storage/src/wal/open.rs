@@ -1,13 +1,16 @@
 //! Opens a log: locks its directory, checks its owner, and lets the repair layer replay it.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use kontiki_core::GroupId;
 
 use crate::error::OpenError;
 use crate::files::meta::Copies;
 use crate::files::store::lock_dir;
-use crate::options::{Identity, Options, Owner};
+use crate::files::witness::WitnessedDisk;
+use crate::options::{Identity, Options, Owner, StateKept};
+use crate::repair::undo::UndoFile;
 use crate::repair::{Opened, shared, single};
 use crate::wal::recovered::Recovered;
 use crate::wal::{Wal, Writer};
@@ -18,7 +21,8 @@ impl Wal {
     /// A damaged log is repaired if its last term and vote are known. The damaged part is renamed
     /// to `*.damaged`, and the log continues from the intact part. [`Recovered::repair_target`]
     /// states how far the log reached. It is kept until the log reaches that entry again. A damaged
-    /// or missing snapshot counts as damage of the log that starts after it.
+    /// or missing snapshot counts as damage of the log that starts after it. Until the repair is complete,
+    /// each call reads the damaged part again, and takes it back if its read errors have passed.
     ///
     /// In a log [with groups](Self::has_groups), only the groups that have lost entries or their
     /// snapshot are repaired; see [`saved_groups`](Self::saved_groups).
@@ -58,25 +62,33 @@ impl Wal {
         check: impl FnOnce(Identity) -> Result<(), OpenError>,
     ) -> Result<(Self, Recovered), OpenError> {
         options.validate()?;
-        let disk = &*options.disk;
         if !Self::exists(dir, options)? {
             return Err(OpenError::Absent { dir: dir.to_owned() });
         }
+        let disk = &WitnessedDisk::new(Arc::clone(&options.disk), dir);
+        let options = &Options { disk: Arc::new(disk.clone()), ..options.clone() };
         let lock = lock_dir(disk, dir)?.ok_or_else(|| OpenError::Locked { dir: dir.to_owned() })?;
         let copies = Copies::read(disk, dir)?;
         let meta = copies.usable(dir)?.clone();
         check(meta.identity)?;
 
         let mut repairs = copies.faults();
-        let (wal, segments) = if meta.has_groups() {
+        let has_earlier_repairs = !UndoFile::list(disk, dir)?.is_empty();
+        let (mut wal, segments) = if meta.has_groups() {
             let Opened { log, store, segments } =
-                shared::open(dir, options, chosen, meta, lock, &mut repairs)?;
+                shared::open(disk, dir, options, chosen, meta, lock, &mut repairs)?;
             (Self::new(store, Writer::Shared(Box::new(log))), segments)
         } else {
             let Opened { log, store, segments } =
-                single::open(dir, options, meta, lock, &mut repairs)?;
+                single::open(disk, dir, options, meta, lock, &mut repairs)?;
             (Self::new(store, Writer::Single(Box::new(log))), segments)
         };
+        if has_earlier_repairs {
+            let is_elsewhere = |group| options.state_kept == StateKept::Elsewhere || !chosen(group);
+            repairs.extend(
+                wal.take_back(&|log, _| !log.needs_snapshot && is_elsewhere(log.replica.group))?,
+            );
+        }
         let recovered = wal.report_opened(repairs, segments);
         Ok((wal, recovered))
     }

@@ -210,7 +210,8 @@ fn a_failed_open_can_be_retried() {
             let mut wal = create(&disk);
             wal.persist(&[write(1)]).expect("a healthy disk");
             drop(wal);
-            disk.inject(operation, nth, Fault::Error(Fault::IO));
+            // A read would be repeated after `EIO`.
+            disk.inject(operation, nth, Fault::Error(Fault::NO_SPACE));
             match try_open(&disk) {
                 Ok((_, recovered)) => assert!(recovered.repairs.is_empty(), "{recovered:?}"),
                 Err(OpenError::Disk(_)) if last + 1 == nth => last = nth,

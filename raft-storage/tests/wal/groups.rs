@@ -8,4 +8,4 @@ mod malformed;
 mod replicas;
 mod snapshots;
 mod tools;
-mod world;
+pub mod world;

@@ -10,6 +10,7 @@ mod golden;
 mod groups;
 mod model;
 mod opening;
+mod read_errors;
 mod reading;
 mod recover;
 mod repair;

@@ -96,8 +96,8 @@ fn preview(data_dir: &Path, report: &Report) -> String {
     if let Some(repair_target) = report.repair_target {
         text += &format!(
             "This log was damaged and lacks acknowledged entries up to {}. Recover another member. \
-             If all logs are damaged, start one node, save its state with kontiki snapshot save, \
-             and restore that backup.\n",
+             If all logs are damaged, restart the nodes once their disks work. If the damage stays, \
+             start one node, save its state with kontiki snapshot save, and restore that backup.\n",
             repair_target.index
         );
     }

@@ -1,13 +1,14 @@
 //! Errors that name a file of the store, and tell damage from a failure of the disk.
 //!
-//! Damage is permanent: a file is missing, its content is wrong, or the disk cannot read it. After any
-//! other failure, the files are intact.
+//! A file is damaged if it is missing, its content is wrong, or the disk can read other files but not this
+//! one. After any other failure, the files are intact.
 
-use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use kontiki::kontiki_storage::internal::{read_full, witnessed};
+use kontiki::kontiki_storage::{Access, DiskFile, RealDisk};
 use rustix::io::Errno;
 
 use super::error::StoreError;
@@ -39,10 +40,12 @@ impl StoreError {
     }
 
     /// Turns an `EIO` into damage if a file can be opened but not read, as at a bad sector, or at a wrong
-    /// checksum in btrfs or ZFS. `verify` reads all files, and so finds that one.
-    pub(crate) fn examine(self, verify: impl FnOnce() -> Result<(), Self>) -> Self {
+    /// checksum in btrfs or ZFS. `verify` reads all files, and so finds that one. The log in `log_dir`
+    /// shows whether the disk can read anything else.
+    pub(crate) fn examine(self, log_dir: &Path, verify: impl FnOnce() -> Result<(), Self>) -> Self {
+        let disk = witnessed(Arc::new(RealDisk), log_dir);
         let is_unreadable = |path: &&Path| {
-            let read = File::open(path).map(|mut file| io::copy(&mut file, &mut io::sink()));
+            let read = disk.open(path, Access::Read).map(|file| read_to_end(&*file));
             matches!(read, Ok(Err(error)) if is_eio(&error))
         };
         let found = self.path_with_eio().and_then(|_| verify().err());
@@ -117,6 +120,12 @@ fn advice(error: &io::Error) -> &'static str {
         false if matches!(error.raw_os_error(), Some(23 | 24)) => "raise the limit (ulimit -n)",
         false => "check its disk and its permissions",
     }
+}
+
+fn read_to_end(file: &dyn DiskFile) -> io::Result<()> {
+    let mut chunk = vec![0; 64 << 10];
+    let mut offsets = (0..file.len()?).step_by(chunk.len());
+    offsets.try_for_each(|offset| read_full(file, &mut chunk, offset).map(drop))
 }
 
 fn is_eio(error: &io::Error) -> bool {

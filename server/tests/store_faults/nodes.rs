@@ -223,6 +223,25 @@ fn a_member_rebuilds_a_store_that_the_disk_cannot_read() {
 }
 
 #[test]
+fn members_take_their_stores_back_after_read_errors_on_all_of_them() {
+    let dir = directory();
+    let (mut nodes, data) = cluster(dir.path(), &SHORT_LOG);
+    nodes.iter_mut().for_each(|node| node.kill());
+    let error = Some(Errno::IO);
+    for node in &mut nodes {
+        let tables = node.dir.join("store/keyspaces/1/tables");
+        let fault = Fault { at: 1, count: u32::MAX, error, thread: None, call: Some("read") };
+        node.start_with(|child| fault.inject(child, &tables));
+        poll(|| node.dir.join("store.damaged").exists().then_some(()))
+            .unwrap_or_else(|| panic!("{}", node.log()));
+    }
+    nodes.iter_mut().for_each(Node::start);
+    for node in &mut nodes {
+        assert_eq!(node.retry(Node::read).expect("it serves").as_ref(), Some(&data));
+    }
+}
+
+#[test]
 fn a_failed_merge_stops_the_node() {
     let dir = directory();
     let mut node = single(dir.path());

@@ -8,7 +8,12 @@
 //! A segment is removed after the copies are synced. If it returns after a power cut, its entries
 //! are duplicates.
 
+use std::path::PathBuf;
+
+use kontiki_core::{LogPosition, ReplicaId};
+
 use crate::error::WalError;
+use crate::files::segment::Segment;
 use crate::files::store::Store;
 use crate::logs::shared::index::{Space, Usage};
 use crate::logs::shared::writer::SharedLog;
@@ -18,7 +23,41 @@ const STEP_BYTES: u64 = 256 << 10;
 /// The bytes that a batch of its own copies.
 pub(crate) const BATCH_BYTES: u64 = 4 << 20;
 
+/// The files that stay while repairs are incomplete, so that a later start can undo them.
+#[derive(Debug, Default)]
+pub(crate) struct Kept {
+    /// The newest segment that may have entries which a repair has removed from their log.
+    pub(crate) last_segment: u64,
+    /// The replicas that are being repaired, with their targets.
+    pub(crate) targets: Vec<(ReplicaId, LogPosition)>,
+    /// The files to remove afterwards.
+    pub(crate) files: Vec<PathBuf>,
+}
+
 impl SharedLog {
+    /// Removes a segment without live entries, now or after the repairs.
+    pub(crate) fn remove_segment(&mut self, store: &Store, segment: &Segment) {
+        if segment.number <= self.kept.last_segment {
+            self.kept.files.push(segment.path.clone());
+        } else {
+            store.preallocator.remove([segment.path.clone()]);
+        }
+    }
+
+    /// Removes the kept files if each replica has reached its target or is gone.
+    fn remove_kept(&mut self, store: &Store) {
+        while let Some((id, target)) = self.kept.targets.last() {
+            let slot = &self.catalog.slots[&id.group];
+            if slot.member == Some(id.member) && slot.last < *target {
+                return;
+            }
+            self.kept.targets.pop();
+        }
+        if !self.kept.files.is_empty() {
+            store.preallocator.remove(std::mem::take(&mut self.kept).files);
+        }
+    }
+
     /// Adds copies to a pending batch of `own_bytes`, if the log approaches its limit.
     pub(super) fn add_copies(&mut self, store: &Store, own_bytes: u64) -> Result<(), WalError> {
         let size = self.full_segment_bytes(store);
@@ -37,11 +76,12 @@ impl SharedLog {
         // Segments that this call fills are not copied again, so that it always ends.
         let newest = store.segment.number;
         let is_sparse = |usage: &Usage| usage.segment.number <= newest && is_half_empty(usage);
+        self.remove_kept(store);
         loop {
             let unused = self.files.index().space().take_unused();
             if !unused.is_empty() {
                 tracing::info!(segments = unused.len(), "forgot old entries");
-                store.preallocator.remove(unused.iter().map(|segment| segment.path.clone()));
+                unused.iter().for_each(|segment| self.remove_segment(store, segment));
             }
             let spared = self.full_segment_bytes(store) + store.segment.bytes();
             if !self.copy(BATCH_BYTES, |live_bytes| 2 * live_bytes + spared, is_sparse)? {

@@ -10,7 +10,7 @@
 //! A reader knows all of these values, and compares them.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::disk::{Access, Disk, DiskError, OnDevice, read_stored};
 use crate::error::OpenError;
@@ -45,7 +45,17 @@ pub(crate) fn open(
     number: u64,
     access: Access,
 ) -> Result<Option<Segment>, OpenError> {
-    let path = dir.join(name(number));
+    open_at(disk, dir.join(name(number)), identity, number, access)
+}
+
+/// Works like [`open`], for a segment that may have been renamed.
+pub(crate) fn open_at(
+    disk: &dyn Disk,
+    path: PathBuf,
+    identity: Identity,
+    number: u64,
+    access: Access,
+) -> Result<Option<Segment>, OpenError> {
     let failed = |error| DiskError::new("read", &path, 0, error);
     let file = match disk.open(&path, access) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -213,20 +213,20 @@ impl Group {
 }
 
 /// Appends `part` after its length.
-pub(super) fn put_part(part: &[u8], bytes: &mut Vec<u8>) {
+pub(crate) fn put_part(part: &[u8], bytes: &mut Vec<u8>) {
     let length = u32::try_from(part.len()).expect("a state is smaller than 4 GiB");
     bytes.extend(length.to_le_bytes());
     bytes.extend(part);
 }
 
-pub(super) fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(crate) fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (part, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
     *bytes = rest;
     Some(part)
 }
 
-pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     let (number, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
     Some(u64::from_le_bytes(*number))

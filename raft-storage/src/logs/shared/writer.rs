@@ -11,6 +11,7 @@ use crate::format::sector::{DATA_BYTES, SECTOR_BYTES, Sectors};
 use crate::format::state::State;
 use crate::logs::shared::catalog::{Catalog, Slots};
 use crate::logs::shared::catalog_file::{self, Checkpoint};
+use crate::logs::shared::collect::Kept;
 use crate::logs::shared::files::GroupFiles;
 use crate::logs::shared::index::Location;
 use crate::logs::shared::record::Record;
@@ -28,6 +29,7 @@ pub(crate) struct SharedLog {
     catalog_bytes: u64,
     /// The groups that were repaired when the log was opened.
     pub(crate) damaged: Vec<GroupId>,
+    pub(crate) kept: Kept,
     pub(super) pending: PendingBatch,
 }
 
@@ -84,7 +86,15 @@ impl SharedLog {
     /// Returns the writer of a log whose catalog files have this generation.
     pub(crate) fn new(files: GroupFiles, catalog: Catalog, generation: u64) -> Self {
         let pending = PendingBatch::default();
-        Self { files, catalog, generation, catalog_bytes: 0, damaged: Vec::new(), pending }
+        Self {
+            files,
+            catalog,
+            generation,
+            catalog_bytes: 0,
+            damaged: Vec::new(),
+            kept: Kept::default(),
+            pending,
+        }
     }
 
     pub(crate) fn root_state(&self) -> State {

@@ -47,7 +47,7 @@ pub(crate) struct SharedReplay {
 }
 
 /// The logs whose entries are looked for.
-type Logs = BTreeMap<GroupId, (NodeId, TermRuns)>;
+pub(crate) type Logs = BTreeMap<GroupId, (NodeId, TermRuns)>;
 
 impl SharedReplay {
     /// Reads the log in `dir`. Fails with [`OpenError::VoteLost`] if its state is unknown.
@@ -257,7 +257,7 @@ impl SharedReplay {
     }
 }
 
-fn is_live(logs: &Logs, replica: ReplicaId, position: LogPosition) -> bool {
+pub(super) fn is_live(logs: &Logs, replica: ReplicaId, position: LogPosition) -> bool {
     logs.get(&replica.group).is_some_and(|(member, log)| {
         *member == replica.member
             && position.index > log.base().index

@@ -14,6 +14,7 @@ use kontiki_core::{
 
 use crate::disk::DiskError;
 use crate::error::{SnapshotError, WalError};
+use crate::files::store::Store;
 use crate::format::state::{State, Step};
 use crate::logs::shared::slot::Replica;
 use crate::logs::shared::writer::SharedLog;
@@ -86,9 +87,9 @@ impl SharedLog {
     /// Verifies the marked snapshot of a replica other than the root. Returns the state with which the
     /// replica continues if the snapshot is unusable. The caller writes that state.
     pub(crate) fn without_unusable_snapshot(
-        &self,
+        &mut self,
+        store: &Store,
         id: ReplicaId,
-        founders: &Membership,
     ) -> Result<Option<Replica>, WalError> {
         let Some(mut replica) = self.catalog.replica(id.group).filter(|it| {
             it.member == id.member
@@ -105,7 +106,9 @@ impl SharedLog {
             Err(other) => return Err(other.into()),
         }
         tracing::warn!(group = id.group.0, "the snapshot of a group is damaged or missing");
-        replica.replace_snapshot(id, self.files.snapshot_dirs(), founders)?;
+        let former = replica.state.clone();
+        replica.replace_snapshot(id, self.files.snapshot_dirs(), &store.meta.founders)?;
+        self.keep_former_log(store, id, former)?;
         Ok(Some(replica))
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!   plan      Write the repair target and the repair to the meta file.
-//!   execute   Truncate: quarantine the later segments and a copy of the damaged one; overwrite
-//!                       everything after the intact batches with zeros.
+//!   execute   Truncate: quarantine the later segments and the contents of the damaged one;
+//!                       overwrite everything after the intact batches with zeros.
 //!             Restart:  quarantine all segments; create a new one that starts after the
 //!                       snapshot, or empty.
 //!   complete  Write the promise and the snapshot mark to the log, and remove the repair from the
@@ -13,6 +13,7 @@
 //!
 //! Every step is idempotent, so an interrupted repair is simply executed again.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ use kontiki_core::{
 };
 
 use crate::disk::{
-    Access, Disk, DiskError, list_dir, read_stored, remove_file, sync_dir, write_full,
+    Access, Disk, DiskError, is_unreadable, list_dir, read_full, read_stored, remove_file,
+    sync_dir, write_full,
 };
 use crate::error::{Damage, OpenError, WalError};
 use crate::files::meta::{Meta, Repair, RepairKind, SyncMark};
@@ -149,19 +151,23 @@ pub(crate) fn execute(meta: &mut Meta, dir: &Path, options: &Options) -> Result<
         listed.into_iter().filter_map(|name| Some((number_in(&name)?, name))).collect();
     segments.sort_unstable();
     segments.retain(|(number, _)| *number >= meta.first_segment);
-    Snapshots::new(Arc::clone(&options.disk), dir, meta.first_cluster_id).quarantine_unusable()?;
     match repair.kind {
         RepairKind::Truncate { segment, end, .. } => {
             // An interrupted attempt may have created a later segment.
             meta.synced.segment = segment;
-            for (number, name) in segments.iter().rev() {
-                if *number > segment {
-                    quarantine(disk, dir, name, repair.number)?;
-                } else if *number == segment {
-                    truncate_segment(disk, dir, name, end, repair.number)?;
-                }
+            for (_, name) in segments.iter().rev().filter(|(number, _)| *number > segment) {
+                quarantine(disk, dir, name, repair.number)?;
             }
-            sync_dir(disk, dir)
+            sync_dir(disk, dir)?;
+            if let Some((_, name)) = segments.iter().find(|(number, _)| *number == segment) {
+                return truncate_segment(disk, dir, name, end, repair.number);
+            }
+            // An attempt was interrupted while the segment changed places with its copy.
+            meta.repair =
+                Some(Repair { kind: RepairKind::Restart { segment: segment + 1 }, ..repair });
+            meta.generation += 1;
+            meta.write(disk, dir)?;
+            execute(meta, dir, options)
         }
         RepairKind::Restart { segment } => {
             for (number, name) in &segments {
@@ -181,20 +187,32 @@ fn quarantine_name(name: &str, number: u64) -> String {
     format!("{name}.{number:x}.damaged")
 }
 
+/// Returns the name of a quarantined segment, and the number of its repair.
+pub(super) fn parse_quarantine_name(file: &str) -> Option<(&str, u64)> {
+    let (name, number) = file.strip_suffix(".damaged")?.rsplit_once('.')?;
+    Some((name, u64::from_str_radix(number, 16).ok()?))
+}
+
 /// Quarantines a segment: renames it so that it is no longer part of the log.
 fn quarantine(disk: &dyn Disk, dir: &Path, name: &str, number: u64) -> Result<(), DiskError> {
     let (source, target) = (dir.join(name), dir.join(quarantine_name(name, number)));
-    match disk.open(&target, Access::Read) {
+    if exists(disk, &target)? {
         // An interrupted attempt has already quarantined the original. This file was created by the
         // repair.
-        Ok(_) => remove_file(disk, &source),
-        Err(_) => disk
-            .rename(&source, &target)
-            .map_err(|error| DiskError::new("rename", source, 0, error)),
+        return remove_file(disk, &source);
+    }
+    disk.rename(&source, &target).map_err(|error| DiskError::new("rename", source, 0, error))
+}
+
+fn exists(disk: &dyn Disk, path: &Path) -> Result<bool, DiskError> {
+    match disk.open(path, Access::Read) {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(DiskError::new("open", path, 0, error)),
     }
 }
 
-/// Overwrites everything after the intact batches with zeros. First saves a copy of the segment.
+/// Overwrites everything after the intact batches with zeros. First quarantines the contents of the segment.
 fn truncate_segment(
     disk: &dyn Disk,
     dir: &Path,
@@ -204,22 +222,14 @@ fn truncate_segment(
 ) -> Result<(), DiskError> {
     let path = &dir.join(name);
     let target = dir.join(quarantine_name(name, number));
+    // An existing file was made by an interrupted attempt and contains the original data.
+    if !exists(disk, &target)? {
+        duplicate(disk, dir, path, &target, end)?;
+    }
     let error = |verb, offset| move |error| DiskError::new(verb, path, offset, error);
     let file = disk.open(path, Access::ReadWrite).map_err(error("open", 0))?;
     let sectors = file.len().map_err(error("read", 0))? / SECTOR_BYTES as u64;
     let mut chunk = Vec::new();
-    // An existing copy was made by an interrupted attempt and contains the original data.
-    if disk.open(&target, Access::Read).is_err() {
-        let copy = disk.create(&dir.join(COPY_NAME)).map_err(error("copy", 0))?;
-        for (offset, length) in chunks(0, sectors) {
-            chunk.resize(length, 0);
-            let read = read_stored(&*file, &mut chunk, offset).map_err(error("read", offset))?;
-            write_full(&*copy, &chunk[..read], offset).map_err(error("copy", offset))?;
-        }
-        copy.sync_data().map_err(error("copy", 0))?;
-        disk.rename(&dir.join(COPY_NAME), &target).map_err(error("copy", 0))?;
-        sync_dir(disk, dir)?;
-    }
     for (offset, length) in chunks(end, sectors) {
         chunk.resize(length, 0);
         let read = read_stored(&*file, &mut chunk, offset).map_err(error("read", offset))?;
@@ -229,6 +239,45 @@ fn truncate_segment(
         }
     }
     file.sync_data().map_err(error("sync", 0))
+}
+
+/// Leaves a segment at both `path` and `target`. No copy has the unreadable pages after the sector `end`, so
+/// if there are any, the original moves to `target` and the copy takes its place.
+fn duplicate(
+    disk: &dyn Disk,
+    dir: &Path,
+    path: &Path,
+    target: &Path,
+    end: u64,
+) -> Result<(), DiskError> {
+    let error = |verb, offset| move |error| DiskError::new(verb, path, offset, error);
+    let rename = |from: &Path, to: &Path| {
+        disk.rename(from, to).map_err(error("rename", 0))?;
+        sync_dir(disk, dir)
+    };
+    let file = disk.open(path, Access::Read).map_err(error("open", 0))?;
+    let sectors = file.len().map_err(error("read", 0))? / SECTOR_BYTES as u64;
+    let end = end.min(sectors);
+    let copy_path = &dir.join(COPY_NAME);
+    let copy = disk.create(copy_path).map_err(error("copy", 0))?;
+    let mut is_complete = true;
+    for (offset, length) in chunks(0, end).chain(chunks(end, sectors)) {
+        let mut chunk = vec![0; length];
+        match read_full(&*file, &mut chunk, offset) {
+            Ok(_) => {}
+            Err(cause) if is_unreadable(&cause) && offset >= end * SECTOR_BYTES as u64 => {
+                is_complete = false
+            }
+            Err(cause) => return Err(error("read", offset)(cause)),
+        }
+        write_full(&*copy, &chunk, offset).map_err(error("copy", offset))?;
+    }
+    copy.sync_data().map_err(error("copy", 0))?;
+    if is_complete {
+        return rename(copy_path, target);
+    }
+    rename(path, target)?;
+    rename(copy_path, path)
 }
 
 /// Starts a new log after the snapshot, or an empty one. This completes the repair.

@@ -26,6 +26,7 @@
 //! power cut. It can happen on a disk that loses the last write after confirming the sync, but not
 //! through bit rot.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -65,6 +66,8 @@ pub(crate) struct Replay<'a> {
     access: Access,
     /// The number of the first segment to read.
     first: u64,
+    /// The files of the segments that no longer have their own names.
+    pub(crate) renamed: BTreeMap<String, String>,
     pub(crate) state: State,
     pub(crate) map: Map,
     pub(crate) found: Vec<ReplayedSegment>,
@@ -79,6 +82,7 @@ impl<'a> Replay<'a> {
             meta,
             access,
             first: meta.first_segment,
+            renamed: BTreeMap::new(),
             state: State::initial(Arc::clone(&meta.founders)),
             map: Map::starting_after(Index::ZERO),
             found: Vec::new(),
@@ -127,7 +131,7 @@ impl<'a> Replay<'a> {
 
     /// Opens a segment and verifies that its header matches the log before it.
     fn open(&mut self, number: u64, name: &str) -> Result<(), Failure> {
-        let path = self.dir.join(name);
+        let path = self.dir.join(self.renamed.get(name).map_or(name, String::as_str));
         let failed = |error| Failure::Disk(DiskError::new("read", &path, 0, error));
         let file = self.disk.open(&path, self.access).map_err(failed)?;
         let (header, start) = match Header::read(&*file) {

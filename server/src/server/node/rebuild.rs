@@ -6,6 +6,9 @@
 //!   missing or old   applies its log again, or     applies its log again, or repairs the log
 //!                    stops if that is incomplete   from the others if that is incomplete
 //! ```
+//! Read errors may pass, so a start takes `store.damaged` back if all of it is intact and nothing has
+//! replaced it. The engine then takes the log back too.
+//!
 //! The file `store.rebuilding` exists from before the first change until the rebuilt store is
 //! durable. A node that starts with this file refuses clients until it has caught up with a leader,
 //! because its store is not the state: it may lack all keys, and the users that protect them.
@@ -54,7 +57,9 @@ pub(crate) struct Storage {
 /// Finds out whether the error that has stopped the store comes from a file that is unreadable.
 pub(crate) async fn examine(config: &ServeConfig, error: StoreError) -> StoreError {
     let path = store_dir(config);
-    let examining = tokio::task::spawn_blocking(move || error.examine(|| store::verify(&path)));
+    let log = log_dir(config);
+    let examining =
+        tokio::task::spawn_blocking(move || error.examine(&log, || store::verify(&path)));
     examining.await.unwrap_or_else(|_| StoreError::panicked("verifying the store"))
 }
 
@@ -70,6 +75,9 @@ pub(crate) fn open(
 ) -> Result<Storage, ServeError> {
     let refuse = |error| ServeError::Store { path: path.display().to_string(), error };
     let is_alone = is_only_voter(&opened, id);
+    if damage.is_none() {
+        take_back(path, &opened).map_err(refuse)?;
+    }
     let found = match damage {
         // Its readers could read or delete the files of a new store.
         Some(damage) if !is_closed_in_time(path) => return Err(refuse(damage)),
@@ -82,7 +90,7 @@ pub(crate) fn open(
         None => {
             let snapshot = opened.recovered().snapshot.index;
             let found = Store::open_at(path, &Options::default(), snapshot);
-            found.map(Some).map_err(|error| error.examine(|| store::verify(path)))
+            found.map(Some).map_err(|error| error.examine(&log_dir(config), || store::verify(path)))
         }
     };
     let found = match found {
@@ -208,6 +216,31 @@ fn set_aside(path: &Path, opened: &Opened) -> Result<PathBuf, StoreError> {
         fs::rename(path, &aside).at(path)?;
     }
     store::sync_parent(path).map(|()| aside)
+}
+
+/// Undoes [`set_aside`] if that store is intact after all, and no other one has received anything.
+fn take_back(path: &Path, opened: &Opened) -> Result<(), StoreError> {
+    let aside = path.with_extension("damaged");
+    if !rebuild_marker(path).exists() || !aside.exists() {
+        return Ok(());
+    }
+    let is_missing = store::is_missing_or_empty(path)?;
+    let has_empty_log = opened.recovered().log.last_index() == Index::ZERO;
+    if !(is_missing || has_empty_log) || store::verify(&aside).is_err() {
+        return Ok(());
+    }
+    if !is_missing {
+        // The log may have been emptied by a repair of its own, or an operator may have put a copy back.
+        let found = Store::open_at(path, &Options::default(), Index::ZERO);
+        let is_unused = found.is_ok_and(|(store, _)| store.applied() == Index::ZERO);
+        if !is_unused || !is_closed_in_time(path) {
+            return Ok(());
+        }
+    }
+    store::remove(path)?;
+    fs::rename(&aside, path).at(path)?;
+    tracing::warn!(aside = %aside.display(), "took the store back, because it is readable again");
+    store::sync_parent(path)
 }
 
 /// Deletes the files that completed repairs of the log have set aside, so that they do not add up.

@@ -1,0 +1,74 @@
+//! Copies the saved state of a replica from an earlier store of the same process.
+
+use kontiki_core::{Index, ReplicaId};
+
+use super::head::{HEADS, Head, key_of, key_of_received};
+use super::{ALL_KEYS, Database, Direction, StoreView, lock};
+
+/// The size of the rows that are copied in one transaction.
+const BATCH_BYTES: usize = 8 << 20;
+
+impl Database {
+    /// Checks that the store can take changes.
+    ///
+    /// # Errors
+    /// The store has failed.
+    pub fn check(&self) -> Result<(), String> {
+        self.shared.store.check()
+    }
+
+    /// Copies the state for a log that begins after `base` and names the snapshot `marked`. Returns false if
+    /// `source` has no such state. Call this before the replica is loaded.
+    ///
+    /// # Errors
+    /// One of the two stores has failed.
+    pub fn copy_from(
+        &self,
+        source: &dyn StoreView,
+        id: ReplicaId,
+        base: Index,
+        marked: Index,
+    ) -> Result<bool, String> {
+        for key in [key_of_received(id, marked), key_of(id)] {
+            let Some(row) = source.get(HEADS, &key)? else { continue };
+            let (head, image) = Head::decode(&row)?;
+            if head.index >= base {
+                return self.copy(source, id, head, image).map(|()| true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn copy(
+        &self,
+        source: &dyn StoreView,
+        id: ReplicaId,
+        head: Head,
+        image: &[u8],
+    ) -> Result<(), String> {
+        let all_rows = || source.range(head.space, ALL_KEYS, Direction::Ascending);
+        // A damaged state must not take the room that its replacement needs.
+        all_rows()?.try_for_each(|row| row.map(drop))?;
+
+        let space = self.new_space();
+        let mut rows = all_rows()?.peekable();
+        while rows.peek().is_some() {
+            let mut batch = Vec::new();
+            let mut bytes = 0;
+            while bytes < BATCH_BYTES
+                && let Some((key, row)) = rows.next().transpose()?
+            {
+                bytes += key.len() + row.len();
+                batch.push((key, row));
+            }
+            space
+                .append(&batch.iter().map(|(key, row)| (&key[..], &row[..])).collect::<Vec<_>>())?;
+        }
+
+        let row = [&Head { space: space.number, ..head }.encode(), image].concat();
+        let _writer = lock(&self.writer);
+        self.write_without_received(id, head.index, Some((HEADS, &key_of(id), Some(&row))))?;
+        lock(&self.state).heads.insert((id.group, id.member), Some((head.index, space)));
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! Takes states back from the files that were set aside as damaged.
+//!
+//! A read error may pass, and real damage may spare most groups. So before a replica counts as having lost
+//! its state, each start looks for that state in these files. It verifies every page that it copies, and never
+//! changes the files.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use kontiki_core::{Index, ReplicaId};
+use kontiki_driver::protocol::Database;
+use kontiki_storage::internal::read_full;
+use kontiki_storage::{Access, Disk, DiskFile};
+
+use super::btree::Btree;
+use super::file::Health;
+use super::{FILE_NAME, Fault};
+use crate::sync::lock;
+
+const SECTOR_BYTES: usize = 512;
+
+/// The files that were set aside in a data directory.
+pub(crate) struct SetAside {
+    disk: Arc<dyn Disk>,
+    /// The incarnation of the log.
+    owner: u64,
+    paths: BTreeMap<u64, PathBuf>,
+}
+
+/// The start of a replica's log.
+pub(crate) struct LogStart {
+    pub(crate) replica: ReplicaId,
+    pub(crate) base: Index,
+    pub(crate) snapshot: Index,
+}
+
+impl SetAside {
+    /// Returns `None` if there are no such files.
+    pub(crate) fn find(disk: Arc<dyn Disk>, dir: &Path, owner: u64) -> io::Result<Option<Self>> {
+        let parse = |name: &String| {
+            let number =
+                name.strip_prefix(FILE_NAME)?.strip_prefix('.')?.strip_suffix(".damaged")?;
+            Some((number.parse().ok()?, dir.join(name)))
+        };
+        let paths: BTreeMap<_, _> = disk.list(dir)?.iter().filter_map(parse).collect();
+        Ok((!paths.is_empty()).then_some(Self { disk, owner, paths }))
+    }
+
+    /// Copies the states that these logs need and that the database lacks. Fails only if the database does.
+    pub(crate) fn take_back(&self, database: &Database, logs: &[LogStart]) -> Result<(), String> {
+        logs.iter().try_for_each(|log| database.resume(log.replica, log.snapshot))?;
+        for path in self.paths.values().rev() {
+            let file = path.display();
+            let mut open = None;
+            for log in logs.iter().filter(|log| database.saved_index(log.replica) < log.base) {
+                let group = log.replica.group;
+                let btree = match open.take().map_or_else(|| self.open(path), Ok) {
+                    Ok(btree) => btree,
+                    Err(fault) => {
+                        tracing::warn!(%file, %fault, "cannot take states back");
+                        break;
+                    }
+                };
+                match database.copy_from(&*btree.view(), log.replica, log.base, log.snapshot) {
+                    Ok(true) => tracing::warn!(%group, %file, "took a state back"),
+                    Ok(false) => {}
+                    // The first fault of an open file is final, so the next replica opens it again.
+                    Err(error) => {
+                        database.check()?;
+                        tracing::warn!(%group, error, "cannot take a state back");
+                        continue;
+                    }
+                }
+                open = Some(btree);
+            }
+        }
+        Ok(())
+    }
+
+    fn open(&self, path: &Path) -> Result<Btree, Fault> {
+        let file = self.disk.open(path, Access::Read)?;
+        let overlay = Overlay { len: Mutex::new(file.len()?), file, sectors: Mutex::default() };
+        let health = Health::of_set_aside(Arc::clone(&self.disk), path.to_owned());
+        Btree::open(Arc::new(overlay), self.owner, &health)
+    }
+}
+
+/// A file whose changes stay in memory, because redb writes when it opens and closes a database. The pages
+/// are read and written in whole sectors.
+#[derive(Debug)]
+struct Overlay {
+    file: Arc<dyn DiskFile>,
+    len: Mutex<u64>,
+    /// The written sectors by their offsets.
+    sectors: Mutex<BTreeMap<u64, Vec<u8>>>,
+}
+
+impl DiskFile for Overlay {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let count = self.len()?.saturating_sub(offset).min(buffer.len() as u64);
+        let buffer = &mut buffer[..count as usize];
+        let stored = read_full(&*self.file, buffer, offset)?;
+        buffer[stored..].fill(0);
+        for (start, sector) in lock(&self.sectors).range(offset..offset + count) {
+            let bytes = buffer[(start - offset) as usize..].iter_mut();
+            bytes.zip(sector).for_each(|(byte, written)| *byte = *written);
+        }
+        Ok(buffer.len())
+    }
+
+    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
+        let sectors = buffer.chunks(SECTOR_BYTES).map(<[u8]>::to_vec);
+        lock(&self.sectors).extend((offset..).step_by(SECTOR_BYTES).zip(sectors));
+        Ok(buffer.len())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(*lock(&self.len))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        *lock(&self.len) = len;
+        Ok(())
+    }
+}
