@@ -313,9 +313,7 @@ impl Status {
         self.committed = raft.commit_index();
         self.applied = raft.applied_index();
         self.replay_target.take_if(|target| *target <= self.applied);
-        if std::mem::replace(&mut self.snapshot, raft.snapshot().index) < self.snapshot {
-            self.snapshot_failure = None;
-        }
+        self.snapshot = raft.snapshot().index;
         self.repair_target = raft.repair_target();
         self.awaited_voters = raft.awaited_voters().map(Iterator::collect);
         self.transferring_to = raft.transferring_to();

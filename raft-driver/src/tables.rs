@@ -166,7 +166,7 @@ impl Tables {
     ) -> impl DoubleEndedIterator<Item = (K, V)> + use<'_, K, V, R> {
         let rows = self.rows();
         let prefix = self.prefix(table);
-        rows.or_unwind(rows.scan(range.within(&prefix))).map(move |next| {
+        rows.scan(range.within(&prefix)).map(move |next| {
             let (key, row) = rows.or_unwind(next);
             let key =
                 K::decode(&mut &key[prefix.len()..]).expect("the type of the keys was checked");

@@ -46,6 +46,12 @@ pub trait Disk: Debug + Send + Sync + 'static {
         let _ = dir;
         Ok(())
     }
+    /// Returns the free space of the file system that has `path`, in bytes. Transfers and backups of tables
+    /// end early if it runs short. The default is `None`, for unknown.
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        let _ = path;
+        None
+    }
     /// Makes created, renamed and removed names in the directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Locks a file, which is created if it does not exist. Returns `None` if this or another

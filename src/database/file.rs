@@ -171,6 +171,10 @@ impl Store for TableFile {
         self.check_name().map_err(|fault| self.health.fail(fault))
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        self.health.disk.free_bytes(&self.health.path)
+    }
+
     fn write(&self, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), String> {
         self.change(|btree| btree.write(changes))
     }

@@ -259,6 +259,85 @@ fn a_snapshot_has_the_rows_of_its_moment_and_replaced_rows_are_deleted() {
     assert_eq!(bench.spaces(), 0);
 }
 
+/// Writes or removes some of 100 rows of about 6 kB.
+fn churn(bench: &Bench, model: &mut Model, dice: &mut Dice, count: usize) {
+    for _ in 0..count {
+        let key = (String::new(), dice.below(100) as i16);
+        let value = dice.chance(750).then(|| dice.any().to_string().repeat(300));
+        let written = bench.machine.view().edit(|Plain(tables)| match &value {
+            Some(value) => tables.insert(ROWS, &key, value),
+            None => tables.remove(ROWS, &key),
+        });
+        assert_eq!(written.expect("written"), model.remove(&key));
+        model.extend(value.map(|value| (key, value)));
+    }
+}
+
+#[test]
+fn slow_snapshots_and_copies_keep_their_rows_while_the_file_stays_small() {
+    let dice = &mut Dice::new(1);
+    let disk = disk_with(None);
+    let mut bench = Bench::open(&disk).expect("opened");
+    let mut model = Model::new();
+    churn(&bench, &mut model, dice, 300);
+    bench.save().expect("saved");
+    let copy = Runner::new(Plain::default()).expect("encodable");
+    copy.view().load(bench.open.database(), id(), Use::Copy).expect("loaded");
+    let copied = model.clone();
+
+    let mut snapshots = Vec::new();
+    for round in 0..50 {
+        churn(&bench, &mut model, dice, 40);
+        if round % 20 == 0 {
+            snapshots.push((bench.machine.snapshot().expect("taken"), Vec::new(), model.clone()));
+        }
+        bench.save().expect("saved");
+        for (snapshot, bytes, _) in &mut snapshots {
+            snapshot.take(10_000).read_to_end(bytes).expect("readable");
+        }
+    }
+    assert!(disk.used_bytes() < 9 << 20, "{}", disk.used_bytes());
+    copy.view().look(|replica| {
+        let tables = &replica.state().0;
+        assert!(tables.range(ROWS, ..).rev().eq(copied.clone().into_iter().rev()));
+        for key in (0..100).map(|number| (String::new(), number)) {
+            assert_eq!(tables.get(ROWS, &key).as_ref(), copied.get(&key));
+        }
+    });
+    drop(copy);
+    for (mut snapshot, mut bytes, model) in snapshots {
+        snapshot.read_to_end(&mut bytes).expect("readable");
+        bench.machine.restore(Index(5), &mut &bytes[..]).expect("restored");
+        bench.save().expect("saved");
+        bench.spaces();
+        assert!(bench.rows() == Some(model));
+    }
+    assert_eq!(bench.spaces(), 1, "the old versions are deleted");
+}
+
+#[test]
+fn a_snapshot_keeps_large_rows_and_nothing_of_the_rows_that_came_and_went() {
+    let bench = Bench::open(&disk_with(None)).expect("opened");
+    let set = |bench: &Bench, numbers: std::ops::Range<i16>, value: Option<String>| {
+        for key in numbers.map(|number| (String::new(), number)) {
+            let written = bench.machine.view().edit(|Plain(tables)| match &value {
+                Some(value) => tables.insert(ROWS, &key, value),
+                None => tables.remove(ROWS, &key),
+            });
+            written.expect("written");
+        }
+        bench.save().expect("saved");
+    };
+    set(&bench, 0..10, Some("x".repeat(1_000_000)));
+    let mut snapshot = bench.machine.snapshot().expect("taken");
+    set(&bench, 10..20, Some(String::new()));
+    set(&bench, 10..20, None);
+    assert_eq!(bench.spaces(), 1);
+    set(&bench, 0..10, None);
+    let bytes = std::io::copy(&mut snapshot, &mut std::io::sink()).expect("the sum is right");
+    assert!(bytes > 10_000_000);
+}
+
 const FORMAT_1: &[u8] = include_bytes!("../../tests/formats/tables-1.db");
 
 #[test]

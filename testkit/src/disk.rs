@@ -290,6 +290,11 @@ impl Disk for SimDisk {
         self.begin(Operation::Remove)?.0.image.remove_dir(dir)
     }
 
+    fn free_bytes(&self, _: &Path) -> Option<u64> {
+        let state = self.lock();
+        Some(state.device.capacity?.saturating_sub(state.image.bytes()))
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.begin(Operation::SyncDir)?.0.image.sync_dir(dir);
         Ok(())

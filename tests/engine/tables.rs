@@ -3,6 +3,7 @@
 mod faults;
 mod read_errors;
 mod snapshots;
+mod space;
 
 use std::cell::Cell;
 use std::collections::HashMap;

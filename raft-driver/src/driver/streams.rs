@@ -29,6 +29,8 @@ impl<W> Driver<W> {
 
     /// Handles a state that could not be captured or read. The next attempt follows a pause.
     pub fn on_stream_failed(&mut self, now: Instant) {
+        // The next attempt would keep all of the log again, so compact it first, if there is anything to compact.
+        let _ = self.snapshots.request(self.raft.applied_index());
         self.snapshots.pause(now);
     }
 

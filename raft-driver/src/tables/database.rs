@@ -8,6 +8,7 @@
 
 mod copy;
 mod head;
+mod pin;
 mod received;
 mod store;
 
@@ -15,12 +16,13 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use kontiki_core::{GroupId, Index, NodeId, ReplicaId};
 
 use super::rows::{Base, Contents, Frozen};
 use head::{HEADS, Head, is_received, key_of, replica_of};
+pub(crate) use pin::{Pin, RowsView};
 pub(crate) use received::Received;
 use received::Records;
 pub(crate) use store::{ALL_KEYS, Space, SpaceView};
@@ -47,6 +49,8 @@ struct Shared {
     store: Arc<dyn Store>,
     /// The spaces that nothing holds any more.
     garbage: Mutex<Vec<u64>>,
+    /// The pins of each space.
+    pins: Mutex<BTreeMap<u64, Vec<Weak<Pin>>>>,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -129,7 +133,8 @@ impl Database {
     /// The store has failed.
     pub fn open(store: Arc<dyn Store>, wake: Box<dyn Fn() + Send + Sync>) -> Result<Self, String> {
         let view = store.view()?;
-        let shared = Arc::new(Shared { store, garbage: Mutex::default(), wake });
+        let shared =
+            Arc::new(Shared { store, garbage: Mutex::default(), pins: Mutex::default(), wake });
         let space = |number| Arc::new(Space { number, shared: Arc::clone(&shared) });
         let mut spaces = BTreeMap::new();
         let mut next = HEADS + 1;
@@ -194,7 +199,10 @@ impl Database {
         if prepared.is_empty() {
             return;
         }
-        let written = self.shared.store.write(&mut prepared.iter().flat_map(Prepared::changes));
+        let written = self.old_versions(&prepared).and_then(|old| {
+            let changes = prepared.iter().flat_map(Prepared::changes);
+            self.shared.store.write(&mut changes.chain(old.changes()))
+        });
         for Prepared { id, replica, index, rows, .. } in prepared {
             if written.is_ok() {
                 let mut state = lock(&self.state);
@@ -243,13 +251,15 @@ impl Database {
         if purpose == Use::Replica {
             self.shared.store.check()?;
         }
+        // The replica of a copy may be saved at any time.
+        let _writer = (purpose == Use::Copy).then(|| lock(&self.writer));
         let Some((_, space)) = self.head(id) else { return Ok(None) };
         let view = self.shared.store.view()?;
         let Some(row) = view.get(HEADS, &key_of(id))? else { return Ok(None) };
         let (head, image) = Head::decode(&row)?;
         let base = match purpose {
             Use::Replica => Base::Live(space),
-            Use::Copy => Base::Fixed(SpaceView { number: head.space, view }),
+            Use::Copy => Base::Pinned(Pin::new(space)),
         };
         Ok(Some(Loaded {
             index: head.index,

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::{mem, panic};
 
 use super::COMMAND_BYTES_MAX;
-use super::database::{Space, SpaceView};
+use super::database::{Pin, RowsView, Space};
 use super::scan::Scan;
 use crate::app::Rejected;
 use crate::codec::CodecError;
@@ -25,6 +25,8 @@ const WRITE_WEIGHT: usize = 512;
 pub type Blob = Arc<[u8]>;
 /// Writes in memory. `None` hides a stored row.
 pub(super) type Layer = BTreeMap<Blob, Option<Blob>>;
+/// The writes or the rows of one origin, in one direction.
+pub(super) type Source = Box<dyn Iterator<Item = Result<(Blob, Option<Blob>), String>> + Send>;
 
 #[derive(Default)]
 pub(crate) struct Rows {
@@ -57,7 +59,7 @@ pub struct Contents {
 pub(super) enum Base {
     /// Each read takes the newest view. An older one would keep the store from reusing its pages.
     Live(Arc<Space>),
-    Fixed(SpaceView),
+    Pinned(Arc<Pin>),
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -117,11 +119,11 @@ impl Rows {
         old
     }
 
-    /// Returns the present rows in a range. Later writes do not change the result.
-    pub(super) fn scan(self: &Arc<Self>, keys: Range<Vec<u8>>) -> Result<Scan, String> {
+    /// Returns the rows in a range. They must not be written while the scan is used, unless it is
+    /// [pinned](Scan::pin) first.
+    pub(super) fn scan(self: &Arc<Self>, keys: Range<Vec<u8>>) -> Scan {
         let Contents { recent, frozen, base, .. } = self.state().contents.clone();
-        let stored = base.map(|base| base.view()).transpose()?;
-        Ok(Scan::new(Arc::clone(self), [recent, frozen], stored, keys))
+        Scan::new(Arc::clone(self), [recent, frozen], base, keys)
     }
 
     /// Counts a removed row that a scan had to pass. Many of them bring the next saving forward.
@@ -252,10 +254,10 @@ impl Contents {
 }
 
 impl Base {
-    fn view(&self) -> Result<SpaceView, String> {
+    pub(super) fn view(&self) -> Result<RowsView, String> {
         match self {
-            Self::Live(space) => space.view(),
-            Self::Fixed(view) => Ok(view.clone()),
+            Self::Live(space) => RowsView::newest(space),
+            Self::Pinned(pin) => pin.view(),
         }
     }
 }

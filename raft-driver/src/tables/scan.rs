@@ -1,28 +1,33 @@
 //! Reads a range of rows from either end, and lets the writes in memory override the stored rows.
+//!
+//! A scan takes a new view of the store from time to time. That changes no result, because a saving only stores
+//! writes that the scan has in memory, or keeps the old versions for its pin.
 
 use std::iter::{self, Peekable};
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use super::database::{Direction, SpaceView};
-use super::rows::{Blob, Layer, Rows};
+use super::database::{Direction, Pin};
+use super::rows::{Base, Blob, Layer, Rows, Source};
 
-/// The writes or the rows of one origin, in one direction.
-type Source = Box<dyn Iterator<Item = Result<(Blob, Option<Blob>), String>> + Send>;
+/// The size of the rows that are read from one view of the store.
+const VIEW_BYTES: usize = 256 << 10;
 
 pub(super) struct Scan {
     rows: Arc<Rows>,
     /// The newest first.
     layers: [Arc<Layer>; 2],
-    stored: Option<SpaceView>,
+    stored: Option<Base>,
     keys: Range<Vec<u8>>,
     /// The state of each direction.
     ends: [End; 2],
+    /// The size of the rows since the last pause.
+    bytes: usize,
 }
 
 #[derive(Default)]
 struct End {
-    /// The newest first. Empty until this end is read.
+    /// The newest first. Empty until this end is read, and after a pause.
     sources: Vec<Peekable<Source>>,
     last_key: Option<Blob>,
 }
@@ -31,18 +36,49 @@ impl Scan {
     pub(super) fn new(
         rows: Arc<Rows>,
         layers: [Arc<Layer>; 2],
-        stored: Option<SpaceView>,
+        stored: Option<Base>,
         keys: Range<Vec<u8>>,
     ) -> Self {
-        Self { rows, layers, stored, keys, ends: Default::default() }
+        Self { rows, layers, stored, keys, ends: Default::default(), bytes: 0 }
+    }
+
+    /// Makes the result independent of later writes. Returns the pin, if that takes a new one.
+    pub(super) fn pin(&mut self) -> Option<Arc<Pin>> {
+        let Some(Base::Live(space)) = &self.stored else { return None };
+        let pin = Pin::new(Arc::clone(space));
+        self.stored = Some(Base::Pinned(Arc::clone(&pin)));
+        Some(pin)
+    }
+
+    /// Drops the views of the store until the next step. Returns the last key that was read from the front.
+    pub(super) fn pause(&mut self) -> Option<Blob> {
+        self.bytes = 0;
+        self.ends.iter_mut().for_each(|end| end.sources.clear());
+        let [front, back] = self.ends.each_ref().map(|end| end.last_key.as_ref());
+        if let Some(key) = front {
+            self.keys.start = [&key[..], &[0]].concat();
+        }
+        if let Some(key) = back {
+            self.keys.end = key.to_vec();
+        }
+        front.cloned()
+    }
+
+    fn pop(&mut self, direction: Direction) -> Result<Option<(Blob, Option<Blob>)>, String> {
+        let own = direction as usize;
+        if self.bytes >= VIEW_BYTES {
+            self.pause();
+        }
+        if self.ends[own].sources.is_empty() {
+            self.ends[own].sources = self.sources(direction)?;
+        }
+        self.ends[own].pop(direction)
     }
 
     fn step(&mut self, direction: Direction) -> Result<Option<(Blob, Blob)>, String> {
         let own = direction as usize;
-        if self.ends[own].sources.is_empty() {
-            self.ends[own].sources = self.sources(direction)?;
-        }
-        while let Some((key, row)) = self.ends[own].pop(direction)? {
+        while let Some((key, row)) = self.pop(direction)? {
+            self.bytes += key.len() + row.as_deref().map_or(0, <[u8]>::len);
             if self.ends[1 - own]
                 .last_key
                 .as_ref()
@@ -63,8 +99,7 @@ impl Scan {
         let mut sources =
             Vec::from(self.layers.clone().map(|it| writes(it, &self.keys, direction)));
         if let Some(stored) = &self.stored {
-            let rows = stored.range(&self.keys, direction)?;
-            sources.push(Box::new(rows.map(|next| next.map(|(key, row)| (key, Some(row))))));
+            stored.view()?.add_sources(&self.keys, direction, &mut sources)?;
         }
         Ok(sources.into_iter().map(Iterator::peekable).collect())
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut};
 
 use super::VALUE_BYTES_MAX;
-use super::database::{ALL_KEYS, Space};
+use super::database::{ALL_KEYS, Pin, Space};
 use super::rows::{Base, Contents, HASH_BYTES, Rows, Size};
 use super::scan::Scan;
 
@@ -24,27 +24,28 @@ const CHUNK_BYTES: usize = 64 << 10;
 const BATCH_BYTES: usize = 4 << 20;
 
 /// Returns the snapshot that consists of an image and of the present rows.
-pub(crate) fn snapshot(
-    image: Box<dyn Read + Send>,
-    rows: &Arc<Rows>,
-) -> Result<Box<dyn Read + Send>, String> {
+pub(crate) fn snapshot(image: Box<dyn Read + Send>, rows: &Arc<Rows>) -> Box<dyn Read + Send> {
     let expected = rows.size();
     if expected.bytes == 0 {
-        return Ok(image);
+        return image;
     }
-    Ok(Box::new(Outgoing {
+    let mut scan = rows.scan(ALL_KEYS.start.to_vec()..ALL_KEYS.end.to_vec());
+    Box::new(Outgoing {
         image,
-        scan: rows.scan(ALL_KEYS.start.to_vec()..ALL_KEYS.end.to_vec())?,
+        pin: scan.pin(),
+        scan: Some(scan),
         rows: Arc::clone(rows),
         expected,
         found: Size::default(),
         chunk: Cursor::new(MAGIC.to_vec()),
-    }))
+    })
 }
 
 struct Outgoing {
     image: Box<dyn Read + Send>,
-    scan: Scan,
+    /// `None` after the last row, so that a slow receiver of the end holds no pin.
+    scan: Option<Scan>,
+    pin: Option<Arc<Pin>>,
     rows: Arc<Rows>,
     expected: Size,
     found: Size,
@@ -53,17 +54,26 @@ struct Outgoing {
 
 impl Outgoing {
     fn add_rows(&mut self, chunk: &mut Vec<u8>) -> Result<(), String> {
+        let Some(scan) = &mut self.scan else { return Ok(()) };
         while chunk.len() < CHUNK_BYTES {
-            match self.scan.next().transpose()? {
+            match scan.next().transpose()? {
                 Some((key, row)) => {
                     self.found.add(&key, &row);
                     put_record(chunk, &key, &row);
                 }
-                None if self.found == self.expected => break,
+                None if self.found == self.expected => {
+                    self.scan = None;
+                    self.pin = None;
+                    return Ok(());
+                }
                 None => {
                     return Err("the stored rows contradict their sum; replace this replica".into());
                 }
             }
+        }
+        let last = scan.pause();
+        if let Some(pin) = &self.pin {
+            pin.pass(last);
         }
         Ok(())
     }
@@ -78,7 +88,9 @@ impl Read for Outgoing {
             if self.image.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut part)? > 0 {
                 put_record(&mut chunk, &[], &part);
             } else if let Err(reason) = self.add_rows(&mut chunk) {
-                self.rows.fail(reason.clone());
+                if !self.pin.as_ref().is_some_and(|pin| pin.has_given_way()) {
+                    self.rows.fail(reason.clone());
+                }
                 return Err(io::Error::other(reason));
             }
             self.chunk = Cursor::new(chunk);

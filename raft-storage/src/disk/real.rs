@@ -80,6 +80,13 @@ impl Disk for RealDisk {
         fs::remove_dir(dir)
     }
 
+    #[cfg(target_os = "linux")]
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        // Some file systems report no size at all.
+        let space = rustix::fs::statvfs(path).ok().filter(|space| space.f_blocks > 0)?;
+        Some(space.f_bavail.saturating_mul(space.f_frsize))
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         os::sync_dir(dir)
     }

@@ -110,6 +110,10 @@ impl Disk for WitnessedDisk {
         self.disk.remove_dir(dir)
     }
 
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        self.disk.free_bytes(path)
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.disk.sync_dir(dir)
     }

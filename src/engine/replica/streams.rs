@@ -17,7 +17,7 @@ const AHEAD_BYTES: u64 = 1 << 20;
 
 impl<R: Send + 'static> Replica<R> {
     /// Begins a stream, or asks for a file if the peer takes none. The state is captured only once the
-    /// transfer has a place, because its database cannot reuse pages while the view exists.
+    /// transfer has a place, because its database must keep old versions from then on.
     pub(super) fn begin_stream(&mut self, peer: NodeId, term: Term) {
         let transfer = self.transfers.begin(peer, None);
         if !self.transport.takes_streams(peer) {

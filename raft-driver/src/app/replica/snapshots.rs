@@ -47,7 +47,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let image = self.image(format, self.host.as_ref())?;
         let Some(rows) = &self.app.rows else { return Ok(image) };
         rows.check()?;
-        stream::snapshot(image, rows).map_err(CodecError)
+        Ok(stream::snapshot(image, rows))
     }
 
     /// Returns a snapshot without the rows.

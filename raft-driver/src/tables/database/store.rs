@@ -13,12 +13,18 @@ pub(crate) const ALL_KEYS: Range<&[u8]> = (&[] as &[u8])..&[0xff];
 /// final, and its message names the file.
 #[allow(missing_docs)]
 pub trait Store: Send + Sync {
-    /// Returns the rows after the last change. Later changes do not affect the result.
+    /// Returns the rows after the last change. Later changes do not affect the result. Drop it soon,
+    /// because the store reuses no space that is freed while it exists.
     fn view(&self) -> Result<Arc<dyn StoreView>, String>;
 
     /// Fails if the store can take no more changes, as far as that is known without one.
     fn check(&self) -> Result<(), String> {
         self.view().map(drop)
+    }
+
+    /// Returns the free space of the disk in bytes, if it is known.
+    fn free_bytes(&self) -> Option<u64> {
+        None
     }
 
     fn write(&self, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), String>;
