@@ -23,8 +23,9 @@ trait Log: Send + Sync {
     /// Adds a job. Returns true if no other one waits.
     fn push(&self, job: Job) -> bool;
 
-    /// Makes all waiting jobs durable with one sync, and reports the result.
-    fn flush(&self);
+    /// Makes all waiting jobs durable with one sync. Returns the function that reports the result, which
+    /// a simulation calls after the time of the sync.
+    fn flush(&self) -> Box<dyn FnOnce() + Send>;
 
     fn close(&self);
 }
@@ -70,9 +71,9 @@ impl Writes {
 
     pub(crate) fn send(&self, job: Job) {
         if self.log.push(job) {
-            let Some(thread) = &self.thread else { return self.log.flush() };
+            let Some(thread) = &self.thread else { return self.log.flush()() };
             let log = Arc::clone(&self.log);
-            thread.run(move || log.flush());
+            thread.run_and_report(move || log.flush());
         }
     }
 
@@ -97,18 +98,18 @@ impl Drop for Writes {
     }
 }
 
-impl<S: LogStore, A: Send> Log for Writer<S, A> {
+impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
     fn push(&self, job: Job) -> bool {
         let mut jobs = lock(&self.jobs);
         jobs.push(job);
         jobs.len() == 1
     }
 
-    fn flush(&self) {
+    fn flush(&self) -> Box<dyn FnOnce() + Send> {
         let jobs = mem::take(&mut *lock(&self.jobs));
         // Taken, so that a log that fails or panics is not closed as if it were intact.
         let mut place = lock(&self.store);
-        let Some(mut store) = place.take() else { return };
+        let Some(mut store) = place.take() else { return Box::new(|| ()) };
         let (mut writes, mut groups, mut knowledge, mut tell_groups) = (vec![], vec![], None, None);
         let mut presence = Ok(());
         for job in jobs {
@@ -133,13 +134,16 @@ impl<S: LogStore, A: Send> Log for Writer<S, A> {
         let remember = |()| knowledge.map_or(Ok(()), |it| store.remember(&it));
         if let Err(error) = persisted.and_then(remember) {
             self.root.send(Completion::StorageFailed(error.to_string()));
-            return;
+            return Box::new(|| ());
         }
         *place = Some(store);
-        if let Some(newest) = writes.last() {
-            self.root.send(Completion::Persisted(newest.ticket));
-        }
-        tell_groups.into_iter().for_each(|tell| tell());
+        let root = Arc::clone(&self.root);
+        Box::new(move || {
+            if let Some(newest) = writes.last() {
+                root.send(Completion::Persisted(newest.ticket));
+            }
+            tell_groups.into_iter().for_each(|tell| tell());
+        })
     }
 
     fn close(&self) {
