@@ -96,6 +96,12 @@ impl Knowledge {
         Some(Self { is_restored, repair_target, committed, contradiction, leaderships })
     }
 
+    /// Returns whether the two differ, and only in the leaders of past terms, as after an election.
+    #[doc(hidden)]
+    pub fn differs_only_in_leaderships(&self, other: &Self) -> bool {
+        self != other && Self { leaderships: other.leaderships.clone(), ..self.clone() } == *other
+    }
+
     /// Returns the oldest term for which `theirs` names another leader.
     pub(crate) fn disputed_term(&self, theirs: &[Leadership]) -> Option<Term> {
         let is_disputed = |own: &&Leadership| {

@@ -28,6 +28,10 @@
 //! The copies are written one after another, each synced before the next, so a power cut damages at
 //! most one. The valid copy with the highest generation is used.
 //!
+//! Each election adds a leadership to the knowledge while callers wait. That change goes to one copy
+//! only, the second and the third in turn, so no write begins with the only newest copy. The next other
+//! change brings all copies up to date.
+//!
 //! The *sync mark* names a batch up to which the log is known to be durable, and the newest
 //! segment. It is updated when a segment is added, when old segments are removed, and when the log
 //! is opened or closed. In between it is a lower bound.
@@ -181,9 +185,9 @@ impl Copies {
 
     /// Describes each missing, damaged or outdated copy.
     pub(crate) fn faults(&self) -> Vec<String> {
-        let newest = self.newest().map(|meta| meta.generation);
+        let newest = self.newest();
         let fault = |(copy, name): (&Copy, &str)| match copy {
-            Copy::Valid(meta) if Some(meta.generation) == newest => None,
+            Copy::Valid(meta) if newest.is_some_and(|newest| meta.is_as_new_as(newest)) => None,
             Copy::Valid(_) => Some(format!("{name} is older than another copy")),
             Copy::Newer(_) | Copy::Damaged => Some(format!("{name} is damaged")),
             Copy::Missing => Some(format!("{name} is missing")),
@@ -207,10 +211,30 @@ impl Meta {
         self.records == Records::Groups
     }
 
+    /// Returns whether the leaderships in the knowledge are the only difference in content.
+    pub(crate) fn differs_only_in_leaderships(&self, other: &Self) -> bool {
+        let knowledge = other.knowledge.clone();
+        self.knowledge.differs_only_in_leaderships(&knowledge)
+            && Self { generation: other.generation, knowledge, ..self.clone() } == *other
+    }
+
+    fn is_as_new_as(&self, newest: &Self) -> bool {
+        self.generation == newest.generation || self.differs_only_in_leaderships(newest)
+    }
+
     /// Writes and syncs every copy.
     pub(crate) fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+        self.write_copies(disk, dir, &NAMES)
+    }
+
+    /// Writes and syncs one copy, after a change of the leaderships alone.
+    pub(crate) fn write_leaderships(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+        self.write_copies(disk, dir, &[NAMES[1 + (self.generation % 2) as usize]])
+    }
+
+    fn write_copies(&self, disk: &dyn Disk, dir: &Path, names: &[&str]) -> Result<(), DiskError> {
         let (bytes, mut made) = (self.encode(), false);
-        for name in NAMES {
+        for name in names {
             let path = &dir.join(name);
             let error = |verb| move |error| DiskError::new(verb, path, 0, error);
             let file = match disk.open(path, Access::ReadWrite) {

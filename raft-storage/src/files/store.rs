@@ -38,6 +38,8 @@ pub(crate) struct Store {
     /// The size of the next segment in bytes.
     pub(crate) next_bytes: u64,
     pub(crate) meta: Meta,
+    /// The newest copy of the meta file on the disk.
+    written_meta: Meta,
     pub(crate) segment: Arc<Segment>,
     /// The first sector of the next batch.
     pub(crate) end: u64,
@@ -62,6 +64,7 @@ impl Store {
             dir: dir.to_owned(),
             segment_bytes: options.segment_bytes,
             next_bytes: options.segment_bytes,
+            written_meta: meta.clone(),
             meta,
             segment,
             end,
@@ -81,6 +84,10 @@ impl Store {
     pub(crate) fn write_meta(&mut self) -> Result<(), DiskError> {
         self.check_presence()?; // The path may lead to the files of another log by now.
         self.meta.generation += 1;
+        let before = std::mem::replace(&mut self.written_meta, self.meta.clone());
+        if self.meta.differs_only_in_leaderships(&before) {
+            return self.meta.write_leaderships(&*self.disk, &self.dir);
+        }
         self.meta.write(&*self.disk, &self.dir)
     }
 

@@ -1,6 +1,6 @@
 //! The copies of the meta file, which are written one after another. The newest valid copy counts.
 
-use kontiki_core::{Index, LogStore};
+use kontiki_core::{Index, Knowledge, LogStore};
 use kontiki_storage::{Disk, inspect_on};
 use kontiki_testkit::disk::{Image, SimDisk};
 
@@ -35,6 +35,32 @@ fn assert_generations_are_ordered(disk: &SimDisk) {
         newest = first;
     }
     assert!(newest > 1, "the copies were written again");
+}
+
+/// Returns the knowledge of one leadership.
+fn leadership(term: u64) -> Knowledge {
+    let numbers = [0, 0, 0, 0, 0, 0, 0, 0, 1, term, 7];
+    Knowledge::decode(numbers.map(u64::to_le_bytes).as_flattened()).expect("well formed")
+}
+
+#[test]
+fn a_leadership_is_written_to_one_copy_and_never_over_the_only_newest() {
+    let disk = SimDisk::new();
+    drop(create(&disk));
+    let mut wal = try_open(&disk).expect("opens").0;
+    let mut previous = 0;
+    for term in 1..=3 {
+        let before = copies(&disk.image());
+        wal.remember(&leadership(term)).expect("a healthy disk");
+        let after = copies(&disk.image());
+        let changed: Vec<_> = (0..3).filter(|at| before[*at] != after[*at]).collect();
+        assert!(matches!(changed[..], [at] if at != 0 && at != previous), "{changed:?}");
+        previous = changed[0];
+
+        let (wal, recovered) =
+            try_open(&SimDisk::from_image(disk.image()).power_cut(term)).expect("opens");
+        assert_eq!((wal.knowledge(), recovered.repairs), (leadership(term), vec![]));
+    }
 }
 
 #[test]
