@@ -67,8 +67,8 @@ impl Follower {
         let Some(change) = change else {
             let hint = node.log.latest_agreement(previous.index, previous.term);
             let repairing = node.repair_target.is_some();
-            let reject = AppendReply::Reject { previous: previous.index, hint, repairing };
-            return node.send(leader, Message::AppendReply(reject));
+            let reject = Promise::Reject { previous: previous.index, hint, repairing };
+            return node.send_in_order(leader, reject);
         };
         node.change(change);
         // The follower commits only entries that this message proves to match (Raft §5.3).

@@ -3,6 +3,10 @@
 //! **Durable before sent.** Votes, vote requests and append acknowledgements must not be lost in a
 //! crash after they were sent (Raft, figure 2). They wait in the outbox until the writes that they
 //! depend on are durable, and so does a candidate's vote for itself.
+//!
+//! **Appends are answered in their order.** A rejection waits behind earlier acknowledgements. The
+//! leader ignores old rejections until its probe is accepted. If an older acknowledgement arrived among
+//! them, it would end the probe, and the next old rejection would make the leader send everything again.
 
 use super::Node;
 use crate::event::emit;
@@ -17,6 +21,8 @@ pub(crate) enum Promise {
     Vote,
     /// This node's log matches the leader's up to `matched`.
     Accept { matched: Index },
+    /// The logs differ at `previous`. This needs no write, and only keeps its place among the replies.
+    Reject { previous: Index, hint: LogPosition, repairing: bool },
 }
 
 /// A promise in the outbox.
@@ -36,6 +42,9 @@ impl Promise {
             Self::VoteRequest { last, transfer } => Message::Vote { last, transfer },
             Self::Vote => Message::VoteReply { granted: true },
             Self::Accept { matched } => Message::AppendReply(AppendReply::Accept { matched }),
+            Self::Reject { previous, hint, repairing } => {
+                Message::AppendReply(AppendReply::Reject { previous, hint, repairing })
+            }
         }
     }
 }
@@ -59,6 +68,15 @@ impl Node {
         let deferred = Deferred { needs: NEVER, to, term: self.term, promise };
         self.outbox.push_back(deferred);
         self.deferred_in_event += 1;
+    }
+
+    /// Sends a reply that needs no write, after those that wait for one.
+    pub(crate) fn send_in_order(&mut self, to: NodeId, reply: Promise) {
+        if self.outbox.is_empty() {
+            self.send(to, reply.message());
+        } else {
+            self.send_when_durable(to, reply);
+        }
     }
 
     /// Makes the promises of the current event wait for the newest write.
