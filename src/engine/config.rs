@@ -13,7 +13,7 @@ pub struct Config {
     /// The settings of the core.
     pub raft: kontiki_core::Config,
     /// The longest time that a call may take. A call waits for a leader until one election timeout
-    /// before its end. Default 7 s.
+    /// before its end. Default: seven of the election timeouts given to [`new`](Self::new), and at least 7 s.
     pub call_timeout: Duration,
     /// The maximum size of the commands that are pending on this node, from the call to the answer.
     /// Further callers wait. Default 64 MiB.
@@ -40,14 +40,18 @@ impl Config {
     /// Returns the default settings of the engine with these settings of the core.
     pub fn new(raft: kontiki_core::Config) -> Self {
         Self {
+            call_timeout: Self::default_call_timeout(raft.election_timeout),
             raft,
-            call_timeout: Duration::from_secs(7),
             proposing_bytes_max: 64 << 20,
             snapshot_entries: 100_000,
             snapshot_bytes: 64 << 20,
             trace: None,
             callers: Callers::default(),
         }
+    }
+
+    pub(crate) fn default_call_timeout(election_timeout: Duration) -> Duration {
+        election_timeout.max(Duration::from_secs(1)).saturating_mul(7)
     }
 
     pub(crate) fn validate(&self) -> Result<(), StartError> {

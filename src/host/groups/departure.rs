@@ -10,6 +10,7 @@
 //!    because a firewall or a proxy may refuse it.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Weak;
 
 use futures_util::StreamExt;
@@ -66,28 +67,17 @@ async fn check(
         return Ok(()); // The core refuses the request.
     }
     let given = cluster.given_id(host.get()).id;
-    let ask = |asked| {
-        let patience = cluster.election_timeout * (LEAVING_TIMEOUTS + 1);
-        timeout(patience, async move {
-            loop {
-                match cluster.ask(asked, Question::ReplicasOn(host)).await {
-                    Ok(reply) => return (asked, reply),
-                    Err(_) => cluster.pause().await,
-                }
-            }
-        })
-    };
     let mut replies: FuturesUnordered<_> =
-        root.members().iter().map(|member| ask(member.id)).collect();
+        root.members().iter().map(|member| ask_about(cluster, member.id, host)).collect();
     let mut without_answer = BTreeSet::new();
     while let Some(reply) = replies.next().await {
         match reply {
-            Ok((_, Reply::Replicas(None))) => return Ok(()),
-            Ok((_, Reply::Replicas(Some((replicas, first))))) => {
+            Some((_, Reply::Replicas(None))) => return Ok(()),
+            Some((_, Reply::Replicas(Some((replicas, first))))) => {
                 return Err(ChangeMembershipError::HostInUse { host: given, replicas, first });
             }
-            Ok((asked, _)) => _ = without_answer.insert(asked),
-            Err(_) => {}
+            Some((asked, _)) => _ = without_answer.insert(asked),
+            None => {}
         }
     }
     if !root.has_quorum(|id| without_answer.contains(&id)) {
@@ -100,6 +90,25 @@ async fn check(
     match lost::first_lacking(cluster, &Vec::from_iter(without_answer)).await {
         Some(group) => Err(ChangeMembershipError::HostSilent { host: given, group }),
         None => Ok(()),
+    }
+}
+
+/// Asks a host for the replicas on `leaving`. Only a host that has connected gets the time for its own
+/// answer, so that dead hosts do not use up a call timeout of three election timeouts.
+async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<(NodeId, Reply)> {
+    let mut asking = pin!(async {
+        loop {
+            match cluster.ask(asked, Question::ReplicasOn(leaving)).await {
+                Ok(reply) => return (asked, reply),
+                Err(_) => cluster.pause().await,
+            }
+        }
+    });
+    match timeout(cluster.election_timeout * LEAVING_TIMEOUTS, &mut asking).await {
+        Err(_) if cluster.is_reachable(asked) => {
+            timeout(cluster.election_timeout, asking).await.ok()
+        }
+        reply => reply.ok(),
     }
 }
 

@@ -52,7 +52,7 @@ pub struct Caller {
 pub struct CallerBuilder {
     addresses: Vec<String>,
     tls: Result<Option<PeerTls>, String>,
-    call_timeout: Duration,
+    call_timeout: Option<Duration>,
     election_timeout: Duration,
 }
 
@@ -91,7 +91,7 @@ impl Caller {
         CallerBuilder {
             addresses: addresses.into_iter().map(Into::into).collect(),
             tls: Ok(None),
-            call_timeout: Duration::from_secs(7),
+            call_timeout: None,
             election_timeout: Duration::from_secs(1),
         }
     }
@@ -143,9 +143,10 @@ impl CallerBuilder {
         self
     }
 
-    /// Sets the longest time that connecting or a call may take. 7 s by default.
+    /// Sets the longest time that connecting or a call may take. By default seven
+    /// [election timeouts](Self::election_timeout), and at least 7 s.
     pub fn call_timeout(mut self, timeout: Duration) -> Self {
-        self.call_timeout = timeout;
+        self.call_timeout = Some(timeout);
         self
     }
 
@@ -165,6 +166,8 @@ impl CallerBuilder {
     /// Outside of a tokio runtime.
     pub async fn connect(self) -> Result<Caller, ConnectError> {
         let Self { addresses, tls, call_timeout, election_timeout } = self;
+        let call_timeout = call_timeout
+            .unwrap_or(crate::engine::config::Config::default_call_timeout(election_timeout));
         if addresses.is_empty() || call_timeout.is_zero() || election_timeout.is_zero() {
             return Err(ConnectError::Settings("give an address, and timeouts above zero".into()));
         }
