@@ -264,7 +264,7 @@ impl Builder {
 
     /// Sets the longest time that a command, a linearizable read or a membership change may take. A
     /// call waits for a leader until one election timeout before its end, so make this at least three
-    /// election timeouts. 7 s by default, whatever the election timeout is.
+    /// election timeouts. By default seven election timeouts, and at least 7 s.
     #[must_use]
     pub fn call_timeout(mut self, timeout: Duration) -> Self {
         self.config.call_timeout = Some(timeout);
@@ -331,8 +331,8 @@ impl Builder {
         self
     }
 
-    /// Sets how long a write to the log may take before the disk counts as stalled. A leader
-    /// then transfers its leadership. 3 s by default.
+    /// Sets how long a write to the log may take before the disk counts as stalled. The node then
+    /// warns, and a leader transfers its leadership if another voter's disk is much faster. 3 s by default.
     #[must_use]
     pub fn disk_stall_timeout(mut self, timeout: Duration) -> Self {
         self.config.disk_stall_timeout = Some(timeout);

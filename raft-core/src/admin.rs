@@ -45,8 +45,8 @@ impl Node {
         operation: AdminRequest,
     ) {
         // One election timeout for each of the two phases of a change, and as much again to notice
-        // that the leader has failed.
-        let unknown_at = self.now.0 + self.config.election_timeout * 4;
+        // that the leader has failed. Slow disks get longer.
+        let unknown_at = self.now.0 + self.patience() * 4;
         self.proposals.on_forwarded(Requests::one(request), unknown_at);
         let request = Requests::one(request).shifted(self.forwarded_id_offset()).first;
         let session = self.session.0;

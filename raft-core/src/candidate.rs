@@ -7,6 +7,8 @@
 //!       └─ leader found, or ┘    └──── timeout ─────┘
 //!          newer term
 //! ```
+//!
+//! A candidate that times out stays in its term, so the votes of slow voters still elect it.
 
 use alloc::collections::BTreeSet;
 
@@ -39,17 +41,19 @@ pub(crate) struct PreCandidate {
     pub(crate) retry_at: Untracked<Instant>,
     votes: Votes,
     pub(crate) has_withdrawn: bool,
+    /// The election of the current term, if this node was a candidate in it.
+    pub(crate) candidacy: Option<Candidate>,
 }
 
 impl PreCandidate {
-    pub(crate) fn new(node: &mut Node) -> Self {
+    pub(crate) fn new(node: &mut Node, candidacy: Option<Candidate>) -> Self {
         let mut votes = Votes::default();
         votes.record_vote(node.id(), true);
         let last = node.log.last();
         for peer in node.other_voters() {
             node.send(peer, Message::PreVote { last });
         }
-        Self { retry_at: Untracked(node.next_election()), votes, has_withdrawn: false }
+        Self { retry_at: Untracked(node.next_election()), votes, has_withdrawn: false, candidacy }
     }
 
     /// Gives up this round in favour of another pre-candidate. The next one starts at `retry_at`.

@@ -53,7 +53,8 @@ pub struct Config {
     /// no snapshot covers are always kept. Default 512 MiB: ten seconds at 50 MB/s.
     pub log_retention_bytes: u64,
     /// The duration of a write after which the disk counts as stalled. A leader with a stalled disk
-    /// transfers its leadership, and a follower with one does not campaign. Default 3 s.
+    /// transfers its leadership if another voter's disk is much faster. A follower with one does not
+    /// campaign. Default 3 s.
     pub disk_stall_timeout: Duration,
     /// Serve reads under a lease (thesis §6.4.1). Safe only if the clocks of all voters are as
     /// accurate as [`Lease`] says. Set it to the same value on all voters. Default off.
@@ -171,6 +172,12 @@ impl Config {
             incarnation: None,
             check_invariants: cfg!(debug_assertions),
         }
+    }
+
+    /// Returns the duration of a write after which the disk counts as stuck, and no longer as slow:
+    /// ten [stall timeouts](Self::disk_stall_timeout), and at least 30 election timeouts.
+    pub fn disk_stuck_timeout(&self) -> Duration {
+        self.disk_stall_timeout.saturating_mul(10).max(self.election_timeout.saturating_mul(30))
     }
 
     /// Checks the settings.

@@ -1,6 +1,7 @@
 //! The leader: appends entries, replicates them, advances the commit index, and steps down when it
 //! has lost its quorum.
 
+mod disks;
 mod membership;
 mod quiet;
 mod replication;
@@ -64,8 +65,8 @@ pub(crate) struct Leader {
     times: Untracked<Vec<Instant>>,
 }
 
-/// The end of the log between one and two election timeouts ago. A peer that does not have this
-/// entry is far behind, or its disk hangs.
+/// The end of the log between one and two election timeouts ago, or earlier on slow disks. A peer
+/// that does not have this entry is far behind, or its disk hangs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct LagThreshold {
     index: Index,
@@ -132,8 +133,7 @@ impl Leader {
                 return false;
             }
         }
-        // With a stalled disk, this leader cannot commit through its own log.
-        if node.is_stalled() {
+        if self.should_give_way(node) {
             self.resign(node);
             return false;
         }
@@ -142,7 +142,7 @@ impl Leader {
         }
         if now >= self.heartbeat_at.0 {
             self.heartbeat_at = Untracked(now + node.config.heartbeat_interval);
-            self.lag_threshold.advance(node.log.last_index(), now, node.config.election_timeout);
+            self.lag_threshold.advance(node.log.last_index(), now, self.quorum_patience(node));
             self.expire_pending_joint(node);
             self.continue_change(node);
             self.transfer_to_preferred(node);
@@ -259,7 +259,7 @@ impl Leader {
                 self.advanced_at = node.now;
                 progress.on_accept(matched, &node.log, node.now.0);
                 if let Some(catch_up) = &mut progress.catch_up {
-                    let (last, timeout) = (node.log.last_index(), node.config.election_timeout);
+                    let (last, timeout) = (node.log.last_index(), node.patience());
                     catch_up.on_accept(matched, last, node.now.0, timeout);
                 }
                 send_appends(node, peer, progress);
@@ -353,6 +353,8 @@ impl Leader {
         (round, sent_at): (Round, Instant),
     ) {
         let Some(progress) = self.peers.get_mut(peer) else { return };
+        // `heard_at` would not show an absence during sleep.
+        progress.pace.on_heard(progress.lease_start.0, node.now.0, &node.config);
         progress.heard_at = node.now;
         if sent_at <= node.now.0 {
             progress.lease_start.0 = progress.lease_start.0.max(sent_at);

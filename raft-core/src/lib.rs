@@ -25,6 +25,7 @@
 //! | Pausing the heartbeats of idle groups | `raft/sleep.rs`, `leader/quiet.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
 //! | A state machine that lags behind the commit index | `backlog.rs` |
+//! | Slow and stalled disks | `pace.rs`, `node/ballot.rs`, `leader/disks.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
 // changes to them with `benches/pump.rs`.
@@ -50,6 +51,7 @@ mod log;
 mod membership;
 mod message;
 mod node;
+mod pace;
 mod pauses;
 mod peers;
 mod ports;

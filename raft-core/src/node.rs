@@ -3,6 +3,7 @@
 //! Everything that an event changes goes to storage in one atomic write at the end of the event
 //! ([`Node::end_event`]), so that term, vote and entries change together.
 
+mod ballot;
 mod history;
 mod lost;
 mod outbox;
@@ -16,6 +17,7 @@ use core::time::Duration;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg32;
 
+use self::ballot::Ballot;
 use self::outbox::Deferred;
 pub(crate) use self::outbox::Promise;
 use crate::admin::{AdminOutcome, Caller};
@@ -24,6 +26,7 @@ use crate::configurations::Configurations;
 use crate::event::emit;
 use crate::forwarded::Forwarded;
 use crate::log::{Log, LogChange};
+use crate::pace::{self, OwnPace};
 use crate::pauses::Pauses;
 use crate::proposals::Proposals;
 use crate::raft::Inquiry;
@@ -52,7 +55,9 @@ pub(crate) struct Node {
     pub(crate) membership: Arc<Membership>,
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
+    ballot: Untracked<Ballot>,
     pub(crate) log: Log,
+    pub(crate) pace: Untracked<OwnPace>,
     retention: Untracked<Retention>,
     /// The entries up to this index are not retained.
     pub(crate) released: Untracked<Index>,
@@ -157,7 +162,9 @@ impl Node {
             applying: saved.applied,
             applied: saved.applied,
             backlog: Untracked::default(),
+            ballot: Untracked::default(),
             log,
+            pace: Untracked::default(),
             retention: Untracked(retention),
             released: Untracked(Index::ZERO),
             snapshot: saved.snapshot.max(base),
@@ -216,8 +223,21 @@ impl Node {
 
     /// Returns whether a write has been in progress for longer than the stall timeout.
     pub(crate) fn is_stalled(&self) -> bool {
-        let since = self.log.writing_since();
-        since.is_some_and(|since| self.now.since(since) >= self.config.disk_stall_timeout)
+        self.writing_for() >= self.config.disk_stall_timeout
+    }
+
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.writing_for() >= self.config.disk_stuck_timeout()
+    }
+
+    /// Returns the age of the oldest write in progress, or zero.
+    pub(crate) fn writing_for(&self) -> Duration {
+        self.log.writing_since().map_or(Duration::ZERO, |since| self.now.since(since))
+    }
+
+    /// Returns the time for a step that needs disks like this node's: at least an election timeout.
+    pub(crate) fn patience(&self) -> Duration {
+        pace::patience(self.pace.usual(&self.config), &self.config)
     }
 
     /// Returns whether committed entries wait long for the state machine.
@@ -230,6 +250,7 @@ impl Node {
         // A majority has voted in this term, so this node may send messages of it.
         self.term_ticket = Ticket::ZERO;
         self.early_elections.0 = 0;
+        self.close_ballot();
         if let Some(until) = &mut self.lease_granted_until {
             until.0 = self.now.0 + self.config.election_timeout; // The leader may rely on it.
         }
@@ -342,6 +363,7 @@ impl Node {
     pub(crate) fn begin_term(&mut self) {
         self.advance_term(self.term.next());
         self.vote = Some(self.id());
+        self.open_ballot();
         self.term_ticket = self.newest_ticket.next(); // The write at the end of this event.
     }
 
@@ -370,7 +392,11 @@ impl Node {
     /// candidate's vote for itself became durable.
     pub(crate) fn on_persisted(&mut self, ticket: Ticket) -> bool {
         assert!(ticket <= self.newest_ticket, "only requested writes can complete");
+        if let Some(since) = self.log.writing_since().filter(|_| ticket > self.durable_ticket) {
+            self.pace.on_durable(since, self.now.0);
+        }
         self.durable_ticket = self.durable_ticket.max(ticket);
+        self.advance_ballot();
         self.log.on_persisted(ticket);
         self.log.evict(self.config.recent_bytes_max);
         // The log is repaired once it reaches its former end again, or has entries of a later term:

@@ -14,6 +14,7 @@ use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use crate::log::Log;
+use crate::pace::PeerPace;
 use crate::untracked::Untracked;
 use crate::{Index, Instant, Round};
 
@@ -42,6 +43,7 @@ pub(crate) struct Progress {
     pub(crate) lease_start: Untracked<Instant>,
     /// The time until which the peer declines the leadership, because its state machine is behind.
     pub(crate) declines_until: Untracked<Instant>,
+    pub(crate) pace: Untracked<PeerPace>,
     /// The catch-up rounds of a learner; `None` for a voter.
     pub(crate) catch_up: Option<CatchUp>,
     /// The catch-up rounds after a snapshot was sent.
@@ -175,6 +177,7 @@ impl Progress {
             heard_at: Untracked(now),
             lease_start: Untracked(Instant(0)),
             declines_until: Untracked(Instant(0)),
+            pace: Untracked::default(),
             catch_up: None,
             rejoin: None,
             untrack_at: None,
@@ -185,6 +188,7 @@ impl Progress {
     /// Handles an acknowledgement: the peer's log matches up to `matched`.
     pub(crate) fn on_accept(&mut self, matched: Index, log: &Log, now: Instant) {
         let (base, last) = (log.base().index, log.last_index());
+        self.pace.on_accept(matched, now);
         if matched > self.matched {
             (self.matched, self.has_advanced) = (matched, true);
         }
@@ -247,6 +251,7 @@ impl Progress {
     /// Handles a rejected append: probes at `agreed`, the last position at which the logs may
     /// agree.
     pub(crate) fn on_reject(&mut self, agreed: Index) {
+        self.pace.on_lost();
         self.next = agreed.max(self.matched).next();
         self.state = ProgressState::Probe { waiting: false };
     }

@@ -329,7 +329,10 @@ impl Raft {
             Role::Follower(_) if !self.node.may_campaign() => self.become_follower(None),
             Role::PreCandidate(role) if now < role.retry_at.0 => {}
             Role::Candidate(role) if now < role.retry_at.0 => {}
-            Role::PreCandidate(_) | Role::Candidate(_) if !self.node.may_campaign() => {
+            // A candidate waits for its vote, however long the disk takes.
+            Role::PreCandidate(_) | Role::Candidate(_)
+                if !self.node.may_campaign() && !self.node.is_ballot_open() =>
+            {
                 self.become_follower(None);
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => self.campaign(),

@@ -113,6 +113,11 @@ impl Raft {
         self.node.is_stalled()
     }
 
+    /// Returns whether a write has taken longer than [`disk_stuck_timeout`](crate::Config::disk_stuck_timeout).
+    pub fn is_stuck(&self) -> bool {
+        self.node.is_stuck()
+    }
+
     /// Returns the last index that this node knows to be committed.
     pub fn commit_index(&self) -> Index {
         self.node.commit

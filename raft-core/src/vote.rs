@@ -17,6 +17,9 @@ impl Node {
             self.send(candidate, Message::VoteReply { granted: false });
             return Verdict::Refused;
         }
+        if self.vote != Some(candidate) {
+            self.open_ballot();
+        }
         self.vote = Some(candidate);
         self.send_when_durable(candidate, Promise::Vote);
         Verdict::Granted
@@ -36,7 +39,7 @@ impl Node {
         hears_leader: bool,
     ) -> Verdict {
         // With a stalled disk, this node could not make a vote durable.
-        let may_vote = !hears_leader && !self.is_stalled();
+        let may_vote = !hears_leader && !self.is_stalled() && !self.is_ballot_open();
         let granted = may_vote && asked >= self.term && self.is_up_to_date(last);
         self.send(candidate, Message::PreVoteReply { asked, granted });
         if granted { Verdict::Granted } else { Verdict::Refused }

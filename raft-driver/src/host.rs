@@ -375,18 +375,20 @@ impl Host {
         }
     }
 
-    /// Sets whether a write of the root is [stalled](kontiki_core::Raft::is_stalled).
+    /// Sets whether a write of the root has stalled for so long that the disk is
+    /// [stuck](kontiki_core::Raft::is_stuck).
     pub fn set_root_stalled(&mut self, is_stalled: bool) {
         self.is_root_stalled = is_stalled;
     }
 
     /// Returns the messages for other hosts. They may be lost.
     ///
-    /// A host whose log is stalled falls silent, so that all of its groups choose other leaders,
-    /// even those that have not tried to write.
+    /// A host whose log is [stuck](Config::disk_stuck_timeout) falls silent, so that all of its groups
+    /// choose other leaders, even those that have not tried to write. Until then it may only be slow,
+    /// and its groups may need it, so each leader decides for itself whether to resign.
     pub fn take_sends(&mut self, now: Instant) -> Vec<HostMessage> {
         self.slack.on_sent(mem::take(&mut self.turns));
-        let is_overdue = |it: &Unsynced| now.since(it.since) >= self.config.disk_stall_timeout;
+        let is_overdue = |it: &Unsynced| now.since(it.since) >= self.config.disk_stuck_timeout();
         if self.is_root_stalled || self.unsynced.front().is_some_and(is_overdue) {
             self.sends.retain(|message| {
                 matches!(message, HostMessage::Raft { envelope, .. } if envelope.message == Message::TimeoutNow)

@@ -22,6 +22,7 @@ mod release;
 mod restarts;
 mod restored;
 mod silence;
+mod slow_disks;
 mod slow_links;
 mod values;
 mod versions;

@@ -151,7 +151,6 @@ story! { without_pre_vote_an_unreachable_candidate_does_not_depose_the_leader, r
     propose N3 x
     run 1s
     > N3: x committed at 2
-    > N1 is candidate t8
     status N2 N3
     > N2 follower t1 of N3, commit 2, last 2:t1
     > N3 leader t1, commit 2, last 2:t1

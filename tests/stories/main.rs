@@ -26,6 +26,7 @@ mod removed;
 mod repair;
 mod requests;
 mod restored;
+mod slow_disks;
 mod snapshots;
 mod stall;
 mod startup;

@@ -65,17 +65,20 @@ story! { without_pre_vote_a_reconnected_node_forces_one_election, r#"
     heal
     run 5s
     > N1 is follower t8
-    > N3 is candidate t9
-    > N3 is leader t9
+    > N2 is candidate t2
+    > N2 is follower t8
+    > N1 is candidate t9
+    > N3 is follower t9
+    > N1 is leader t9
     status
-    > N1 follower t9 of N3, commit 2, last 2:t9
-    > N2 follower t9 of N3, commit 2, last 2:t9
-    > N3 leader t9, commit 2, last 2:t9
+    > N1 leader t9, commit 2, last 2:t9
+    > N2 follower t9 of N1, commit 2, last 2:t9
+    > N3 follower t9 of N1, commit 2, last 2:t9
     run 20s
     status
-    > N1 follower t9 of N3, commit 2, last 2:t9
-    > N2 follower t9 of N3, commit 2, last 2:t9
-    > N3 leader t9, commit 2, last 2:t9
+    > N1 leader t9, commit 2, last 2:t9
+    > N2 follower t9 of N1, commit 2, last 2:t9
+    > N3 follower t9 of N1, commit 2, last 2:t9
 "# }
 
 story! { groups_with_different_terms_and_logs_elect_a_leader, r#"

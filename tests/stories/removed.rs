@@ -153,17 +153,6 @@ story! { without_pre_vote_a_removed_node_does_not_disrupt_the_group, r#"
     > N3 is candidate t8
     > N3 is candidate t9
     > N3 is candidate t10
-    > N3 is candidate t11
-    > N3 is candidate t12
-    > N3 is candidate t13
-    > N3 is candidate t14
-    > N3 is candidate t15
-    > N3 is candidate t16
-    > N3 is candidate t17
-    > N3 is candidate t18
-    > N3 is candidate t19
-    > N3 is candidate t20
-    > N3 is candidate t21
     status N1 N2
     > N1 leader t1, commit 4, last 4:t1
     > N2 follower t1 of N1, commit 4, last 4:t1

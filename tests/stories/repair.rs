@@ -94,11 +94,8 @@ story! { a_corrupt_node_does_not_become_leader, r#"
     > N3 is candidate t6
     > N3 is candidate t7
     > N3 is candidate t8
-    > N3 is candidate t9
-    > N3 is candidate t10
-    > N3 is candidate t11
     status N2
-    > N2 follower t11, commit 4, last 4:t1, recovering up to 5:t1
+    > N2 follower t8, commit 4, last 4:t1, recovering up to 5:t1
     log N3
     > N3 t1
 "# }

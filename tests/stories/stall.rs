@@ -90,18 +90,15 @@ story! { a_single_voter_with_a_stalled_disk_waits, r#"
     stall-disk N1
     propose N1 x
     run 4s
-    > N1 is follower t1
     status
-    > N1 follower t1, commit 1, last 2:t1
+    > N1 leader t1, commit 1, last 2:t1
     propose N1 y
-    > N1: y refused: no leader
     resume-disk N1
+    > N1: x committed at 2
+    > N1: y committed at 3
     run 3s
-    > N1: x unknown
-    > N1 is candidate t2
-    > N1 is leader t2
     status
-    > N1 leader t2, commit 3, last 3:t2
+    > N1 leader t1, commit 3, last 3:t1
 "# }
 
 story! { a_leader_with_a_failed_disk_transfers_leadership_before_it_stops, r#"
@@ -123,22 +120,20 @@ story! { a_leader_with_a_failed_disk_transfers_leadership_before_it_stops, r#"
     > N3 leader t2, commit 2, last 2:t2
 "# }
 
-story! { a_candidate_with_a_stalled_disk_gives_up, r#"
+story! { a_candidate_with_a_stalled_disk_starts_no_further_term, r#"
     nodes 3 pre_vote=off
     stall-disk N1
     campaign N1
     > N1 is candidate t1
     run 2900ms
-    > N1 is candidate t2
     > N2 is candidate t1
     > N2 is leader t1
-    > N1 is candidate t3
+    > N1 is follower t1 of N2
     crash N2
     crash N3
     run 5s
-    > N1 is follower t3
     status N1
-    > N1 follower t3, commit 0, last 0:t0
+    > N1 follower t1, commit 1, last 1:t1
 "# }
 
 story! { a_node_with_a_stalled_disk_ignores_a_leadership_transfer, r#"
@@ -163,12 +158,10 @@ story! { a_transfer_target_sends_nothing_in_its_new_term_while_its_disk_is_stall
     run 10s
     > N2 is candidate t2
     > N1: t refused: N2 did not take over
-    > N2 is pre-candidate t2
-    > N2 is follower t2
     # N1 has received no message of term 2 and stays the leader.
     status
     > N1 leader t1, commit 1, last 1:t1
-    > N2 follower t2, commit 1, last 1:t1
+    > N2 candidate t2, commit 1, last 1:t1
     > N3 follower t1 of N1, commit 1, last 1:t1
     propose N1 x
     run 200ms

@@ -160,7 +160,8 @@ impl Leader {
     fn works(&self, node: &Node, id: NodeId) -> bool {
         let lag_threshold = self.lag_threshold.index;
         if id == node.id() {
-            return node.log.durable() >= lag_threshold && !node.is_stalled();
+            let allowed = node.config.disk_stall_timeout.max(node.patience());
+            return node.log.durable() >= lag_threshold && node.writing_for() < allowed;
         }
         let (now, timeout) = (node.now.0, node.config.election_timeout);
         self.peers.get(id).is_some_and(|progress| progress.works(now, timeout, lag_threshold))
@@ -169,7 +170,7 @@ impl Leader {
     /// Appends the probe entry that the voters in `after` must hold before the joint phase begins.
     fn probe_voters(&mut self, node: &mut Node, after: Membership, caller: Option<Caller>) {
         let probe = node.log.last_index().next();
-        let until = Untracked(node.now.0 + node.config.election_timeout);
+        let until = Untracked(node.now.0 + self.longest_patience(node));
         self.pending_joint = Some(PendingJoint { after, caller, probe, until });
         self.append(node, Entry { index: probe, term: node.term, payload: Payload::Empty }.into());
         self.replicate(node);

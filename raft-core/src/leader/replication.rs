@@ -113,6 +113,9 @@ pub(super) fn send_append(
     let commit = node.commit;
     let append = Append { previous, entries, commit };
     let covered = append.last_covered();
+    if !append.entries.is_empty() {
+        progress.pace.on_sent(covered, node.now.0);
+    }
     match &mut progress.state {
         ProgressState::Probe { waiting } => *waiting = true,
         ProgressState::Replicate(window) if !append.entries.is_empty() => {

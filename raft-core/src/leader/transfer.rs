@@ -1,11 +1,12 @@
 //! Leadership transfer (thesis §3.10): the leader stops accepting proposals, brings the target's
 //! log up to date, and sends it TimeoutNow, so that it campaigns at once. If this takes longer than
-//! an election timeout, the leader resumes its work.
+//! an election timeout, or several writes on slow disks, the leader resumes its work.
 //!
 //! A follower whose state machine is [behind](crate::backlog) declines in advance, by sending
 //! TimeoutNow to its leader. It then gets the leadership only if there is no better voter.
 
 use super::Leader;
+use super::disks::patience_with;
 use crate::admin::{AdminOutcome, Caller};
 use crate::node::{Node, OpenTransfer};
 use crate::untracked::Untracked;
@@ -91,7 +92,8 @@ impl Leader {
         if let Some(pending) = self.pending_joint.take() {
             pending.refuse(node, Refusal::Transferring); // Nothing is appended during a transfer.
         }
-        let until = Untracked(node.now.0 + node.config.election_timeout);
+        let patience = self.quorum_patience(node).max(patience_with(node, &self.peers[to]));
+        let until = Untracked(node.now.0 + patience);
         self.transfer = Some(Transfer { to, caller, until, is_sent: false });
         self.try_send_timeout_now(node);
     }
@@ -177,6 +179,9 @@ impl Leader {
         else {
             return;
         };
+        if self.has_worse_disk(node, best) {
+            return;
+        }
         if !self.is_slower_than_others(node, best) && self.is_close(node, self.peers[best].matched)
         {
             self.preferred_transfer_at.0 =

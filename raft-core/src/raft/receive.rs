@@ -159,7 +159,7 @@ impl Raft {
             }
             Message::Vote { last, .. } => self.on_vote(from, last),
             Message::VoteReply { granted } => {
-                if let Role::Candidate(role) = &mut self.role {
+                if let Some(role) = self.role.candidacy() {
                     role.record_vote(from, granted);
                     if !granted {
                         self.campaign_early();

@@ -9,6 +9,17 @@ use crate::leader::Leader;
 use crate::node::Node;
 use crate::{Instant, NodeId};
 
+impl Role {
+    /// Returns the election that this node can still win in its term.
+    pub(super) fn candidacy(&mut self) -> Option<&mut Candidate> {
+        match self {
+            Self::Candidate(role) => Some(role),
+            Self::PreCandidate(role) => role.candidacy.as_mut(),
+            Self::Follower(_) | Self::Leader(_) => None,
+        }
+    }
+}
+
 impl Raft {
     /// Returns when this node starts an election if it hears from no leader. `None` for a leader.
     pub(super) fn next_campaign(&self) -> Option<Instant> {
@@ -27,6 +38,10 @@ impl Raft {
             return;
         }
         let Some(at) = self.node.early_election() else { return };
+        self.set_next_campaign(at);
+    }
+
+    fn set_next_campaign(&mut self, at: Instant) {
         match &mut self.role {
             Role::Follower(role) => role.election_at.0 = at,
             Role::PreCandidate(role) => role.retry_at.0 = at,
@@ -71,7 +86,9 @@ impl Raft {
     }
 
     pub(super) fn campaign(&mut self) {
-        if self.node.config.pre_vote {
+        if let Some(at) = self.node.postponed_campaign() {
+            self.set_next_campaign(at);
+        } else if self.node.config.pre_vote {
             self.become_pre_candidate();
         } else {
             self.become_candidate(CampaignReason::Timeout);
@@ -80,7 +97,8 @@ impl Raft {
 
     #[cold]
     pub(super) fn try_become_leader(&mut self) {
-        if matches!(&self.role, Role::Candidate(role) if role.wins(&self.node)) {
+        if self.role.candidacy().is_some_and(|role| role.wins(&self.node)) {
+            self.node.close_ballot();
             self.role = Role::Leader(Box::new(Leader::new(&mut self.node)));
         }
     }
@@ -93,7 +111,7 @@ impl Raft {
 
     pub(super) fn become_pre_candidate(&mut self) {
         self.leave_role();
-        let role = PreCandidate::new(&mut self.node);
+        let role = PreCandidate::new(&mut self.node, self.role.candidacy().cloned());
         let wins = role.wins(&self.node);
         self.role = Role::PreCandidate(role);
         if wins {

@@ -126,7 +126,7 @@ declare! {
         lease_margin: u64, "MS";
         /// Interval for saving the remaining time of client leases, in milliseconds
         lease_checkpoint_interval: u64, "MS" = 300000 => Duration, positive_millis;
-        /// Disk write time after which a leader steps down, in milliseconds
+        /// Disk write time after which a leader yields to a faster node, in milliseconds
         disk_stall_timeout: u64, "MS" = 3000;
         /// Reject membership changes that would leave no quorum of live voters
         strict_reconfig_check: bool, "BOOL" = true => bool, any;

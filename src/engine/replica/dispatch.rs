@@ -55,9 +55,12 @@ impl<R: Send + 'static> Replica<R> {
     pub(super) fn refresh_views(&mut self) {
         let views = &self.views;
         let mut status = lock(&views.status);
-        let Status { leadership, applied, .. } = *status;
+        let Status { leadership, applied, is_storage_stalled: was_stalled, .. } = *status;
         let members = (status.members.index, Arc::as_ptr(&status.members.membership));
         status.refresh(self.driver.raft(), &self.transfers);
+        if status.is_storage_stalled && !was_stalled {
+            self.facilities.warn_of_stall();
+        }
         // No later attempt would clear the failure of a snapshot that nothing needs any more.
         status
             .snapshot_failure

@@ -47,6 +47,7 @@ const FETCHING_MAX: usize = 4;
 /// much as dozens of commands, however small its group is.
 const CHECK_SPACING: Duration = Duration::from_millis(10);
 const CHECK_DELAY_MAX: Duration = Duration::from_secs(10);
+const STALL_WARNING_PAUSE: Duration = Duration::from_secs(30);
 
 /// The threads and budgets of replicas. The root has its own, and all other groups share one set.
 pub(crate) struct Facilities {
@@ -67,6 +68,8 @@ pub(crate) struct Facilities {
     fetching: Arc<Semaphore>,
     checks: Pacer,
     crowd: Crowd,
+    /// The earliest time of the next warning about a stalled disk.
+    stall_warning_at: Mutex<kontiki_core::Instant>,
 }
 
 /// The durable state of a replica, and its connections.
@@ -86,6 +89,19 @@ pub(crate) struct Seed<R> {
 pub(crate) type Created<R> = (Replica<R>, Link<R>, watch::Sender<Option<StopReason>>);
 
 impl Facilities {
+    /// Warns of a stalled write, once for all replicas that wait for the disk.
+    pub(super) fn warn_of_stall(&self) {
+        let now = self.clock.now();
+        let mut due = crate::sync::lock(&self.stall_warning_at);
+        if *due <= now {
+            *due = now + STALL_WARNING_PAUSE;
+            tracing::warn!(
+                disk_stall_timeout = ?self.config.raft.disk_stall_timeout,
+                "a write to the log is stalled; check the disk of the data directory"
+            );
+        }
+    }
+
     /// Starts the threads. They end when the facilities are dropped.
     pub(crate) fn start(
         config: Config,
@@ -108,6 +124,7 @@ impl Facilities {
             locking: Blocking::new(LOCKING_MAX),
             building: Blocking::new(BUILDING_MAX),
             slots,
+            stall_warning_at: Mutex::default(),
             room: permits(REQUESTS_MAX),
             budget: permits(config.proposing_bytes_max),
             fetching: permits(FETCHING_MAX),

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::CreateRefused;
 use kontiki_driver::protocol::{Format, Registered, Registration, Registry};
+use tokio::time::Instant;
 
 use super::health;
 use super::search::{self, Search, ask_all, departed, is_majority};
@@ -17,7 +18,7 @@ use crate::host::error::HostError;
 use crate::host::messages::{Presence, Question};
 use crate::host::replicas::{HostGroups, LocalHost};
 
-/// The time that a founder has to store a group, in election timeouts.
+/// The time that a founder has to store a group at the first attempt, in election timeouts.
 const STORING_TIMEOUTS: u32 = 3;
 
 /// The state of a group whose id is registered.
@@ -76,10 +77,11 @@ pub(in crate::host) async fn create(
     chosen_by: ChosenBy,
 ) -> Result<(), HostError> {
     let is_repeated = local.cluster.newest_record(group).await?.is_some();
+    let mut patience = local.cluster.election_timeout * STORING_TIMEOUTS;
     while let (Reserved::Pending, hosts) = reserve(local, group, founding, chosen_by).await? {
         let create = || Question::Create { group, founding: founding.encode() };
-        let patience = local.cluster.election_timeout * STORING_TIMEOUTS;
         let mut stored = departed(&local.cluster, founding);
+        let began = Instant::now();
         let answers = ask_all(&local.cluster, &hosts, patience, create).await;
         // A replica may have moved away just now. The next reservation finds out.
         if answers.iter().any(|(_, it)| matches!(it, Presence::Absent { was_removed: true, .. })) {
@@ -92,6 +94,7 @@ pub(in crate::host) async fn create(
         if is_majority(founding, stored) {
             break;
         }
+        patience = patience.max(2 * began.elapsed()); // The disks may be slow.
         local.cluster.pause().await;
     }
     if is_repeated { health::check(&local.cluster, group, founding).await } else { Ok(()) }

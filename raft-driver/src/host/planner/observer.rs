@@ -90,7 +90,7 @@ impl Observer {
     ) -> View {
         let heard: BTreeSet<_> =
             surveys.values().flat_map(|it| &it.live).copied().chain(root.leader).collect();
-        // A host whose disk has stalled still answers, but sends no pulses.
+        // A host whose disk is stuck still answers, but sends no pulses.
         surveys.retain(|id, _| heard.contains(id) && root.membership.member(*id).is_some());
         let members = || root.membership.members().iter().map(|it| it.id);
         root.failing = members().filter(|id| !surveys.contains_key(id)).collect();

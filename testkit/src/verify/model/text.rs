@@ -36,6 +36,8 @@ const IGNORED: &[&str] = &[
     "retry_at",
     "heartbeat_at",
     "preferred_transfer_at", // The members of the model have no priorities.
+    "ballot", // It only postpones a timer, or refuses a pre-vote that could as well be lost.
+    "pace",   // It only lengthens timeouts.
     "indexes",
     "times",
     "restored",

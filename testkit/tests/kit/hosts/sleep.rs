@@ -64,6 +64,8 @@ fn all_groups_leave_a_host_whose_disk_hangs() {
     hosts.stall_disk(1);
     hosts.begin(groups[0], 1, Add(1));
     hosts.run_for(secs(3) + TWO_TIMEOUTS);
+    assert!(matches!(hosts.leader_seen_by(groups[0], 2), Some(2 | 3)), "the group that writes");
+    hosts.run_for(secs(27));
     for group in groups {
         assert!(matches!(hosts.leader_seen_by(group, 2), Some(2 | 3)), "group {group}");
     }

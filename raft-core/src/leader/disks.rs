@@ -1,0 +1,75 @@
+//! Compares the leader's disk with those of its peers.
+//!
+//! **A leader with a stalled disk resigns only for a better voter**, and only if the others can elect
+//! one without that disk. Otherwise an election would add its syncs, and the group would be as slow
+//! as before.
+
+use core::time::Duration;
+
+use super::Leader;
+use crate::node::Node;
+use crate::progress::{Progress, ProgressState};
+use crate::{NodeId, pace};
+
+/// A disk is better if it is this many times as fast. Equal disks differ by less, although a write
+/// may wait for several syncs, for example at the start of a segment.
+const BETTER_FACTOR: u32 = 10;
+
+impl Leader {
+    /// Returns whether this leader's disk is stalled, and another voter would do better.
+    pub(super) fn should_give_way(&self, node: &Node) -> bool {
+        if !node.is_stalled() {
+            return false;
+        }
+        let now = node.now.0;
+        let is_better = |peer: &Progress| {
+            let is_ahead = peer.matched > node.log.durable();
+            if node.is_stuck() {
+                // A peer cannot get ahead while it waits for a read of this disk.
+                is_ahead || peer.loading || peer.state == ProgressState::Snapshot
+            } else {
+                is_ahead && peer.pace.latest(now) * BETTER_FACTOR <= node.writing_for()
+            }
+        };
+        let is_live = |id| self.peers[id].is_live(now, node.config.election_timeout);
+        // A successor may reach voters that this node does not. With a stuck disk, that is worth a try.
+        node.membership.has_quorum(|id| id != node.id() && (is_live(id) || node.is_stuck()))
+            && node.other_voters().into_iter().any(|id| is_live(id) && is_better(&self.peers[id]))
+    }
+
+    /// Returns whether the peer has just been so slow that it would give the leadership back.
+    pub(super) fn has_worse_disk(&self, node: &Node, peer: NodeId) -> bool {
+        let pace = &self.peers[peer].pace;
+        let usual = pace.usual(&node.config);
+        usual >= node.config.election_timeout.max(node.pace.usual(&node.config) * BETTER_FACTOR)
+            && pace.age(node.now.0) < usual * BETTER_FACTOR
+    }
+
+    /// Returns the time for a step that needs the disks of this node and of a live quorum.
+    pub(super) fn quorum_patience(&self, node: &Node) -> Duration {
+        let own = node.patience();
+        let is_live = |peer: &Progress| peer.is_live(node.now.0, node.config.election_timeout);
+        let is_within = |id, time| {
+            id == node.id()
+                || self
+                    .peers
+                    .get(id)
+                    .is_some_and(|peer| is_live(peer) && patience_with(node, peer) <= time)
+        };
+        let times = self.peers.values().map(|peer| patience_with(node, peer)).chain([own]);
+        times
+            .filter(|time| node.membership.has_quorum(|id| is_within(id, *time)))
+            .min()
+            .unwrap_or(own)
+    }
+
+    /// Returns the time for a step that may need the disk of any member.
+    pub(super) fn longest_patience(&self, node: &Node) -> Duration {
+        self.peers.values().map(|peer| patience_with(node, peer)).fold(node.patience(), Ord::max)
+    }
+}
+
+/// Returns the time for a step that needs the disks of this node and of the peer.
+pub(super) fn patience_with(node: &Node, peer: &Progress) -> Duration {
+    pace::patience(peer.pace.usual(&node.config), &node.config).max(node.patience())
+}

@@ -1,0 +1,97 @@
+//! Measures how long a disk takes for a write, so that the waits for it grow with that time.
+
+use core::time::Duration;
+
+use crate::{Config, Index, Instant};
+
+/// The longest write to which waits adapt, in election timeouts.
+const USUAL_TIMEOUTS_MAX: u32 = 10;
+/// The number of writes in a row that a transfer or a step of a membership change may need.
+const WRITES_PER_STEP: u32 = 6;
+
+/// Returns the time for a step that needs the disks, if their writes take `usual`.
+pub(crate) fn patience(usual: Duration, config: &Config) -> Duration {
+    config.election_timeout.max(usual * WRITES_PER_STEP)
+}
+
+/// The durations of the last two writes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Times {
+    before: Option<Duration>,
+    last: Option<Duration>,
+    ended: Instant,
+}
+
+impl Times {
+    fn record(&mut self, began: Instant, now: Instant) {
+        *self = Self { before: self.last, last: Some(now.since(began)), ended: now };
+    }
+
+    /// Returns the shorter duration, so that a single stall lengthens no wait.
+    fn usual(&self, config: &Config) -> Duration {
+        let shorter = self.before.into_iter().chain(self.last).min().unwrap_or_default();
+        shorter.min(config.election_timeout * USUAL_TIMEOUTS_MAX)
+    }
+}
+
+/// The times of this node's last writes, without their waits for earlier writes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct OwnPace {
+    times: Times,
+}
+
+impl OwnPace {
+    pub(crate) fn on_durable(&mut self, requested: Instant, now: Instant) {
+        if requested < now && self.times.ended == now {
+            return; // One sync has completed several writes.
+        }
+        self.times.record(requested.max(self.times.ended), now);
+    }
+
+    pub(crate) fn usual(&self, config: &Config) -> Duration {
+        self.times.usual(config)
+    }
+}
+
+/// The times from an append to its acknowledgement by a peer. One append is timed at once.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PeerPace {
+    times: Times,
+    timed: Option<(Index, Instant)>,
+}
+
+impl PeerPace {
+    pub(crate) fn on_sent(&mut self, last: Index, now: Instant) {
+        self.timed.get_or_insert((last, now));
+    }
+
+    /// Stops timing an append that may be lost, because its time would say nothing about the disk.
+    pub(crate) fn on_lost(&mut self) {
+        self.timed = None;
+    }
+
+    /// Handles the first heartbeat reply since `before`. A peer that was away has missed the append.
+    pub(crate) fn on_heard(&mut self, before: Instant, now: Instant, config: &Config) {
+        self.timed.take_if(|(_, sent)| now.since(before.max(*sent)) >= config.election_timeout);
+    }
+
+    pub(crate) fn on_accept(&mut self, matched: Index, now: Instant) {
+        if let Some((_, sent)) = self.timed.take_if(|(last, _)| *last <= matched) {
+            self.times.record(sent, now);
+        }
+    }
+
+    pub(crate) fn usual(&self, config: &Config) -> Duration {
+        self.times.usual(config)
+    }
+
+    /// Returns the time of the last append, or of the one in flight if that is longer already.
+    pub(crate) fn latest(&self, now: Instant) -> Duration {
+        self.timed.map(|(_, sent)| now.since(sent)).max(self.times.last).unwrap_or_default()
+    }
+
+    /// Returns the time since the last measurement.
+    pub(crate) fn age(&self, now: Instant) -> Duration {
+        now.since(self.times.ended)
+    }
+}

@@ -1,0 +1,112 @@
+//! Syncs that take longer than an election timeout.
+
+use crate::story;
+
+story! { an_election_waits_for_the_syncs_of_its_votes, r#"
+    nodes 3
+    crash N3
+    stall-disk N1 N2
+    campaign N1
+    > N1 is pre-candidate t0
+    run 5s
+    > N1 is candidate t1
+    > N2 is pre-candidate t0
+    sync-disk N1
+    run 5s
+    > N2 is follower t1
+    sync-disk N2
+    deliver
+    > N1 is leader t1
+"# }
+
+story! { a_slow_voter_holds_the_next_election_back_and_its_late_vote_counts, r#"
+    nodes 3
+    crash N3
+    stall-disk N2
+    campaign N1
+    > N1 is pre-candidate t0
+    run 2900ms
+    > N1 is candidate t1
+    > N1 is pre-candidate t1
+    sync-disk N2
+    deliver
+    > N1 is leader t1
+"# }
+
+story! { a_candidate_backs_off_after_several_elections, r#"
+    nodes 3 pre_vote=off
+    crash N2
+    crash N3
+    run 30s
+    > N1 is candidate t1
+    > N1 is candidate t2
+    > N1 is candidate t3
+    > N1 is candidate t4
+    > N1 is candidate t5
+    > N1 is candidate t6
+    > N1 is candidate t7
+    > N1 is candidate t8
+    > N1 is candidate t9
+"# }
+
+story! { a_leader_stays_while_all_disks_are_slow, r#"
+    nodes 3
+    elect N1
+    stall-disk N1 N2 N3
+    propose N1 x
+    run 4s
+    # The followers finish first, but are not much faster.
+    resume-disk N2 N3
+    run 4s
+    resume-disk N1
+    > N1: x committed at 2
+"# }
+
+story! { a_leader_with_a_stuck_disk_gives_way_to_slow_followers, r#"
+    nodes 3
+    elect N1
+    stall-disk N1 N2 N3
+    propose N1 x
+    run 10s
+    resume-disk N2 N3
+    run 19s
+    run 2s
+    > N1 is follower t1
+    > N3 is candidate t2
+    > N3 is leader t2
+    > N1: x unknown
+"# }
+
+story! { a_leader_stays_if_the_majority_needs_its_slow_disk, r#"
+    nodes 3
+    elect N1
+    crash N3
+    stall-disk N1
+    propose N1 x
+    run 8s
+    resume-disk N1
+    > N1: x committed at 2
+"# }
+
+story! { a_rejection_does_not_overtake_an_acknowledgement, r#"
+    # N2 syncs a, misses b, and rejects c and d. Its sync ends between the two rejections.
+    nodes 3
+    elect N1
+    run 150ms
+    partition N3
+    stall-disk N2
+    propose N1 a
+    deliver
+    propose N1 b
+    drop append N1>N2
+    propose N1 c
+    propose N1 d
+    deliver 1 append N1>N2
+    resume-disk N2
+    deliver 1 append N1>N2
+    deliver append-reply
+    > N1: a committed at 2
+    # The missing entries are sent once.
+    messages append N1>N2
+    > N1>N2 t1 append after 2:t1, 3 entries, commit 2
+"# }
