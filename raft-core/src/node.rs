@@ -26,7 +26,7 @@ use crate::configurations::Configurations;
 use crate::event::emit;
 use crate::forwarded::Forwarded;
 use crate::log::{Log, LogChange};
-use crate::pace::{self, OwnPace};
+use crate::pace::{self, OwnPace, PeerPace};
 use crate::pauses::Pauses;
 use crate::proposals::Proposals;
 use crate::raft::Inquiry;
@@ -58,6 +58,8 @@ pub(crate) struct Node {
     ballot: Untracked<Ballot>,
     pub(crate) log: Log,
     pub(crate) pace: Untracked<OwnPace>,
+    /// The time until entries are committed, which shows a follower the disks of the others.
+    pub(crate) commit_pace: Untracked<PeerPace>,
     retention: Untracked<Retention>,
     /// The entries up to this index are not retained.
     pub(crate) released: Untracked<Index>,
@@ -165,6 +167,7 @@ impl Node {
             ballot: Untracked::default(),
             log,
             pace: Untracked::default(),
+            commit_pace: Untracked::default(),
             retention: Untracked(retention),
             released: Untracked(Index::ZERO),
             snapshot: saved.snapshot.max(base),
@@ -353,6 +356,7 @@ impl Node {
     pub(crate) fn advance_term(&mut self, term: Term) {
         assert!(term > self.term, "terms only increase");
         (self.term, self.vote) = (term, None);
+        self.commit_pace.on_lost();
         self.term_ticket = Ticket::ZERO;
         self.outbox.clear();
         self.deferred_in_event = 0;
@@ -382,6 +386,7 @@ impl Node {
     pub(crate) fn commit_up_to(&mut self, commit: Index) {
         assert!(commit <= self.log.last_index(), "only entries in the log can be committed");
         self.commit = self.commit.max(commit);
+        self.commit_pace.on_accept(self.commit, self.now.0);
     }
 
     pub(crate) fn refuse(&mut self, requests: Requests, reason: Refusal) {
@@ -500,6 +505,9 @@ impl Node {
         }
         if let Some(last) = entries.last() {
             self.retention.add(last.index, entries.size_bytes(), self.now.0, &self.config);
+            if last.index > self.commit {
+                self.commit_pace.on_sent(last.index, self.now.0);
+            }
         }
         let state = self.hard_state();
         let hard_state = (self.written_state != state).then_some(state);

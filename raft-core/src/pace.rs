@@ -53,7 +53,8 @@ impl OwnPace {
     }
 }
 
-/// The times from an append to its acknowledgement by a peer. One append is timed at once.
+/// The times from an append to its acknowledgement by a peer, or by a quorum. One append is timed at
+/// a time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerPace {
     times: Times,
@@ -81,8 +82,9 @@ impl PeerPace {
         }
     }
 
+    /// A single measurement may be a stall, so it counts for at most an election timeout.
     pub(crate) fn usual(&self, config: &Config) -> Duration {
-        self.times.usual(config)
+        self.times.usual(config).min(self.times.before.unwrap_or(config.election_timeout))
     }
 
     /// Returns the time of the last append, or of the one in flight if that is longer already.

@@ -14,6 +14,9 @@ use crate::{NodeId, pace};
 /// A disk is better if it is this many times as fast. Equal disks differ by less, although a write
 /// may wait for several syncs, for example at the start of a segment.
 const BETTER_FACTOR: u32 = 10;
+/// The time for which a slow append speaks against a peer, in election timeouts. An idle group does not
+/// learn that the disk has recovered.
+const MEMORY_TIMEOUTS: u32 = 10;
 
 impl Leader {
     /// Returns whether this leader's disk is stalled, and another voter would do better.
@@ -41,8 +44,8 @@ impl Leader {
     pub(super) fn has_worse_disk(&self, node: &Node, peer: NodeId) -> bool {
         let pace = &self.peers[peer].pace;
         let usual = pace.usual(&node.config);
-        usual >= node.config.election_timeout.max(node.pace.usual(&node.config) * BETTER_FACTOR)
-            && pace.age(node.now.0) < usual * BETTER_FACTOR
+        usual > node.config.election_timeout.max(node.pace.usual(&node.config) * BETTER_FACTOR)
+            && pace.age(node.now.0) < node.config.election_timeout * MEMORY_TIMEOUTS
     }
 
     /// Returns the time for a step that needs the disks of this node and of a live quorum.

@@ -38,6 +38,7 @@ const IGNORED: &[&str] = &[
     "preferred_transfer_at", // The members of the model have no priorities.
     "ballot", // It only postpones a timer, or refuses a pre-vote that could as well be lost.
     "pace",   // It only lengthens timeouts.
+    "commit_pace",
     "indexes",
     "times",
     "restored",

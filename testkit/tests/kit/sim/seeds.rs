@@ -162,7 +162,7 @@ fn a_restored_node_and_a_stale_one_elect_no_leader() {
 fn the_only_voter_shows_that_it_has_lost_entries_of_a_learner() {
     let actions = [(3000, "change N1=learner N3=learner"), (6000, "copy N2"), (9000, "restore N2")];
     let actions = actions.map(|(at, action)| (at, action.parse().expect("valid"))).into();
-    let settings = Settings { fault_phase_ms: 10_000, sync_us: 20_000, ..Settings::default() };
+    let settings = Settings { fault_phase_ms: 10_000, sync_us: 60_000, ..Settings::default() };
     let plan = Plan { seed: 1, nodes: 3, settings, actions };
     let report = sim::run(&plan).unwrap_or_else(|violation| panic!("{violation}\n{plan}"));
     assert!(report.has_lost_quorum);
