@@ -106,6 +106,17 @@ impl Entries {
         self.size_bytes
     }
 
+    /// Replaces the payload at `position`. Copies the entries only if they are shared.
+    ///
+    /// # Panics
+    /// Panics if `position` is past the end.
+    pub fn replace_command(&mut self, position: usize, command: Bytes) {
+        let entry = &mut self.all.as_mut().map(Arc::make_mut).unwrap_or_default()[position];
+        self.size_bytes -= entry.size_bytes();
+        entry.payload = Payload::Command(command);
+        self.size_bytes += entry.size_bytes();
+    }
+
     /// Sets the indexes, starting at `first`, and the term. Copies the entries only if they are
     /// shared.
     pub(crate) fn stamp(&mut self, first: Index, term: Term) {

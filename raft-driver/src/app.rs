@@ -46,6 +46,7 @@ use crate::codec::Encoding;
 use crate::sessions::Context;
 
 use crate::tables::Tables;
+pub(crate) use entry::{fired_at, label_bytes};
 pub(crate) use fidelity::encode_row;
 pub use query::{Queries, Query};
 pub use runner::{Runner, View};

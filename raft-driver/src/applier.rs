@@ -11,8 +11,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use kontiki_core::{Entry, Index, LogPosition, LogReader, Payload, Saved, SnapshotStore};
 
+use crate::clock::ReplicatedClock;
 use crate::driver::{Batch, Progress, Task};
 use crate::machine::{Applied, StateMachine};
+use crate::sessions;
 use crate::source_reader::SourceReader;
 
 /// The size of the entries that are read from storage at once. A larger entry is read alone.
@@ -77,6 +79,7 @@ struct Replica<S> {
     index: Index,
     /// False during a change of the state, and after one has failed.
     is_whole: bool,
+    clock: Option<ReplicatedClock>,
 }
 
 impl<S> Replica<S> {
@@ -91,7 +94,15 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
     /// restores the state from `snapshots`.
     pub fn new(machine: S, reader: L, snapshots: Arc<dyn SnapshotStore>) -> Self {
         let index = machine.applied();
-        Self { replica: Mutex::new(Replica { machine, index, is_whole: true }), reader, snapshots }
+        let replica = Replica { machine, index, is_whole: true, clock: None };
+        Self { replica: Mutex::new(replica), reader, snapshots }
+    }
+
+    /// Tells this clock the time in the responses, if they are the [answers](sessions::Answer) of sessions.
+    #[must_use]
+    pub fn with_clock(mut self, clock: ReplicatedClock) -> Self {
+        self.replica.get_mut().unwrap_or_else(PoisonError::into_inner).clock = Some(clock);
+        self
     }
 
     /// Returns the state machine.
@@ -249,12 +260,16 @@ impl<W, S: StateMachine> Feed<'_, W, S> {
         let Some(newest) = entries.last() else { return Ok(0) };
         let held = entries.partition_point(|entry| entry.index <= self.replica.index);
         let entries = &entries[held..];
-        let Replica { machine, index, .. } = &mut *self.replica;
+        let Replica { machine, index, clock, .. } = &mut *self.replica;
         if entries.is_empty() {
             return Ok(0);
         }
         machine.apply(entries, responses).map_err(|error| TaskError::Machine(error.to_string()))?;
         *index = newest.index;
+        let answer = responses.last().and_then(|last| (last as &dyn Any).downcast_ref());
+        if let (Some(clock), Some(sessions::Answer { clock_ms, .. })) = (clock, answer) {
+            clock.note_applied(entries, *clock_ms);
+        }
         let commands = entries.iter().filter(|entry| matches!(entry.payload, Payload::Command(_)));
         let count = commands.clone().count();
         if count != responses.len() {

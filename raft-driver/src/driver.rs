@@ -19,6 +19,7 @@ mod retry;
 mod sleep;
 mod snapshot_calls;
 mod snapshots;
+mod stamping;
 mod streams;
 mod work;
 
@@ -32,6 +33,7 @@ use kontiki_core::{
     Requests, RoleKind, Snapshot,
 };
 
+use crate::clock::ReplicatedClock;
 use crate::waiters::Waiters;
 use observer::Observed;
 pub use observer::Observer;
@@ -44,6 +46,7 @@ pub use reports::Questions;
 use snapshot_calls::SnapshotCalls;
 pub use snapshots::{DurableState, SnapshotPolicy};
 use snapshots::{SnapshotRequest, Snapshots};
+use stamping::ClockWait;
 pub use work::{
     Batch, BuildFailed, Input, Load, MembershipUpdate, NoSnapshot, Progress, Regression,
     RequestResult, SnapshotJob, Task, Work,
@@ -95,6 +98,8 @@ pub struct Driver<W> {
     /// `None` unless the engine carries reports.
     exchanges: Option<Exchanges>,
     observed: Observed,
+    clock: Option<ReplicatedClock>,
+    clock_wait: Option<Box<ClockWait>>,
     /// The time by which the timers of the core are late on a busy host.
     pub(crate) timer_slack: Duration,
 }
@@ -154,6 +159,8 @@ impl<W> Driver<W> {
             exchanges: None,
             timer_slack: Duration::ZERO,
             observed: Observed::default(),
+            clock: None,
+            clock_wait: None,
         }
     }
 
@@ -196,6 +203,10 @@ impl<W> Driver<W> {
             let waiters = proposals.drain(..).map(|(_, waiter)| waiter);
             return refuse_all(waiters, Refusal::Overloaded, work);
         }
+        self.begin_clock_wait(now);
+        if self.clock_wait.is_some() {
+            self.follow_up(now, work); // The wait may have ended since the last input.
+        }
         if let Some(reason) = self.proposal_obstacle() {
             for (command, waiter) in proposals.drain(..) {
                 let request = Request::Propose(command);
@@ -211,7 +222,7 @@ impl<W> Driver<W> {
     fn submit(
         &mut self,
         now: Instant,
-        entries: Entries,
+        mut entries: Entries,
         calls: impl IntoIterator<Item = Call<W>>,
         work: &mut Work<W>,
     ) {
@@ -220,12 +231,13 @@ impl<W> Driver<W> {
         }
         let requests = self.waiters.add(calls);
         // A leader sets the indexes of the entries in place, so share them only afterwards.
-        let leads = self.raft.role() == RoleKind::Leader;
+        let in_place = self.raft.role() == RoleKind::Leader && !self.retries_unstamped(&entries);
         let first = self.raft.last().index.next();
-        self.commands.add(requests, if leads { Entries::EMPTY } else { entries.clone() });
+        self.commands.add(requests, if in_place { Entries::EMPTY } else { entries.clone() });
+        self.stamp(now, &mut entries);
         self.handle_event(now, Event::Propose { requests, entries }, work);
         let last = Index(first.0 + requests.count - 1);
-        if leads && let Some(appended) = self.raft.recent_entries(first, last, usize::MAX) {
+        if in_place && let Some(appended) = self.raft.recent_entries(first, last, usize::MAX) {
             self.commands.fill(requests, appended);
         }
         self.follow_up(now, work);
@@ -286,7 +298,8 @@ impl<W> Driver<W> {
             }
             Input::Receive(envelope) => {
                 self.note_sender(envelope.from);
-                Event::Receive(envelope)
+                self.receive(now, envelope, work);
+                return self.follow_up(now, work);
             }
             Input::Persisted(ticket) => {
                 self.snapshots.on_persisted(ticket, &mut work.snapshots);
@@ -298,6 +311,9 @@ impl<W> Driver<W> {
             Input::Applied(progress) => {
                 self.batches -= 1;
                 self.replay.on_applied(now);
+                if let Some(clock) = &self.clock {
+                    clock.on_applied(now);
+                }
                 self.snapshots.on_applied(progress);
                 self.on_applied(progress.applied, work)
             }
@@ -363,7 +379,7 @@ impl<W> Driver<W> {
     /// Returns whether no caller is waiting for a response.
     pub fn is_idle(&self) -> bool {
         let is_applied = self.committed.is_empty() && self.batches == 0;
-        self.waiters.is_empty() && self.pending.is_empty() && is_applied
+        self.waiters.is_empty() && self.pending.is_empty() && is_applied && !self.holds_requests()
     }
 
     /// Ends all open requests, because the node stops.
@@ -385,7 +401,7 @@ impl<W> Driver<W> {
         let (pending, snapshots) = (self.pending.deadline(now), self.snapshot_deadline(now));
         let exchanges = self.exchanges.as_ref().and_then(Exchanges::deadline);
         let raft = self.raft.deadline().map(|due| due + self.timer_slack);
-        [raft, pending, snapshots, exchanges].into_iter().flatten().min()
+        [raft, pending, snapshots, exchanges, self.clock_deadline()].into_iter().flatten().min()
     }
 
     fn step(&mut self, now: Instant, event: Event, work: &mut Work<W>) {
@@ -395,6 +411,7 @@ impl<W> Driver<W> {
 
     /// Handles everything that may be due after an event: snapshots, members, retries and reports.
     fn follow_up(&mut self, now: Instant, work: &mut Work<W>) {
+        self.follow_up_clock(now, work);
         self.follow_up_snapshots(now, work);
         if !self.is_membership_committed && self.is_membership_known() {
             self.is_membership_committed = true;
@@ -428,11 +445,15 @@ impl<W> Driver<W> {
         call: impl FnOnce(&mut Raft, &mut Vec<Effect>),
     ) {
         let mut effects = mem::take(&mut self.effects);
+        let last_term = self.raft.last().term;
         call(&mut self.raft, &mut effects);
         if let Some(observer) = &mut self.observed.0 {
             observer.on_effects(now, &self.raft, &effects);
         }
         for effect in effects.drain(..) {
+            if let Effect::RoleChanged(_) = effect {
+                self.tell_clock_of_role(now, last_term);
+            }
             self.perform(now, effect, work);
         }
         self.effects = effects;

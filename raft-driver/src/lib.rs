@@ -17,7 +17,7 @@
 //! ```
 //!
 //! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions. The
-//! modules [`host`], [`protocol`], [`start`] and [`transfer`] are for the authors of an engine.
+//! modules [`clock`], [`host`], [`protocol`], [`start`] and [`transfer`] are for the authors of an engine.
 //!
 //! The module [`host`] has only a part of the logic of a host with many groups: it routes messages,
 //! schedules the replicas, batches their writes and plans moves. The async procedures that create,
@@ -25,6 +25,7 @@
 
 mod app;
 mod applier;
+pub mod clock;
 pub mod codec;
 mod driver;
 pub mod host;

@@ -48,17 +48,19 @@ pub struct Context {
     pub index: Index,
     /// The term of the leader that appended the entry.
     pub term: Term,
-    /// The replicated clock: the time since the group executed its first command.
+    /// The replicated clock: the time for which the group had run when its leader took the command.
     ///
     /// **It never goes back**, neither with another leader nor after a restart. Use it for
     /// timeouts: keep `time + timeout` in the state, and compare it with the `time` of later
     /// commands.
     ///
-    /// This is not the time of day, and the date of a machine has no influence: a node with a wrong
-    /// date, or whose date is changed, does no harm. Only the speed of the machines' clocks counts.
-    /// A node whose clock gains a second per hour can make this clock gain a second per hour; a
-    /// slow one cannot hold it back. No node can turn it back. While all nodes are down, it stands
-    /// still; when nodes restart, it may lose about ten seconds.
+    /// **It does not run ahead of real time**, whichever nodes the commands come from. So a lease
+    /// lasts at least its time, counted from the start of the call that took it. The page
+    /// "Guarantees" of the manual has the exact bounds.
+    ///
+    /// This is not the time of day, and the date of a machine has no influence. Only the speed of
+    /// the leader's clock counts. While all nodes are down, the clock stands still, and it loses
+    /// up to about ten seconds before that.
     pub time: Duration,
     version: u32,
 }
@@ -262,7 +264,7 @@ impl Sessions {
         Answer { clock_ms: self.clock_ms, outcome }
     }
 
-    /// Advances the clock to the estimate of a caller. An older estimate changes nothing.
+    /// Advances the clock to the time in an entry. An earlier time changes nothing.
     pub(crate) fn advance(&mut self, clock_ms: u64) {
         if clock_ms <= self.clock_ms {
             return;

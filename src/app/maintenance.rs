@@ -70,7 +70,9 @@ impl Service {
                 // Ignore the error: the runtime is shutting down.
                 let _ =
                     self.blocking(move |view| view.change(|replica| replica.identify(id))).await;
-                return Box::pin(self.perform_duties()).await;
+                let all =
+                    async { _ = tokio::join!(self.session.learn_time(), self.perform_duties()) };
+                return Box::pin(all).await;
             }
             Box::pin(self.replay()).await; // Halfway, the replica seems to have duties that are done.
             loop {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use kontiki_core::{ChangeSet, GroupId, Index, Membership, NodeId, SnapshotStore};
+use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::{Captured, ReadKind};
 use kontiki_platform::{Boxed, Platform};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
@@ -61,6 +62,8 @@ pub(crate) struct Shared<R> {
     pub(crate) is_removed: watch::Receiver<bool>,
     /// The clock of the times in read permits.
     pub(crate) clock: Clock,
+    pub(crate) time: ReplicatedClock,
+    pub(crate) election_timeout: Duration,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
     pub(crate) status: Arc<Mutex<Status>>,
     pub(crate) questions: Questions,
@@ -82,7 +85,7 @@ pub(crate) struct Shared<R> {
 /// The rules that a host adds to the calls of one of its replicas.
 pub(crate) trait HostRules: Send + Sync {
     /// Returns the replicated clock that the group follows, or `None` if it keeps its own.
-    fn clock_ms(&self) -> Option<u64>;
+    fn root_clock(&self) -> Option<&ReplicatedClock>;
 
     /// Returns the id by which errors name a member.
     fn process_of(&self, member: NodeId) -> NodeId {

@@ -64,14 +64,14 @@ mod attempts;
 mod batches;
 mod many;
 mod route;
+mod timekeeping;
 
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_driver::sessions::client::Client;
 pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
-use tokio::time::{self, Instant};
+use tokio::time::Instant;
 
 use crate::engine::batching::Batching;
 use crate::engine::link::Link;
@@ -109,16 +109,18 @@ impl Session {
         node.link().platform.spawn(async move {
             tokio::select! {
                 biased;
-                () = keeper.keep_time() => {}
+                _ = async { tokio::join!(keeper.learn_time(), keeper.keep_time()) } => {}
                 _ = stopped => {}
             }
         });
         session
     }
 
-    /// Creates a session that proposes nothing by itself. Its owner must [keep the
-    /// time](Self::keep_time).
+    /// Creates a session that proposes nothing by itself. Its owner must [learn](Self::learn_time)
+    /// and [keep](Self::keep_time) the time.
     pub(crate) fn idle(link: Link<Answer>) -> Self {
+        link.time.start(link.host.get().and_then(|host| host.root_clock()).cloned());
+        link.questions.answer_for_clock(&link.time, link.clock);
         let batching = Batching::new(link.callers).within(link.crowd.clone());
         Self { batches: Batches::new(Arc::new(link.clone()), batching), link }
     }
@@ -156,23 +158,9 @@ impl Session {
         }
     }
 
-    /// Returns an estimate of the replicated clock, which is never ahead of it.
+    /// Returns the replicated clock on the leader, and an estimate of it on other members.
     pub(crate) fn clock_ms(&self) -> u64 {
-        self.batches.client().clock_ms(self.link.now())
-    }
-
-    /// Proposes the [ticks](Client::tick) of the replicated clock. Returns at once for the groups
-    /// of a host, which take the time from its root and could not sleep otherwise.
-    pub(crate) async fn keep_time(&self) {
-        let link = &self.link;
-        while link.root_clock_ms().is_none() {
-            let tick = self.batches.client().tick(link.now(), link.fencing_token().is_some());
-            if let Some(tick) = tick {
-                // Ignore the error: the clock is advanced later.
-                let _ = self.propose(tick, link.deadline()).await;
-            }
-            time::sleep(Client::TICK / 10).await;
-        }
+        self.link.time.now_ms(self.link.now())
     }
 }
 

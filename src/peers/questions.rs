@@ -9,17 +9,19 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::NodeId;
+use kontiki_driver::clock::{Reading, ReplicatedClock};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::Peers;
 use super::reports::ReportReceiver;
 use super::wire::{Answer, Question, Refusal, ReplicaQuestion};
+use crate::clock::Clock;
 use crate::error::error_from;
 use crate::status::LeadershipWatch;
 use crate::sync::lock;
@@ -89,6 +91,8 @@ struct Answering {
     replica: Mutex<Option<Weak<AnswerFn>>>,
     /// The function of the host whose root this node is.
     host: Mutex<Option<Weak<AnswerFn>>>,
+    /// The replicated clock and the local one, once the node has a session.
+    clocks: OnceLock<(ReplicatedClock, Clock)>,
     permits: Semaphore,
     reports: ReportReceiver,
 }
@@ -110,6 +114,7 @@ impl Answerer {
             }
             Some(Question::ForLeader(body)) => self.call(&self.0.function, from, body).await,
             Some(Question::ForReplica(body)) => self.call(&self.0.replica, from, body).await,
+            Some(Question::Time) => self.tell_time(),
             Some(Question::ForHost(body)) => {
                 let host = lock(&self.0.host).as_ref().and_then(Weak::upgrade);
                 match host.map(|host| host(from, body)) {
@@ -120,6 +125,11 @@ impl Answerer {
             None => Err(Refusal::NotAnswering),
         };
         answer.map_or_else(Answer::Refused, Answer::Given).encode()
+    }
+
+    fn tell_time(&self) -> Result<Bytes, Refusal> {
+        let (replicated, local) = self.0.clocks.get().ok_or(Refusal::NotAnswering)?;
+        Ok(replicated.reading(local.now()).map(|reading| reading.encode()).unwrap_or_default())
     }
 
     async fn call(
@@ -173,6 +183,7 @@ impl Questions {
             function: Mutex::default(),
             replica: Mutex::default(),
             host: Mutex::default(),
+            clocks: OnceLock::new(),
             permits: Semaphore::new(ANSWERING_MAX),
             reports,
         }));
@@ -200,6 +211,18 @@ impl Questions {
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn answerer(&self) -> &Answerer {
         &self.answerer
+    }
+
+    /// Answers the questions of [`ask_for_time`](Self::ask_for_time) from now on.
+    pub(crate) fn answer_for_clock(&self, replicated: &ReplicatedClock, local: Clock) {
+        self.answerer.0.clocks.get_or_init(|| (replicated.clone(), local));
+    }
+
+    /// Takes no permit, so that the questions of the application cannot delay it.
+    pub(crate) async fn ask_for_time(&self, peer: NodeId) -> Result<Option<Reading>, AskError> {
+        let question = Question::Time.encode();
+        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, question);
+        Ok(Reading::decode(&decode(peer, &asking.await?)?))
     }
 
     pub(crate) async fn ask_replica(

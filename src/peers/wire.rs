@@ -16,6 +16,9 @@ pub(crate) enum Question {
     ForReplica(Bytes),
     /// A question of a host, which applies limits of its own. The reply is an [`Answer`].
     ForHost(Bytes),
+    /// Asks for the replicated clock. The reply is an [`Answer`] with a reading, or without bytes if the
+    /// receiver has none.
+    Time,
 }
 
 /// A question to the replica of an `App`.
@@ -62,6 +65,7 @@ impl Question {
             Self::LogSummary(body) => tagged(1, body),
             Self::ForReplica(body) => tagged(2, body),
             Self::ForHost(body) => tagged(3, body),
+            Self::Time => tagged(4, &[]),
         }
     }
 
@@ -71,6 +75,7 @@ impl Question {
             1 => Self::LogSummary(bytes),
             2 => Self::ForReplica(bytes),
             3 => Self::ForHost(bytes),
+            4 => Self::Time,
             _ => return None,
         })
     }
@@ -152,6 +157,7 @@ mod tests {
         assert_bytes!(Question::LogSummary("x".into()), "\x01x");
         assert_bytes!(Question::ForReplica("x".into()), "\x02x");
         assert_bytes!(Question::ForHost("x".into()), "\x03x");
+        assert_bytes!(Question::Time, "\x04");
         assert_bytes!(ReplicaQuestion::DecodeTest("x".into()), "\0x");
         assert_bytes!(ReplicaQuestion::BeginFetch(Index(7)), "\x01\x07\0\0\0\0\0\0\0");
         assert_bytes!(ReplicaQuestion::FetchPart(256), "\x02\0\x01\0\0\0\0\0\0");

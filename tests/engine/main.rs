@@ -5,6 +5,7 @@ mod addresses;
 mod apps;
 mod backup;
 mod builder;
+mod clock;
 mod crowds;
 #[cfg(unix)]
 mod directory;

@@ -111,6 +111,18 @@ pub struct Digests {
     pub(super) state: Digest,
 }
 
+/// Returns the length of the label with which an entry begins; zero if it has none.
+#[inline]
+pub(crate) fn label_bytes(entry: &[u8]) -> usize {
+    Label::decode(entry).map_or(0, |_| Label::BYTES)
+}
+
+/// Returns the time in an entry that fires a timer.
+pub(crate) fn fired_at(entry: &[u8]) -> Option<u64> {
+    let Control::Fire { clock_ms } = Contents::control(entry)? else { return None };
+    Some(clock_ms)
+}
+
 impl Roster {
     /// Returns the members of a configuration.
     pub fn of(membership: &Membership) -> Self {

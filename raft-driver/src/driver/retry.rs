@@ -16,7 +16,7 @@ impl<W> Driver<W> {
         let raft = &self.raft;
         let is_leaving =
             || raft.role() == RoleKind::Leader && !raft.membership().is_voter(raft.id());
-        if raft.transferring_to().is_some() || is_leaving() {
+        if raft.transferring_to().is_some() || is_leaving() || self.clock_wait.is_some() {
             return Some(Refusal::Transferring);
         }
         self.read_obstacle()

@@ -108,6 +108,11 @@ impl Client {
         time_left: Duration,
     ) -> Next<F> {
         if let Some(clock_ms) = results.iter().flatten().map(|answer| answer.clock_ms).max() {
+            // The leader must copy each command whose estimate is ahead of its clock.
+            if matches!(call.stage(), Stage::Numbered { clock_ms: sent_ms, .. } if sent_ms > clock_ms)
+            {
+                self.offset_ms = i128::MIN;
+            }
             self.on_clock(now, clock_ms);
             self.heard_at = Some(now);
         }
@@ -146,14 +151,14 @@ impl Client {
         }
     }
 
-    /// Returns an estimate of the replicated clock; zero before the first answer. An answer arrives
-    /// after its entry was applied, so the estimate is never ahead of the true time.
+    /// Returns an estimate of the replicated clock; zero before the first answer. It counts only
+    /// under a leader without a [clock of its own](crate::clock), such as one of an earlier release.
     pub fn clock_ms(&self, now: Instant) -> u64 {
         u64::try_from(millis(now).saturating_add(self.offset_ms)).unwrap_or(0)
     }
 
     /// Returns an entry that learns the replicated clock after the start, or advances it while this
-    /// node leads and nothing is executed. So every node knows the time when it becomes the leader.
+    /// node leads and nothing is executed.
     pub fn tick(&self, now: Instant, is_leader: bool) -> Option<bytes::Bytes> {
         let is_due = self.heard_at.is_none_or(|at| is_leader && now.since(at) >= Self::TICK);
         is_due.then(|| Frame { clock_ms: self.clock_ms(now), request: Request::Tick }.encode())

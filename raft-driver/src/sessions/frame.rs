@@ -16,7 +16,7 @@ const EXECUTE: u8 = 3;
 /// One command of a state machine with sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// The replicated clock, as the caller estimates it.
+    /// The replicated clock, as the caller estimates it. The leader [corrects](crate::clock) it.
     pub clock_ms: u64,
     /// The request.
     pub request: Request,

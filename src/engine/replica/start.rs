@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kontiki_core::{Knowledge, NodeId, ReplicaId, Saved, SnapshotStore};
+use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
 use kontiki_driver::{Applier, SnapshotPolicy};
 use kontiki_platform::{Platform, Pool, Threads, Work};
@@ -159,7 +160,8 @@ impl<R: Send + 'static> Replica<R> {
         };
         let driver =
             start.restore(clock.now(), &mut machine, &reader, &*snapshots).map_err(start_error)?;
-        let driver = driver.with_streams();
+        let time = ReplicatedClock::new(config.raft.election_timeout);
+        let driver = driver.with_streams().with_clock(time.clone());
         let raft = driver.raft();
         transport.on_membership_changed(raft.membership());
 
@@ -178,7 +180,8 @@ impl<R: Send + 'static> Replica<R> {
         let commits = CommitTimer::new(raft.last().index);
         let (_alive, jobs_ended) = oneshot::channel();
         let worker = Arc::new(Worker {
-            applier: Applier::new(machine, reader.clone(), Arc::clone(&snapshots)),
+            applier: Applier::new(machine, reader.clone(), Arc::clone(&snapshots))
+                .with_clock(time.clone()),
             completions,
             has_failed: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
@@ -204,6 +207,8 @@ impl<R: Send + 'static> Replica<R> {
             is_removed: is_removed_seen,
             stopped: stopped_seen,
             clock: *clock,
+            time,
+            election_timeout: config.raft.election_timeout,
             status: Arc::clone(&status),
             questions: Questions::start(
                 raft.id(),

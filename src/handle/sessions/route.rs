@@ -116,7 +116,7 @@ impl Route for Link<Answer> {
     }
 
     fn root_clock_ms(&self) -> Option<u64> {
-        self.host.get()?.clock_ms()
+        Some(self.host.get()?.root_clock()?.now_ms(self.now()))
     }
 
     fn spawn(&self, task: Boxed<'static, ()>) {

@@ -16,6 +16,7 @@ use std::sync::Weak;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kontiki_core::{Change, ChangeSet, NodeId};
+use kontiki_driver::clock::ReplicatedClock;
 use kontiki_platform::Boxed;
 use tokio::time::{timeout, timeout_at};
 
@@ -35,7 +36,7 @@ const LEAVING_TIMEOUTS: u32 = 2;
 pub(in crate::host) struct RootRules(pub(in crate::host) Weak<Cluster>);
 
 impl HostRules for RootRules {
-    fn clock_ms(&self) -> Option<u64> {
+    fn root_clock(&self) -> Option<&ReplicatedClock> {
         None
     }
 

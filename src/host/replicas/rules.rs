@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, Membership, NodeId};
+use kontiki_driver::clock::ReplicatedClock;
 use kontiki_platform::Boxed;
 
 use crate::engine::link::{HostRules, Link};
@@ -26,8 +27,8 @@ impl GroupRules {
 }
 
 impl HostRules for GroupRules {
-    fn clock_ms(&self) -> Option<u64> {
-        Some(self.root.clock_ms())
+    fn root_clock(&self) -> Option<&ReplicatedClock> {
+        Some(&self.root.link().time)
     }
 
     fn process_of(&self, member: NodeId) -> NodeId {

@@ -58,7 +58,7 @@ pub(super) enum Stage {
     /// The call opens a session for its commands.
     Opening { clock_ms: u64, lifetime_ms: u64 },
     /// The commands are in flight, with the numbers from `first` on.
-    Numbered { session: u64, first: u64 },
+    Numbered { session: u64, first: u64, clock_ms: u64 },
     /// The call is an entry that the state machine tolerates twice.
     Entry,
 }
@@ -153,7 +153,8 @@ impl<F: Failure> Call<F> {
     pub(super) fn number(&mut self, head: Head) {
         if let Contents::Commands(records) = &mut self.contents {
             records.number(head);
-            self.stage = Stage::Numbered { session: head.session, first: head.number };
+            let Head { session, number: first, clock_ms, .. } = head;
+            self.stage = Stage::Numbered { session, first, clock_ms };
         }
     }
 

@@ -1,0 +1,109 @@
+//! Gives proposals the time of the [leader's clock](crate::clock), and holds them until there is one.
+
+use std::time::Duration;
+
+use kontiki_core::{Entries, Envelope, Event, Instant, Message, Term};
+
+use super::{Driver, Work};
+use crate::clock::{ReplicatedClock, is_tick, stamp};
+
+/// The most forwarded requests that are held, and their size. Further ones are lost, as on a network.
+const HELD_MAX: usize = 4096;
+const HELD_BYTES_MAX: usize = 8 << 20;
+/// The shortest pause between two looks at the clock. It grows with the time that has passed.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// The state of a new leader that has no time yet. Its own callers wait as pending requests.
+#[derive(Debug)]
+pub(super) struct ClockWait {
+    since: Instant,
+    look_at: Instant,
+    held: Vec<Envelope>,
+    held_bytes: usize,
+}
+
+impl<W> Driver<W> {
+    /// Lets the leader write the time of this clock into the entries of sessions. Give the
+    /// [applier](crate::Applier::with_clock) the same clock.
+    #[must_use]
+    pub fn with_clock(mut self, clock: ReplicatedClock) -> Self {
+        self.clock = Some(clock);
+        self
+    }
+
+    /// `previous` is the last term in the log before the role changed.
+    pub(super) fn tell_clock_of_role(&mut self, now: Instant, previous: Term) {
+        let Some(clock) = &self.clock else { return };
+        clock.on_role_changed(now, &self.raft, previous);
+        self.begin_clock_wait(now);
+    }
+
+    /// The clock may be started after the election, so each proposal needs this check.
+    pub(super) fn begin_clock_wait(&mut self, now: Instant) {
+        if self.clock_wait.is_none() && self.is_clock_waiting(now) {
+            let wait = ClockWait { since: now, look_at: now, held: Vec::new(), held_bytes: 0 };
+            self.clock_wait = Some(Box::new(wait));
+        }
+    }
+
+    fn is_clock_waiting(&self, now: Instant) -> bool {
+        self.clock.as_ref().is_some_and(|clock| clock.is_waiting(now))
+    }
+
+    /// Returns whether a retry needs the entries without this leader's time. The next leader would take
+    /// the time in a tick for a request to advance its clock.
+    pub(super) fn retries_unstamped(&self, entries: &Entries) -> bool {
+        self.clock.is_some() && entries.iter().any(is_tick)
+    }
+
+    /// Does nothing unless this replica leads.
+    pub(super) fn stamp(&self, now: Instant, entries: &mut Entries) {
+        if let Some(now_ms) = self.clock.as_ref().and_then(|clock| clock.leader_ms(now)) {
+            stamp(entries, now_ms);
+        }
+    }
+
+    /// Passes a message to the core, unless it must wait for the clock.
+    pub(super) fn receive(&mut self, now: Instant, mut envelope: Envelope, work: &mut Work<W>) {
+        let request_bytes = match &mut envelope.message {
+            Message::Propose { entries, .. } => {
+                self.begin_clock_wait(now);
+                self.stamp(now, entries);
+                Some(entries.size_bytes())
+            }
+            // If it overtook a proposal, the core would take that for a duplicate.
+            Message::Admin { .. } if self.holds_requests() => Some(0),
+            _ => None,
+        };
+        let Some((wait, bytes)) = self.clock_wait.as_mut().zip(request_bytes) else {
+            return self.handle_event(now, Event::Receive(envelope), work);
+        };
+        if wait.held.len() < HELD_MAX && wait.held_bytes < HELD_BYTES_MAX {
+            wait.held_bytes += bytes;
+            wait.held.push(envelope);
+        }
+    }
+
+    pub(super) fn holds_requests(&self) -> bool {
+        self.clock_wait.as_ref().is_some_and(|wait| !wait.held.is_empty())
+    }
+
+    /// Releases the proposals once the clock runs, or this replica no longer leads.
+    pub(super) fn follow_up_clock(&mut self, now: Instant, work: &mut Work<W>) {
+        let Some(mut wait) = self.clock_wait.take() else { return };
+        if self.is_clock_waiting(now) {
+            wait.look_at = now + PAUSE_MIN.max(now.since(wait.since) / 8);
+            self.clock_wait = Some(wait);
+            return;
+        }
+        self.pending.resume();
+        for envelope in wait.held {
+            self.receive(now, envelope, work);
+        }
+    }
+
+    pub(super) fn clock_deadline(&self) -> Option<Instant> {
+        let wait = self.clock_wait.as_ref()?;
+        (self.holds_requests() || self.has_pending()).then_some(wait.look_at)
+    }
+}

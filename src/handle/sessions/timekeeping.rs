@@ -1,0 +1,128 @@
+//! The tasks that keep the [replicated clock](kontiki_driver::clock) of a node, or of a host's root.
+//!
+//! Both return at once for the other groups of a host, which follow the root and could not sleep otherwise.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use kontiki_core::{NodeId, Term};
+use kontiki_driver::clock::Reading;
+use kontiki_driver::sessions::client::Client;
+use kontiki_driver::sessions::{Frame, Request};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{Route, Session};
+use crate::peers::AskError;
+use crate::status::Leadership;
+
+/// The interval at which a follower renews its reading, which drifts with its own clock.
+const READING_INTERVAL: Duration = Duration::from_secs(1);
+/// The pauses after a question without a result. Each is twice as long as the last.
+const RETRY_MIN: Duration = Duration::from_millis(2);
+const RETRY_MAX: Duration = Duration::from_millis(100);
+
+impl Session {
+    /// Proposes the ticks that store the time in the log: after the start, in each term that this node
+    /// leads, and while its group is idle.
+    pub(crate) async fn keep_time(&self) {
+        let link = &self.link;
+        let mut ticked_in = None;
+        while link.root_clock_ms().is_none() {
+            let token = link.fencing_token();
+            let is_due = self.batches.client().tick(link.now(), token.is_some()).is_some();
+            if is_due || token > ticked_in {
+                let tick = Frame { clock_ms: 0, request: Request::Tick }; // The leader sets the time.
+                if self.propose(tick.encode(), link.deadline()).await.is_ok() {
+                    ticked_in = token;
+                }
+            }
+            let is_elected = |now: Leadership| {
+                now.is_leader() && token.is_none_or(|token| token.0 != now.term.0)
+            };
+            self.pause(Client::TICK / 10, is_elected).await;
+        }
+    }
+
+    /// Asks the leader for the time, or all peers while proposals wait for it.
+    pub(crate) async fn learn_time(&self) {
+        let link = &self.link;
+        let mut retry = RETRY_MIN;
+        while link.root_clock_ms().is_none() {
+            let seen = link.leadership().current();
+            let round = async {
+                let is_done = match seen.leader {
+                    Some(leader) if !seen.is_leader() => self.ask_leader(leader, seen.term).await,
+                    _ => {
+                        self.ask_peers().await;
+                        if seen.is_leader() {
+                            link.time.on_peers_asked(link.now(), seen.term);
+                        }
+                        seen.is_leader()
+                    }
+                };
+                tokio::time::sleep(if is_done { READING_INTERVAL } else { retry }).await;
+            };
+            retry = tokio::select! {
+                biased;
+                () = self.pause(Duration::MAX, |now| now != seen) => RETRY_MIN,
+                () = round => RETRY_MAX.min(2 * retry),
+            };
+        }
+    }
+
+    /// Returns false if the question should be repeated soon.
+    async fn ask_leader(&self, leader: NodeId, term: Term) -> bool {
+        match self.ask(leader).await {
+            Ok(reading) => reading.is_some_and(|reading| reading.is_of(term)),
+            // The leader runs an earlier release, or the transport carries no questions.
+            Err(AskError::NotAnswering(_) | AskError::Unsupported(_)) => {
+                let has_ticked = self.batches.client().tick(self.link.now(), false).is_none();
+                if has_ticked {
+                    self.link.time.rely_on_log();
+                }
+                has_ticked
+            }
+            Err(_) => false,
+        }
+    }
+
+    /// Returns once no reading is needed, or soon after a majority has replied: the others may be down.
+    async fn ask_peers(&self) {
+        let link = &self.link;
+        let own = crate::sync::lock(&link.status).id;
+        let group = link.members.borrow().membership.clone();
+        let peers = group.members().iter().map(|member| member.id).filter(|id| *id != own);
+        let mut replies: FuturesUnordered<_> = peers.map(|peer| self.ask(peer)).collect();
+        let mut missing = group.voters().len() / 2;
+        let mut deadline = Instant::now() + link.election_timeout;
+        while link.time.needs_reading(link.now())
+            && let Ok(Some(reply)) = timeout_at(deadline, replies.next()).await
+        {
+            if matches!(reply, Ok(_) | Err(AskError::NotAnswering(_))) {
+                missing = missing.saturating_sub(1);
+            }
+            if missing == 0 {
+                deadline = deadline.min(Instant::now() + link.election_timeout / 10);
+            }
+        }
+    }
+
+    /// Passes the reading of a peer to the clock. A late one is outdated, as after a pause of this process.
+    async fn ask(&self, peer: NodeId) -> Result<Option<Reading>, AskError> {
+        let link = &self.link;
+        let asked_at = link.now();
+        let reply = timeout(link.election_timeout, link.questions.ask_for_time(peer)).await;
+        let now = link.now();
+        let reply = reply.ok().filter(|_| now.since(asked_at) <= link.election_timeout);
+        let reading = reply.ok_or(AskError::TimedOut(peer))??;
+        Ok(reading.inspect(|reading| link.time.on_reading(now, *reading)))
+    }
+
+    /// Waits until `ends` returns true for the leadership, or the time has passed.
+    async fn pause(&self, time: Duration, ends: impl FnMut(Leadership) -> bool) {
+        if let Ok(None) = timeout(time, self.link.leadership().wait_for(ends)).await {
+            std::future::pending().await // The node stops.
+        }
+    }
+}
