@@ -149,6 +149,10 @@ impl Builder {
             Ok(id) => Ok(Ok((group, id))),
             Err(error) if error.kind() == Kind::NotMember && self.joins_as.is_some() => {
                 self.check_cluster(&group)?;
+                // The group may have dropped the member for which this node still listens.
+                if let Some(knocking) = knocking.take() {
+                    knocking.end().await;
+                }
                 // A node that cannot listen must not become a member.
                 drop(self.bind_as(id, &group.membership).await?);
                 let obstacle = self.ask_for_place(&groups, id, false).await?.err();
