@@ -119,8 +119,12 @@ impl<R: Send + 'static> Launch<R> {
             Seed { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
         let (mut root, link, stopped) = Replica::new(&facilities, seed)?;
         if let Some(voters) = root.driver.raft().awaited_voters() {
-            tracing::warn!(voters = ?voters.collect::<Vec<_>>(), "this node was restored from a copy; it \
-            takes no part until these voters have reported");
+            let voters: Vec<_> = voters.map(|voter| format!("{voter:#}")).collect();
+            tracing::warn!(
+                ?voters,
+                "this node was restored from a copy; it \
+            takes no part until these voters have reported"
+            );
         }
         let groups = groups.map(|start| start(&facilities)).transpose()?;
         let storage = start_writes(Arc::clone(root.completions()));

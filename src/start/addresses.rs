@@ -55,7 +55,8 @@ impl<R: Send + 'static> Addresses<R> {
             };
             if is_proven {
                 let result = self.link.change_membership(self.change(&members, new)).await;
-                tracing::info!(stored, new, ?result, "correcting the address of this node");
+                let error = result.as_ref().err().map(ToString::to_string);
+                tracing::info!(stored, new, error, "correcting the address of this node");
             }
         }
     }

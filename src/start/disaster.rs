@@ -124,7 +124,8 @@ impl Builder {
         };
         match forced {
             Some(forced) => tracing::warn!(identity = %forced.identity, last = ?forced.last,
-                dropped = ?forced.dropped, "recovered as the only member of a new group"),
+                dropped = ?Vec::from_iter(forced.dropped.iter().map(|node| format!("{node:#}"))),
+                "recovered as the only member of a new group"),
             None => tracing::warn!(
                 cluster_id = found.cluster_id,
                 lost_cluster_id,

@@ -62,7 +62,7 @@ impl Peers for GroupPeers {
                 sent = sending::send_snapshot(&cluster, address, sender) => sent,
             };
             if let Err(reason) = &sent {
-                tracing::warn!(group = %address.group, peer = %address.to.host(), %reason, "a snapshot transfer failed");
+                tracing::warn!(group = %address.group, peer = %address.to.host().display(), %reason, "a snapshot transfer failed");
             }
             let last = outgoing.source.snapshot().last;
             outgoing.end(sent.ok().map(|()| last));
