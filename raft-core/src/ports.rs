@@ -137,6 +137,14 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// # Errors
     /// Returns an error if the disk fails.
     fn retain(&self, last: LogPosition) -> Result<(), SnapshotStoreError>;
+
+    /// Returns the free space on the disk of the log, in bytes. A leader keeps all new entries during a
+    /// transfer, and gives the transfer up before they fill that space.
+    ///
+    /// Returns `None` by default, so that transfers never give way.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// A durable snapshot of a state machine.

@@ -18,6 +18,12 @@ pub use window::{STALL_TIMEOUT, Window, time_on_slow_link};
 /// The time without progress for which the transfer of a hosted group, or that for a repair, is resumed.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
+/// Returns the space that a transfer, a repair or a backup must leave on a disk that had `free_bytes`: two
+/// segments of the log. On a disk that is nearly full it is less, so that a state can still move away.
+pub fn reserve_bytes(free_bytes: u64) -> u64 {
+    (free_bytes / 2).min(128 << 20)
+}
+
 /// Returns the checksum with which a chunk of a stream travels.
 pub fn checksum(chunk: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(chunk)

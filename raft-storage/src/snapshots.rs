@@ -212,4 +212,8 @@ impl SnapshotStore for Snapshots {
             Name::Receiving(other, _) => other.index <= last.index,
         })?)
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.directory.disk.free_bytes(&self.directory.dir)
+    }
 }

@@ -30,6 +30,8 @@ pub(crate) enum Completion<A> {
         slot: Option<Slot>,
     },
     SnapshotSent(Outgoing, Sent),
+    /// The disk has reached its reserve during a transfer.
+    DiskRunsLow,
     Answer {
         round: u64,
         report: PeerReport,

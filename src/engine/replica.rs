@@ -9,6 +9,7 @@ mod dispatch;
 mod forwarded;
 mod requests;
 mod snapshots;
+mod space;
 mod start;
 mod streams;
 mod tasks;

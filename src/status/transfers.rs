@@ -77,8 +77,9 @@ impl Transfers {
         is_newest
     }
 
-    pub(crate) fn cancel(&mut self) {
-        self.in_flight.clear();
+    /// Forgets all transfers, and returns their peers.
+    pub(crate) fn cancel(&mut self) -> Vec<NodeId> {
+        std::mem::take(&mut self.in_flight).into_keys().collect()
     }
 
     pub(crate) fn progress(&self, peer: NodeId) -> Option<SnapshotProgress> {

@@ -3,7 +3,7 @@
 use kontiki_core::{Index, Instant, NodeId, Term};
 
 use super::snapshots::SnapshotRequest;
-use super::{Driver, Work};
+use super::{Driver, Input, Work};
 
 /// The calls of the engine, which are not a stable API.
 impl<W> Driver<W> {
@@ -32,6 +32,15 @@ impl<W> Driver<W> {
         // The next attempt would keep all of the log again, so compact it first, if there is anything to compact.
         let _ = self.snapshots.request(self.raft.applied_index());
         self.snapshots.pause(now);
+    }
+
+    /// Ends the transfers to these peers, and drops the entries that the log has kept for them.
+    pub fn give_way(&mut self, now: Instant, peers: &[NodeId], work: &mut Work<W>) {
+        for &peer in peers {
+            self.handle(now, Input::SnapshotSent { peer, last: None }, work);
+        }
+        self.change_core(now, work, |raft, effects| raft.compact(now, effects));
+        self.follow_up(now, work);
     }
 
     /// Passes no further entries to the state machine, so that they wait in the log. Returns the last one

@@ -77,6 +77,10 @@ impl SnapshotStore for TableSnapshots {
         self.database.retain_received(self.id, last.index)?;
         self.files.retain(last)
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.files.free_bytes()
+    }
 }
 
 impl SnapshotSink for Arrival {

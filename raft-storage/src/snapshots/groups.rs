@@ -66,6 +66,10 @@ impl SnapshotDirs {
         Ok(Snapshots { directory })
     }
 
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes(&self.dir)
+    }
+
     /// Forgets a removed replica, and returns the directory to delete.
     pub(crate) fn close(&self, replica: ReplicaId) -> PathBuf {
         self.open().remove(&replica);

@@ -155,6 +155,10 @@ impl SnapshotStore for Transfers {
         older.into_iter().for_each(|(_, complete)| complete.discard());
         self.0.files.retain(last)
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.0.files.free_bytes()
+    }
 }
 
 impl Complete {

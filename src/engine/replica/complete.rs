@@ -67,6 +67,10 @@ impl<R: Send + 'static> Replica<R> {
                 self.on_sent(now, outgoing, sent);
                 return None;
             }
+            Completion::DiskRunsLow => {
+                self.give_way(now);
+                return None;
+            }
             Completion::StorageFailed(reason) => {
                 return Some(self.fail(now, StopReason::Storage(reason)));
             }

@@ -17,10 +17,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::{Change, Database, Direction, Prepared, Space, SpaceView, StoreView, lock};
 use crate::tables::rows::{Blob, Source};
+use crate::transfer::reserve_bytes;
 
-/// The free space that a pin leaves on the disk: two segments of the log. A pin that begins with less than
-/// twice as much leaves half, so that a state can still move away from a disk that is nearly full.
-const RESERVE_BYTES: u64 = 128 << 20;
 /// The size of the old versions at which they get a transaction of their own.
 const BATCH_BYTES: usize = 8 << 20;
 const ABSENT: u8 = 0;
@@ -60,7 +58,7 @@ impl Pin {
     /// Pins the present rows. A saving in progress may miss the pin, so the caller must either exclude
     /// savings, or have the writes of that saving in memory.
     pub(crate) fn new(space: Arc<Space>) -> Arc<Self> {
-        let reserve_bytes = RESERVE_BYTES.min(space.shared.store.free_bytes().unwrap_or(0) / 2);
+        let reserve_bytes = reserve_bytes(space.shared.store.free_bytes().unwrap_or(0));
         let pin = Arc::new(Self { space, reserve_bytes, state: Mutex::default() });
         lock(&pin.space.shared.pins)
             .entry(pin.space.number)

@@ -220,4 +220,8 @@ impl SnapshotStore for GroupSnapshots {
         // The log may be deleting the same files.
         if self.files.index().is_removed(self.replica) { Ok(()) } else { retained }
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.files.snapshot_dirs().free_bytes()
+    }
 }

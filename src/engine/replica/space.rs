@@ -1,0 +1,46 @@
+//! Gives transfers up before the disk is full. A leader keeps all entries that are written during a
+//! transfer, and serving matters more than the transfer, which can be retried.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki_core::Instant;
+use kontiki_driver::transfer::reserve_bytes;
+use kontiki_platform::JoinSet;
+
+use super::Replica;
+use crate::engine::completion::Completion;
+
+/// The pause between two looks at the free space.
+const PAUSE: Duration = Duration::from_millis(100);
+
+impl<R: Send + 'static> Replica<R> {
+    /// Watches the free space until the result is dropped.
+    pub(super) fn watch_space(&self) -> JoinSet<()> {
+        let store = Arc::clone(&self.snapshots);
+        let free_bytes = move || store.free_bytes();
+        let blocking = self.facilities.blocking.clone();
+        let completions = Arc::clone(&self.worker.completions);
+        JoinSet::from_iter([async move {
+            // The space of an earlier attempt may be released only after this one has begun.
+            let mut most = 0;
+            while let Ok(Some(free)) = blocking.run(free_bytes.clone()).await {
+                most = free.max(most);
+                if free < reserve_bytes(most) {
+                    completions.send(Completion::DiskRunsLow);
+                    return;
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+        }])
+    }
+
+    pub(super) fn give_way(&mut self, now: Instant) {
+        tracing::warn!(
+            "the disk is nearly full, so transfers begin again; make room, or write less"
+        );
+        let peers = self.transfers.cancel();
+        self.transport.cancel_snapshots();
+        self.driver.give_way(now, &peers, &mut self.work);
+    }
+}
