@@ -139,7 +139,7 @@ fn taking_back_survives_a_power_cut_at_any_operation() {
                 }
                 assert_complete(&disk, &world);
                 if is_done {
-                    assert_eq!(files(&disk, &[".undo"]), [Path::new(""); 0]);
+                    assert_eq!(files(&disk, &[".undo"]).first(), None);
                     break;
                 }
             }

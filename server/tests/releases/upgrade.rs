@@ -37,7 +37,8 @@ async fn a_rolling_upgrade_may_skip_releases() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "builds an earlier release"]
 async fn a_node_can_be_rolled_back_until_the_last_one_is_upgraded() {
-    let old = Release::keeping("peers").last().expect("not empty").binary();
+    // The last release before format 4 of the log.
+    let old = Release { commit: "0e990a9".to_owned() }.binary();
     let mut cluster = Cluster::plan("rollback");
     cluster.nodes[0].start();
     cluster.nodes[1].start();
