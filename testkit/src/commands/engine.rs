@@ -1,57 +1,47 @@
 //! The command `engine` searches the whole engine for faults, in a [`World`].
 //!
-//! A run has several *episodes*. In each, callers and operators work at random while faults occur.
-//! Then the world heals, an operator follows the runbook, and everything must serve and sleep again.
-//! One episode is followed by a *busy calm*, in which pending work must end under load.
-//! With an odd seed, the service keeps its data in tables.
+//! A seed draws a *plan* of features and settings, and some *episodes*, in which faults and operations
+//! meet a load. After each episode the world heals, an operator follows the runbook, and everything
+//! must serve and sleep again. Every run has every check.
 //!
-//! | Part | File |
+//! | Part | File in `engine/` |
 //! |---|---|
-//! | The replicated service, in two releases | `engine/service.rs` |
-//! | The machines, and what was promised about each group | `engine/site.rs` |
-//! | Commands and reads, with their history | `engine/callers.rs` |
-//! | The operations on nodes and groups | `engine/operator.rs` |
-//! | The kinds of episodes | `engine/episodes.rs` |
-//! | The episodes that move much data, and their time limits | `engine/traffic.rs` |
-//! | The busy calm, and its bounds | `engine/calm.rs` |
-//! | The invariants of Raft in every group | `engine/traces.rs` |
-//! | The episodes of real networks | `engine/networks.rs` |
-//! | Hosts that place their groups, and a caller outside | `engine/placed.rs` |
-//! | Restores and other beginnings, with stale settings and empty disks | `engine/beginnings.rs` |
-//! | Hosts that join, leave and lose disks with the same start-up code, and advice | `engine/growth.rs` |
-//! | Batches whose runs are cut by faults | `engine/runs.rs` |
-//! | Merges and transfers of large tables | `engine/tables.rs` |
-//! | The repairs after an episode, and the checks | `engine/runbook.rs` |
+//! | The features and settings of a run | `plan.rs` |
+//! | The list of episodes | `episodes.rs` |
+//! | The replicated service, in two releases | `service.rs` |
+//! | The machines, their start-up code, and their beginning | `cluster.rs`, `program.rs`, `founding.rs` |
+//! | Commands and reads | `load.rs`, `calls.rs` |
+//! | The operations on nodes and groups | `operator.rs` |
+//! | The repairs after an episode, and the budget of evidence | `runbook.rs` |
+//! | Linearizability, and the budget of time | `checks/ledger.rs` |
+//! | The budgets of space and backlog | `checks/budgets.rs` |
+//! | The invariants of Raft | `checks/traces.rs` |
+//! | The checks of a cluster at rest | `checks.rs`, `checks/placement.rs` |
 
-pub(super) mod beginnings;
-mod callers;
-mod calm;
+mod calls;
+mod checks;
+mod cluster;
 mod episodes;
-pub(super) mod growth;
-mod networks;
+mod founding;
+mod load;
 mod operator;
-pub(super) mod placed;
+mod plan;
+mod program;
 mod runbook;
-pub(super) mod runs;
 mod service;
-mod site;
-pub(super) mod tables;
-mod traces;
-mod traffic;
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::mem;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::builder::PossibleValuesParser;
 use clap::{Args, value_parser};
-use kontiki_testkit::Dice;
-use kontiki_testkit::history::{self, History, ListAppend};
+use kontiki_testkit::history::{History, ListAppend};
 use kontiki_testkit::world::{Failure, Run, World};
 
-use site::Site;
-
-const EPISODES: usize = 4;
+use cluster::Cluster;
 
 /// Runs real nodes and hosts on simulated machines, under random faults and operations.
 #[derive(Args)]
@@ -62,20 +52,23 @@ pub(crate) struct Arguments {
     /// First seed.
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Run hosts that place their groups by themselves, with a caller outside, and backups of all groups.
-    #[arg(long)]
+    /// Run only this kind of episode, once in each seed, or only this family of kinds.
+    #[arg(long, group = "focus", value_parser = PossibleValuesParser::new(focuses()))]
+    episode: Option<String>,
+    /// Short for `--episode placement`: hosts that place their groups by themselves.
+    #[arg(long, group = "focus")]
     placement: bool,
-    /// Run clusters that were founded, restored, imported or recovered, and whose machines lose their disks.
-    #[arg(long, conflicts_with = "placement")]
+    /// Short for `--episode beginnings`: restores, and founders that return with empty disks.
+    #[arg(long, group = "focus")]
     beginnings: bool,
-    /// Run batches of commands, which new leaders, snapshots and power failures cut.
-    #[arg(long, conflicts_with_all = ["placement", "beginnings", "histories"])]
+    /// Short for `--episode runs`: batches and crowds.
+    #[arg(long, group = "focus")]
     runs: bool,
-    /// Run large tables, whose merges and transfers meet power failures and broken connections.
-    #[arg(long, conflicts_with_all = ["placement", "beginnings", "runs", "histories"])]
+    /// Short for `--episode tables`: harmed tables, merges and transfers.
+    #[arg(long, group = "focus")]
     tables: bool,
-    /// Run hosts that join, leave and lose their disks with the same start-up code, and follow the advice of errors.
-    #[arg(long, conflicts_with_all = ["placement", "beginnings", "runs", "tables", "histories"])]
+    /// Short for `--episode growth`: machines that join and leave.
+    #[arg(long, group = "focus")]
     growth: bool,
     /// Run each seed twice, and fail if the runs differ.
     #[arg(long)]
@@ -88,50 +81,28 @@ pub(crate) struct Arguments {
     histories: Option<PathBuf>,
 }
 
-/// The calls of one run.
-trait Calls {
-    fn count(&self) -> usize;
-
-    /// Writes their history, if they have one.
-    fn save(&self, _: &Path) -> io::Result<()> {
-        Ok(())
+impl Arguments {
+    fn focus(&self) -> Option<&str> {
+        match self {
+            Self { placement: true, .. } => Some("placement"),
+            Self { beginnings: true, .. } => Some("beginnings"),
+            Self { runs: true, .. } => Some("runs"),
+            Self { tables: true, .. } => Some("tables"),
+            Self { growth: true, .. } => Some("growth"),
+            Self { episode, .. } => episode.as_deref(),
+        }
     }
 }
 
-impl Calls for usize {
-    fn count(&self) -> usize {
-        *self
-    }
-}
-
-impl Calls for History<ListAppend> {
-    fn count(&self) -> usize {
-        self.len()
-    }
-
-    fn save(&self, file: &Path) -> io::Result<()> {
-        Self::save(self, file)
-    }
+/// Returns the names of all kinds of episodes, and of their families.
+fn focuses() -> BTreeSet<&'static str> {
+    episodes::KINDS.iter().flat_map(|kind| [kind.family, kind.name]).collect()
 }
 
 pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
-    match arguments {
-        Arguments { placement: true, .. } => search(arguments, placed::run_seed, " --placement"),
-        Arguments { beginnings: true, .. } => {
-            search(arguments, beginnings::run_seed, " --beginnings")
-        }
-        Arguments { runs: true, .. } => search(arguments, runs::run_seed, " --runs"),
-        Arguments { tables: true, .. } => search(arguments, tables::run_seed, " --tables"),
-        Arguments { growth: true, .. } => search(arguments, growth::run_seed, " --growth"),
-        _ => search(arguments, run_seed, ""),
-    }
-}
-
-fn search<C: Calls>(
-    arguments: &Arguments,
-    run_seed: fn(u64) -> Result<Run<C>, Failure>,
-    flag: &str,
-) -> super::Outcome {
+    let run_seed = |seed| run_seed(seed, arguments.focus());
+    let flag = arguments.focus().map(|name| format!(" --episode {name}")).unwrap_or_default();
+    let features = if cfg!(feature = "tls") { " --features tls" } else { "" };
     let mut calls = 0;
     let mut failures = 0;
     let mut elapsed = Duration::ZERO;
@@ -139,15 +110,18 @@ fn search<C: Calls>(
         let run = match run_seed(seed) {
             Ok(run) => run,
             Err(failure) if arguments.keep_going => {
-                println!("seed {seed} failed: {}", failure.reason);
+                let mut lines = failure.timeline.iter().rev();
+                let episode = lines.find_map(|line| line.split_once("* episode "));
+                let place = episode.map_or("its beginning", |(_, name)| name);
+                println!("seed {seed} failed in {place}: {}", failure.reason);
                 failures += 1;
                 continue;
             }
             Err(failure) if arguments.seeds == 1 => return Err(format!("{failure:#}")),
             Err(failure) => {
                 return Err(format!(
-                    "{failure}\nreplay it with: cargo run --release -p kontiki-testkit -- engine \
-                     --first {seed} --seeds 1{flag}"
+                    "{failure}\nreplay it with: cargo run --release -p kontiki-testkit{features} -- \
+                     engine --first {seed} --seeds 1{flag}"
                 ));
             }
         };
@@ -160,7 +134,7 @@ fn search<C: Calls>(
             let file = dir.join(format!("{seed}.json"));
             run.output.save(&file).map_err(|error| format!("cannot write {file:?}: {error}"))?;
         }
-        calls += run.output.count();
+        calls += run.output.len();
         elapsed += run.elapsed;
     }
     let passed = arguments.seeds - failures;
@@ -168,22 +142,23 @@ fn search<C: Calls>(
     Ok(if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-pub(super) fn run_seed(seed: u64) -> Result<Run<History<ListAppend>>, Failure> {
+pub(super) fn run_seed(
+    seed: u64,
+    focus: Option<&str>,
+) -> Result<Run<History<ListAppend>>, Failure> {
+    let (plan, episodes) = episodes::draw(seed, focus);
+    service::GLITCH.set(false);
+    service::worker::BROKEN.set(None);
     World::try_run(seed, async |world| {
-        service::HAS_TABLES.set(seed % 2 == 1);
-        let site = Site::found(world).await;
-        // The kinds of episodes follow from the seed alone, so a change of the engine keeps them.
-        let mut kinds = Dice::new(seed);
-        let mut calms = Dice::new(!seed);
-        let calm_after = calms.below(EPISODES as u64) as usize;
-        for episode in 0..EPISODES {
-            episodes::play(&site, kinds.below(episodes::KINDS)).await;
-            runbook::recover(&site).await;
-            if episode == calm_after {
-                calm::play(&site, &mut calms).await;
-            }
-            history::check(&site.facts().history).unwrap_or_else(|failure| panic!("{failure}"));
+        world.note(format_args!("{plan:?}"));
+        let cluster = Cluster::new(world, plan);
+        cluster.world.spawn(checks::budgets::watch(cluster.clone()));
+        cluster.found().await;
+        for episode in &episodes {
+            episode.play(&cluster).await;
         }
-        std::mem::take(&mut site.facts().history)
+        cluster.facts().ledger.check();
+        checks::messages(&cluster.world, episodes.iter().all(|kind| kind.family != "networks"));
+        mem::take(&mut cluster.facts().ledger.history)
     })
 }

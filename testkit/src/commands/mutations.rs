@@ -82,7 +82,7 @@ fn build() -> Result<PathBuf, String> {
 
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
     cargo.args(["build", "--release", "--locked", "--no-default-features"]);
-    cargo.args(["--features", "world", "--package", "kontiki-testkit", "--target-dir"]);
+    cargo.args(["--features", "tls", "--package", "kontiki-testkit", "--target-dir"]);
     // A thin LTO takes longer than it saves. The switches cause warnings.
     cargo.arg(&target).env("CARGO_PROFILE_RELEASE_LTO", "off").env("RUSTFLAGS", "--allow=warnings");
     let built = cargo.current_dir(&copy).status();

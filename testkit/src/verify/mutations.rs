@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 /// The environment variable that names the mutation to switch on.
 pub const VARIABLE: &str = "KONTIKI_MUTATION";
 
+const LIST: &str = include_str!("mutations.txt");
+
 /// The file that the switches are added to.
 const CORE: &str = "raft-core/src/lib.rs";
 
@@ -47,8 +49,8 @@ pub struct Mutation {
 /// Panics if a line of the list has none of the forms that its head describes.
 pub fn all() -> Vec<Mutation> {
     let (mut mutations, mut file) = (Vec::<Mutation>::new(), "");
-    for line in include_str!("mutations.txt").lines() {
-        if line.is_empty() || line.starts_with('#') {
+    for line in LIST.lines() {
+        if line.is_empty() || line.starts_with(['#', '@']) {
             continue;
         }
         if let Some(path) = line.strip_prefix("== ") {
@@ -63,6 +65,13 @@ pub fn all() -> Vec<Mutation> {
         }
     }
     mutations
+}
+
+/// Returns the episode in which the search of the whole engine looks for a mutation, if the list names one.
+pub fn episode(name: &str) -> Option<&'static str> {
+    let mut lines = LIST.lines();
+    lines.find(|line| line.split_once(": ").is_some_and(|(other, _)| other == name))?;
+    lines.next()?.strip_prefix("@ ")
 }
 
 fn add_line(text: &mut String, line: &str) {

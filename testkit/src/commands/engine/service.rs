@@ -1,26 +1,35 @@
 //! The service that all groups of the search run: lists of numbers, in the releases 1 and 2.
 
 mod rows;
+pub(super) mod scattered;
+pub(super) mod worker;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki::host::HostError;
-use kontiki::{App, Context, GroupId, Host, Node, Queries, Query, Tables, Timers};
-use kontiki_testkit::world::Machine;
+use kontiki::{App, Context, ExecuteError, GroupId, Host, Node, Queries, Query, Tables, Timers};
+use kontiki_platform::Boxed;
+use kontiki_testkit::world::{Machine, compute};
 use serde::{Deserialize, Serialize};
+use tokio::task::AbortHandle;
 
-use super::callers::KEYS;
+/// The kind of its groups.
+pub(super) const KIND: &str = "lists";
+/// The lists of each group, and one that no command extends.
+pub(super) const KEYS: [u8; 2] = [0, 1];
+pub(super) const EMPTY_LIST: u8 = 2;
+pub(super) const TABLES: &str = "/raft/tables.db";
+
+pub(super) type Outcome = Result<Response, ExecuteError>;
 
 thread_local! {
     /// Makes the next replica that executes [`Command::Glitch`] diverge, like a flipped bit.
     pub(super) static GLITCH: Cell<bool> = const { Cell::new(false) };
-    /// Lets new states keep their lists in tables.
-    pub(super) static HAS_TABLES: Cell<bool> = const { Cell::new(false) };
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Lists<const RELEASE: u32> {
     contents: Contents,
     tables: Option<Tables>,
@@ -34,22 +43,43 @@ pub(super) struct Contents {
     pub(super) pending_timers: i64,
     /// Differs between replicas only after a mistake.
     mark: u64,
+    scattered_steps: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Response {
+    pub(super) numbers: Vec<u64>,
+    pub(super) time: Duration,
+    pub(super) term: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Responds with the new length of the list.
     Append(u8, u64),
     Read(u8),
     /// Appends a number that must never be seen, and panics.
     Panic(u8),
-    Schedule,
+    /// Responds with its number.
+    Echo(u64),
+    Compute(Duration),
+    Schedule {
+        count: u16,
+        after: Duration,
+    },
     Fire,
+    /// Takes the next step in the [large table](scattered).
+    Scatter,
+    ClearScattered,
+    /// Adds this many bytes to the state, in rows if it has tables.
+    Fill(u64),
     /// Belongs to version 2. Release 1 would execute it differently.
     Novelty,
     Glitch,
     /// Replaces a text that gives the entry and the state their size.
     Ballast(String),
+    /// Gives only the entry its size.
+    Discard(String),
 }
 
 impl Command {
@@ -64,27 +94,48 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
 
     const QUERIES: Queries<Self> = &[&Self::LIST, &Self::LONGER];
     type Command = Command;
-    type Response = Vec<u64>;
+    type Response = Response;
 
-    fn apply(&mut self, context: &Context, command: Command) -> Vec<u64> {
-        let Contents { pending_timers, mark, .. } = &mut self.contents;
+    fn apply(&mut self, context: &Context, command: Command) -> Response {
+        let respond = |numbers| Response { numbers, time: context.time, term: context.term.0 };
+        let Contents { pending_timers, mark, scattered_steps, .. } = &mut self.contents;
         match command {
-            Command::Append(key, number) => return vec![self.append(key, number)],
-            Command::Read(key) => return self.list(key),
+            Command::Append(key, number) => return respond(vec![self.append(key, number)]),
+            Command::Read(key) => return respond(self.list(key)),
+            Command::Echo(number) => return respond(vec![number]),
             Command::Panic(key) => {
                 self.append(key, 0);
                 panic!("as requested");
             }
-            Command::Schedule => {
-                *pending_timers += 1;
-                self.timers.schedule(context.time + Duration::from_secs(1), Command::Fire);
+            Command::Compute(time) => drop(compute(time)),
+            Command::Schedule { count, after } => {
+                *pending_timers += i64::from(count);
+                for _ in 0..count {
+                    self.timers.schedule(context.time + after, Command::Fire);
+                }
             }
+            Command::Fire => {
+                *pending_timers -= 1;
+                *mark += context.index.0;
+            }
+            Command::Scatter => {
+                scattered::write(self.tables.as_mut().expect("it has tables"), *scattered_steps);
+                *scattered_steps += 1;
+            }
+            Command::ClearScattered => {
+                scattered::clear(self.tables.as_mut().expect("it has tables"));
+                *scattered_steps = 0;
+            }
+            Command::Fill(bytes) => match &mut self.tables {
+                Some(tables) => scattered::fill(tables, bytes),
+                None => self.ballast = "x".repeat(bytes as usize),
+            },
             Command::Ballast(text) => self.ballast = text,
-            Command::Fire => *pending_timers -= 1,
+            Command::Discard(_) => {}
             Command::Novelty => *mark += u64::from(RELEASE),
             Command::Glitch => *mark += u64::from(GLITCH.take()),
         }
-        Vec::new()
+        respond(Vec::new())
     }
 
     fn version_of(command: &Command) -> u32 {
@@ -104,22 +155,15 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
     }
 }
 
-impl<const RELEASE: u32> Default for Lists<RELEASE> {
-    fn default() -> Self {
-        Self {
-            contents: Contents::default(),
-            tables: HAS_TABLES.get().then(Tables::default),
-            timers: Timers::default(),
-            ballast: String::new(),
-        }
-    }
-}
-
 impl<const RELEASE: u32> Lists<RELEASE> {
     pub(super) const LIST: Query<Self, u8, Vec<u64>> = Query::new("list", Self::list);
     /// Waits until a list exceeds a length.
     pub(super) const LONGER: Query<Self, (u8, usize), Vec<u64>> =
         Query::waiting("longer", |it, (key, len)| Some(it.list(key)).filter(|it| it.len() > len));
+
+    pub(super) fn new(has_tables: bool) -> Self {
+        Self { tables: has_tables.then(Tables::default), ..Self::default() }
+    }
 
     pub(super) fn list(&self, key: u8) -> Vec<u64> {
         match &self.tables {
@@ -129,6 +173,9 @@ impl<const RELEASE: u32> Lists<RELEASE> {
     }
 
     pub(super) fn contents(&self) -> Contents {
+        if let Some(tables) = &self.tables {
+            scattered::check(tables, self.contents.scattered_steps);
+        }
         Contents { lists: KEYS.map(|key| (key, self.list(key))).into(), ..self.contents }
     }
 
@@ -149,7 +196,7 @@ pub(super) struct Server<A> {
     host: Option<Host<A>>,
 }
 
-impl<A: App + Default> Server<A> {
+impl<A: App> Server<A> {
     pub(super) fn on(machine: &Machine) -> Option<Self> {
         let host: Option<Host<A>> = machine.service();
         let root = host.as_ref().map(|it| it.root().clone()).or_else(|| machine.service())?;
@@ -167,13 +214,13 @@ impl<A: App + Default> Server<A> {
         }
     }
 
-    /// Repeats a failed call once, as its error advises if the log was compacted during the call.
-    pub(super) async fn salvage(&self, group: GroupId, file: &str) -> Result<(), HostError> {
-        let salvage = || self.host().salvage(group, A::default(), file);
-        match salvage().await {
-            Err(HostError::Unsalvageable { .. }) => salvage().await.map(drop),
-            outcome => outcome.map(drop),
-        }
+    pub(super) async fn salvage(
+        &self,
+        group: GroupId,
+        first: A,
+        file: &str,
+    ) -> Result<(), HostError> {
+        self.host().salvage(group, first, file).await.map(drop)
     }
 
     pub(super) fn remote(&self, group: GroupId) -> kontiki::host::Remote<A> {
@@ -194,10 +241,39 @@ macro_rules! on {
                 (None, None) => None,
             };
         match task {
-            Some(task) => machine.spawn(task).await.ok(),
+            Some(task) => $crate::commands::engine::service::run_on(machine, task).await,
             None => None,
         }
     }};
 }
 
-pub(super) use on;
+/// Works like [`on`] for a call that returns a `Result`. Each failure becomes a text.
+macro_rules! attempt {
+    ($machine:expr, |$server:ident| $body:expr) => {{
+        let machine = &$machine;
+        match $crate::commands::engine::service::on!(machine, |$server| $body) {
+            Some(result) => result.map_err(|error| error.to_string()),
+            None => Err(format!("{machine:?} does not run")),
+        }
+    }};
+}
+
+pub(super) use {attempt, on};
+
+/// Runs a task in the process of a machine, until it ends or the future is dropped.
+pub(super) async fn run_on<T: Send + 'static>(
+    machine: &Machine,
+    task: Boxed<'static, T>,
+) -> Option<T> {
+    struct AbortOnDrop(AbortHandle);
+
+    impl Drop for AbortOnDrop {
+        fn drop(&mut self) {
+            self.0.abort();
+        }
+    }
+
+    let task = machine.spawn(task);
+    let _abort = AbortOnDrop(task.abort_handle());
+    task.await.ok()
+}

@@ -35,9 +35,8 @@ pub(super) fn run(mutation: &str, arguments: &Arguments) -> ExitCode {
     panic::set_hook(Box::new(|_| {})); // The panics that end a search are printed in the table.
     let mut edits = mutations::all();
     edits.retain(|edit| edit.name == mutation);
-    let is_useful = |searcher: &&Searcher| {
-        mutation == NONE || edits.iter().any(|edit| searcher.reaches(edit.file))
-    };
+    let is_useful =
+        |searcher: &&Searcher| mutation == NONE || edits.iter().any(|edit| searcher.reaches(edit));
     let useful: Vec<_> = searchers(arguments).filter(is_useful).collect();
     let turns = match (arguments.smoke, mutation) {
         (false, _) => &[1000],

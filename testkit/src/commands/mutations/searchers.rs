@@ -10,6 +10,7 @@ use kontiki_testkit::cluster::partitions::{self, Break};
 use kontiki_testkit::conformance::wal::WalOnSimDisk;
 use kontiki_testkit::conformance::{log_store, snapshot_store};
 use kontiki_testkit::hunt::{Found, Harness, hunt_among, words};
+use kontiki_testkit::mutations::{self, Mutation};
 use kontiki_testkit::sim::{self, Faults};
 use kontiki_testkit::simulation::Simulation;
 use kontiki_testkit::simulation::hosts::HostSearch;
@@ -28,8 +29,8 @@ pub(super) struct Searcher {
 /// The files that a harness runs: those within some paths, except within others.
 #[derive(Clone, Copy)]
 struct Code {
-    within: &'static [Paths],
-    except: &'static [Paths],
+    within: Paths,
+    except: Paths,
 }
 
 /// The beginnings of paths.
@@ -57,98 +58,12 @@ const HOSTS: Paths = &[
     "raft-storage/src/snapshots/groups.rs",
     "raft-storage/src/wal/groups.rs",
 ];
-const ENGINE: Paths = &["src/", "raft-grpc/", "raft-driver/src/app/"];
-const TABLES: Paths = &["raft-driver/src/tables", "src/database"];
-/// The code that only the search of placement runs.
-const PLACEMENT: Paths = &["raft-driver/src/host/planner", "src/host/placement", "src/host/backup"];
-/// The code that the search of placement shares with others.
-#[cfg(feature = "world")]
-const CALLS_AND_MOVES: Paths = &[
-    "raft-driver/src/app/outside.rs",
-    "raft-driver/src/driver/sleep.rs",
-    "raft-driver/src/host.rs",
-    "raft-grpc/src/peers/calls.rs",
-    "raft-grpc/src/peers/peer.rs",
-    "raft-grpc/src/services/calls",
-    "raft-grpc/src/transport/outside.rs",
-    "src/app/querying.rs",
-    "src/app/relay.rs",
-    "src/engine/replica/snapshots.rs",
-    "src/host/remote",
-];
-#[cfg(feature = "world")]
-const BEGINNINGS: Paths = &[
-    "raft-grpc/",
-    "src/engine/removal.rs",
-    "src/host/replicas/admission.rs",
-    "src/host/replicas/engine.rs",
-    "src/peers/",
-    "src/start",
-];
 
-#[cfg(feature = "world")]
-const GROWTH: Paths = &[
-    "raft-grpc/src/protocol/hello.rs",
-    "src/host/api/lifecycle.rs",
-    "src/host/backup/capturing.rs",
-    "src/host/groups/everywhere.rs",
-    "src/host/groups/reclaiming.rs",
-    "src/host/remote/querying.rs",
-    "src/start/auto_join.rs",
-    "src/status/",
-];
-
-#[cfg(feature = "world")]
-const RUNS: Paths = &[
-    "raft-core/src/run.rs",
-    "raft-driver/src/sessions",
-    "raft-storage/src/logs/single/reader.rs",
-    "raft-storage/src/repair/single/replay.rs",
-    "src/engine/proposing.rs",
-    "src/handle/sessions",
-    "src/host/remote",
-];
-
-#[cfg(feature = "world")]
-const STREAMS: Paths = &[
-    "raft-core/src/transfer/",
-    "raft-driver/src/app/replica/repair.rs",
-    "raft-driver/src/driver/streams.rs",
-    "raft-driver/src/transfer/",
-    "src/app/maintenance/repair.rs",
-    "src/engine/replica/streams.rs",
-    "src/host/transfer/receiving.rs",
-];
-
-const CORE: Code = Code {
-    within: &[&["raft-core/"]],
-    except: &[HOSTS, &["raft-core/src/run.rs", "raft-core/src/transfer/"]],
-};
-const STORAGE: Code = Code { within: &[&["raft-storage/"]], except: &[HOSTS] };
+const CORE: Code = Code { within: &["raft-core/"], except: HOSTS };
+const STORAGE: Code = Code { within: &["raft-storage/"], except: HOSTS };
 /// The simulator also runs state machines of the kit, which use the session table.
-const ALL: Code = Code {
-    within: &[&["raft-core/", "raft-storage/", "raft-driver/", "testkit/"]],
-    except: &[HOSTS, ENGINE, TABLES],
-};
-/// The search of the engine also has the only restored hosts, real transfers, and steady load.
-#[cfg(feature = "world")]
-const WORLD: Code = Code {
-    within: &[
-        ENGINE,
-        TABLES,
-        &[
-            "raft-core/src/follower.rs",
-            "raft-core/src/leader.rs",
-            "raft-core/src/leader/transfer.rs",
-            "raft-core/src/node.rs",
-            "raft-core/src/transfer/",
-            "raft-driver/src/driver/reports.rs",
-            "raft-driver/src/transfer/",
-            "raft-storage/src/files/store.rs",
-        ],
-    ],
-    except: &[PLACEMENT],
-};
+const ALL: Code =
+    Code { within: &["raft-core/", "raft-storage/", "raft-driver/", "testkit/"], except: HOSTS };
 
 /// The quick ones first.
 pub(super) const SEARCHERS: &[Searcher] = &[
@@ -159,34 +74,22 @@ pub(super) const SEARCHERS: &[Searcher] = &[
     seeds("snapshot-store", snapshot_store, STORAGE, 1),
     seeds("cuts", cuts, STORAGE, 20),
     seeds("sim", sim, ALL, 1000),
-    seeds("hosts", hosts, Code { within: &[HOSTS], except: &[PLACEMENT] }, 1000),
+    seeds("hosts", hosts, Code { within: HOSTS, except: &[] }, 1000),
     Searcher { name: "model", how: How::States, code: CORE, most: u64::MAX },
     #[cfg(feature = "world")]
-    seeds("runs", runs, Code { within: &[RUNS], except: &[] }, 300),
-    #[cfg(feature = "world")]
-    seeds("growth", growth, Code { within: &[GROWTH], except: &[] }, 40),
-    #[cfg(feature = "world")]
-    seeds("tables", tables, Code { within: &[TABLES, STREAMS], except: &[] }, 60),
-    #[cfg(feature = "world")]
-    seeds("beginnings", beginnings, Code { within: &[BEGINNINGS], except: &[] }, 300),
-    #[cfg(feature = "world")]
-    seeds(
-        "placement",
-        placement,
-        Code { within: &[PLACEMENT, TABLES, CALLS_AND_MOVES], except: &[] },
-        200,
-    ),
-    #[cfg(feature = "world")]
-    seeds("engine", engine, WORLD, 500),
+    seeds("engine", engine, Code { within: &[], except: &[] }, 400),
 ];
 
 /// The largest number of states for each search of the model checker.
 const STATES_EACH_MAX: u64 = 300_000;
 
 impl Searcher {
-    /// Returns whether the harness runs the code in a file.
-    pub(super) fn reaches(&self, file: &str) -> bool {
-        let is_in = |lists: &[Paths]| lists.concat().iter().any(|path| file.starts_with(path));
+    /// Returns whether the harness may find a mutation. One that names an episode is left to the engine.
+    pub(super) fn reaches(&self, Mutation { name, file, .. }: &Mutation) -> bool {
+        if mutations::episode(name).is_some() {
+            return self.name == "engine";
+        }
+        let is_in = |paths: Paths| paths.iter().any(|path| file.starts_with(path));
         is_in(self.code.within) && !is_in(self.code.except)
     }
 
@@ -235,39 +138,30 @@ fn sim(seed: u64) {
     sim::run(&plan).unwrap_or_else(|violation| panic!("{}", violation.reason));
 }
 
+/// Runs the episode of the mutation that is switched on, or all episodes if there is none.
 #[cfg(feature = "world")]
 fn engine(seed: u64) {
-    crate::commands::engine::run_seed(seed).unwrap_or_else(|failure| panic!("{}", failure.reason));
-}
+    use std::{env, process::Command};
 
-#[cfg(feature = "world")]
-fn placement(seed: u64) {
-    let run = crate::commands::engine::placed::run_seed(seed);
-    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
-}
-
-#[cfg(feature = "world")]
-fn beginnings(seed: u64) {
-    let run = crate::commands::engine::beginnings::run_seed(seed);
-    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
-}
-
-#[cfg(feature = "world")]
-fn growth(seed: u64) {
-    let run = crate::commands::engine::growth::run_seed(seed);
-    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
-}
-
-#[cfg(feature = "world")]
-fn runs(seed: u64) {
-    let run = crate::commands::engine::runs::run_seed(seed);
-    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
-}
-
-#[cfg(feature = "world")]
-fn tables(seed: u64) {
-    let run = crate::commands::engine::tables::run_seed(seed);
-    run.unwrap_or_else(|failure| panic!("{}", failure.reason));
+    let episode = mutations::episode(&env::var(mutations::VARIABLE).unwrap_or_default());
+    let Err(failure) = crate::commands::engine::run_seed(seed, episode) else { return };
+    if let Some(episode) = episode {
+        // A seed that fails without the mutation too has not found it.
+        let mut control = Command::new(env::current_exe().expect("the program has a path"));
+        control.args([
+            "engine",
+            "--episode",
+            episode,
+            "--seeds",
+            "1",
+            "--first",
+            &seed.to_string(),
+        ]);
+        if !control.env_remove(mutations::VARIABLE).output().is_ok_and(|run| run.status.success()) {
+            return eprintln!("seed {seed} of the episode {episode} fails without a mutation");
+        }
+    }
+    panic!("{}", failure.reason);
 }
 
 fn hosts(seed: u64) {

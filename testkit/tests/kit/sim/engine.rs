@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use kontiki_testkit::mutations;
+
 fn assert_passes_twice(seeds: &str, flags: &[&str]) {
     let mut search = Command::new(env!("CARGO_BIN_EXE_kontiki-testkit"));
     search.args(["engine", "--twice", "--seeds", seeds]).args(flags);
@@ -12,42 +14,37 @@ fn assert_passes_twice(seeds: &str, flags: &[&str]) {
 
 #[test]
 #[ignore = "slow: runs a whole seed of the search twice"]
-fn seeds_of_the_whole_engine_pass_and_repeat_exactly() {
-    assert_passes_twice("2", &[]);
-}
-
-#[test]
-#[ignore = "slow: runs a whole seed of the search twice"]
-fn a_seed_with_placement_passes_and_repeats_exactly() {
-    assert_passes_twice("1", &["--placement"]);
-}
-
-#[test]
-#[ignore = "slow: runs a whole seed of the search twice"]
-fn seeds_of_beginnings_pass_and_repeat_exactly() {
-    assert_passes_twice("2", &["--beginnings"]);
+fn a_seed_of_the_whole_engine_passes_and_repeats_exactly() {
+    assert_passes_twice("1", &[]);
 }
 
 #[test]
 #[ignore = "slow: runs whole seeds of the search twice"]
-fn hosts_grow_and_shrink_by_themselves_and_their_seeds_repeat() {
-    assert_passes_twice("3", &["--growth"]);
-}
-
-#[test]
-fn following_the_advice_of_each_error_helps() {
-    for seed in ["3", "7", "11", "15", "19"] {
-        assert_passes_twice("1", &["--growth", "--first", seed]);
+fn a_seed_of_each_preset_passes_and_repeats_exactly() {
+    for preset in ["--placement", "--beginnings", "--growth", "--runs", "--tables"] {
+        assert_passes_twice("1", &[preset]);
     }
 }
 
 #[test]
-fn seeds_of_cut_runs_pass_and_repeat_exactly() {
-    assert_passes_twice("2", &["--runs"]);
+fn following_the_advice_of_a_failed_start_helps() {
+    assert_passes_twice("1", &["--episode", "unwanted_node"]);
+    // In this seed, a node asks to be replaced until the survivor has dropped its member.
+    assert_passes_twice("1", &["--episode", "lost_majority", "--first", "25"]);
 }
 
 #[test]
-#[ignore = "slow: runs a whole seed of the search twice"]
-fn large_tables_survive_their_merges_and_transfers_and_their_seeds_repeat() {
-    assert_passes_twice("1", &["--tables"]);
+fn cut_batches_get_true_outcomes() {
+    assert_passes_twice("1", &["--episode", "cut_batches", "--first", "33"]);
+}
+
+#[test]
+fn each_mutation_names_an_episode_that_exists() {
+    let mut search = Command::new(env!("CARGO_BIN_EXE_kontiki-testkit"));
+    let output = search.args(["engine", "--episode", "nothing"]).output().expect("it runs");
+    let error = String::from_utf8_lossy(&output.stderr);
+    let known: Vec<_> = error.split([' ', ',', ']']).collect();
+    for episode in mutations::all().iter().filter_map(|edit| mutations::episode(edit.name)) {
+        assert!(known.contains(&episode), "{episode} is not in: {error}");
+    }
 }

@@ -1,31 +1,31 @@
 //! The checks of a cluster in which placement has nothing left to do.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kontiki::GroupId;
 use kontiki::host::{HostPlacement, HostState, PlacementStatus};
 use kontiki::membership::Members;
-use kontiki::{GroupId, Index};
 use tokio::time::sleep;
 
-use super::cluster::{Cluster, REPLICAS};
-use crate::commands::engine::runbook::retry;
+use crate::commands::engine::cluster::{Cluster, EVERYWHERE, retry};
+use crate::commands::engine::program::REPLICAS;
 
-/// Waits until placement rests, and checks its result. Returns the configuration of each group.
-pub(super) async fn rest(cluster: &Cluster) -> BTreeMap<GroupId, Index> {
+/// Waits until placement rests, and checks that the groups are complete, spread and balanced.
+pub(crate) async fn check(cluster: &Cluster) {
     cluster.world.settle().await;
-    cluster.create_groups().await;
     let status = retry(async || {
         let status = cluster.placement().await;
         if status.is_at_rest { Ok(status) } else { Err(format!("placement works: {status:?}")) }
     })
     .await;
     assert!(status.unavailable.is_empty() && status.lost.is_empty(), "{status:?}");
-    let members = cluster.members().await;
+    let members = cluster.configurations().await;
     check_balance(&status);
     for (group, members) in &members {
         match *group {
             GroupId::ROOT => check_root(&status, members),
+            EVERYWHERE => {}
             _ => check_group(&status, *group, members),
         }
     }
@@ -34,19 +34,7 @@ pub(super) async fn rest(cluster: &Cluster) -> BTreeMap<GroupId, Index> {
     assert_eq!(status.at_risk, at_risk, "the groups at risk are wrong in {status:?}");
 
     sleep(Duration::from_secs(3)).await;
-    assert_eq!(cluster.members().await, members, "placement does not rest");
-    retry(async || check_snapshots(cluster).await).await;
-    members.into_iter().map(|(group, members)| (group, members.index)).collect()
-}
-
-/// Fails if a replica reports that its snapshots fail.
-pub(super) async fn check_snapshots(cluster: &Cluster) -> Result<(), String> {
-    for (group, status) in cluster.statuses().await {
-        if let Some(failure) = status.snapshot_failure {
-            return Err(format!("member {} of group {group} reports: {failure}", status.id));
-        }
-    }
-    Ok(())
+    assert_eq!(cluster.configurations().await, members, "placement does not rest");
 }
 
 fn check_balance(status: &PlacementStatus) {

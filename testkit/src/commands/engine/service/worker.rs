@@ -1,4 +1,4 @@
-//! A service whose commands, reads and queries take time.
+//! A service whose commands, reads and queries take time, and whose state a machine may fail to encode.
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,31 +6,39 @@ use std::time::Duration;
 
 use kontiki::{App, Context, Queries, Query};
 use kontiki_testkit::world::{block_until, compute};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer, ser};
 use tokio::time::Instant;
 
 /// The kind of its groups.
-pub(in crate::commands::engine) const KIND: &str = "worker";
+pub(crate) const KIND: &str = "worker";
 
 thread_local! {
     /// The number of scans that have begun on any replica.
-    pub(super) static SCANS: Cell<usize> = const { Cell::new(0) };
+    pub(crate) static SCANS: Cell<usize> = const { Cell::new(0) };
+    /// The machine that cannot encode its workers.
+    pub(crate) static BROKEN: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(in crate::commands::engine) struct Worker {
+pub(crate) struct Worker {
     commands: u64,
+    #[serde(serialize_with = "zero_unless_broken")]
+    machine: u64,
     /// The end of the last scan. In virtual time, it stands for the lock that a reader holds.
     #[serde(skip)]
     scanned_until: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Worker {
-    pub(super) const SCAN: Query<Self, Duration, ()> = Query::new("scan", Self::scan);
-    pub(super) const COUNT: Query<Self, (), u64> =
+    pub(crate) const SCAN: Query<Self, Duration, ()> = Query::new("scan", Self::scan);
+    pub(crate) const COUNT: Query<Self, (), u64> =
         Query::new("count", |worker, ()| worker.commands);
 
-    pub(super) fn scan(&self, time: Duration) {
+    pub(crate) fn on(machine: u64) -> Self {
+        Self { machine, ..Self::default() }
+    }
+
+    pub(crate) fn scan(&self, time: Duration) {
         SCANS.set(SCANS.get() + 1);
         let mut end = self.scanned_until();
         *end = end.max(Some(compute(time)));
@@ -54,4 +62,11 @@ impl App for Worker {
         compute(time);
         self.commands += 1;
     }
+}
+
+fn zero_unless_broken<S: Serializer>(machine: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+    if BROKEN.get() == Some(*machine) {
+        return Err(ser::Error::custom("it is broken"));
+    }
+    serializer.serialize_u64(0)
 }

@@ -1,0 +1,159 @@
+//! Executes commands and reads, and records them in the [ledger](super::checks::Ledger).
+
+use kontiki::host::{QueryError, Remote};
+use kontiki::{App, Consistency, ExecuteError, GroupId, NotExecuted};
+use kontiki_testkit::world::Machine;
+
+use super::cluster::{Cluster, OUTSIDE, root};
+use super::plan::Need;
+use super::service::{Command, Lists, Outcome, on, run_on};
+
+/// The way that a call takes to its group.
+#[derive(Clone, Debug)]
+pub(super) enum Via {
+    /// The replica on a machine, or a `Remote` if the machine has none.
+    Replica(Machine),
+    Remote(Machine),
+    Outside,
+}
+
+impl From<&Machine> for Via {
+    fn from(machine: &Machine) -> Self {
+        Self::Replica(machine.clone())
+    }
+}
+
+/// Evaluates an expression with a `Node`, or another with a `Remote`. See [`on`] for the result.
+macro_rules! through {
+    ($cluster:expr, $via:expr, $group:expr, |$node:ident| $near:expr, |$remote:ident| $far:expr) => {
+        match &$via {
+            Via::Outside => {
+                let $remote = $cluster.outside::<Lists<2>>($group);
+                run_on(&$cluster.world.machine(OUTSIDE), Box::pin(async move { $far })).await
+            }
+            Via::Replica(machine) | Via::Remote(machine) => {
+                let is_near = matches!($via, Via::Replica(_));
+                on!(machine, |server| match server.open($group).await {
+                    Ok($node) if is_near => $near,
+                    _ => {
+                        let $remote = server.remote($group);
+                        $far
+                    }
+                })
+            }
+        }
+    };
+}
+
+impl Cluster {
+    pub(super) fn any_way(&self) -> Via {
+        match self.below(6) {
+            0 | 1 => Via::Outside,
+            2 if self.plan.has(Need::Hosts) => Via::Remote(self.any_machine()),
+            _ => Via::Replica(self.any_machine()),
+        }
+    }
+
+    pub(super) fn outside<A: App>(&self, group: GroupId) -> Remote<A> {
+        self.facts().caller.as_ref().expect("the cluster has begun").remote(group)
+    }
+
+    /// Returns a command that appends a number that no other command has.
+    pub(super) fn append(&self, key: u8) -> Command {
+        Command::Append(key, 1 + self.below(1 << 48))
+    }
+
+    pub(super) async fn execute(
+        &self,
+        via: impl Into<Via>,
+        group: GroupId,
+        command: Command,
+    ) -> Outcome {
+        self.execute_many(via.into(), group, vec![command]).await.remove(0)
+    }
+
+    /// Calls `execute` for one command, and `execute_many` for more.
+    pub(super) async fn execute_many(
+        &self,
+        via: Via,
+        group: GroupId,
+        mut commands: Vec<Command>,
+    ) -> Vec<Outcome> {
+        let count = commands.len();
+        let Some(client) = client_of(&via) else {
+            return vec![Err(NotExecuted::Stopped.into()); count];
+        };
+        // Each `Remote` of a host has a session of its own.
+        let session = match (&via, group) {
+            (Via::Outside, _) | (Via::Replica(_), GroupId::ROOT) => client,
+            _ => self.below(u64::MAX),
+        };
+        self.facts().ledger.sessions.entry(group).or_default().insert(session);
+        let begin = |command| self.facts().ledger.begin(client, group, command);
+        let calls: Vec<_> = commands.iter().map(begin).collect();
+        let outcomes = through!(
+            self,
+            via,
+            group,
+            |node| match count {
+                1 => vec![node.execute(commands.remove(0)).await],
+                _ => node.execute_many(commands).await,
+            },
+            |remote| match count {
+                1 => vec![remote.execute(commands.remove(0)).await],
+                _ => remote.execute_many(commands).await,
+            }
+        );
+        let outcomes = outcomes.unwrap_or_else(|| vec![Err(ExecuteError::Unknown); count]);
+        assert_eq!(outcomes.len(), count, "each command has an outcome");
+        let mut facts = self.facts();
+        for (call, outcome) in calls.into_iter().zip(&outcomes) {
+            if let Err(ExecuteError::NotExecuted(NotExecuted::Refused(reason))) = outcome {
+                panic!("a correct call is refused for good: {reason}");
+            }
+            facts.ledger.end(call, outcome);
+        }
+        outcomes
+    }
+
+    pub(super) async fn read(&self, via: Via, group: GroupId, key: u8) -> Result<Vec<u64>, String> {
+        let ended = || format!("{via:?} does not run");
+        let call = self.facts().ledger.begin_read(client_of(&via).ok_or_else(ended)?, group, key);
+        let lease = self.pick([None, Some(Consistency::Lease)]);
+        let list = through!(
+            self,
+            via,
+            group,
+            |node| match lease {
+                Some(lease) => node.read_with(lease, |lists| lists.list(key)).await,
+                None => node.read(|lists| lists.list(key)).await,
+            }
+            .map_err(|error| error.to_string()),
+            |remote| remote.query(Lists::LIST, key).await.map_err(|error| error.to_string())
+        );
+        let list = list.ok_or_else(ended).flatten();
+        self.facts().ledger.end_read(call, list.clone().ok());
+        list
+    }
+
+    /// Lets the caller outside wait until the first list of a group is longer than `seen`.
+    pub(super) async fn wait_for_more(
+        &self,
+        group: GroupId,
+        seen: &[u64],
+    ) -> Result<(), QueryError> {
+        let call = self.facts().ledger.begin_read(OUTSIDE, group, 0);
+        let list = self.outside(group).query(Lists::<2>::LONGER, (0, seen.len())).await?;
+        assert!(list.len() > seen.len() && list.starts_with(seen), "{seen:?} became {list:?}");
+        self.facts().ledger.end_read(call, Some(list));
+        Ok(())
+    }
+}
+
+/// Returns the machine that makes a call, if it runs.
+fn client_of(via: &Via) -> Option<u64> {
+    match via {
+        Via::Replica(machine) | Via::Remote(machine) => root(machine).map(|_| machine.id()),
+        Via::Outside => Some(OUTSIDE),
+    }
+}
