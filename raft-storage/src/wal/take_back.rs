@@ -1,10 +1,12 @@
 //! Takes back the entries and snapshots that repairs have set aside, if they have become readable.
 //!
 //! The missing part of the former log is appended by ordinary writes, so the term and the vote stay, and a
-//! crash can interrupt it anywhere. That is safe under two conditions:
+//! crash can interrupt it anywhere. That is safe under three conditions:
 //! - The present log is a prefix of the former one, or ends before its snapshot. So the replica keeps every
 //!   entry that it has acknowledged since the repair, or a committed state that replaces it.
 //! - The former log does not end after the repair target, which the replica claims in elections anyway.
+//! - No leader has overwritten the former log, as after an earlier repair: it is committed, or it ends in the
+//!   term of the target (Raft §5.3, Log Matching).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -125,7 +127,8 @@ impl Wal {
         let Some((present, target)) = self.repairing(id) else { return Ok(None) };
         let last = former.log.last();
         let mut end = present.log.last();
-        if end >= last || last > target {
+        let is_current = last.term == target.term || last.index <= former.hard_state.commit;
+        if end >= last || last > target || !is_current {
             return Ok(None);
         }
         if end.index < base || former.log.term_at(end.index) != Some(end.term) {

@@ -179,3 +179,26 @@ fn a_log_that_was_given_up_with_its_state_returns_only_with_that_state() {
     };
     assert_eq!([last_with(2), last_with(3)], [None, Some(at(12, 2))]);
 }
+
+#[test]
+fn a_later_repair_takes_back_no_entries_that_a_leader_has_overwritten() {
+    let append = |wal: &mut Wal, indexes: std::ops::Range<u64>, term| {
+        for index in indexes {
+            wal.persist(&[entries([command(index, term, b"key")])]).expect("a healthy disk");
+        }
+    };
+    let disk = SimDisk::new();
+    let options = Options { segment_bytes: 32 << 10, ..options(&disk) };
+    let (mut wal, _) =
+        Wal::create(dir(), crate::model::identity(), &voters(), &options).expect("new");
+    append(&mut wal, 1..42, 1);
+    disk.make_unreadable(&files(&disk, &[".wal"])[0], 9000);
+    let disk = disk.power_cut(0);
+    append(&mut try_open(&disk).expect("it is repaired").0, 16..46, 2);
+
+    disk.make_readable();
+    disk.corrupt(&files(&disk, &[".wal"])[0], 5130, |byte| byte ^ 1);
+    let (_, recovered) = try_open(&disk).expect("it is repaired");
+    assert_eq!(recovered.repair_target.map(|target| target.last), Some(at(45, 2)));
+    assert!(recovered.log.last_index() < Index(16), "{recovered:?}");
+}
