@@ -218,13 +218,16 @@ impl Progress {
 
     /// Handles the end of a snapshot transfer. `last` is the last index of the snapshot that the
     /// peer now has, or `None` if the transfer failed. A failed one is retried after the peer's
-    /// next reply.
+    /// next reply. A transfer can also be given up while the peer catches up after it.
     pub(crate) fn on_snapshot_sent(&mut self, last: Option<Index>, log: &Log, now: Instant) {
         if matches!(self.state, ProgressState::Snapshot) {
             let (held, end) = (last.unwrap_or(Index::ZERO), log.last_index());
-            self.rejoin = last.map(|_| Rejoin::new(end, now));
+            self.rejoin = Some(Rejoin::new(end, now));
             self.next = held.min(end).max(self.matched).next();
             self.state = ProgressState::Probe { waiting: last.is_none() };
+        }
+        if last.is_none() {
+            self.rejoin = None;
         }
     }
 

@@ -178,6 +178,12 @@ impl Raft {
         self.node.released.0 = index;
     }
 
+    /// Returns whether this leader keeps entries for a peer that gets a snapshot, or catches up after one.
+    #[doc(hidden)]
+    pub fn keeps_log_for_peers(&self) -> bool {
+        self.keep_after().is_some()
+    }
+
     /// Removes the entries that the newest snapshot covers and that are no longer retained. An idle
     /// group would keep them until its next snapshot.
     pub fn compact(&mut self, now: Instant, effects: &mut Vec<Effect>) {

@@ -67,6 +67,7 @@ pub(crate) struct Replica<R> {
     readers: Vec<Caller>,
     snapshots: Arc<dyn SnapshotStore>,
     transfers: Transfers,
+    space_watch: Option<kontiki_platform::JoinSet<()>>,
     shutting_down: Option<ShuttingDown>,
     views: Views,
     commits: CommitTimer,

@@ -77,9 +77,8 @@ impl Transfers {
         is_newest
     }
 
-    /// Forgets all transfers, and returns their peers.
-    pub(crate) fn cancel(&mut self) -> Vec<NodeId> {
-        std::mem::take(&mut self.in_flight).into_keys().collect()
+    pub(crate) fn cancel(&mut self) {
+        self.in_flight.clear();
     }
 
     pub(crate) fn progress(&self, peer: NodeId) -> Option<SnapshotProgress> {

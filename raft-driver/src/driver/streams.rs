@@ -34,9 +34,10 @@ impl<W> Driver<W> {
         self.snapshots.pause(now);
     }
 
-    /// Ends the transfers to these peers, and drops the entries that the log has kept for them.
-    pub fn give_way(&mut self, now: Instant, peers: &[NodeId], work: &mut Work<W>) {
-        for &peer in peers {
+    /// Ends all transfers, and drops the entries that the log has kept for their peers.
+    pub fn give_way(&mut self, now: Instant, work: &mut Work<W>) {
+        let peers: Vec<_> = self.raft.peers().map(|peer| peer.id).collect();
+        for peer in peers {
             self.handle(now, Input::SnapshotSent { peer, last: None }, work);
         }
         self.change_core(now, work, |raft, effects| raft.compact(now, effects));

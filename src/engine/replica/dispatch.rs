@@ -41,6 +41,7 @@ impl<R: Send + 'static> Replica<R> {
         if !work.snapshots.is_empty() {
             self.do_snapshot_jobs();
         }
+        self.review_space_watch();
         self.refresh_views(); // First, so that callers see the leader that their result refers to.
         for (caller, result) in self.work.ended.drain(..) {
             self.proposals.on_answered(matches!(caller, Caller::Propose(_)).into());

@@ -97,9 +97,9 @@ impl<R: Send + 'static> Replica<R> {
             Ok(source) => {
                 let Some(source) = self.transfers.watch(peer, transfer, source) else { return };
                 let completions = Arc::clone(&self.worker.completions);
-                let watch = self.watch_space();
+                self.watch_space();
                 let ended = move |sent| {
-                    drop((slot, watch));
+                    drop(slot);
                     completions.send(Completion::SnapshotSent(outgoing, sent));
                 };
                 self.transport

@@ -15,13 +15,16 @@ use crate::engine::completion::Completion;
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl<R: Send + 'static> Replica<R> {
-    /// Watches the free space until the result is dropped.
-    pub(super) fn watch_space(&self) -> JoinSet<()> {
+    /// Watches the free space from the start of a transfer on.
+    pub(super) fn watch_space(&mut self) {
+        if self.space_watch.is_some() {
+            return;
+        }
         let store = Arc::clone(&self.snapshots);
         let free_bytes = move || store.free_bytes();
         let blocking = self.facilities.blocking.clone();
         let completions = Arc::clone(&self.worker.completions);
-        JoinSet::from_iter([async move {
+        self.space_watch = Some(JoinSet::from_iter([async move {
             // The space of an earlier attempt may be released only after this one has begun.
             let mut most = 0;
             while let Ok(Some(free)) = blocking.run(free_bytes.clone()).await {
@@ -32,15 +35,21 @@ impl<R: Send + 'static> Replica<R> {
                 }
                 tokio::time::sleep(PAUSE).await;
             }
-        }])
+        }]));
+    }
+
+    /// Ends the watch once all receivers have caught up.
+    pub(super) fn review_space_watch(&mut self) {
+        self.space_watch.take_if(|_| !self.driver.raft().keeps_log_for_peers());
     }
 
     pub(super) fn give_way(&mut self, now: Instant) {
         tracing::warn!(
             "the disk is nearly full, so transfers begin again; make room, or write less"
         );
-        let peers = self.transfers.cancel();
+        self.space_watch = None;
+        self.transfers.cancel();
         self.transport.cancel_snapshots();
-        self.driver.give_way(now, &peers, &mut self.work);
+        self.driver.give_way(now, &mut self.work);
     }
 }

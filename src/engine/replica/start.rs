@@ -245,6 +245,7 @@ impl<R: Send + 'static> Replica<R> {
             readers: Vec::new(),
             snapshots,
             transfers: Transfers::default(),
+            space_watch: None,
             shutting_down: None,
             views: Views { leadership, members, applied, is_removed, status },
             commits,
