@@ -101,6 +101,9 @@ pub struct Session {
 impl Session {
     /// Creates the session of this node. The first command opens it in the replicated state.
     ///
+    /// As a leader, the node then writes its time into every entry that has the form of a session's request,
+    /// also into one that was [proposed](Handle::propose) directly. Pass all commands to [`Sessions`].
+    ///
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn new(node: &Handle<Answer>) -> Self {
