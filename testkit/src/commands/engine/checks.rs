@@ -126,6 +126,10 @@ pub(super) fn messages(world: &World, are_addresses_right: bool) {
         let inner = words.find(|word| {
             is_inner(word) && !word.contains(['/', '.']) && !word.ends_with("00000000")
         });
-        assert!(inner.is_none(), "a message has the inner id of a member: {line}");
+        // A stranger is given the inner ids of the members.
+        assert!(
+            inner.is_none() || line.contains("/stranger/"),
+            "a message has the inner id of a member: {line}"
+        );
     }
 }

@@ -105,6 +105,7 @@ impl Cluster {
         others.retain(|other| other.id() != survivor.id());
         others.iter().for_each(Machine::lose_disk);
         survivor.kill();
+        self.facts().ledger.forget_clocks();
         self.end_cluster();
         self.facts().deployment.survivor = Some(survivor.id());
         survivor.start().await.expect("there is no fault");

@@ -109,7 +109,9 @@ pub(super) enum Need {
     /// States are in memory, and a snapshot lets the log go.
     Snapshots,
     OldRelease,
+    ShortCalls,
     LongCalls,
+    Restored,
     /// The run ends with this episode, without a recovery.
     Last,
 }
@@ -191,6 +193,8 @@ impl Plan {
             Need::OldRelease => self.release == 1,
             Need::Last => true,
             Need::Unpaced => self.snapshot_rate.is_none(),
+            Need::Restored => self.beginning == Beginning::Restored,
+            Need::ShortCalls => self.call_time() == 3 * self.election_timeout,
             Need::LongCalls => self.call_time() >= 30 * SECOND,
         }
     }

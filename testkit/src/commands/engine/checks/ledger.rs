@@ -99,6 +99,11 @@ impl Ledger {
         }
     }
 
+    /// Notes a recovery, which advances the clock.
+    pub(crate) fn forget_clocks(&mut self) {
+        self.readings.clear();
+    }
+
     /// Notes that a host runs without the root. The guarantee of the clock excludes its other groups.
     pub(crate) fn excuse_hosted_clocks(&mut self) {
         self.readings.retain(|group, _| *group == GroupId::ROOT);

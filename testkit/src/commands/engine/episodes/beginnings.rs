@@ -96,6 +96,16 @@ pub(super) async fn lose_minority(episode: &Episode) {
     }
 }
 
+/// Lets a founder of a restored cluster return first, with an empty disk and without the backup.
+pub(super) async fn miss_restore(episode: &Episode) {
+    let machines = episode.world.machines();
+    machines.iter().for_each(Machine::cut_power);
+    episode.facts().deployment.omits_backup = true;
+    episode.lose_disk(&machines[0]);
+    machines[0].start().await.expect("no member answers");
+    episode.pause(5000).await;
+}
+
 async fn return_alone(episode: &Episode, victims: &[Machine]) {
     let _load = episode.start(Load { mix: Mix::Appends, pause_ms: 200, group: None });
     sleep(SECOND).await;

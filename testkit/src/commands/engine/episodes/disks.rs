@@ -154,20 +154,23 @@ pub(super) async fn fail_reads(episode: &Episode) {
     assert!(set_aside() <= before, "an outage of a disk has set a file aside");
 }
 
-/// Lets one page of the same file fail on all machines, for some starts. No copy is readable then, but
+/// Lets pages of the same file fail on all machines, for some starts. No copy is readable then, but
 /// all are intact afterwards.
 pub(super) async fn fail_pages(episode: &Episode) {
     episode.suffer().await;
     episode.recover().await;
-    let extension = episode.pick(["snap", "db", log_extension(episode), log_extension(episode)]);
+    let state = if episode.plan.has(Need::Tables) { "db" } else { "snap" };
+    let extension = episode.pick([state, log_extension(episode)]);
     let machines = episode.world.machines();
     for machine in &machines {
         machine.cut_power();
-        if let Some((path, offset)) = used_bytes(episode, machine, extension).pop() {
+        // Most pages of the tables are free.
+        for _ in 0..if extension == "db" { 12 } else { 1 } {
+            let Some((path, offset)) = used_bytes(episode, machine, extension).pop() else { break };
             episode.world.note(format_args!("{path:?} of {machine:?} fails at {offset}"));
             machine.disk().make_unreadable(&path, offset);
-            machine.cut_power(); // Empties the cache.
         }
+        machine.cut_power(); // Empties the cache.
     }
     for _ in 0..episode.pick([1, 2]) {
         episode.world.heal().await;

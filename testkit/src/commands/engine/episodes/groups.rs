@@ -6,13 +6,14 @@ use kontiki::GroupId;
 use kontiki::host::GroupStatus;
 use kontiki::membership::{Change, ChangeMembershipError};
 use kontiki_platform::JoinSet;
+use kontiki_testkit::disk::{Fault, Operation};
 use kontiki_testkit::world::Machine;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Episode, FAILOVER, disks};
 use crate::commands::engine::calls::Via;
 use crate::commands::engine::checks::contents;
-use crate::commands::engine::cluster::{Member, host_of, hosts_of, is_shard, root, within};
+use crate::commands::engine::cluster::{Member, host_of, hosts_of, is_shard, retry, root, within};
 use crate::commands::engine::load::{Load, Mix};
 use crate::commands::engine::operator::node_id;
 use crate::commands::engine::plan::{Need, SECOND};
@@ -79,14 +80,40 @@ pub(super) async fn resend(episode: &Episode) {
     episode.machine.cut_power();
 }
 
+/// Lets a snapshot fail just before its group goes to sleep. It must be repeated.
+pub(super) async fn fail_snapshot(episode: &Episode) {
+    let machine = &episode.machine;
+    let group = create_sole_replica(episode, 0).await;
+    episode.execute(machine, group, episode.append(0)).await.expect("there is no fault");
+    machine.disk().inject(Operation::Rename, 1, Fault::Error(Fault::IO));
+    episode.snapshot(machine, group).await;
+}
+
+/// Replaces the disk of a host, which must get its replicas back without an operator.
+pub(super) async fn reclaim(episode: &Episode) {
+    let Episode { machine, others, .. } = episode;
+    let group =
+        episode.create_on(machine, [machine, &others[0], &others[1]].map(host_of).into()).await;
+    episode.recover().await;
+    episode.lose_disk(machine);
+    episode.suffer().await;
+    episode.complete_root().await;
+    retry(async || attempt!(machine, |server| server.open(group).await.map(drop))).await;
+}
+
 /// Begins moves that must not end: one is cancelled, and one leads to a host that has removed the group.
 pub(super) async fn thwart_moves(episode: &Episode) {
     let Episode { machine, others, .. } = episode;
     let group = create_sole_replica(episode, 500_000).await;
+    move_and_return(episode, group, machine, &others[0]).await;
     for other in others {
         episode.world.network().throttle(machine.id(), other.id(), 125_000);
     }
-    episode.move_any(machine, group).await;
+    let falling_silent = async {
+        sleep(SECOND).await;
+        episode.world.network().isolate(machine.id());
+    };
+    let _ = tokio::join!(biased; timeout(2 * MOVE_MAX, episode.move_any(machine, group)), falling_silent);
     episode.world.network().heal();
     episode.remove(&others[0], group).await;
     let moving = episode.move_between(machine, group, machine.id(), others[0].id());
@@ -95,15 +122,18 @@ pub(super) async fn thwart_moves(episode: &Episode) {
 
 /// Upgrades one host, after replicas have moved. No group with a member of release 1 may activate version 2.
 pub(super) async fn activate_early(episode: &Episode) {
-    move_away(episode, &episode.others[0], None).await;
-    episode.upgrade(&episode.machine).await;
+    let Episode { machine, others, .. } = episode;
+    let group = episode.create_on(machine, vec![host_of(machine), host_of(&others[0])]).await;
+    move_and_return(episode, group, &others[0], &others[1]).await;
+    episode.upgrade(machine).await;
     sleep(FAILOVER).await;
     let is_old = |member: &Member| episode.facts().deployment.releases[&member.machine.id()] == 1;
     for group in episode.groups() {
         let is_early = episode.members(group).await.iter().any(is_old);
-        let is_active = episode.activate(&episode.machine, group).await;
+        let is_active = episode.activate(machine, group).await;
         assert!(!(is_early && is_active), "group {group} activates a version that a member lacks");
     }
+    episode.doom(group);
 }
 
 /// Stops two machines while a crowd calls one group. Groups with a majority must stay quick, and an
@@ -208,6 +238,14 @@ pub(super) async fn slow_remote(episode: &Episode) {
     let result = episode.execute(Via::Outside, group, Command::Read(0)).await;
     assert!(result.is_ok(), "the slow group {group} answers {result:?}");
     episode.world.machines().iter().for_each(|machine| episode.reset_sync_time(machine));
+}
+
+/// Moves a replica away and back. Later members on both hosts have other ids than their hosts.
+async fn move_and_return(episode: &Episode, group: GroupId, home: &Machine, away: &Machine) {
+    for (from, to) in [(home, away), (away, home)] {
+        episode.move_between(from, group, from.id(), to.id()).await;
+        sleep(SECOND).await;
+    }
 }
 
 /// Creates a group on one host, with a snapshot of this size.

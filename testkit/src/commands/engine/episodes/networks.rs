@@ -125,7 +125,8 @@ pub(super) async fn catch_up(episode: &Episode) {
     let network = episode.world.network();
     network.throttle(leader.id(), far.id(), MEGABIT);
     network.delay(leader.id(), far.id(), Duration::from_millis(episode.below(300)));
-    if episode.chance(500) {
+    far.set_sync_time(episode.pick([0, 20]) * SECOND / 1000);
+    if episode.chance(700) {
         far.kill();
     }
     let sent = network.bytes_sent(leader.id(), far.id());
@@ -140,6 +141,7 @@ pub(super) async fn catch_up(episode: &Episode) {
     within(10 * SECOND, "a large entry on a slow link", applied.at_least(index)).await;
     let sent = network.bytes_sent(leader.id(), far.id()) - sent;
     assert!(sent < 8 * MEGABIT, "{far:?} was sent {sent} bytes");
+    episode.reset_sync_time(far);
     drop(execute(0).await); // A large state would slow the rest of the run down.
 }
 

@@ -145,6 +145,20 @@ pub(super) async fn long_transfer(episode: &Episode) {
     large.finish().await;
 }
 
+/// Sends more than a transfer reads ahead, so that rows change before they are read.
+pub(super) async fn changing_transfer(episode: &Episode) {
+    let large = Large::fill(episode).await;
+    let bytes = 1_500_000;
+    episode.facts().filled_bytes = bytes;
+    episode
+        .execute(&large.leader.machine, large.group, Command::Fill(bytes))
+        .await
+        .expect("there is no fault");
+    large.leave_behind().await;
+    large.catch_up().await;
+    large.finish().await;
+}
+
 /// Lets the log grow during a slow transfer. The transfer must give way before the disk of its sender is full.
 pub(super) async fn tight_transfer(episode: &Episode) {
     let large = Large::fill(episode).await;

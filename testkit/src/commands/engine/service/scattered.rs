@@ -21,9 +21,9 @@ pub(super) fn write(tables: &mut Tables, step: u64) {
     }
 }
 
-/// Writes rows of 4 KiB to a second table.
+/// Writes rows of 4 KiB to a second table, which a transfer sends first.
 pub(super) fn fill(tables: &mut Tables, bytes: u64) {
-    const FILLING: Table<u64, String> = Table::new("filling");
+    const FILLING: Table<u64, String> = Table::new("fill");
     for key in 0..bytes >> 12 {
         tables.insert(FILLING, key, &format!("{key:.<4000}"));
     }
