@@ -59,15 +59,16 @@ fn a_transfer_ends_under_steady_writes_and_the_file_does_not_grow_with_them() {
 fn a_transfer_gives_way_on_a_disk_that_fills_and_is_repeated() {
     run(async |world| {
         let (leader, machine) = begin_transfer(&world, Some(1 << 30)).await;
-        let disk = machine.disk();
-        disk.set_capacity(Some(disk.used_bytes() + (100 << 20)));
-        rewrite(&leader, 0).await;
         add(&leader, 1, 1).await;
         let written = leader.status().applied;
-        sleep(5 * SECOND).await;
-        let status = leader.status();
-        let failure = status.snapshot_failure.as_deref().unwrap_or_default();
-        assert!(failure.contains("of the disk free") && status.base >= written, "{status:?}");
+        sleep(2 * SECOND).await;
+        leader.snapshot().await.expect("the tables are saved");
+        assert!(leader.status().base < written, "the transfer keeps the log");
+
+        let disk = machine.disk();
+        disk.set_capacity(Some(disk.used_bytes() + (100 << 20)));
+        sleep(SECOND).await;
+        assert!(leader.status().base >= written, "{:?}", leader.status());
 
         sleep(20 * SECOND).await;
         assert!(has_caught_up(&leader), "{:?}", leader.status());
