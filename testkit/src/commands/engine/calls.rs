@@ -13,6 +13,7 @@ use super::service::{Command, Lists, Outcome, on, run_on};
 pub(super) enum Via {
     /// The replica on a machine, or a `Remote` if the machine has none.
     Replica(Machine),
+    /// A `Remote` of a host. The root has none, so its calls go to the replica.
     Remote(Machine),
     Outside,
 }
@@ -32,7 +33,7 @@ macro_rules! through {
                 run_on(&$cluster.world.machine(OUTSIDE), Box::pin(async move { $far })).await
             }
             Via::Replica(machine) | Via::Remote(machine) => {
-                let is_near = matches!($via, Via::Replica(_));
+                let is_near = matches!($via, Via::Replica(_)) || $group == GroupId::ROOT;
                 on!(machine, |server| match server.open($group).await {
                     Ok($node) if is_near => $near,
                     _ => {
@@ -85,7 +86,7 @@ impl Cluster {
         };
         // Each `Remote` of a host has a session of its own.
         let session = match (&via, group) {
-            (Via::Outside, _) | (Via::Replica(_), GroupId::ROOT) => client,
+            (Via::Outside, _) | (_, GroupId::ROOT) => client,
             _ => self.below(u64::MAX),
         };
         self.facts().ledger.sessions.entry(group).or_default().insert(session);

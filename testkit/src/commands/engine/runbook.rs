@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kontiki::host::GroupStatus;
 use kontiki::membership::{Change, Member, MemberState, Membership};
 use kontiki::status::Status;
-use kontiki::{GroupId, NodeId, NotExecuted, StartErrorKind};
+use kontiki::{ExecuteError, GroupId, NodeId, NotExecuted, StartErrorKind};
 use kontiki_platform::JoinSet;
 use kontiki_testkit::world::{End, Machine};
 use tokio::time::sleep;
@@ -139,7 +139,9 @@ impl Cluster {
             let (machines, replicas): (Vec<_>, Vec<_>) =
                 self.replicas_of(group).await.into_iter().unzip();
             let is_down = |replica: &GroupStatus| replica.failure.is_some();
-            let are_all_down = !replicas.is_empty() && replicas.iter().all(is_down);
+            // A replica that waits for a state reports a failure too, but `create` accepts it.
+            let lacks_state = matches!(error, ExecuteError::NotExecuted(NotExecuted::Diverged(_)));
+            let are_all_down = !lacks_state && !replicas.is_empty() && replicas.iter().all(is_down);
             assert!(!(is_confirmed && are_all_down), "a creation has succeeded, but {error}");
             let says_why = |replica| is_down(replica) || !replica.missing_hosts.is_empty();
             let is_explained =

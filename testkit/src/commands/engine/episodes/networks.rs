@@ -131,13 +131,15 @@ pub(super) async fn catch_up(episode: &Episode) {
     }
     let sent = network.bytes_sent(leader.id(), far.id());
     let execute = |bytes| episode.execute(leader, GroupId::ROOT, Command::ballast(bytes));
-    let echo = || episode.execute(leader, GroupId::ROOT, Command::Echo(0));
-    for call in [echo(), execute(6 * MEGABIT), echo(), echo()] {
+    let small = || episode.execute(leader, GroupId::ROOT, Command::Discard("x".repeat(1000)));
+    for call in [small(), execute(6 * MEGABIT), small(), small(), small(), small()] {
         call.await.expect("a majority is near");
     }
     let index = members[0].node.status().committed;
     far.start().await.expect("there is no fault");
-    let mut applied = root(far).expect("it runs").applied();
+    let node = root(far).expect("it runs");
+    within(5 * SECOND, "a connection on a slow link", node.leader()).await;
+    let mut applied = node.applied();
     within(10 * SECOND, "a large entry on a slow link", applied.at_least(index)).await;
     let sent = network.bytes_sent(leader.id(), far.id()) - sent;
     assert!(sent < 8 * MEGABIT, "{far:?} was sent {sent} bytes");
