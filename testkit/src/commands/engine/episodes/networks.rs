@@ -141,6 +141,7 @@ pub(super) async fn catch_up(episode: &Episode) {
     within(5 * SECOND, "a connection on a slow link", node.leader()).await;
     let mut applied = node.applied();
     within(10 * SECOND, "a large entry on a slow link", applied.at_least(index)).await;
+    sleep(3 * SECOND).await; // A second copy would follow the first.
     let sent = network.bytes_sent(leader.id(), far.id()) - sent;
     assert!(sent < 8 * MEGABIT, "{far:?} was sent {sent} bytes");
     episode.reset_sync_time(far);
