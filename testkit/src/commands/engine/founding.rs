@@ -51,6 +51,7 @@ impl Cluster {
                 importing.await.expect("it runs").expect("there is no fault");
                 self.restore(read_file(&founders[0], SAVED).expect("it is durable")).await;
             }
+            Beginning::Recovered if founders.len() == 1 => {} // It has no majority to lose.
             Beginning::Recovered => self.recover_from(&founders[0]).await,
         }
         if plan.has(Need::Placed) {
