@@ -408,7 +408,8 @@ mod tests {
         drop(next);
     }
 
-    #[tokio::test]
+    // With paused time, the first two idle connections are equally old, however busy the machine is.
+    #[tokio::test(start_paused = true)]
     async fn at_the_limit_closes_idle_connections_and_unused_ones_first() {
         let connections = connections(3, TIMEOUT);
         let busy = connect(&connections, &REQUEST.replace("POST /", "POST /endless")).await;
@@ -417,6 +418,7 @@ mod tests {
 
         let newer = read_response(connect(&connections, REQUEST).await).await;
         assert_eq!(closed(silent).await, "");
+        sleep(CLOSE_INTERVAL).await;
         served.write_all(REQUEST.as_bytes()).await.expect("the connection is open");
         let served = read_response(served).await;
 
