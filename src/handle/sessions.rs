@@ -101,8 +101,7 @@ pub struct Session {
 impl Session {
     /// Creates the session of this node. The first command opens it in the replicated state.
     ///
-    /// As a leader, the node then writes its time into every entry that has the form of a session's request,
-    /// also into one that was [proposed](Handle::propose) directly. Pass all commands to [`Sessions`].
+    /// As a leader, the node then writes its time into every entry that a session could have sent.
     ///
     /// # Panics
     /// Outside of a tokio runtime.

@@ -2,6 +2,9 @@
 //!
 //! In every release, a state machine takes the largest time in its entries so far. So the leader needs to
 //! rewrite only the first entry of a proposal, and those whose caller has overestimated the time.
+//!
+//! A state machine may have commands of its own beside those of sessions, if it can tell them apart. So the
+//! leader changes only bytes that a session could have sent.
 
 use bytes::Bytes;
 use kontiki_core::{Entries, Entry, Payload};
@@ -12,6 +15,9 @@ use crate::sessions::{Frame, Head, Request, SecretOpening};
 
 /// No entry with a time is larger, unless it has a command.
 const REQUEST_BYTES_MAX: usize = 32;
+
+/// An estimate is ahead by at most the time that the group has stood still while its caller ran.
+const LEAD_MS_MAX: u64 = 365 * 24 * 3_600_000;
 
 /// An entry that has a time.
 enum Timed {
@@ -28,7 +34,8 @@ pub(crate) fn stamp(entries: &mut Entries, now_ms: u64) {
     for position in 0..entries.len() {
         let entry = &entries[position];
         let Payload::Command(bytes) = &entry.payload else { continue };
-        let Some(timed) = Timed::decode(bytes) else { continue };
+        let is_estimate = |timed: &Timed| timed.clock_ms().saturating_sub(now_ms) <= LEAD_MS_MAX;
+        let Some(timed) = Timed::decode(bytes).filter(is_estimate) else { continue };
         let is_behind = timed.clock_ms() < now_ms && !is_reached;
         // The engine's own ticks have no estimate. Any other is meant to advance the clock.
         let is_ahead = timed.clock_ms() > now_ms && !is_tick(entry);
@@ -111,10 +118,11 @@ mod tests {
         ];
         for kind in kinds {
             let proposal = |times: [u64; 3]| {
-                let others = [Bytes::from(vec![7; 50]), Control::Convert.encode()];
+                let own = Bytes::from("\x03OWN-TAG: only this prefix tells it from a request");
+                let others = [own, Bytes::from(vec![7; 50]), Control::Convert.encode()];
                 Entries::proposal(others.into_iter().chain(times.map(kind)))
             };
-            let mut entries = proposal([3, 3, u64::MAX]);
+            let mut entries = proposal([3, 3, 9000]);
             stamp(&mut entries, 5000);
             let expected = proposal([5000, 3, 5000]);
             assert_eq!((entries.size_bytes(), entries), (expected.size_bytes(), expected));
