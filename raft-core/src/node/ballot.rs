@@ -1,12 +1,11 @@
 //! Gives an election the time that its syncs take.
 //!
-//! **A node does not help to end an election in which votes are still being synced.** From its own
-//! vote until that is durable, and for two more of its usual writes, it neither campaigns nor grants a
-//! pre-vote. So a slow voter that the majority needs holds the next election back, and one that is not
-//! needed delays nothing. On healthy disks, the wait takes milliseconds.
+//! **A node does not help to end an election while its own vote is being synced.** It neither campaigns
+//! nor grants a pre-vote, and a late vote still counts. So a slow voter that the majority needs holds the
+//! next election back, one that is not needed delays nothing, and a stall that has ended delays nothing.
 //!
-//! That rule needs pre-votes, and voters of earlier releases do not keep it. A node therefore also
-//! backs off after several elections without a leader.
+//! Without pre-votes, a node cannot ask the others, so it waits for two more of its own usual writes.
+//! Voters of earlier releases keep neither rule, so a node also backs off after several elections.
 
 use core::time::Duration;
 
@@ -46,18 +45,19 @@ impl Node {
     /// Begins the wait for the other voters, if this node's vote has become durable.
     pub(super) fn advance_ballot(&mut self) {
         if self.ballot.write.take_if(|write| *write <= self.durable_ticket).is_some() {
-            self.ballot.open_until = self.now.0 + self.pace.usual(&self.config) * WRITES_PER_VOTE;
+            let writes = if self.config.pre_vote { 0 } else { WRITES_PER_VOTE };
+            self.ballot.open_until = self.now.0 + self.pace.usual(&self.config) * writes;
         }
     }
 
-    /// Returns whether this node's last election may still be waiting for a disk.
+    /// Returns whether this node's vote is still being synced.
     pub(crate) fn is_ballot_open(&self) -> bool {
-        self.ballot.write.is_some() || self.now.0 < self.ballot.open_until
+        self.ballot.write.is_some()
     }
 
     /// Returns a later time for a campaign that is due, if the last election needs more time.
     pub(crate) fn postponed_campaign(&mut self) -> Option<Instant> {
-        if self.ballot.write.is_some() {
+        if self.is_ballot_open() {
             return Some(self.next_election());
         }
         let timeout = self.config.election_timeout;
