@@ -32,6 +32,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use kontiki_core::{Envelope, Instant, Knowledge, NodeId, Raft};
+use kontiki_driver::threshold::Threshold;
 use kontiki_platform::Threads;
 use tokio::sync::{mpsc, oneshot};
 use tokio::{task, time};
@@ -43,7 +44,7 @@ use crate::peers::Inbox;
 use crate::peers::Notice;
 
 /// The maximum number of items that are taken from each channel in one turn.
-const DRAIN_MAX: usize = 1024;
+const DRAIN_MAX: Threshold = Threshold { usual: 1024, shrunk: 2 };
 /// The delay of a timer that is accepted to avoid resetting it.
 const TIMER_SLACK: Duration = Duration::from_micros(50);
 /// The time between two checks that an idle log is still in its place.
@@ -167,10 +168,10 @@ impl<R: Send + 'static> Engine<R> {
         tokio::select! {
             biased;
             _ = &mut self.handles, if !self.root.is_shutting_down() => is_abandoned = true,
-            _ = urgent.recv_many(control, DRAIN_MAX), if !urgent.is_closed() => {}
+            _ = urgent.recv_many(control, DRAIN_MAX.get()), if !urgent.is_closed() => {}
             () = self.root.facilities.bell.rung.notified() => {}
-            _ = bulky.recv_many(bulk, DRAIN_MAX), if !bulky.is_closed() => {}
-            _ = told.recv_many(notices, DRAIN_MAX), if !told.is_closed() => {}
+            _ = bulky.recv_many(bulk, DRAIN_MAX.get()), if !bulky.is_closed() => {}
+            _ = told.recv_many(notices, DRAIN_MAX.get()), if !told.is_closed() => {}
             () = poll_fn(|context| self.groups.as_mut().map_or(Poll::Pending, |it| it.poll(context))) => {}
             () = ready(()), if is_overdue => {} // Tokio's timer would take a millisecond.
             () = timer.as_mut(), if due.is_some() => {}
@@ -178,9 +179,9 @@ impl<R: Send + 'static> Engine<R> {
         if is_abandoned {
             self.root.begin_shutdown(self.root.now(), StopReason::Shutdown);
         }
-        drain(urgent, control, DRAIN_MAX);
-        drain(bulky, bulk, DRAIN_MAX);
-        drain(told, notices, DRAIN_MAX);
+        drain(urgent, control, DRAIN_MAX.get());
+        drain(bulky, bulk, DRAIN_MAX.get());
+        drain(told, notices, DRAIN_MAX.get());
     }
 }
 

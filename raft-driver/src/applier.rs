@@ -16,9 +16,10 @@ use crate::driver::{Batch, Progress, Task};
 use crate::machine::{Applied, StateMachine};
 use crate::sessions;
 use crate::source_reader::SourceReader;
+use crate::threshold::Threshold;
 
 /// The size of the entries that are read from storage at once. A larger entry is read alone.
-const READ_BYTES_MAX: usize = 1 << 20;
+const READ_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 2 << 10 };
 
 /// The answer to a waiting caller. `None` if the response is lost, because a snapshot has replaced
 /// the entry.
@@ -166,7 +167,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
             while next <= last {
                 entries.clear();
                 self.reader
-                    .read(next, last, READ_BYTES_MAX, &mut entries)
+                    .read(next, last, READ_BYTES_MAX.get(), &mut entries)
                     .map_err(|error| TaskError::Storage(error.to_string()))?;
                 let Some(newest) = entries.last() else { break }; // Replaced by a snapshot.
                 next = newest.index.next();
@@ -230,7 +231,9 @@ pub fn preview(machine: &mut impl StateMachine, reader: &impl LogReader, saved: 
     let batches = std::iter::from_fn(|| {
         let mut entries = Vec::new();
         // Ignore the error: it is reported when the entry is applied.
-        (next <= last).then(|| reader.read(next, last, READ_BYTES_MAX, &mut entries))?.ok()?;
+        (next <= last)
+            .then(|| reader.read(next, last, READ_BYTES_MAX.get(), &mut entries))?
+            .ok()?;
         next = entries.last()?.index.next();
         Some(entries)
     });

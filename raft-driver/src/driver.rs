@@ -34,6 +34,7 @@ use kontiki_core::{
 };
 
 use crate::clock::ReplicatedClock;
+use crate::threshold::Threshold;
 use crate::waiters::Waiters;
 use observer::Observed;
 pub use observer::Observer;
@@ -56,9 +57,9 @@ pub use work::{
 /// one.
 const APPLY_BATCHES_MAX: usize = 2;
 /// The maximum size of a batch to apply. A larger entry is applied alone.
-const APPLY_BYTES_MAX: usize = 1 << 20;
+const APPLY_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 8 << 10 };
 /// The maximum number of open requests. Further ones are refused.
-const CALLS_MAX: usize = 1 << 17;
+const CALLS_MAX: Threshold = Threshold { usual: 1 << 17, shrunk: 800 };
 
 /// Runs the core, and answers the callers that wait for it.
 ///
@@ -286,7 +287,7 @@ impl<W> Driver<W> {
 
     fn is_full(&self) -> bool {
         let waiting = self.waiters.open() + self.pending.len() + self.snapshot_calls.len();
-        waiting + self.committed.len() + self.confirmed.len() >= CALLS_MAX
+        waiting + self.committed.len() + self.confirmed.len() >= CALLS_MAX.get()
     }
 
     /// Handles an input, and adds the resulting work to `work`.
@@ -558,7 +559,7 @@ impl<W> Driver<W> {
         let batches_max = if self.holds_entries { 0 } else { APPLY_BATCHES_MAX };
         while self.applying < self.applicable && self.batches < batches_max {
             let first = self.applying.next();
-            let entries = self.raft.recent_entries(first, self.applicable, APPLY_BYTES_MAX);
+            let entries = self.raft.recent_entries(first, self.applicable, APPLY_BYTES_MAX.get());
             let last = match &entries {
                 Some(entries) => Index(self.applying.0 + entries.len() as u64),
                 None => self.applicable.min(Index(self.applying.0 + self.replay.entries)),

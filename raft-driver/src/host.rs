@@ -61,11 +61,13 @@ use slack::Slack;
 use turn::Mail;
 use waking::Waking;
 
+use crate::threshold::Threshold;
+
 /// The maximum number of messages that wait for a replica that is starting.
-const STARTING_MAIL_MAX: usize = 16;
+const STARTING_MAIL_MAX: Threshold = Threshold { usual: 16, shrunk: 1 };
 /// The maximum number of turns between two sends, so that busy groups delay neither the pulses nor
 /// the root.
-const TURNS_MAX: usize = 256;
+const TURNS_MAX: Threshold = Threshold { usual: 256, shrunk: 2 };
 
 /// The limits of a host, for all of its groups together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -332,7 +334,7 @@ impl Host {
     /// Returns the next replica that needs a turn. After many turns, the others wait until
     /// [`take_sends`](Self::take_sends) was called, and the [`deadline`](Self::deadline) is due.
     pub fn next_ready(&mut self) -> Option<ReplicaId> {
-        while let Some(replica) = self.ready.pop_front_if(|_| self.turns < TURNS_MAX) {
+        while let Some(replica) = self.ready.pop_front_if(|_| self.turns < TURNS_MAX.get()) {
             if self.slot(replica).is_some_and(|slot| slot.is_running()) {
                 self.turns += 1;
                 return Some(replica);
@@ -437,7 +439,8 @@ impl Host {
 
     fn deliver(&mut self, replica: ReplicaId, mail: Mail) {
         let Some(slot) = self.slot(replica) else { return };
-        let waits = slot.state == ReplicaState::Starting && slot.mail.len() < STARTING_MAIL_MAX;
+        let waits =
+            slot.state == ReplicaState::Starting && slot.mail.len() < STARTING_MAIL_MAX.get();
         if slot.is_running() || waits {
             let bytes = mail.size_bytes();
             slot.mail.push(mail);

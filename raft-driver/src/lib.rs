@@ -35,6 +35,8 @@ mod snapshot;
 mod source_reader;
 pub mod start;
 pub mod tables;
+#[doc(hidden)]
+pub mod threshold;
 pub mod trace;
 pub mod transfer;
 mod waiters;

@@ -30,13 +30,15 @@ use serde::{Deserialize, Serialize};
 pub(crate) use frame::Head;
 pub use frame::{Frame, Request};
 use responses::Responses;
+
+use crate::threshold::Threshold;
 pub(crate) use run::Admission;
 pub(crate) use secret::{SecretOpening, is_secret};
 
 /// The most responses that a session keeps. A caller must not have more commands in flight.
 pub const RESPONSES_MAX: u64 = 1024;
 /// The most sessions. Opening another one ends the one that was not used for the longest time.
-const SESSIONS_MAX: usize = 65_536;
+const SESSIONS_MAX: Threshold = Threshold { usual: 65_536, shrunk: 10 };
 /// The interval at which expired sessions are removed. They are refused as soon as they expire.
 const SWEEP_MS: u64 = 1000;
 
@@ -281,7 +283,7 @@ impl Sessions {
 
     /// Opens a session with an id that no other session ever has.
     fn open(&mut self, id: u64, lifetime_ms: u64) {
-        if self.sessions.len() >= SESSIONS_MAX {
+        if self.sessions.len() >= SESSIONS_MAX.get() {
             let oldest = self.sessions.iter().min_by_key(|(id, it)| (it.used_at_ms, **id));
             if let Some(oldest) = oldest.map(|(id, _)| *id) {
                 self.remove(oldest);

@@ -5,8 +5,10 @@ use std::io::{ErrorKind, Read};
 
 use kontiki_core::{Snapshot, SnapshotStore};
 
+use crate::threshold::Threshold;
+
 /// The size of a chunk.
-const CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 1000 };
 
 /// Writes `state` as the snapshot that `snapshot` describes, and makes it durable.
 ///
@@ -20,7 +22,7 @@ pub fn build_snapshot(
     is_given_up: impl Fn() -> bool,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let mut sink = store.build(snapshot)?;
-    let mut chunk = vec![0; CHUNK_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES.get()];
     loop {
         if is_given_up() {
             return Err("the node is stopping".into());

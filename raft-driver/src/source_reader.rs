@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use kontiki_core::SnapshotSource;
 
+use crate::threshold::Threshold;
+
 /// The size of the read buffer. State machines often read only a few bytes at a time.
-const BUFFER_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 1000 };
 
 /// Reads a snapshot from beginning to end. Remembers disk errors, so that they are not mistaken for
 /// errors of the state machine.
@@ -29,7 +31,7 @@ impl SourceReader {
     }
 
     fn fill(&mut self) -> io::Result<()> {
-        self.buffer.resize(BUFFER_BYTES, 0);
+        self.buffer.resize(BUFFER_BYTES.get(), 0);
         let left = self.source.len_bytes() - self.offset;
         let read = match self.source.read_at(self.offset, &mut self.buffer) {
             Ok(0) if left > 0 => Err(format!("the last {left} bytes are missing")),

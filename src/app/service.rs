@@ -10,6 +10,7 @@ use kontiki_driver::protocol::{
     AnyApp, Control, Divergence, Format, Overview, Replica, Roster, Standing,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
+use kontiki_driver::threshold::Threshold;
 use kontiki_platform::Boxed;
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
@@ -28,7 +29,7 @@ use crate::sync::SyncBoxed;
 use crate::sync::watch;
 
 /// The most queries that run on one replica at once, so that other groups find threads too.
-const QUERIES_MAX: usize = 8;
+const QUERIES_MAX: Threshold = Threshold { usual: 8, shrunk: 1 };
 
 /// The longest time that a shutdown waits for the last comparison.
 const LAST_CHECK_MAX: Duration = Duration::from_secs(1);
@@ -119,7 +120,7 @@ impl Unstarted {
             host,
             facts: watch::Sender::default(),
             decode_tests: DecodeTests::default(),
-            queries: Arc::new(Semaphore::new(QUERIES_MAX)),
+            queries: Arc::new(Semaphore::new(QUERIES_MAX.get())),
             deployment,
         });
         if has_tables {

@@ -33,6 +33,7 @@ use std::sync::Arc;
 
 use kontiki_driver::describe;
 use kontiki_driver::protocol::{Change, StoreView};
+use kontiki_driver::threshold::Threshold;
 use kontiki_storage::DiskFile;
 use redb::{Database, ReadableDatabase, TableDefinition};
 
@@ -52,7 +53,7 @@ const BASE: TableDefinition<'_, Raw, Raw> = TableDefinition::new("rows");
 const SPACE_BYTES: usize = 8;
 /// The memory for pages, besides the cache of the operating system. The heap of each thread that has
 /// filled it may keep as much.
-const CACHE_BYTES: usize = 32 << 20;
+const CACHE_BYTES: Threshold = Threshold { usual: 32 << 20, shrunk: 256 << 10 };
 
 pub(super) struct Btree {
     /// The rows after the last change.
@@ -127,8 +128,9 @@ impl Btree {
         let pages = Arc::new(pages);
         let backend = Backend { pages: Arc::clone(&pages), health: Arc::clone(health) };
         checked(|| {
-            let database =
-                Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(backend)?;
+            let database = Database::builder()
+                .set_cache_size(CACHE_BYTES.get())
+                .create_with_backend(backend)?;
             prepare(&database)?;
             let transaction = database.begin_read()?;
             let runs = runs::load(&transaction)?;

@@ -25,6 +25,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Buf;
 use crc_fast::crc32_iscsi;
+use kontiki_driver::threshold::Threshold;
 use kontiki_storage::DiskFile;
 use kontiki_storage::internal::{read_stored, write_full};
 
@@ -41,7 +42,7 @@ const SECTOR_BYTES: usize = 512;
 /// The part of page 0 that is stored. Redb's header has 320 bytes, and the rest of its page is padding.
 const REDB_HEADER_BYTES: usize = 480;
 /// The size of the writes between two syncs. A sync of the log on the same disk may wait for them.
-const SYNC_BYTES: usize = 8 << 20;
+const SYNC_BYTES: Threshold = Threshold { usual: 8 << 20, shrunk: 128 << 10 };
 
 #[derive(Debug)]
 pub(super) struct Pages {
@@ -131,7 +132,7 @@ impl Pages {
         write_full(&*self.file, page, offset_of(number))?;
         lock(&self.sums).set(number, sum, Use::Written)?;
         writer.unsynced_bytes += page.len();
-        if writer.unsynced_bytes >= SYNC_BYTES {
+        if writer.unsynced_bytes >= SYNC_BYTES.get() {
             writer.unsynced_bytes = 0;
             drop(writer);
             self.file.sync_data()?;

@@ -8,11 +8,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kontiki_core::{Index, Instant, Term};
+use kontiki_driver::threshold::Threshold;
 
 use crate::sync::lock;
 
 /// The maximum number of batches that are timed at once. Further ones are not counted.
-const BATCHES_MAX: usize = 1024;
+const BATCHES_MAX: Threshold = Threshold { usual: 1024, shrunk: 2 };
 /// The upper bound of the first bucket. Each further bound is twice the previous one.
 const FIRST_BOUND: Duration = Duration::from_micros(250);
 const BOUNDS: usize = 16;
@@ -80,7 +81,7 @@ impl CommitTimer {
             self.pending.clear();
             self.leading = leading;
         }
-        if leading.is_some() && last > self.last && self.pending.len() < BATCHES_MAX {
+        if leading.is_some() && last > self.last && self.pending.len() < BATCHES_MAX.get() {
             self.pending.push_back((last, now));
         }
         self.last = last;
@@ -129,9 +130,9 @@ mod tests {
     #[test]
     fn limits_the_pending_batches() {
         let mut timer = CommitTimer::new(Index(0));
-        for last in 1..=2 * BATCHES_MAX as u64 {
+        for last in 1..=2 * BATCHES_MAX.get() as u64 {
             turn(&mut timer, 1, Some(1), last, 0);
         }
-        assert_eq!(timer.pending.len(), BATCHES_MAX);
+        assert_eq!(timer.pending.len(), BATCHES_MAX.get());
     }
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::NodeId;
 use kontiki_driver::clock::{Reading, ReplicatedClock};
+use kontiki_driver::threshold::Threshold;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -29,7 +30,7 @@ use crate::sync::lock;
 /// The maximum size of a question, and of an answer: 1 MiB.
 pub const QUESTION_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of questions that a node has in flight. Further callers wait.
-const ASKING_MAX: usize = 32;
+const ASKING_MAX: Threshold = Threshold { usual: 32, shrunk: 8 };
 /// The maximum number of questions that a node answers concurrently. Further ones are refused.
 const ANSWERING_MAX: usize = 256;
 
@@ -189,7 +190,7 @@ impl Questions {
         }));
         transport.answer_with(answerer.clone());
         let transport = Arc::downgrade(transport);
-        Self { id, transport, answerer, permits: Semaphore::new(ASKING_MAX) }
+        Self { id, transport, answerer, permits: Semaphore::new(ASKING_MAX.get()) }
     }
 
     /// Answers questions with `function` until it is dropped or replaced.
@@ -412,13 +413,13 @@ mod tests {
     async fn limits_the_questions_in_flight() {
         let leader = node(1, LONG);
         let mut own = Vec::new();
-        for _ in 0..=ASKING_MAX {
+        for _ in 0..=ASKING_MAX.get() {
             own.push(begin(leader.questions.ask_leader(Bytes::new())).await);
         }
-        assert_eq!(leader.delivered.load(Ordering::Relaxed), ASKING_MAX);
+        assert_eq!(leader.delivered.load(Ordering::Relaxed), ASKING_MAX.get());
         let receive = || leader.questions.answerer.answer(id(2), EMPTY_QUESTION);
         let mut received = Vec::new();
-        for _ in ASKING_MAX..ANSWERING_MAX {
+        for _ in ASKING_MAX.get()..ANSWERING_MAX {
             received.push(begin(receive()).await);
         }
         assert_eq!(decode(id(1), &receive().await), Err(AskError::Busy(id(1))));

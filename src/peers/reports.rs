@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{NodeId, PeerReport};
+use kontiki_driver::threshold::Threshold;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Peers;
 use super::wire::Question;
 
 /// The maximum number of reports that wait for the engine. Further ones get no answer.
-const WAITING_MAX: usize = 64;
+const WAITING_MAX: Threshold = Threshold { usual: 64, shrunk: 2 };
 
 /// The report of a peer that waits for this node's.
 pub(crate) struct IncomingReport {
@@ -28,7 +29,7 @@ pub(crate) struct ReportReceiver {
 
 impl ReportReceiver {
     pub(crate) fn new(deliver: impl Fn(IncomingReport) + Send + Sync + 'static) -> Self {
-        Self { deliver: Box::new(deliver), permits: Arc::new(Semaphore::new(WAITING_MAX)) }
+        Self { deliver: Box::new(deliver), permits: Arc::new(Semaphore::new(WAITING_MAX.get())) }
     }
 
     pub(super) async fn answer(&self, from: NodeId, question: &[u8]) -> Option<Bytes> {

@@ -23,9 +23,10 @@ use kontiki_core::{Index, NodeId};
 use super::digest::Survey;
 use super::entry::{Digests, Roster};
 use super::format::Format;
+use crate::threshold::Threshold;
 
 /// The number of checks whose reports are still compared.
-const CHECKS_MAX: usize = 16;
+const CHECKS_MAX: Threshold = Threshold { usual: 16, shrunk: 3 };
 
 /// The result of the comparisons so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -154,7 +155,7 @@ impl Comparison {
     pub(super) fn on_check(&mut self, index: Index, roster: Roster, responses: Survey, state: Own) {
         // A check that waits for its digest is kept: it may be the only evidence of the past.
         let is_done = |check: &Check| !matches!(check.state, Own::Pending);
-        if self.checks.len() >= CHECKS_MAX
+        if self.checks.len() >= CHECKS_MAX.get()
             && let Some(at) = self.checks.iter().position(is_done)
             && let Some(oldest) = self.checks.remove(at)
         {

@@ -7,9 +7,10 @@ use kontiki_core::NodeId;
 use super::entry::Control;
 use super::group::{Founding, Phase};
 use super::replica::Overview;
+use crate::threshold::Threshold;
 
 /// The largest part of a first state in one entry, and the room that the entry needs besides it.
-const PART_BYTES_MAX: usize = 1 << 20;
+const PART_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 200 };
 const PART_OVERHEAD_BYTES: usize = 48;
 
 /// The next step of the activation of a version.
@@ -52,7 +53,7 @@ impl Founding {
         entry_bytes_max: usize,
     ) -> impl Iterator<Item = io::Result<Control>> + Send {
         let part_bytes =
-            entry_bytes_max.saturating_sub(PART_OVERHEAD_BYTES).clamp(1, PART_BYTES_MAX);
+            entry_bytes_max.saturating_sub(PART_OVERHEAD_BYTES).clamp(1, PART_BYTES_MAX.get());
         let mut has_more = true;
         iter::from_fn(move || {
             let next = has_more.then(|| self.next_entry(part_bytes))?;

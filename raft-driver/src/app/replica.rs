@@ -26,21 +26,22 @@ use super::runner::Host;
 use super::savepoint::Savepoint;
 use crate::codec::CodecError;
 use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
+use crate::threshold::Threshold;
 use execute::Executor;
 use founding::{First, FirstState};
 use replay::Replay;
 
 /// The most due timers that the engine fires at once.
-const FIRED_MAX: usize = 256;
+const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 1 };
 /// The size of a report without its fields, and of each field, at most.
 const REPORT_BYTES: usize = 40;
 const FIELD_BYTES: usize = 18;
 /// The size of responses at which a run ends. They are freed together.
-const RUN_BYTES_MAX: usize = 64 << 10;
+const RUN_BYTES_MAX: Threshold = Threshold { usual: 64 << 10, shrunk: 256 };
 /// The largest batch that is applied on the engine's thread.
-const QUICK_BYTES_MAX: usize = 1 << 20;
+const QUICK_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 512 };
 /// The largest state that is encoded or compared on the engine's thread.
-const QUICK_STATE_BYTES_MAX: u64 = 16 << 10;
+const QUICK_STATE_BYTES_MAX: Threshold<u64> = Threshold { usual: 16 << 10, shrunk: 512 };
 
 /// The state of an app, and everything that decides whether it may be served.
 pub struct Replica<A: ?Sized> {
@@ -293,12 +294,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// and no control entry, such as a check.
     pub(super) fn is_quick(&self, entries: &[Entry]) -> bool {
         let bytes = entries.iter().map(Entry::size_bytes).sum();
-        let is_small = self.app.state_bytes <= QUICK_STATE_BYTES_MAX;
+        let is_small = self.app.state_bytes <= QUICK_STATE_BYTES_MAX.get();
         let is_light =
             || self.app.savepoint.has_room(bytes) && entries.iter().all(Contents::is_command);
         !self.has_tables()
             && self.group.phase == Phase::Founded
-            && bytes <= QUICK_BYTES_MAX
+            && bytes <= QUICK_BYTES_MAX.get()
             && (is_small || is_light())
     }
 
@@ -415,7 +416,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             ends.push(responses.len());
             *applied = entry.index;
-            if responses.len() >= RUN_BYTES_MAX || app.exceeds(weight_max) {
+            if responses.len() >= RUN_BYTES_MAX.get() || app.exceeds(weight_max) {
                 break;
             }
         }
@@ -441,7 +442,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// Notes the time of the next timer, and of those that are due already.
     fn note_timers(&mut self) {
         let (now_ms, next) = (self.sessions.clock_ms(), &mut self.next_timers_ms);
-        self.is_news |= self.app.state.update_next_timers(now_ms, FIRED_MAX, next);
+        self.is_news |= self.app.state.update_next_timers(now_ms, FIRED_MAX.get(), next);
     }
 }
 

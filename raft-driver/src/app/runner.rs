@@ -232,7 +232,7 @@ impl View<dyn AnyApp> {
         while !entries.is_empty() {
             let applied = self.advance(|replica| {
                 replica.is_reserved = false;
-                replica.apply(entries, answers, URGENT_WEIGHT)
+                replica.apply(entries, answers, URGENT_WEIGHT.get())
             })?;
             entries = &entries[applied..];
         }

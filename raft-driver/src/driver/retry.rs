@@ -6,9 +6,10 @@ use kontiki_core::{
 
 use super::pending::{PendingRequest, Request};
 use super::{Call, Driver, Kind, ReadKind, RequestResult, Work};
+use crate::threshold::Threshold;
 
 /// The most bytes of commands that are proposed together. A larger command is proposed alone.
-const PROPOSAL_BYTES_MAX: usize = 256 << 10;
+const PROPOSAL_BYTES_MAX: Threshold = Threshold { usual: 256 << 10, shrunk: 256 };
 
 impl<W> Driver<W> {
     /// Returns the reason why the leader cannot take proposals now, if there is one.
@@ -111,7 +112,7 @@ impl<W> Driver<W> {
         for PendingRequest { request, until, waiter, .. } in self.pending.take() {
             match request {
                 Request::Propose(command) => {
-                    if bytes + command.len() > PROPOSAL_BYTES_MAX && bytes > 0 {
+                    if bytes + command.len() > PROPOSAL_BYTES_MAX.get() && bytes > 0 {
                         let entries = Entries::proposal(commands.drain(..));
                         self.submit(now, entries, proposers.drain(..), work);
                         bytes = 0;

@@ -6,10 +6,11 @@ use kontiki_core::{Entries, Envelope, Event, Instant, Message, Term};
 
 use super::{Driver, Work};
 use crate::clock::{ReplicatedClock, is_tick, stamp};
+use crate::threshold::Threshold;
 
 /// The most forwarded requests that are held, and their size. Further ones are lost, as on a network.
-const HELD_MAX: usize = 4096;
-const HELD_BYTES_MAX: usize = 8 << 20;
+const HELD_MAX: Threshold = Threshold { usual: 4096, shrunk: 2 };
+const HELD_BYTES_MAX: Threshold = Threshold { usual: 8 << 20, shrunk: 256 };
 /// The shortest pause between two looks at the clock. It grows with the time that has passed.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
@@ -78,7 +79,7 @@ impl<W> Driver<W> {
         let Some((wait, bytes)) = self.clock_wait.as_mut().zip(request_bytes) else {
             return self.handle_event(now, Event::Receive(envelope), work);
         };
-        if wait.held.len() < HELD_MAX && wait.held_bytes < HELD_BYTES_MAX {
+        if wait.held.len() < HELD_MAX.get() && wait.held_bytes < HELD_BYTES_MAX.get() {
             wait.held_bytes += bytes;
             wait.held.push(envelope);
         }

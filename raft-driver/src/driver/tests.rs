@@ -394,7 +394,7 @@ fn requests_wait_while_the_leader_is_unreachable() {
 #[test]
 fn open_requests_are_limited() {
     let mut scene = leaderless();
-    for _ in 0..CALLS_MAX {
+    for _ in 0..CALLS_MAX.get() {
         scene.propose("a");
     }
     assert_eq!(scene.ended(), []);

@@ -141,8 +141,8 @@ impl Host {
     pub(super) fn send_following(&mut self, leader: NodeId) {
         let mut claims = self.claims.followed(leader);
         let mut last = GroupId(u64::MAX);
-        while claims.len() > CLAIMS_MAX {
-            let part = claims.split_off(claims.len() - CLAIMS_MAX);
+        while claims.len() > CLAIMS_MAX.get() {
+            let part = claims.split_off(claims.len() - CLAIMS_MAX.get());
             let first = part[0].0;
             self.send_note(leader, &Note::Following(Following { first, last, claims: part }));
             last = GroupId(first.0 - 1);

@@ -7,8 +7,10 @@ use bytes::Bytes;
 use kontiki_core::{GroupId, HostMessage, Instant, NodeId, Term};
 use serde::{Deserialize, Serialize};
 
+use crate::threshold::Threshold;
+
 /// The maximum number of claims in one note. Each takes at most 18 bytes.
-pub(super) const CLAIMS_MAX: usize = 3000;
+pub(super) const CLAIMS_MAX: Threshold = Threshold { usual: 3000, shrunk: 1 };
 /// The size of a note with the report of a usual group.
 const USUAL_BYTES: usize = 256;
 /// The memory that a decoded note may take.
@@ -135,7 +137,7 @@ mod tests {
     #[test]
     fn the_largest_set_of_claims_fits_into_a_note() {
         let last = GroupId(u64::MAX);
-        let claims = vec![(last, Term(u64::MAX)); CLAIMS_MAX];
+        let claims = vec![(last, Term(u64::MAX)); CLAIMS_MAX.get()];
         let note = Note::Following(Following { first: last, last, claims });
         assert!(note.encode().len() <= HostMessage::NOTE_BYTES_MAX);
         assert_eq!(Note::decode(&note.encode()), Some(note));

@@ -6,9 +6,10 @@
 use kontiki_core::{GroupId, Instant, ReplicaId};
 
 use super::{Host, Slot};
+use crate::threshold::Threshold;
 
 /// The maximum number of replicas that shed their entries in one heartbeat interval.
-const SHEDDING_MAX: usize = 8;
+const SHEDDING_MAX: Threshold = Threshold { usual: 8, shrunk: 1 };
 
 #[derive(Debug)]
 pub(super) struct Shedding {
@@ -50,8 +51,8 @@ impl Host {
         // A stopped group cannot take a snapshot, and must not take the place of one that can.
         let stopped = self.slots.values().filter(|slot| !slot.is_running()).count();
         let mut chosen = Vec::new();
-        for (id, own_bytes) in largest(SHEDDING_MAX + stopped) {
-            if chosen.len() == SHEDDING_MAX || bytes <= self.limits.log_bytes / 2 {
+        for (id, own_bytes) in largest(SHEDDING_MAX.get() + stopped) {
+            if chosen.len() == SHEDDING_MAX.get() || bytes <= self.limits.log_bytes / 2 {
                 break;
             }
             if id.group == GroupId::ROOT || self.slots.get(&id.group).is_some_and(Slot::is_running)

@@ -15,11 +15,12 @@ use kontiki_core::{GroupId, Instant, NodeId, ReplicaId};
 use super::claims::Claim;
 use super::turn::Mail;
 use super::{Host, ReplicaState, Slot};
+use crate::threshold::Threshold;
 
 /// The number of replicas that wake in a tenth of a heartbeat interval.
-const WAKING_MAX: usize = 128;
+const WAKING_MAX: Threshold = Threshold { usual: 128, shrunk: 2 };
 /// The number of woken replicas at which the queue waits.
-const ELECTING_MAX: usize = 512;
+const ELECTING_MAX: Threshold = Threshold { usual: 512, shrunk: 3 };
 /// The longest wait for one of them, in heartbeat intervals. A busy group never sleeps.
 const PATIENCE: u32 = 4;
 
@@ -99,7 +100,7 @@ impl Host {
             now < *until && self.slots.get(group).is_some_and(is_electing)
         });
         let until = now.max(*voting_from) + PATIENCE * self.config.heartbeat_interval;
-        for _ in 0..WAKING_MAX.min(ELECTING_MAX - electing.len()) {
+        for _ in 0..WAKING_MAX.get().min(ELECTING_MAX.get() - electing.len()) {
             let Some(replica) = self.waking.queue.pop_front() else { break };
             if let Some(slot) = self.slot(replica) {
                 slot.is_waking = false;

@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use kontiki_core::{GroupId, Index, NodeId, ReplicaId};
 
 use super::rows::{Base, Contents, Frozen};
+use crate::threshold::Threshold;
 use head::{HEADS, Head, is_received, key_of, replica_of};
 pub(crate) use pin::{Pin, RowsView};
 pub(crate) use received::Received;
@@ -30,11 +31,11 @@ pub use store::{Change, Direction, Store, StoreView, StoredRows};
 
 /// The weight of writes at which they are saved at once. At twice as much, commands wait for the
 /// saving in progress, and at four times, they save by themselves.
-pub(crate) const URGENT_WEIGHT: usize = 16 << 20;
+pub(crate) const URGENT_WEIGHT: Threshold = Threshold { usual: 16 << 20, shrunk: 128 << 10 };
 /// The size of an image that is worth one round. A larger one waits for more rounds or more writes.
-const IMAGE_BYTES_PER_ROUND: usize = 1 << 20;
+const IMAGE_BYTES_PER_ROUND: Threshold = Threshold { usual: 1 << 20, shrunk: 1 << 10 };
 /// The size of the unused rows that are deleted in one transaction.
-const COLLECT_BYTES: usize = 8 << 20;
+const COLLECT_BYTES: Threshold = Threshold { usual: 8 << 20, shrunk: 64 << 10 };
 
 /// The saved states of the replicas of a process.
 pub struct Database {
@@ -184,7 +185,7 @@ impl Database {
 
     /// Returns whether so much was written that saving must not wait.
     pub fn is_urgent(&self) -> bool {
-        lock(&self.state).weight >= URGENT_WEIGHT
+        lock(&self.state).weight >= URGENT_WEIGHT.get()
     }
 
     /// Saves states in one transaction, and tells their replicas the result.
@@ -234,7 +235,7 @@ impl Database {
     pub fn collect(&self) {
         let Some(space) = lock(&self.shared.garbage).pop() else { return };
         // After an error, the next start finds the space again.
-        if self.shared.store.clear(space, COLLECT_BYTES) == Ok(false) {
+        if self.shared.store.clear(space, COLLECT_BYTES.get()) == Ok(false) {
             lock(&self.shared.garbage).push(space);
         }
     }
@@ -279,7 +280,7 @@ impl Database {
         let was_idle = state.unsaved.is_empty();
         state.add(id, Unsaved { replica, weight, rounds: 0 });
         state.weight += weight;
-        let urgency = state.weight / URGENT_WEIGHT;
+        let urgency = state.weight / URGENT_WEIGHT.get();
         drop(state);
         if was_idle || urgency > 0 {
             (self.shared.wake)();
@@ -300,7 +301,7 @@ impl Database {
         unsaved.rounds += 1;
         let image_bytes_max = match saving {
             Saving::Worthwhile => {
-                unsaved.rounds.saturating_mul(IMAGE_BYTES_PER_ROUND).max(unsaved.weight)
+                unsaved.rounds.saturating_mul(IMAGE_BYTES_PER_ROUND.get()).max(unsaved.weight)
             }
             Saving::All => usize::MAX,
         };

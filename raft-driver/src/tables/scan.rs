@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use super::database::{Direction, Pin};
 use super::rows::{Base, Blob, Layer, Rows, Source};
+use crate::threshold::Threshold;
 
 /// The size of the rows that are read from one view of the store.
-const VIEW_BYTES: usize = 256 << 10;
+const VIEW_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 4 << 10 };
 
 pub(super) struct Scan {
     rows: Arc<Rows>,
@@ -66,7 +67,7 @@ impl Scan {
 
     fn pop(&mut self, direction: Direction) -> Result<Option<(Blob, Option<Blob>)>, String> {
         let own = direction as usize;
-        if self.bytes >= VIEW_BYTES {
+        if self.bytes >= VIEW_BYTES.get() {
             self.pause();
         }
         if self.ends[own].sources.is_empty() {

@@ -16,12 +16,13 @@ use super::VALUE_BYTES_MAX;
 use super::database::{ALL_KEYS, Pin, Space};
 use super::rows::{Base, Contents, HASH_BYTES, Rows, Size};
 use super::scan::Scan;
+use crate::threshold::Threshold;
 
 const MAGIC: [u8; 3] = [0xff, b'K', 4];
 const LENGTHS_BYTES: usize = 6;
 const CHUNK_BYTES: usize = 64 << 10;
 /// The size of the rows that are stored in one transaction.
-const BATCH_BYTES: usize = 4 << 20;
+const BATCH_BYTES: Threshold = Threshold { usual: 4 << 20, shrunk: 64 << 10 };
 
 /// Returns the snapshot that consists of an image and of the present rows.
 pub(crate) fn snapshot(image: Box<dyn Read + Send>, rows: &Arc<Rows>) -> Box<dyn Read + Send> {
@@ -151,7 +152,7 @@ impl Incoming {
         match self.has_rows {
             Some(false) => Ok(mem::take(&mut self.buffer)),
             Some(true) if is_end => self.take_records(0),
-            Some(true) if self.buffer.len() >= BATCH_BYTES => self
+            Some(true) if self.buffer.len() >= BATCH_BYTES.get() => self
                 .take_records(LENGTHS_BYTES + usize::from(u16::MAX) + HASH_BYTES + VALUE_BYTES_MAX),
             Some(true) | None => Ok(Vec::new()),
         }

@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 
+use kontiki_driver::threshold::Threshold;
 use redb::ReadableTableMetadata;
 
 use super::Result;
@@ -17,15 +18,15 @@ use super::view::{END, Merged, Stored, View, after};
 const SWEEP_RATIO: u64 = 5;
 /// The ratio and the number of runs at which saves wait for merges.
 const OVERDUE_RATIO: u64 = 3;
-const RUNS_MAX: usize = 32;
+const RUNS_MAX: Threshold = Threshold { usual: 32, shrunk: 8 };
 /// The age, in saves, at which a run is swept even if it is small.
 const AGE_MAX: u64 = FANOUT * SAVES_MAX;
 /// The bounds of a slice, which is otherwise a part of the base.
-const SLICE_BYTES_MAX: usize = 4 << 20;
+const SLICE_BYTES_MAX: Threshold = Threshold { usual: 4 << 20, shrunk: 32 << 10 };
 const SLICE_ROWS: (u64, u64) = (64, 16 << 10);
 const SLICES_PER_BASE: u64 = 32;
 /// The rows in a slice of a sweep of small runs, where each row rewrites a page of its own.
-const SPARSE_SLICE_ROWS: u64 = 1 << 10;
+const SPARSE_SLICE_ROWS: Threshold<u64> = Threshold { usual: 1 << 10, shrunk: 64 };
 
 #[derive(Default)]
 pub(super) struct Merges {
@@ -43,7 +44,7 @@ pub(super) struct Slice {
 
 /// Returns whether the runs have reached their limits.
 pub(super) fn is_overdue(view: &View) -> Result<bool> {
-    Ok(view.runs().len() >= RUNS_MAX || exceeds(view, OVERDUE_RATIO)?)
+    Ok(view.runs().len() >= RUNS_MAX.get() || exceeds(view, OVERDUE_RATIO)?)
 }
 
 impl Merges {
@@ -111,7 +112,7 @@ fn exceeds(view: &View, ratio: u64) -> Result<bool> {
 
 fn rows_max(view: &View, parent: Option<RunId>) -> Result<u64> {
     let is_sparse = parent.is_none() && !exceeds(view, 4 * SWEEP_RATIO)?;
-    let limit = if is_sparse { SPARSE_SLICE_ROWS } else { SLICE_ROWS.1 };
+    let limit = if is_sparse { SPARSE_SLICE_ROWS.get() } else { SLICE_ROWS.1 };
     Ok((view.base.len()? / SLICES_PER_BASE).clamp(SLICE_ROWS.0, limit))
 }
 
@@ -122,7 +123,7 @@ fn first_rows(merged: Merged, rows_max: u64) -> Result<Vec<Stored>> {
         let (key, row) = next?;
         bytes += key.value().len() + row.value().len();
         rows.push((key, row));
-        if bytes >= SLICE_BYTES_MAX {
+        if bytes >= SLICE_BYTES_MAX.get() {
             break;
         }
     }

@@ -3,6 +3,7 @@
 //! Only redb knows which pages are free. So this covers the pages that were used since the file was opened,
 //! and all rows must have been read once before.
 
+use kontiki_driver::threshold::Threshold;
 use kontiki_storage::internal::OnDevice;
 
 use super::sums::{checksum, offset_of, wrong_checksum};
@@ -12,7 +13,7 @@ use crate::sync::lock;
 /// The number of pages in one step: 256 KiB.
 const STEP_PAGES: usize = 64;
 /// The most unused pages that one step passes. It still verifies their sums.
-const SKIPPED_PAGES_MAX: u64 = 16 << 10;
+const SKIPPED_PAGES_MAX: Threshold<u64> = Threshold { usual: 16 << 10, shrunk: 128 };
 
 impl Pages {
     /// Verifies some pages from `first` on. Returns the page at which to continue, unless that is the end.
@@ -23,7 +24,7 @@ impl Pages {
         }
         let count = self.count()?;
         let is_used = |number: &u64| lock(&self.sums).of_used(*number).is_some();
-        let ahead = first.max(1)..count.min(first + SKIPPED_PAGES_MAX);
+        let ahead = first.max(1)..count.min(first + SKIPPED_PAGES_MAX.get());
         let Some(start) = ahead.clone().find(is_used).or(ahead.last()) else { return Ok(None) };
         let end = count.min(start + STEP_PAGES as u64);
         for number in first.max(1)..end {

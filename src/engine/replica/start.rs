@@ -7,6 +7,7 @@ use std::time::Duration;
 use kontiki_core::{Knowledge, NodeId, ReplicaId, Saved, SnapshotStore};
 use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
+use kontiki_driver::threshold::Threshold;
 use kontiki_driver::{Applier, SnapshotPolicy};
 use kontiki_platform::{Platform, Pool, Threads, Work};
 use tokio::sync::{Semaphore, oneshot};
@@ -33,7 +34,7 @@ use crate::status::{Leadership, LeadershipWatch, Members, Status};
 use crate::sync::watch;
 
 /// The maximum number of requests that wait for the engine. Further callers wait.
-const REQUESTS_MAX: usize = 4096;
+const REQUESTS_MAX: Threshold = Threshold { usual: 4096, shrunk: 8 };
 /// The maximum number of reads of files and of other blocking jobs at once.
 const BLOCKING_MAX: usize = 8;
 /// The maximum number of queries, and of other jobs that lock a state, at once.
@@ -126,7 +127,7 @@ impl Facilities {
             building: Blocking::new(BUILDING_MAX),
             slots,
             stall_warning_at: Mutex::default(),
-            room: permits(REQUESTS_MAX),
+            room: permits(REQUESTS_MAX.get()),
             budget: permits(config.proposing_bytes_max),
             fetching: permits(FETCHING_MAX),
             checks: Pacer::new(CHECK_SPACING, CHECK_DELAY_MAX),

@@ -5,6 +5,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
 use kontiki_core::{Instant, NodeId, Term};
+use kontiki_driver::threshold::Threshold;
 use kontiki_driver::transfer::{Stream, StreamSource};
 use kontiki_driver::{Captured, describe};
 
@@ -13,7 +14,7 @@ use crate::engine::completion::{Completion, Opened, Outgoing};
 use crate::peers::Sent;
 
 /// The beginning of a state, which is read before it is offered.
-const AHEAD_BYTES: u64 = 1 << 20;
+const AHEAD_BYTES: Threshold<u64> = Threshold { usual: 1 << 20, shrunk: 1 << 10 };
 
 impl<R: Send + 'static> Replica<R> {
     /// Begins a stream, or asks for a file if the peer takes none. The state is captured only once the
@@ -52,7 +53,7 @@ impl<R: Send + 'static> Replica<R> {
 /// Lets a state machine prepare its bytes, as by copying a database, before any peer waits for them.
 fn read_ahead(mut captured: Captured) -> Result<Captured, String> {
     let mut first = Vec::new();
-    let read = captured.state.by_ref().take(AHEAD_BYTES).read_to_end(&mut first);
+    let read = captured.state.by_ref().take(AHEAD_BYTES.get()).read_to_end(&mut first);
     read.map_err(|error| error.to_string())?;
     captured.state = Box::new(Cursor::new(first).chain(captured.state));
     Ok(captured)

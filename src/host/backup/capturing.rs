@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, Weak};
 use futures_util::future::join_all;
 use kontiki_core::{GroupId, LogPosition};
 use kontiki_driver::ReadKind;
+use kontiki_driver::threshold::Threshold;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -25,9 +26,9 @@ use crate::sync::lock;
 const BACKUPS_MAX: usize = 4;
 
 /// The most groups that are captured or confirmed at a time.
-const GROUPS_MAX: usize = 128;
+const GROUPS_MAX: Threshold = Threshold { usual: 128, shrunk: 2 };
 
-const PIECE_BYTES: usize = 1 << 20;
+const PIECE_BYTES: Threshold = Threshold { usual: 1 << 20, shrunk: 4 << 10 };
 
 /// The backups in which a host takes part.
 #[derive(Default)]
@@ -114,7 +115,7 @@ pub(in crate::host) async fn answer(
                 };
                 (group, mark.unwrap_or(Mark::Leaderless))
             };
-            for some in groups(local).await?.chunks(GROUPS_MAX) {
+            for some in groups(local).await?.chunks(GROUPS_MAX.get()) {
                 marks.extend(join_all(some.iter().copied().map(mark)).await);
             }
         }
@@ -201,9 +202,9 @@ fn read(
     let capture = capture.filter(|it| it.mark.position() == Some(last) && it.offset == offset);
     let mut capture = capture.ok_or(Refusal::NotCaptured)?;
     let mut bytes = Vec::new();
-    let mut piece = capture.state.by_ref().take(PIECE_BYTES as u64);
+    let mut piece = capture.state.by_ref().take(PIECE_BYTES.get() as u64);
     piece.read_to_end(&mut bytes).map_err(|error| Refusal::Failed(error.into()))?;
-    if bytes.len() < PIECE_BYTES {
+    if bytes.len() < PIECE_BYTES.get() {
         return Ok(Piece { bytes: bytes.into(), end: Some((capture.founding, capture.members)) });
     }
     capture.offset += bytes.len() as u64;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::protocol::{Registered, Registry};
+use kontiki_driver::threshold::Threshold;
 use tokio::time::timeout;
 
 use super::search;
@@ -12,7 +13,7 @@ use crate::host::messages::{Question, Refusal, Reply};
 use crate::host::replicas::LocalHost;
 
 /// The maximum number of ids in one question.
-const IDS_MAX: usize = 10_000;
+const IDS_MAX: Threshold = Threshold { usual: 10_000, shrunk: 2 };
 /// The number of lost groups at which the search ends, and the time after which it does.
 const LOST_MAX: usize = 100;
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -49,8 +50,9 @@ pub(super) async fn first_lacking(cluster: &Cluster, hosts: &[NodeId]) -> Option
 
 /// Returns the next registered groups, as many as fit into a question.
 async fn created_after(cluster: &Cluster, after: GroupId) -> Vec<GroupId> {
-    let next =
-        |it: &Registry| it.created_after(cluster.id, after.0).take(IDS_MAX).map(GroupId).collect();
+    let next = |it: &Registry| {
+        it.created_after(cluster.id, after.0).take(IDS_MAX.get()).map(GroupId).collect()
+    };
     cluster.registry().look(next).await
 }
 
@@ -94,8 +96,8 @@ pub(in crate::host) async fn lacking(
     local: &LocalHost,
     mut groups: Vec<GroupId>,
 ) -> Result<Reply, Refusal> {
-    if groups.len() > IDS_MAX {
-        return Err(Refusal::TooManyIds(IDS_MAX));
+    if groups.len() > IDS_MAX.get() {
+        return Err(Refusal::TooManyIds(IDS_MAX.get()));
     }
     let lacking = local.call(move |it| {
         groups.retain(|group| it.host.replica(*group).is_none());

@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use kontiki_core::{Change, GroupId};
 use kontiki_driver::host::placement::{member_for, plan_move};
 use kontiki_driver::host::planner::ReplicaReport;
+use kontiki_driver::threshold::Threshold;
 use tokio::time::{sleep, timeout_at};
 
 use super::locating::Located;
@@ -19,7 +20,7 @@ use crate::host::replicas::LocalHost;
 use crate::status::ids::ID_STEP;
 
 /// The most requests to leaders in flight.
-const REQUESTS_MAX: usize = 32;
+const REQUESTS_MAX: Threshold = Threshold { usual: 32, shrunk: 2 };
 /// The longest pause between two surveys, in election timeouts. They never end, because a silent host may
 /// return with a group that nobody else knows.
 const PAUSE_TIMEOUTS_MAX: u32 = 64;
@@ -41,7 +42,7 @@ pub(in crate::host) async fn run(local: Arc<LocalHost>) {
         timeouts = if leading > 0 { 1 } else { (2 * timeouts).min(PAUSE_TIMEOUTS_MAX) };
         let request =
             |(changes, group): (_, Located)| async move { group.change(cluster, changes).await };
-        stream::iter(moves).for_each_concurrent(REQUESTS_MAX, request).await;
+        stream::iter(moves).for_each_concurrent(REQUESTS_MAX.get(), request).await;
     }
 }
 

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::sessions::{Answer, Outcome, RESPONSES_MAX};
+use kontiki_driver::threshold::Threshold;
 use serde::{Deserialize, Serialize};
 
 use crate::app::relay::Attempt;
 
 /// The size of the responses in one reply, apart from its first one.
-const REPLY_BYTES_MAX: usize = 4 << 20;
+const REPLY_BYTES_MAX: Threshold = Threshold { usual: 4 << 20, shrunk: 2 << 10 };
 
 /// Entries in one buffer. It travels in bincode, so never change it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -56,7 +57,7 @@ pub(in crate::host) fn fitting(mut attempts: Vec<Attempt>) -> Vec<Attempt> {
         if let Attempt::Answered(Answer { outcome: Outcome::Executed(response), .. }) = attempt {
             bytes += response.len();
         }
-        bytes <= REPLY_BYTES_MAX
+        bytes <= REPLY_BYTES_MAX.get()
     });
     let count = 1 + fits.count();
     attempts.truncate(count);

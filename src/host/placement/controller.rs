@@ -18,6 +18,7 @@ use kontiki_driver::host::planner::{
     GroupView, HostState, Observer, PlacementStatus, Step, Survey, View, plan,
 };
 use kontiki_driver::protocol::{Directive, Registered, Registry, encode_value};
+use kontiki_driver::threshold::Threshold;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -37,7 +38,7 @@ const BUSY_FACTOR: u32 = 16;
 
 /// The most missing groups that are searched in a round, and the pause before one is searched again,
 /// in election timeouts.
-const SEARCHES_MAX: usize = 16;
+const SEARCHES_MAX: Threshold = Threshold { usual: 16, shrunk: 1 };
 const SEARCH_TIMEOUTS: u32 = 3;
 
 pub(in crate::host) struct Controller {
@@ -256,7 +257,7 @@ impl<'a> Rounds<'a> {
             let mut due: Vec<_> =
                 self.missing.iter_mut().filter(|it| it.1.is_some_and(|at| at <= now)).collect();
             due.sort_by_key(|it| *it.1);
-            due.truncate(SEARCHES_MAX);
+            due.truncate(SEARCHES_MAX.get());
             let mut searches = Vec::new();
             for (group, next) in due {
                 searches.push(async move {

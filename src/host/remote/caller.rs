@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kontiki_core::GroupId;
 use kontiki_driver::App;
+use kontiki_driver::threshold::Threshold;
 use kontiki_grpc::internal::calls::CallerTransport;
 use kontiki_grpc::{Config, PeerTls};
 use kontiki_platform::Platform;
@@ -22,7 +23,7 @@ use crate::host::replicas::machine::HostedMachine;
 use crate::sync::lock;
 
 /// The most groups whose sessions a caller keeps.
-const GROUPS_MAX: usize = 100_000;
+const GROUPS_MAX: Threshold = Threshold { usual: 100_000, shrunk: 2 };
 
 /// The longest election timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
@@ -118,7 +119,7 @@ impl Caller {
         {
             return known.for_app();
         }
-        if groups.len() == GROUPS_MAX {
+        if groups.len() == GROUPS_MAX.get() {
             groups.pop_first();
         }
         let remote = Remote::new(Origin::Outside(Arc::clone(&self.outside)), group, app, []);

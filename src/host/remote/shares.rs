@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use kontiki_core::{GroupId, NodeId};
+use kontiki_driver::threshold::Threshold;
 use tokio::sync::oneshot;
 
 use crate::sync::lock;
 
 /// The size of the calls in flight to one host. Their lane carries 64 MiB at a time, so this leaves room for
 /// queries.
-const BYTES_MAX: usize = 32 << 20;
+const BYTES_MAX: Threshold = Threshold { usual: 32 << 20, shrunk: 2 << 20 };
 /// The size that a call counts as, at least. The transport counts a small call as less.
 const CALL_BYTES_MIN: usize = 8 << 10;
 const HELD_PER_FREE: usize = 3;
@@ -67,7 +68,7 @@ impl Connection {
 
     /// Removes the next call that may be sent. The last one may exceed the free bytes.
     fn next(&mut self) -> Option<(GroupId, Waiter)> {
-        let free = BYTES_MAX.checked_sub(self.total).filter(|free| *free > 0)?;
+        let free = BYTES_MAX.get().checked_sub(self.total).filter(|free| *free > 0)?;
         let held = |group| self.held.get(group).copied().unwrap_or(0);
         let at = self.turns.iter().position(|group| held(group) < HELD_PER_FREE * free)?;
         let group = self.turns.remove(at)?;

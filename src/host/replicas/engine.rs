@@ -12,6 +12,7 @@ use kontiki_core::{
 };
 use kontiki_driver::host::{Host, HostLimits, ReplicaChange, ReplicaState};
 use kontiki_driver::sessions::Answer;
+use kontiki_driver::threshold::Threshold;
 use kontiki_platform::{JoinSet, Platform, Threads};
 use kontiki_storage::SavedGroups;
 use rustc_hash::FxHashMap;
@@ -33,12 +34,12 @@ use crate::host::table::{self, ReplicaTable, StartFailure};
 use crate::sync::watch;
 
 /// The maximum number of batches that are taken from each channel in one turn.
-const DRAIN_MAX: usize = 64;
+const DRAIN_MAX: Threshold = Threshold { usual: 64, shrunk: 1 };
 /// The bounds of the number of threads for the state machines, which is that of the cores.
 const THREADS: (usize, usize) = (2, 16);
 /// The maximum number of starts in the queue of those threads. The replicas that have started share
 /// that queue, and would otherwise apply nothing until the last one has.
-const STARTS_MAX: usize = 64;
+const STARTS_MAX: Threshold = Threshold { usual: 64, shrunk: 1 };
 
 /// The maximum number of calls that wait for the engine. Further callers wait.
 pub(in crate::host) const CALLS_MAX: usize = 1024;
@@ -257,7 +258,7 @@ impl HostGroups {
                 _ => {}
             }
         }
-        while let Some(saved) = self.unstarted.pop_front_if(|_| self.starts < STARTS_MAX) {
+        while let Some(saved) = self.unstarted.pop_front_if(|_| self.starts < STARTS_MAX.get()) {
             self.start_replica(*saved);
         }
     }
@@ -421,8 +422,8 @@ impl Groups for HostGroups {
 
     fn turn(&mut self, now: Instant, root: &Raft, gone: &[NodeId], writes: &Writes) -> bool {
         self.follow(now, root);
-        drain(&mut self.control, &mut self.received, DRAIN_MAX);
-        drain(&mut self.bulk, &mut self.received, 2 * DRAIN_MAX);
+        drain(&mut self.control, &mut self.received, DRAIN_MAX.get());
+        drain(&mut self.bulk, &mut self.received, 2 * DRAIN_MAX.get());
         self.received.drain(..).flatten().for_each(|message| self.host.receive(now, message));
         gone.iter().for_each(|host| self.host.on_host_gone(now, *host));
         self.events.take().into_iter().for_each(|event| self.on_event(event));

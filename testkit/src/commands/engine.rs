@@ -147,6 +147,7 @@ pub(super) fn run_seed(
     focus: Option<&str>,
 ) -> Result<Run<History<ListAppend>>, Failure> {
     let (plan, episodes) = episodes::draw(seed, focus);
+    kontiki_driver::threshold::set_shrunk(plan.shrinks_thresholds);
     service::GLITCH.set(false);
     service::worker::BROKEN.set(None);
     World::try_run(seed, async |world| {

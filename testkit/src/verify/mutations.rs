@@ -50,7 +50,7 @@ pub struct Mutation {
 pub fn all() -> Vec<Mutation> {
     let (mut mutations, mut file) = (Vec::<Mutation>::new(), "");
     for line in LIST.lines() {
-        if line.is_empty() || line.starts_with(['#', '@']) {
+        if line.is_empty() || line.starts_with(['#', '@', '%']) {
             continue;
         }
         if let Some(path) = line.strip_prefix("== ") {
@@ -69,9 +69,18 @@ pub fn all() -> Vec<Mutation> {
 
 /// Returns the episode in which the search of the whole engine looks for a mutation, if the list names one.
 pub fn episode(name: &str) -> Option<&'static str> {
+    line_after(name)?.strip_prefix("@ ")
+}
+
+/// Returns the search in which the model checker looks for a mutation, if the list names one.
+pub fn configuration(name: &str) -> Option<&'static str> {
+    line_after(name)?.strip_prefix("% ")
+}
+
+fn line_after(name: &str) -> Option<&'static str> {
     let mut lines = LIST.lines();
     lines.find(|line| line.split_once(": ").is_some_and(|(other, _)| other == name))?;
-    lines.next()?.strip_prefix("@ ")
+    lines.next()
 }
 
 fn add_line(text: &mut String, line: &str) {

@@ -23,13 +23,14 @@ use crate::codec::CodecError;
 use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};
 use crate::tables::rows::{Contents, Rows};
 use crate::tables::stream::{Destination, Incoming};
+use crate::threshold::Threshold;
 
 /// The weight of unsaved writes at which a replay is saved before its end has been verified.
-const REPLAY_WEIGHT_MAX: usize = 64 << 20;
+const REPLAY_WEIGHT_MAX: Threshold = Threshold { usual: 64 << 20, shrunk: 4 << 10 };
 /// The weight of unsaved writes at which a replica stops, because its state cannot be saved.
 const UNSAVED_WEIGHT_MAX: usize = 1 << 30;
 /// The largest state that is encoded at once, rather than from a cheap copy on other threads.
-const SMALL_STATE_BYTES: u64 = 256 << 10;
+const SMALL_STATE_BYTES: Threshold<u64> = Threshold { usual: 256 << 10, shrunk: 512 };
 
 /// The database of a replica, and its id there.
 pub(super) struct Storage {
@@ -271,12 +272,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns the image if the state may replace the log, like a [snapshot](Self::snapshot).
     fn image_to_save(&self, weight: usize, bytes_max: usize) -> Option<Box<dyn Read + Send>> {
         let bytes = self.app.state_bytes;
-        let is_long = weight > REPLAY_WEIGHT_MAX;
+        let is_long = weight > REPLAY_WEIGHT_MAX.get();
         let is_due = is_long || (self.is_verified() && bytes <= bytes_max as u64);
         if !is_due || !self.is_complete() || *self.standing() != Standing::Sound {
             return None;
         }
-        let threads = self.host.as_ref().filter(|_| bytes > SMALL_STATE_BYTES);
+        let threads = self.host.as_ref().filter(|_| bytes > SMALL_STATE_BYTES.get());
         let image = self.image(self.group.format, threads);
         image.inspect_err(|error| tracing::warn!(%error, "cannot save the state")).ok()
     }

@@ -4,9 +4,10 @@ use kontiki_core::{Index, ReplicaId};
 
 use super::head::{HEADS, Head, key_of, key_of_received};
 use super::{ALL_KEYS, Database, Direction, StoreView, lock};
+use crate::threshold::Threshold;
 
 /// The size of the rows that are copied in one transaction.
-const BATCH_BYTES: usize = 8 << 20;
+const BATCH_BYTES: Threshold = Threshold { usual: 8 << 20, shrunk: 16 << 10 };
 
 impl Database {
     /// Checks that the store can take changes.
@@ -55,7 +56,7 @@ impl Database {
         while rows.peek().is_some() {
             let mut batch = Vec::new();
             let mut bytes = 0;
-            while bytes < BATCH_BYTES
+            while bytes < BATCH_BYTES.get()
                 && let Some((key, row)) = rows.next().transpose()?
             {
                 bytes += key.len() + row.len();

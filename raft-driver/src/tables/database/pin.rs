@@ -17,10 +17,11 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::{Change, Database, Direction, Prepared, Space, SpaceView, StoreView, lock};
 use crate::tables::rows::{Blob, Source};
+use crate::threshold::Threshold;
 use crate::transfer::reserve_bytes;
 
 /// The size of the old versions at which they get a transaction of their own.
-const BATCH_BYTES: usize = 8 << 20;
+const BATCH_BYTES: Threshold = Threshold { usual: 8 << 20, shrunk: 16 << 10 };
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
 
@@ -172,7 +173,7 @@ impl Database {
         while writes.peek().is_some() {
             let view = store.view()?;
             let earlier = (versions.added.len(), versions.added_bytes);
-            while versions.added_bytes < BATCH_BYTES
+            while versions.added_bytes < BATCH_BYTES.get()
                 && let Some((key, row)) = writes.next()
             {
                 match view.get(old.number, key)? {
@@ -192,7 +193,7 @@ impl Database {
                 break;
             }
             // An old version may be written early, because it equals its row until that changes.
-            if versions.added_bytes >= BATCH_BYTES {
+            if versions.added_bytes >= BATCH_BYTES.get() {
                 store.write(&mut versions.additions())?;
                 versions.added.clear();
                 versions.added_bytes = 0;

@@ -111,6 +111,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     groups::thwart_moves [Usual, Hosts, Unplaced, Unpaced],
     groups::activate_early [Usual, Hosts, Unplaced, OldRelease],
     groups::outage [Usual, Hosts, Unplaced],
+    groups::reunite [Usual, Hosts, Unplaced],
     groups::empty_host [Usual, Hosts, Unplaced, Unpaced],
     groups::firewall [Usual, Hosts, Movable],
     groups::slow_remote [Usual, Hosts, LongCalls],
@@ -131,9 +132,9 @@ pub(super) const KINDS: &[Kind] = kinds! {
     duties::move_replica [Usual, Unpaced, Hosts, Unplaced],
     slowness::slow_member [Usual, Hosts],
     slowness::slow_neighbours [Usual, Hosts],
-    sizes::many_groups [Usual, Hosts, Unplaced, Unpaced, Last],
-    sizes::large_state [Usual, Unpaced, Last],
-    sizes::large_commands [Usual, Unpaced, Last],
+    sizes::many_groups [Usual, Hosts, Unplaced, Unpaced, FullSize, Last],
+    sizes::large_state [Usual, Unpaced, FullSize, Last],
+    sizes::large_commands [Usual, Unpaced, FullSize, Last],
 };
 
 /// A cluster, with the random choices that most episodes need.

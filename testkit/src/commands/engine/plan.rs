@@ -32,6 +32,7 @@ pub(super) struct Plan {
     pub(super) slow_disk_step: u64,
     pub(super) socket_bytes: usize,
     pub(super) limits: HostLimits,
+    pub(super) shrinks_thresholds: bool,
     heartbeats_per_election: u32,
     has_leases: bool,
     snapshot_entries: u64,
@@ -112,6 +113,8 @@ pub(super) enum Need {
     ShortCalls,
     LongCalls,
     Restored,
+    /// The engine has the thresholds that ship.
+    FullSize,
     /// The run ends with this episode, without a recovery.
     Last,
 }
@@ -161,6 +164,7 @@ impl Plan {
             segment_bytes: dice.pick(&[16 << 10, 64 << 10, 64 << 10]),
             entry_bytes: dice.pick(&[1 << 20, 8 << 20]),
             stall_timeout: dice.pick(&[1, 3, 3]) * election_timeout,
+            shrinks_thresholds: dice.chance(400),
         }
     }
 
@@ -191,6 +195,7 @@ impl Plan {
             }
             Need::Snapshots => !self.has(Need::Tables) && self.log_retention.is_zero(),
             Need::OldRelease => self.release == 1,
+            Need::FullSize => !self.shrinks_thresholds,
             Need::Last => true,
             Need::Unpaced => self.snapshot_rate.is_none(),
             Need::Restored => self.beginning == Beginning::Restored,

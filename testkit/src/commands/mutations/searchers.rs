@@ -1,7 +1,7 @@
 //! The harnesses that search for mutations, and the code that each of them runs.
 
 use std::ops::Range;
-use std::panic;
+use std::{env, panic};
 
 use kontiki_driver::App;
 use kontiki_driver::sessions::Context;
@@ -84,10 +84,13 @@ pub(super) const SEARCHERS: &[Searcher] = &[
 const STATES_EACH_MAX: u64 = 300_000;
 
 impl Searcher {
-    /// Returns whether the harness may find a mutation. One that names an episode is left to the engine.
+    /// Returns whether the harness may find a mutation. One that names its search is left to that.
     pub(super) fn reaches(&self, Mutation { name, file, .. }: &Mutation) -> bool {
         if mutations::episode(name).is_some() {
             return self.name == "engine";
+        }
+        if mutations::configuration(name).is_some() {
+            return self.name == "model";
         }
         let is_in = |paths: Paths| paths.iter().any(|path| file.starts_with(path));
         is_in(self.code.within) && !is_in(self.code.except)
@@ -141,7 +144,7 @@ fn sim(seed: u64) {
 /// Runs the episode of the mutation that is switched on, or all episodes if there is none.
 #[cfg(feature = "world")]
 fn engine(seed: u64) {
-    use std::{env, process::Command};
+    use std::process::Command;
 
     let episode = mutations::episode(&env::var(mutations::VARIABLE).unwrap_or_default());
     let Err(failure) = crate::commands::engine::run_seed(seed, episode) else { return };
@@ -185,7 +188,10 @@ fn hosts(seed: u64) {
 /// Runs the searches of the model checker one after the other, and counts their states together.
 fn model(states_max: u64) -> Option<Found> {
     let mut before = 0;
-    for configuration in model::configurations() {
+    let named = mutations::configuration(&env::var(mutations::VARIABLE).unwrap_or_default());
+    let mut configurations = model::configurations();
+    configurations.retain(|configuration| named.is_none_or(|name| name == configuration.name));
+    for configuration in configurations {
         let most = STATES_EACH_MAX.min(states_max.saturating_sub(before));
         if most == 0 {
             return None;

@@ -1,5 +1,6 @@
 //! **A leader commits only an entry of its own term that is durable on a majority** (Raft §5.3,
-//! §5.4.2). This looks at the disks of the voters, not at their acknowledgements.
+//! §5.4.2). This looks at the disks of the voters, not at their acknowledgements. The leader must stay awake
+//! for the members that still lack the entry.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ impl Oracle {
         {
             from = seen;
         }
+        check_sleep(step);
         if commit <= from {
             return;
         }
@@ -54,6 +56,15 @@ impl Oracle {
                 }
             }
         }
+    }
+}
+
+/// Checks that a leader which may sleep while all members are live has no peer that lags.
+fn check_sleep(step: &Step<'_, impl NodeView>) {
+    let raft = step.raft;
+    if raft.role() == RoleKind::Leader && raft.is_quiet(|_| true) {
+        let lagging = raft.peers().find(|peer| peer.matched < raft.commit_index());
+        assert!(lagging.is_none(), "{:?} may sleep, although it has the peer {lagging:?}", step.id);
     }
 }
 

@@ -90,6 +90,13 @@ pub(crate) fn check_promises(
                 let held = raft.term_at(matched).or_else(|| covered(matched));
                 assert_eq!(stored, held, "{id:?} acknowledges {matched:?} of a truncated log");
             }
+            // The acknowledgement of this leader's entries waits for their sync, and must leave first.
+            Message::AppendReply(AppendReply::Reject { hint, repairing: false, .. })
+                if hint.term == *term && hint.index >= durable.base().index =>
+            {
+                let is_acknowledged = durable.term_at(hint.index) == Some(hint.term);
+                assert!(is_acknowledged, "{id:?} rejects before it has acknowledged {hint:?}");
+            }
             _ => {}
         }
     }

@@ -170,6 +170,20 @@ pub(super) async fn outage(episode: &Episode) {
     }
 }
 
+/// Separates all hosts until their groups sleep without a leader. They must elect one without a caller.
+pub(super) async fn reunite(episode: &Episode) {
+    let network = episode.world.network();
+    episode.world.machines().iter().for_each(|machine| network.isolate(machine.id()));
+    // By then, the replicas rarely wake to ask whether they were removed.
+    sleep(50 * SECOND).await;
+    episode.world.heal().await;
+    sleep(2 * FAILOVER).await;
+    for group in episode.shards() {
+        let has_leader = episode.members(group).await.iter().any(Member::leads);
+        assert!(has_leader, "group {group} sleeps without a leader");
+    }
+}
+
 /// Gives a host further groups, and moves all of them away, perhaps while another host is slow.
 pub(super) async fn empty_host(episode: &Episode) {
     let mut further = Vec::new();

@@ -43,7 +43,7 @@ impl RandomRun {
         if self.dice.chance(repeats) {
             self.repeat();
         } else if self.dice.chance(campaigns) {
-            self.cluster.campaign(id);
+            self.campaign_with_old_votes(id);
         } else if self.dice.chance(lease_reads) {
             let id = self.leader_or_random_node();
             self.cluster.lease_read(id);
@@ -55,6 +55,17 @@ impl RandomRun {
             return false;
         }
         true
+    }
+
+    /// Lets a node campaign, and delivers the votes of its earlier campaigns again.
+    fn campaign_with_old_votes(&mut self, id: NodeId) {
+        let is_vote = |it: &&Envelope| {
+            it.to == id && matches!(it.message, Message::VoteReply { granted: true })
+        };
+        let votes: Vec<_> =
+            self.cluster.network().archive().iter().filter(is_vote).cloned().collect();
+        self.cluster.campaign(id);
+        votes.into_iter().for_each(|vote| self.cluster.deliver(vote));
     }
 
     /// Isolates the leader. Responses from its followers arrive late, then none arrive.

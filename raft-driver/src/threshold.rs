@@ -1,0 +1,31 @@
+//! Sizes at which the engine splits, defers or refuses work. It is not a stable API.
+//!
+//! A simulated load is too small to reach most of them, so a search shrinks them for some of its seeds.
+
+use std::cell::Cell;
+
+thread_local! {
+    static ARE_SHRUNK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// A size with which every guarantee holds, whatever its value.
+#[derive(Clone, Copy, Debug)]
+pub struct Threshold<T = usize> {
+    /// The size that ships.
+    pub usual: T,
+    /// A size that the usual load of a search exceeds.
+    pub shrunk: T,
+}
+
+impl<T> Threshold<T> {
+    /// Returns the size for the calling thread.
+    #[inline]
+    pub fn get(self) -> T {
+        if ARE_SHRUNK.get() { self.shrunk } else { self.usual }
+    }
+}
+
+/// Chooses the sizes for the calling thread, on which all machines of a simulation run.
+pub fn set_shrunk(are_shrunk: bool) {
+    ARE_SHRUNK.set(are_shrunk);
+}
