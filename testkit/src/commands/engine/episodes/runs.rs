@@ -64,11 +64,12 @@ pub(super) async fn crowd(episode: &Episode) {
 pub(super) async fn overload(episode: &Episode) {
     let via = episode.any_way();
     let group = episode.pick(episode.groups());
-    for _ in 0..12 {
+    // Each may have a session of its own, and all must fit into a shrunk table.
+    for _ in 0..6 {
         let cluster = episode.cluster.clone();
         let via = via.clone();
         episode.begin(async move {
-            let commands = vec![Command::Compute(SECOND / 2000); 500];
+            let commands = vec![Command::Compute(SECOND / 2000); 1000];
             let outcomes = cluster.execute_many(via, group, commands).await;
             let failure = outcomes.into_iter().find_map(Result::err);
             assert_eq!(failure, None, "a command fails although its timeout suffices");
