@@ -33,6 +33,21 @@ story! { a_slow_voter_holds_the_next_election_back_and_its_late_vote_counts, r#"
     > N1 is leader t1
 "# }
 
+story! { a_stall_that_has_ended_delays_no_election, r#"
+    nodes 3
+    crash N3
+    stall-disk N2
+    campaign N1
+    > N1 is pre-candidate t0
+    run 9s
+    > N1 is candidate t1
+    > N1 is pre-candidate t1
+    crash N1
+    resume-disk N2
+    restart N1
+    run 3s
+"# }
+
 story! { a_candidate_backs_off_after_several_elections, r#"
     nodes 3 pre_vote=off
     crash N2
