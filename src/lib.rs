@@ -178,6 +178,9 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[doc(hidden)]
+pub mod admin;
 mod app;
 mod clock;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -190,6 +193,8 @@ mod handle;
 pub mod host;
 pub mod machine;
 mod peers;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+mod scrub;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 mod start;
 pub mod status;
@@ -214,9 +219,6 @@ pub use kontiki_driver::{App, Queries, Query, Rejected, TimerId, Timers, codec, 
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use start::{Builder, JoinAs};
 // Former names too. They stay here, because `tests/releases/check-api` does not follow globs.
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-#[doc(hidden)]
-pub use internal::admin;
 #[doc(hidden)]
 pub use {internal::metrics, transport::Peers};
 
@@ -231,9 +233,9 @@ pub use kontiki_storage;
 /// Items for the store. Other programs should not use them.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::handle::metrics;
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-    pub use crate::start::admin;
+    pub use crate::admin;
+    pub use crate::handle::metrics;
 }
 
 /// The members of a group, and how to change them.

@@ -1,7 +1,6 @@
 //! Configures and starts a node on the write-ahead log and the gRPC transport of this project.
 
 mod addresses;
-pub mod admin;
 mod archive;
 mod auto_join;
 mod causes;
@@ -18,7 +17,6 @@ mod open;
 mod opened;
 mod provisional;
 mod rejoin;
-mod scrub;
 mod servers;
 
 use std::path::PathBuf;

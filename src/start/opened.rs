@@ -20,6 +20,7 @@ use super::connect::{Network, pass_on};
 use super::lost_state::usable_groups;
 use super::provisional::Newcomer;
 use super::servers::Servers;
+use crate::admin::Admin;
 use crate::app::typed::Typed;
 use crate::app::{Deployment, OldEntries, Service};
 use crate::database::OpenDatabase;
@@ -34,8 +35,7 @@ use crate::host::{
     RootParts, StateFiles,
 };
 use crate::peers::{Inbox, Notice};
-use crate::start::admin::Admin;
-use crate::start::scrub;
+use crate::scrub;
 
 /// The maximum numbers of received messages that wait for the driver, on each lane.
 const CONTROL_MESSAGES_MAX: usize = 256;

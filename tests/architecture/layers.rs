@@ -25,6 +25,8 @@ const ENGINE: Layers = Layers {
         "machine",
         "tables",
         "start",
+        "admin",
+        "scrub",
         "host",
         "database",
         "app",
