@@ -61,6 +61,7 @@ mod raft;
 mod reads;
 mod report;
 mod retention;
+mod revision;
 pub mod run;
 mod saved;
 pub mod transfer;
@@ -89,5 +90,7 @@ pub use ports::{
 };
 pub use raft::{Raft, RestoreError};
 pub use report::PeerReport;
+#[doc(hidden)]
+pub use revision::{Feature, Revision};
 pub use saved::{HardState, RepairTarget, Saved, Snapshot, SnapshotMark, TermRuns};
 pub use view::PeerView;

@@ -22,6 +22,7 @@ mod moved;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http::Uri;
+use kontiki_core::Revision;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -36,7 +37,6 @@ use crate::net::failure::Failure;
 use crate::peers::PeerTable;
 use crate::peers::event::PeerEvent;
 use crate::peers::peer::{CONFIRMING_MAX, Kind, Peer};
-use crate::protocol::REVISION;
 use crate::protocol::hello::{Claim, ConnectReason, Hello, StreamKind};
 use crate::protocol::refusal::HandshakeError;
 
@@ -162,7 +162,7 @@ impl Handshaker {
                 Kind::Member => ConnectReason::Peer,
                 Kind::Unknown => ConnectReason::CallBack,
             },
-            revision: REVISION,
+            revision: Revision::CURRENT,
             is_host: self.is_host(),
             claim: Claim { standing: self.foreign.standing(), your_disk: peer.disk() },
         }

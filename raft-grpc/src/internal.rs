@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Lane, NodeId};
+use kontiki_core::{Lane, NodeId, Revision};
 use kontiki_platform::Listener;
 
 pub use crate::handshake::discovery::{Found, find_groups, survey};
@@ -78,6 +78,11 @@ impl GrpcTransport {
             .iter()
             .filter_map(|peer| Some((peer.id, peer.refusal()?)))
             .collect()
+    }
+
+    /// Returns the revision in the last handshake of the peer, if there was one.
+    pub fn revision(&self, peer: NodeId) -> Option<Revision> {
+        self.handshaker.peers.get(peer)?.revision()
     }
 
     /// Sets the standing of this node. Call this before it has peers.

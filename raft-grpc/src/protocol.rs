@@ -21,17 +21,3 @@ pub(crate) mod proto {
 }
 
 pub(crate) const VERSION: u32 = 2;
-/// The revision of the protocol within its version. Nodes of different revisions are compatible.
-pub(crate) const REVISION: u32 = 4;
-/// The first revision with `Message::Admin`.
-pub(crate) const ADMIN_REVISION: u32 = 1;
-/// The first revision with the service in `questions.proto`.
-pub(crate) const QUESTIONS_REVISION: u32 = 2;
-/// The first revision whose rejections show the disk of their sender.
-pub(crate) const DISK_PROOF_REVISION: u32 = 3;
-/// The first revision with the service in `lines.proto`.
-pub(crate) const CALL_STREAMS_REVISION: u32 = 3;
-/// The first revision whose nodes read runs of commands, in a message and in a log.
-pub(crate) const RUNS_REVISION: u32 = 4;
-/// The first revision that takes a snapshot as a stream.
-pub(crate) const STREAMS_REVISION: u32 = 4;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{
-    Envelope, Incarnation, Index, Lane, Membership, Message, NodeId, Refusal, Requests,
+    Envelope, Feature, Incarnation, Index, Lane, Membership, Message, NodeId, Refusal, Requests,
     SnapshotSource, Term, Transport,
 };
 use kontiki_platform::{JoinSet, Listener};
@@ -33,7 +33,6 @@ use crate::handshake::{Handshaker, NodeKind};
 use crate::net::accept::Connections;
 use crate::net::dialer::Dialer;
 use crate::protocol::proto::Standing;
-use crate::protocol::{ADMIN_REVISION, RUNS_REVISION, STREAMS_REVISION};
 use crate::services::calls::QuestionError;
 use crate::services::messages::{HostInbound, Inbound};
 use crate::services::snapshots::SnapshotSending;
@@ -313,12 +312,16 @@ impl GrpcTransport {
 
     /// Returns whether the peer is connected, and runs a release that reads the newest format of the log.
     pub fn is_upgraded(&self, peer: NodeId) -> bool {
-        self.handshaker.peers.get(peer).is_some_and(|peer| peer.has_revision(RUNS_REVISION))
+        // A peer without a connection may have been rolled back.
+        self.handshaker
+            .peers
+            .get(peer)
+            .is_some_and(|peer| peer.is_connected() && !peer.lacks(Feature::Runs))
     }
 
     /// Returns whether the peer takes a snapshot as a stream, as far as its last handshake tells.
     pub fn takes_streams(&self, peer: NodeId) -> bool {
-        self.handshaker.peers.get(peer).is_some_and(|peer| !peer.is_older_than(STREAMS_REVISION))
+        self.handshaker.peers.get(peer).is_some_and(|peer| !peer.lacks(Feature::SnapshotStreams))
     }
 
     /// Returns the validity of the certificates and revocation lists that are in use.
@@ -353,7 +356,7 @@ impl GrpcTransport {
             return;
         }
         let is_older =
-            |id| self.handshaker.peers.get(id).is_some_and(|it| it.is_older_than(ADMIN_REVISION));
+            |id| self.handshaker.peers.get(id).is_some_and(|it| it.lacks(Feature::ForwardedAdmin));
         for envelope in envelopes.extract_if(.., |it| is_admin(it) && is_older(it.to)) {
             let Envelope { from, to, term, message: Message::Admin { request, .. } } = envelope
             else {

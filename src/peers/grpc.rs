@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Index, Lane, Membership, NodeId};
+use kontiki_core::{Index, Lane, Membership, NodeId, Revision};
 use kontiki_grpc::{Identity, QuestionError, SnapshotSendError};
 use kontiki_platform::Boxed;
 
@@ -30,6 +30,10 @@ impl Peers for kontiki_grpc::GrpcTransport {
         }
         self.follow(membership);
         self.publish_membership(index, Arc::clone(membership));
+    }
+
+    fn revision(&self, peer: NodeId) -> Option<Revision> {
+        Self::revision(self, peer)
     }
 
     fn is_upgraded(&self, peer: NodeId) -> bool {

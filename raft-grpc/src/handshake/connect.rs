@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
-use kontiki_core::Lane;
+use kontiki_core::{Feature, Lane};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep, timeout};
 use tonic::Streaming;
@@ -28,7 +28,6 @@ use crate::net::dialer::Channel;
 use crate::net::failure::Failure;
 use crate::net::liveness::Watchdog;
 use crate::peers::peer::Peer;
-use crate::protocol::RUNS_REVISION;
 use crate::protocol::hello::StreamKind;
 use crate::protocol::proto::{self, peer_client::PeerClient};
 
@@ -123,7 +122,7 @@ async fn open(
     if hello.is_host {
         peer.queues.of(lane).on_host_reached(session);
     }
-    if hello.revision >= RUNS_REVISION {
+    if hello.revision.has(Feature::Runs) {
         peer.queues.of(lane).on_upgraded_reached(session);
     }
     Ok((response.into_inner(), channel))

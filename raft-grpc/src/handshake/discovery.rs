@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Uri;
-use kontiki_core::{Incarnation, Index, Membership, MembershipDecodeError, NodeId};
+use kontiki_core::{Incarnation, Index, Membership, MembershipDecodeError, NodeId, Revision};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;
 use tonic::{Code, Request, Status};
@@ -117,6 +117,8 @@ pub async fn find_groups(addresses: &str, config: &Config) -> Result<Vec<Found>,
 pub struct Found {
     /// The member's description of its group.
     pub group: Discovered,
+    /// The revision of the member. Those before 5 state it only in a handshake.
+    pub revision: Option<Revision>,
     /// The [marks](mark) of the members' disks. Empty in a new group, and in earlier releases.
     pub(crate) marks: BTreeSet<(NodeId, u32)>,
     /// The address at which the member was asked, if it was.
@@ -219,6 +221,7 @@ pub(crate) fn read(answer: proto::Introduction) -> Result<Found, Failure> {
     let marks = joined.clone().zip(answer.marks).collect();
     Ok(Found {
         group: Discovered { cluster, node, index, membership, joined: joined.collect() },
+        revision: answer.revision.map(Revision),
         marks,
         address: Uri::default(),
     })
@@ -240,6 +243,7 @@ impl Handshaker {
             joined: joined.map(|member| member.id.get()).collect(),
             membership: Membership::clone(&membership).without_incarnations().encode().into(),
             membership_index: index.0,
+            revision: Some(Revision::CURRENT.0),
         })
     }
 }

@@ -13,14 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::Uri;
-use kontiki_core::NodeId;
+use kontiki_core::{Feature, NodeId};
 use tokio::time::Instant;
 
 use super::Handshaker;
 use crate::net::failure::Failure;
 use crate::peers::event::{PeerEvent, report};
 use crate::peers::peer::Peer;
-use crate::protocol::DISK_PROOF_REVISION;
 use crate::protocol::hello::Hello;
 use crate::protocol::proto::Standing;
 use crate::protocol::refusal::{HandshakeError, Refused};
@@ -149,7 +148,7 @@ impl Handshaker {
         is_named_disk.unwrap_or_else(|| {
             // The peer cannot show its disk, or this node has never seen it.
             let members = self.peers.members();
-            let was_met_as_old = peer.is_older_than(DISK_PROOF_REVISION);
+            let was_met_as_old = peer.lacks(Feature::DiskProof);
             let unproven = &mut self.foreign.lock().unproven;
             unproven.insert(peer.id);
             unproven.retain(|id| members.iter().any(|member| member.id == *id));

@@ -59,7 +59,7 @@ pub(crate) enum CallConnection {
     /// A stream, with a permit for each byte of calls that the peer still takes.
     Stream(CallStream, Arc<Semaphore>),
     /// One request for each call, to a peer before
-    /// [`CALL_STREAMS_REVISION`](crate::protocol::CALL_STREAMS_REVISION).
+    /// `Feature::CallStreams`.
     Unary(Channel),
 }
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::Uri;
-use kontiki_core::{Incarnation, Lane, NodeId};
+use kontiki_core::{Feature, Incarnation, Lane, NodeId, Revision};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ struct State {
     incarnation: Option<Incarnation>,
     refused_incarnation: Option<Incarnation>,
     /// The protocol revision in the last response of the peer.
-    revision: Option<u32>,
+    revision: Option<Revision>,
     /// Whether the engine knows `incarnation`.
     identified: bool,
     /// The peer's last rejection of this node that was reported to the engine.
@@ -259,20 +259,17 @@ impl Peer {
         !state.is_connected() && state.refused_incarnation.is_some()
     }
 
-    pub(crate) fn set_revision(&self, revision: u32) {
+    pub(crate) fn set_revision(&self, revision: Revision) {
         self.lock().revision = Some(revision);
     }
 
-    /// Returns whether the peer is known to have an older protocol revision.
-    pub(crate) fn is_older_than(&self, revision: u32) -> bool {
-        self.lock().revision.is_some_and(|theirs| theirs < revision)
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        self.lock().revision
     }
 
-    /// Returns whether the peer runs with this protocol revision or a later one. A peer without a
-    /// connection may have been rolled back.
-    pub(crate) fn has_revision(&self, revision: u32) -> bool {
-        let state = self.lock();
-        state.is_connected() && state.revision >= Some(revision)
+    /// Returns whether the last handshake has shown a release without the feature.
+    pub(crate) fn lacks(&self, feature: Feature) -> bool {
+        self.revision().is_some_and(|revision| !revision.has(feature))
     }
 
     /// Sets the incarnation that [`check_incarnation`](Self::check_incarnation) accepts. If another

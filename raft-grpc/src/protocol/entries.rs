@@ -17,7 +17,7 @@ const PACKED_COUNT_MIN: usize = 8;
 /// The commands that share a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Packing {
-    /// For a peer before [`RUNS_REVISION`](super::RUNS_REVISION).
+    /// For a peer without `Feature::Runs`.
     Never,
     SmallCommands,
 }

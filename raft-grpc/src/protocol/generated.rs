@@ -49,9 +49,7 @@ pub struct Hello {
     /// True if the receiver is not a peer of the sender. The sender only answers the receiver's call.
     #[prost(bool, tag = "9")]
     pub calls_back: bool,
-    /// The revision of the protocol within its version. Revision 1 adds Admin, revision 2
-    /// questions.proto, and revision 3 KeepAlive and the fields by which a group knows itself. Revision 4
-    /// adds KIND_PACKED, and says that the sender reads a log with runs of commands.
+    /// The revision of the protocol within its version. raft-core/src/revision.rs lists what each adds.
     #[prost(uint32, tag = "10")]
     pub revision: u32,
     /// True if the sender is a host: it runs further groups beside the root group.
@@ -250,6 +248,9 @@ pub struct Introduction {
     /// The low 16 bits of the incarnation of each member in `joined`. They tell groups apart.
     #[prost(uint32, repeated, tag = "7")]
     pub marks: ::prost::alloc::vec::Vec<u32>,
+    /// As in Hello. Absent before revision 5.
+    #[prost(uint32, optional, tag = "8")]
+    pub revision: ::core::option::Option<u32>,
 }
 /// Asks whether node `from` sent a Hello with this session to node `to`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,7 +1,7 @@
 //! The message with which both sides of a stream identify themselves.
 
 use bytes::Bytes;
-use kontiki_core::{Incarnation, Lane, NodeId};
+use kontiki_core::{Incarnation, Lane, NodeId, Revision};
 use prost::Message as _;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
@@ -22,7 +22,7 @@ pub(crate) struct Hello {
     pub(crate) session: u64,
     pub(crate) reason: ConnectReason,
     /// The protocol revision of the sender.
-    pub(crate) revision: u32,
+    pub(crate) revision: Revision,
     /// True if the sender takes the messages of other groups than the root.
     pub(crate) is_host: bool,
     pub(crate) claim: Claim,
@@ -72,7 +72,7 @@ impl Hello {
             lane: lane.into(),
             session: self.session,
             calls_back: self.reason == ConnectReason::CallBack,
-            revision: self.revision,
+            revision: self.revision.0,
             is_host: self.is_host,
             standing: self.claim.standing.into(),
             to_incarnation: self.claim.your_disk.map_or(0, Incarnation::get),
@@ -114,7 +114,8 @@ impl Hello {
             true => ConnectReason::CallBack,
             false => ConnectReason::Peer,
         };
-        let (session, revision) = (wire.session, wire.revision);
+        let session = wire.session;
+        let revision = Revision(wire.revision);
         let claim =
             Claim { standing: wire.standing(), your_disk: Incarnation::new(wire.to_incarnation) };
         Ok(Self { from, to, stream, session, reason, revision, is_host: wire.is_host, claim })
@@ -153,7 +154,6 @@ impl Hello {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::REVISION;
 
     fn id(node: u64) -> NodeId {
         NodeId::new(node).expect("not zero")
@@ -167,7 +167,7 @@ mod tests {
             stream: StreamKind::Messages(Lane::Bulk),
             session: 11,
             reason: ConnectReason::CallBack,
-            revision: REVISION,
+            revision: Revision::CURRENT,
             is_host: true,
             claim: Claim { standing: Standing::Recorded, your_disk: Incarnation::new(5) },
         }
@@ -203,7 +203,7 @@ mod tests {
             lane: proto::Lane::Bulk.into(),
             session: 11,
             calls_back: true,
-            revision: REVISION,
+            revision: Revision::CURRENT.0,
             is_host: true,
             standing: Standing::Recorded.into(),
             to_incarnation: 5,

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use http::Uri;
-use kontiki_core::{Lane, NodeId};
+use kontiki_core::{Feature, Lane, NodeId};
 use kontiki_platform::Boxed;
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
@@ -31,7 +31,6 @@ use crate::peers::calls::{
 };
 use crate::peers::peer::Peer;
 use crate::protocol::hello::StreamKind;
-use crate::protocol::{CALL_STREAMS_REVISION, QUESTIONS_REVISION};
 
 /// The handshake needs a kind of stream, which the receiver of calls ignores.
 const STREAM: StreamKind = StreamKind::Messages(Lane::Control);
@@ -121,11 +120,11 @@ impl Calls {
 
     async fn open(&self, peer: &Arc<Peer>, address: &Uri) -> Result<CallConnection, QuestionError> {
         let handshaker = &self.handshaker;
-        if peer.is_older_than(QUESTIONS_REVISION) {
+        if peer.lacks(Feature::Questions) {
             return Err(QuestionError::Unsupported);
         }
         let channel = handshaker.dial(peer, address).await?;
-        if peer.is_older_than(CALL_STREAMS_REVISION) {
+        if peer.lacks(Feature::CallStreams) {
             unary::call(handshaker, peer, channel.clone(), None).await?;
             return Ok(CallConnection::Unary(channel));
         }

@@ -12,7 +12,6 @@ use tokio::time::{sleep, timeout};
 use super::messages::identity;
 use crate::config::Config;
 use crate::peers::calls::CallConnection;
-use crate::protocol::QUESTIONS_REVISION;
 use crate::services::messages::Inbound;
 use crate::transport::GrpcTransport;
 
@@ -44,7 +43,7 @@ async fn asks_a_peer_without_call_streams_with_one_request_for_each_call() {
     timeout(Duration::from_secs(60), connecting).await.expect("a connection");
 
     let peer = asking.handshaker.peers.get(id).expect("a peer");
-    peer.set_revision(QUESTIONS_REVISION);
+    peer.set_revision(kontiki_core::Revision(2));
     // The question is larger than a connection may send before its handshake.
     let question = Bytes::from(vec![7; 1 << 20]);
     assert!(asking.ask(id, question.clone()).await == Ok(question));

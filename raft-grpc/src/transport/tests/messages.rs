@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use kontiki_core::{
-    AdminRequest, Envelope, Incarnation, Lane, Message, NodeId, Refusal, RequestId, Requests, Term,
-    Transport as _,
+    AdminRequest, Envelope, Incarnation, Lane, Message, NodeId, Refusal, RequestId, Requests,
+    Revision, Term, Transport as _,
 };
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -17,7 +17,7 @@ use tonic::{Code, IntoStreamingRequest as _, Status, Streaming};
 use crate::config::{ClusterId, Config, Identity};
 use crate::protocol::codec::StreamCodec;
 use crate::protocol::hello::{ConnectReason, Hello, StreamKind};
-use crate::protocol::{REVISION, proto};
+use crate::protocol::proto;
 use crate::services::messages::Inbound;
 use crate::transport::GrpcTransport;
 
@@ -55,7 +55,7 @@ async fn send<T: prost::Message + 'static>(messages: Vec<T>) -> Status {
         stream: StreamKind::Messages(Lane::Bulk),
         session: 1,
         reason: ConnectReason::Peer,
-        revision: REVISION,
+        revision: Revision::CURRENT,
         is_host: true,
         claim: Default::default(),
     };
@@ -91,7 +91,7 @@ async fn refuses_admin_requests_to_peers_of_an_older_revision() {
 
     transport.send(&mut vec![envelope.clone()]);
     assert!(answers.try_recv().is_err(), "the revision of the peer is unknown");
-    transport.handshaker.peers.get(leader).expect("a peer").set_revision(0);
+    transport.handshaker.peers.get(leader).expect("a peer").set_revision(Revision(0));
     transport.send(&mut vec![envelope]);
     let outcome = Err(Refusal::NotLeader { leader: Some(leader) });
     let message = Message::ProposeReply { requests: Requests::one(request), outcome };

@@ -16,7 +16,6 @@ use tonic::{Code, Request, Streaming};
 
 use crate::config::{ClusterId, Config, Identity};
 use crate::peers::event::PeerEvent;
-use crate::protocol::REVISION;
 use crate::protocol::hello::{ConnectReason, Hello, StreamKind};
 use crate::protocol::offer::encode_offer;
 use crate::protocol::proto::{
@@ -133,7 +132,7 @@ impl Receiver {
             stream: StreamKind::Snapshot,
             session: 1,
             reason: ConnectReason::Peer,
-            revision: REVISION,
+            revision: kontiki_core::Revision::CURRENT,
             is_host: false,
             claim: Default::default(),
         };
