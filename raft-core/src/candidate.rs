@@ -31,7 +31,7 @@ impl Votes {
     /// Returns whether a quorum of voters granted their vote. Replies of other members do not
     /// count.
     fn wins(&self, node: &Node) -> bool {
-        node.membership.has_quorum(|voter| self.0.contains(&voter))
+        node.has_quorum(|voter| self.0.contains(&voter))
     }
 }
 

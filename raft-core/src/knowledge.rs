@@ -23,6 +23,10 @@ pub struct Knowledge {
     pub committed: LogPosition,
     /// The reason why this node no longer takes part in its group.
     pub contradiction: Option<Contradiction>,
+    /// The last term of the backup with which the log was created, or zero. Every leader of the group has
+    /// a later term.
+    #[doc(hidden)]
+    pub backup_term: Term,
     /// The newest leaderships, by ascending term.
     pub(crate) leaderships: Vec<Leadership>,
 }
@@ -68,6 +72,7 @@ impl Knowledge {
     ///   committed            index, term
     ///   contradiction        leader, index, term; zeros: none
     ///   leaderships          their number, then term and session of each
+    ///   backup term          absent if zero, or if the leaderships leave no room
     ///
     ///   All numbers are little-endian. A later version may append bytes.
     /// ```
@@ -79,6 +84,9 @@ impl Knowledge {
         bytes.number(self.contradiction.map_or(0, |it| it.leader.get()));
         bytes.position(self.contradiction.map_or(LogPosition::ZERO, |it| it.entry));
         bytes.leaderships(&self.leaderships);
+        if self.backup_term.0 > 0 && self.leaderships.len() < LEADERSHIPS_MAX {
+            bytes.number(self.backup_term.0);
+        }
         bytes.0
     }
 
@@ -93,7 +101,15 @@ impl Knowledge {
         let entry = bytes.position()?;
         let contradiction = leader.map(|leader| Contradiction { leader, entry });
         let leaderships = bytes.leaderships()?;
-        Some(Self { is_restored, repair_target, committed, contradiction, leaderships })
+        let backup_term = Term(bytes.number().unwrap_or_default());
+        Some(Self {
+            is_restored,
+            repair_target,
+            committed,
+            contradiction,
+            backup_term,
+            leaderships,
+        })
     }
 
     /// Returns whether the two differ, and only in the leaders of past terms, as after an election.
@@ -190,6 +206,7 @@ mod tests {
             repair_target: Some(RepairTarget { last: at(1, 2) }),
             committed: at(3, 4),
             contradiction: Some(Contradiction { leader, entry: at(6, 7) }),
+            backup_term: Term(0),
             leaderships: led(1..=LEADERSHIPS_MAX as u64, 8),
         };
         for knowledge in [Knowledge::default(), full] {
@@ -198,6 +215,15 @@ mod tests {
             assert!((0..bytes.len()).all(|len| Knowledge::decode(&bytes[..len]).is_none()));
             assert_eq!(Knowledge::decode(&bytes), Some(knowledge));
         }
+    }
+
+    #[test]
+    fn the_backup_term_follows_the_bytes_that_earlier_releases_read() {
+        let restored = Knowledge { backup_term: Term(0x0102), ..Knowledge::default() };
+        let bytes = [&[0; 72][..], &[2, 1, 0, 0, 0, 0, 0, 0]].concat();
+        assert_eq!(restored.encode(), bytes);
+        assert_eq!(Knowledge::decode(&bytes), Some(restored));
+        assert_eq!(Knowledge::decode(&bytes[..72]), Some(Knowledge::default()));
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod replication;
 mod transfer;
 
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -85,7 +86,7 @@ impl LagThreshold {
 
 impl Leader {
     /// Becomes the leader, and appends an empty entry. Once that entry is committed, all earlier
-    /// ones are too (Raft §5.4.2, §8).
+    /// ones are too (Raft §5.4.2, §8). The first leader of a group records the disks before it.
     pub(crate) fn new(node: &mut Node) -> Self {
         let (last, now) = (node.log.last_index(), node.now.0);
         let inherited = node.log.bytes_after(node.commit.min(node.log.durable()));
@@ -115,7 +116,14 @@ impl Leader {
         leader.track_members(node);
         node.forwarded.begin(node.term);
         let empty = Entry { index: last.next(), term: node.term, payload: Payload::Empty };
-        leader.append(node, empty.into());
+        let first = match node.first_record() {
+            Some(record) => {
+                let record = Entry { payload: Payload::Membership(Arc::new(record)), ..empty };
+                Vec::from([record, Entry { index: empty.index.next(), ..empty }]).into()
+            }
+            None => empty.into(),
+        };
+        leader.append(node, first);
         leader.replicate(node);
         leader
     }
@@ -304,19 +312,31 @@ impl Leader {
     /// entries of its own term; earlier entries are committed with them. It counts itself only up
     /// to its own durable index, and only if it is a voter.
     fn advance_commit(&mut self, node: &mut Node) {
-        let (id, durable, peers) = (node.id(), node.log.durable(), &self.peers);
-        let matched = |voter| if voter == id { durable } else { peers[voter].matched };
-        let held = node.membership.quorum_value(&mut self.indexes, matched);
-        let held = held.unwrap_or(Index::ZERO);
+        let held = self.held_by_quorum(node);
         if held <= node.commit || node.log.term_at(held) != Some(node.term) {
             return self.release(node);
         }
+        let may_commit_record = node.needs_records && node.configurations.newest().0 > node.commit;
         node.commit_up_to(held);
+        if may_commit_record {
+            // A disk that counts from now on may have further entries.
+            node.commit_up_to(self.held_by_quorum(node));
+        }
         self.advanced_at = node.now;
         self.release(node);
         self.announce_commit(node);
         self.on_commit(node);
         self.begin_round(node); // Reads wait for the first commit of the term.
+    }
+
+    /// Returns the last index that is durable on a majority of the voters.
+    #[inline(always)]
+    fn held_by_quorum(&mut self, node: &Node) -> Index {
+        let (id, durable, peers) = (node.id(), node.log.durable(), &self.peers);
+        let matched = |voter| if voter == id { durable } else { peers[voter].matched };
+        let counted = |voter| if node.counts(voter) { matched(voter) } else { Index::ZERO };
+        let held = node.membership.quorum_value(&mut self.indexes, counted);
+        held.unwrap_or(Index::ZERO)
     }
 
     /// Sends the new commit index to the followers, immediately or with the next append.
@@ -412,7 +432,8 @@ impl Leader {
     fn quorum_time(&mut self, node: &Node, time: impl Fn(&Progress) -> Instant) -> Instant {
         let (id, now, peers) = (node.id(), node.now.0, &self.peers);
         let reached = |voter| if voter == id { now } else { time(&peers[voter]) };
-        node.membership.quorum_value(&mut self.times, reached).unwrap_or(Instant(0))
+        let counted = |voter| if node.counts(voter) { reached(voter) } else { Instant(0) };
+        node.membership.quorum_value(&mut self.times, counted).unwrap_or(Instant(0))
     }
 
     /// Begins a heartbeat round for waiting reads. Before an entry of this term is committed, the
@@ -431,7 +452,7 @@ impl Leader {
     fn confirm_round(&mut self, node: &mut Node) {
         let (id, newest, peers) = (node.id(), self.reads.newest_round, &self.peers);
         let has_answered = |voter| voter == id || peers[voter].round_acked >= newest;
-        if !node.membership.has_quorum(has_answered) {
+        if !node.has_quorum(has_answered) {
             return;
         }
         let Some((readers, index)) = self.reads.confirm_round(newest) else { return };

@@ -64,6 +64,7 @@ mod retention;
 mod revision;
 pub mod run;
 mod saved;
+mod successor;
 pub mod transfer;
 mod untracked;
 mod view;
@@ -93,4 +94,6 @@ pub use report::PeerReport;
 #[doc(hidden)]
 pub use revision::{Feature, Revision};
 pub use saved::{HardState, RepairTarget, Saved, Snapshot, SnapshotMark, TermRuns};
+#[doc(hidden)]
+pub use successor::{is_successor, successor_id};
 pub use view::PeerView;

@@ -4,6 +4,7 @@
 //! ([`Node::end_event`]), so that term, vote and entries change together.
 
 mod ballot;
+mod disks;
 mod history;
 mod lost;
 mod outbox;
@@ -88,6 +89,8 @@ pub(crate) struct Node {
     pub(crate) open_transfer: Option<OpenTransfer>,
     /// The disks that peers have identified.
     pub(crate) identified: BTreeMap<NodeId, Incarnation>,
+    /// True if a disk counts only after it is recorded; see `disks.rs`.
+    pub(crate) needs_records: bool,
     /// Until then, the last known leader may rely on this node for its lease (thesis §6.4.1). The
     /// node votes for no other candidate, unless the leader itself told it to campaign. `None`
     /// without leases.
@@ -179,6 +182,7 @@ impl Node {
             forwarded: Forwarded::default(),
             open_transfer: None,
             identified: BTreeMap::new(),
+            needs_records: false,
             lease_granted_until,
             failed: false,
             session: Untracked(rng.next_u64()),

@@ -141,6 +141,18 @@ impl Raft {
         Ok(Self { node, role: Role::Follower(follower), reported_role })
     }
 
+    /// Lets a node that was just restored count a voter only once the group has recorded its disk, apart
+    /// from the first election. Otherwise a founder that starts late can acknowledge entries, lose its
+    /// disk, and elect a stale node that has never heard of that disk.
+    ///
+    /// Set [`Config::incarnation`], report every peer with [`Event::Identified`], and refuse a peer whose
+    /// disk differs from that in the newest configuration.
+    #[must_use]
+    pub fn counting_recorded_disks(mut self) -> Self {
+        self.node.needs_records = true;
+        self
+    }
+
     /// Handles an event, and adds the resulting actions to `effects`.
     ///
     /// This never fails: outdated events are ignored, and refusals are effects. If `now` is earlier

@@ -87,6 +87,14 @@ impl Raft {
         self.node.configurations.at(self.node.commit).map(|(_, membership)| membership)
     }
 
+    /// Returns the voters that do not [count](Self::counting_recorded_disks) yet, in a group that has had
+    /// its first election.
+    pub fn unrecorded_voters(&self) -> impl Iterator<Item = NodeId> {
+        let group = &self.node.membership;
+        let has_records = group.members().iter().any(|member| member.incarnation.is_some());
+        group.voters().filter(move |id| has_records && !self.node.counts(*id))
+    }
+
     /// Returns the position before the first entry of the log.
     pub fn base(&self) -> LogPosition {
         self.node.log.base()

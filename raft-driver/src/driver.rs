@@ -172,6 +172,13 @@ impl<W> Driver<W> {
         self
     }
 
+    /// Passes on [`Raft::counting_recorded_disks`].
+    #[must_use]
+    pub fn counting_recorded_disks(mut self) -> Self {
+        self.raft = self.raft.counting_recorded_disks();
+        self
+    }
+
     /// Sets whether the transport can reach the leader. While it cannot, requests wait here: if
     /// they were sent and lost, their outcome would be unknown.
     pub fn set_leader_reachable(&mut self, is_reachable: bool) {

@@ -36,7 +36,7 @@ impl Leader {
         };
         let is_live = |id| self.peers[id].is_live(now, node.config.election_timeout);
         // A successor may reach voters that this node does not. With a stuck disk, that is worth a try.
-        node.membership.has_quorum(|id| id != node.id() && (is_live(id) || node.is_stuck()))
+        node.has_quorum(|id| id != node.id() && (is_live(id) || node.is_stuck()))
             && node.other_voters().into_iter().any(|id| is_live(id) && is_better(&self.peers[id]))
     }
 
@@ -60,10 +60,7 @@ impl Leader {
                     .is_some_and(|peer| is_live(peer) && patience_with(node, peer) <= time)
         };
         let times = self.peers.values().map(|peer| patience_with(node, peer)).chain([own]);
-        times
-            .filter(|time| node.membership.has_quorum(|id| is_within(id, *time)))
-            .min()
-            .unwrap_or(own)
+        times.filter(|time| node.has_quorum(|id| is_within(id, *time))).min().unwrap_or(own)
     }
 
     /// Returns the time for a step that may need the disk of any member.

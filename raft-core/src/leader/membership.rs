@@ -23,7 +23,6 @@
 //! joint phase is committed or together with its leader. The group then waits for them.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::Leader;
 use crate::admin::{AdminOutcome, Caller};
@@ -31,7 +30,7 @@ use crate::node::Node;
 use crate::progress::{CatchUp, Progress};
 use crate::untracked::Untracked;
 use crate::{
-    Change, ChangeError, ChangeSet, Entry, Index, Instant, Member, MemberState, Membership, NodeId,
+    ChangeError, ChangeSet, Entry, Index, Instant, Member, MemberState, Membership, NodeId,
     Payload, Refusal,
 };
 
@@ -156,8 +155,11 @@ impl Leader {
         after.has_quorum(|id| self.works(node, id))
     }
 
-    /// Returns whether a voter is live and its disk works.
+    /// Returns whether a voter is live, and its disk counts and works.
     fn works(&self, node: &Node, id: NodeId) -> bool {
+        if !node.counts(id) {
+            return false;
+        }
         let lag_threshold = self.lag_threshold.index;
         if id == node.id() {
             let allowed = node.config.disk_stall_timeout.max(node.patience());
@@ -323,7 +325,7 @@ impl Leader {
         {
             return self.probe_voters(node, after, None);
         }
-        let Some(next) = left.or_else(|| self.identified(node)) else { return };
+        let Some(next) = left.or_else(|| node.with_new_disks()) else { return };
         self.append_membership(node, next);
         self.replicate(node);
     }
@@ -333,20 +335,6 @@ impl Leader {
     fn promoted(&self, node: &Node) -> Option<Membership> {
         let promoted = node.membership.promoted(|id| self.is_ready(node, id));
         promoted.filter(|after| self.has_working_quorum(node, after))
-    }
-
-    /// Returns a configuration with the disks that members have identified since the last change.
-    fn identified(&self, node: &Node) -> Option<Membership> {
-        let own = node.config.incarnation.map(|own| (node.id(), own));
-        let known = node.identified.iter().map(|(&id, &incarnation)| (id, incarnation)).chain(own);
-        let is_news = |id| node.membership.member(id).is_some_and(|it| it.incarnation.is_none());
-        let news = known.filter(|&(id, _)| is_news(id));
-        let changes: Vec<Change> =
-            news.map(|(id, incarnation)| Change::SetIncarnation(id, incarnation)).collect();
-        if changes.is_empty() {
-            return None;
-        }
-        node.membership.changed(&changes, |_| false).ok()
     }
 
     /// Stops tracking removed members that know of their removal, or had enough time to learn of

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use kontiki_core::Term;
+pub(crate) use kontiki_core::successor_id;
 
 /// The least number of terms by which a restore or a recovery advances the term.
 pub const TERM_JUMP_MIN: u64 = 1 << 20;
@@ -16,23 +17,11 @@ const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 /// a node of 0.1.0 cannot join a group beyond that.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The bits that a successor keeps of a cluster id.
-const KEPT: u64 = 0xffff_ffff;
-/// The highest four bits of a successor's id.
-const MARK: u64 = 0xb;
-
 /// Returns true if `found` is the cluster id of a group that was restored or recovered, once or
 /// several times, from a group with the id `first`. Such ids begin with the hexadecimal digit `b`,
 /// and keep the low 32 bits.
 pub fn is_successor(found: u64, first: u64) -> bool {
-    found >> 60 == MARK && found & KEPT == first & KEPT
-}
-
-/// Returns the id of a successor of `cluster_id`, which differs from it. It contains 28 bits of
-/// `salt`.
-pub(crate) fn successor_id(cluster_id: u64, salt: u32) -> u64 {
-    let id = MARK << 60 | u64::from(salt >> 4) << 32 | cluster_id & KEPT;
-    if id == cluster_id { id ^ 1 << 32 } else { id }
+    kontiki_core::is_successor(found, first)
 }
 
 /// Returns the first term of the successor of a group that has reached `known`, or `None` if no

@@ -93,7 +93,8 @@ pub(crate) fn check_changes(
             let (index, before) = newest.unwrap_or_else(|| log.membership_at(kept));
             assert!(follows(before, after), "{id:?} appends {after:?} after {before:?}");
             if raft.role() == RoleKind::Leader {
-                let is_allowed = may_follow(raft, index, reverts_joint(before, after));
+                let is_allowed = may_follow(raft, index, reverts_joint(before, after))
+                    || index <= raft.commit_index() && is_first_record(before, after);
                 assert!(is_allowed, "{id:?} starts two membership changes at once");
                 on_lead(entry, before, after);
             }
@@ -117,6 +118,12 @@ fn may_follow(raft: &Raft, before: Index, reverts_joint: bool) -> bool {
     } else {
         before <= commit && term_of(commit)
     }
+}
+
+/// Returns whether `after` only adds disks to a configuration that lacks those of a majority.
+fn is_first_record(before: &Membership, after: &Membership) -> bool {
+    !before.has_quorum(|id| before.member(id).is_some_and(|member| member.incarnation.is_some()))
+        && before.clone().without_incarnations() == after.clone().without_incarnations()
 }
 
 /// Returns whether `after` reverts the joint phase of `before` to its old voters.
