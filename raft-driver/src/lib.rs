@@ -29,6 +29,8 @@ pub mod clock;
 pub mod codec;
 mod driver;
 pub mod host;
+#[doc(hidden)]
+pub mod life;
 mod machine;
 pub mod sessions;
 mod snapshot;

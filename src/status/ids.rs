@@ -1,15 +1,11 @@
 //! The id that a node was given, and the ids of the members that it has been.
-//!
-//! A node that has lost its disk must not count as the old member, whose votes and acknowledgements are
-//! lost. It therefore becomes a member with another id: the old one plus 2^32.
 
 use std::fmt;
 
 use kontiki_core::{Membership, NodeId};
+use kontiki_driver::life::is_known;
+pub(crate) use kontiki_driver::life::{ID_STEP, current_id, next_id};
 use serde::Serialize;
-
-/// The difference between the id of a member and that of its replacement.
-pub(crate) const ID_STEP: u64 = 1 << 32;
 
 /// A member, as its operator knows it. All calls that name a member accept [`id`](Self::id).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -51,19 +47,4 @@ impl fmt::Display for GivenId {
             generation => write!(f, "{} (generation {generation})", self.id),
         }
     }
-}
-
-/// Returns the id of the newest replacement of `id`, or `id` if it was never replaced.
-pub(crate) fn current_id(group: &Membership, id: NodeId) -> NodeId {
-    let later = |id: &NodeId| next_id(*id).filter(|id| is_known(group, *id));
-    std::iter::successors(Some(id), later).last().unwrap_or(id)
-}
-
-/// Returns the id of the replacement of `id`.
-pub(crate) fn next_id(id: NodeId) -> Option<NodeId> {
-    NodeId::new(id.get().wrapping_add(ID_STEP))
-}
-
-fn is_known(group: &Membership, id: NodeId) -> bool {
-    group.member(id).is_some() || group.was_removed(id)
 }

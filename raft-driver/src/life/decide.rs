@@ -1,0 +1,208 @@
+//! Decides the next step of a start.
+//!
+//! Invariants:
+//! - An empty disk takes only an id for which the answer names no disk. The answer may be stale, so the
+//!   disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks).
+//! - A node founds a group without evidence only if no group answers its first question, because one
+//!   node has to be the first. Its log is then [provisional](Provisional).
+//! - Only a provisional log is deleted, and only when the node has another place in the group.
+
+use kontiki_core::{Index, LogPosition, NodeId};
+
+use super::facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recovery};
+use super::ids::is_known;
+use super::step::{Need, Obstacle, OldLog, Standing, Step};
+
+/// Returns the next step of a node's start.
+pub fn decide(intent: &Intent, disk: &Disk, heard: Heard<'_>) -> Step {
+    match disk {
+        Disk::Empty => begin(intent, heard),
+        Disk::Closed { cluster, id } => open(intent, *cluster, *id),
+        Disk::Open(log) => resume(intent, log, heard),
+    }
+}
+
+/// Returns a group for which a log must make way, if all groups that answer agree on that.
+pub fn superseding<'a>(intent: &Intent, log: &Log, answers: &'a [Answer]) -> Option<&'a Answer> {
+    let groups = || answers.iter().filter(|group| exists(intent, log.id, group));
+    groups().next().filter(|_| groups().all(|group| supersedes(intent, group, log)))
+}
+
+fn begin(intent: &Intent, heard: Heard<'_>) -> Step {
+    let id = intent.id;
+    if intent.is_rolled_back {
+        return Step::Refuse(Obstacle::NothingRolledBack);
+    }
+    let answers = match heard {
+        Heard::NotAsked => return Step::Ask,
+        Heard::First(answers) => answers,
+        Heard::Again(answers) => return join(intent, id, None, answers),
+    };
+    let groups = || answers.iter().filter(|group| exists(intent, id, group));
+    let is_first = groups().next().is_none();
+    // The survivor of a recovery may have lost its disk since, and then joins like the others.
+    if intent.is_survivor() && is_first {
+        return Step::Refuse(Obstacle::NothingToRecover);
+    }
+    // The other nodes of a recovery would otherwise found the lost group again.
+    let may_found = !intent.joins && !intent.never_founds && intent.recovery.is_none();
+    let expects_founder =
+        |group: &Answer| is_founder_of(intent, group, id) && !group.joined.contains(&id);
+    if may_found && (is_first || groups().any(expects_founder)) {
+        let standing = if is_first { Standing::Founding } else { Standing::Expected };
+        return if intent.has_backup { Step::Restore(standing) } else { Step::Found(standing) };
+    }
+    if !intent.has_seeds {
+        return Step::Refuse(Obstacle::NothingToJoin);
+    }
+    // The group must not replace a member for a node that cannot start.
+    if intent.applied > Index::ZERO {
+        return Step::Refuse(Obstacle::StateAhead);
+    }
+    join(intent, id, None, answers)
+}
+
+fn open(intent: &Intent, cluster: u64, found: NodeId) -> Step {
+    let id = if intent.owns(found) { found } else { intent.id };
+    match intent.recovery {
+        Some(_) if intent.is_survivor() => Step::Recover(id),
+        Some(Recovery { survivor, .. }) if intent.is_lost_cluster(cluster) => {
+            Step::Refuse(Obstacle::LostGroup { survivor })
+        }
+        _ if id == found && intent.accepts_cluster(cluster) => Step::Open { cluster, id },
+        _ => Step::Open { cluster: intent.cluster_id.unwrap_or_default(), id },
+    }
+}
+
+fn resume(intent: &Intent, log: &Log, heard: Heard<'_>) -> Step {
+    let lacks_address = intent.listens_as_member && log.knows != Knows::Itself;
+    let needs_group = intent.has_seeds && (lacks_address || log.knows == Knows::Nobody);
+    let may_make_way = intent.has_seeds && (log.provisional.is_some() || intent.returns);
+    let answers = match heard {
+        Heard::NotAsked if needs_group || may_make_way => return Step::Ask,
+        Heard::NotAsked => &[],
+        Heard::Again([]) => return Step::Wait(Obstacle::Unreachable),
+        Heard::First(answers) | Heard::Again(answers) => answers,
+    };
+    if let Some(group) = superseding(intent, log, answers) {
+        let shared = match log.provisional {
+            Some(Provisional::Restored(last)) if group.cluster == log.cluster => last,
+            _ => LogPosition::ZERO,
+        };
+        if intent.applied > shared.index {
+            return Step::Refuse(Obstacle::StateAhead);
+        }
+        let old = log.provisional.map_or(OldLog::SetAside, |_| OldLog::Delete { shared });
+        return join(intent, log.id, Some(old), answers);
+    }
+    if needs_group {
+        return join(intent, log.id, Some(OldLog::Keep), answers);
+    }
+    if lacks_address {
+        return Step::Refuse(Obstacle::NoAddress(log.id));
+    }
+    match log.provisional {
+        // The group that has superseded this log a moment ago no longer answers.
+        _ if matches!(heard, Heard::Again(_)) => Step::Wait(Obstacle::Unreachable),
+        Some(Provisional::Unused) => Step::Resume(Standing::Founding),
+        Some(Provisional::Restored(_)) if intent.has_backup => Step::Resume(Standing::Founding),
+        _ => Step::Resume(Standing::Expected),
+    }
+}
+
+/// Looks for a place. A foreign node may answer too, so the most hopeful answer decides.
+fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, answers: &[Answer]) -> Step {
+    // A group that has never had a leader may have been begun in vain. No log makes way for it.
+    let makes_way = old.is_some_and(|old| old != OldLog::Keep);
+    let groups =
+        answers.iter().enumerate().filter(|(_, group)| !makes_way || !group.joined.is_empty());
+    let rank = |step: &Step| match step {
+        Step::Join { answer, .. } if !answers[*answer].joined.is_empty() => 0,
+        Step::Request { need: Need::Replacement | Need::Return, .. } => 1,
+        Step::Join { .. } => 2,
+        Step::Request { .. } | Step::Wait(_) => 3,
+        _ => 4,
+    };
+    let steps = groups.map(|group| place_in(intent, group, id, old));
+    steps.min_by_key(rank).unwrap_or(Step::Wait(Obstacle::Unreachable))
+}
+
+fn place_in(
+    intent: &Intent,
+    (answer, group): (usize, &Answer),
+    id: NodeId,
+    old: Option<OldLog>,
+) -> Step {
+    let is_new_disk = old != Some(OldLog::Keep);
+    let id = if is_new_disk { intent.id_in(&group.membership, id) } else { id };
+    let no_place = |need| Obstacle::NoPlace { answer, id, need };
+    let request = |need| Step::Request { answer, id, need };
+    let step = if group.membership.was_removed(id) {
+        if !(intent.auto_joins && is_new_disk) {
+            return Step::Refuse(no_place(Need::Return));
+        }
+        request(Need::Return)
+    } else if group.membership.member(id).is_none() {
+        if !intent.auto_joins {
+            return Step::Wait(no_place(Need::Place));
+        }
+        request(Need::Place)
+    } else if !(is_new_disk && group.joined.contains(&id)) {
+        Step::Join { answer, id, old }
+    } else if intent.rejoins {
+        request(Need::Replacement)
+    } else {
+        Step::Refuse(no_place(Need::Replacement))
+    };
+    if !intent.accepts_cluster(group.cluster) || intent.is_lost_cluster(group.cluster) {
+        return Step::Refuse(Obstacle::WrongCluster(group.cluster));
+    }
+    step
+}
+
+/// Returns whether a group has had a leader, and the settings do not give it up. Its ids need not be
+/// those in the settings, because the store derives its ids from addresses, which change.
+fn exists(intent: &Intent, id: NodeId, group: &Answer) -> bool {
+    // Another cluster id or a backup says that a new group succeeds one with the same members.
+    let is_succeeded = !intent.accepts_cluster(group.cluster)
+        || intent.has_backup && !intent.would_found(group.cluster);
+    let is_predecessor =
+        is_known(&group.membership, id) && is_succeeded || intent.is_lost_cluster(group.cluster);
+    !group.joined.is_empty() && !is_predecessor
+}
+
+/// Returns whether a group has the voters and the cluster id with which this node would found it.
+fn is_founder_of(intent: &Intent, group: &Answer, id: NodeId) -> bool {
+    let members = &group.membership;
+    intent.would_found(group.cluster)
+        && intent.id_in(members, id) == id
+        && members.members().len() == intent.founders.len()
+        && intent.founders.iter().all(|founder| members.is_voter(*founder))
+}
+
+/// Returns whether a group will never count this log, and the node may give the log up.
+fn supersedes(intent: &Intent, group: &Answer, log: &Log) -> bool {
+    let id = log.id;
+    let is_same_cluster = group.cluster == log.cluster;
+    let is_removed = is_same_cluster && group.membership.was_removed(id);
+    let Some(provisional) = log.provisional else {
+        // A foreign group may have the same ids, but none of the same disks.
+        let shares_disk = log.marks.iter().any(|(id, mark)| group.marks.get(id) == Some(mark));
+        return intent.returns && is_removed && shares_disk;
+    };
+    if !is_same_cluster && intent.is_deliberate(log) {
+        return false;
+    }
+    let has_missed_restore = !is_same_cluster && intent.is_own_cluster(group.cluster, log);
+    let is_replaced = intent.id_in(&group.membership, id) != id;
+    let has_lost_disk =
+        is_same_cluster && group.marks.get(&id).is_some_and(|mark| *mark != log.mark);
+    let has_other_founders = provisional == Provisional::Unused
+        && !intent.founders.is_empty()
+        && !is_founder_of(intent, group, id)
+        && !group.joined.contains(&id);
+    has_missed_restore || is_replaced || has_lost_disk || has_other_founders || is_removed
+}
+
+#[cfg(test)]
+mod tests;

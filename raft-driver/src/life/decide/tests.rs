@@ -1,0 +1,174 @@
+//! The decisions of founder 3, for each disk, group and setting.
+
+use std::collections::BTreeMap;
+
+use kontiki_core::{Change, Membership, NewMember, Term, successor_id};
+
+use super::*;
+use crate::life::ID_STEP;
+
+/// The outcomes with the start-up code of release 0.1.3, on which programs rely.
+const RECORDED: &str = "\
+    disk   group      members  never    join     rejoin   auto     cluster  recover  survivor applied  copy
+    empty  silent     found    silence  silence  found    found    found    silence  no-log   found    no-log
+    empty  leaderless found    join     join     found    found    found    cluster  no-log   found    no-log
+    empty  late       found    join     join     found    found    found    cluster  no-log   found    no-log
+    empty  recorded   lost     lost     lost     request  lost     found    cluster  no-log   ahead    no-log
+    empty  replaced   next     next     lost     next     next     found    cluster  no-log   ahead    no-log
+    empty  removed    removed  removed  removed  removed  removed  found    removed  no-log   ahead    no-log
+    empty  unknown    unknown  unknown  unknown  unknown  request  unknown  unknown  no-log   ahead    no-log
+    empty  foreign    join     join     join     join     join     found    join     join     ahead    no-log
+    used   recorded   resume   resume   resume   resume   resume   owner    old      recover  resume   resume
+    used   removed    resume   resume   resume   resume   resume   owner    old      recover  resume   resume
+    unused recorded   lost     lost     lost     request  lost     owner    old      recover  ahead    lost
+    unused replaced   next     next     lost     next     next     owner    old      recover  ahead    next
+    unused unknown    unknown  unknown  resume   unknown  request  owner    old      recover  ahead    unknown";
+
+/// The deliberate differences: the disk, the group, the setting and the outcome.
+const CHANGED: [[&str; 4]; 1] = [["empty", "removed", "auto", "request"]];
+
+fn id(number: u64) -> NodeId {
+    NodeId::new(number).expect("not zero")
+}
+
+fn intent(setting: &str) -> Intent {
+    let plain = Intent::new(id(3), vec![id(1), id(2), id(3)]);
+    let recovery = |survivor| Some(Recovery { survivor, lost_cluster_id: 0 });
+    match setting {
+        "members" => plain,
+        "never" => Intent { never_founds: true, ..plain },
+        "join" => Intent { joins: true, founders: Vec::new(), ..plain },
+        "rejoin" => Intent { rejoins: true, ..plain },
+        "auto" => Intent { auto_joins: true, ..plain },
+        "return" => Intent { auto_joins: true, returns: true, ..plain },
+        "backup" => Intent { has_backup: true, ..plain },
+        "cluster" => Intent { cluster_id: Some(7), ..plain },
+        "recover" => Intent { recovery: recovery(1), ..plain },
+        "survivor" => Intent { recovery: recovery(3), ..plain },
+        "applied" => Intent { applied: Index(1), ..plain },
+        "copy" => Intent { is_rolled_back: true, ..plain },
+        _ => panic!("{setting} is no setting"),
+    }
+}
+
+fn marks(count: u32) -> BTreeMap<NodeId, u32> {
+    (1..=count).map(|number| (id(number.into()), number)).collect()
+}
+
+fn answers(group: &str) -> Vec<Answer> {
+    let voters = |count| Membership::new((1..=count).map(id)).expect("voters");
+    let changed = |group: Membership, change| group.changed(&[change], |_| true).expect("valid");
+    let removed = || changed(voters(3), Change::Remove(id(3))).after_joint().expect("joint");
+    let add_next = Change::AddVoter(NewMember { id: id(3 + ID_STEP), address: String::new() });
+    let (cluster, membership, marks) = match group {
+        "silent" => return Vec::new(),
+        "leaderless" => (0, voters(3), marks(0)),
+        "late" => (0, voters(3), marks(2)),
+        "recorded" => (0, voters(3), marks(3)),
+        "replaced" => (0, changed(voters(3), add_next), marks(3)),
+        "removed" => (0, removed(), marks(2)),
+        "returned" => (0, changed(removed(), add_next), marks(2)),
+        "unknown" => (0, voters(2), marks(2)),
+        "foreign" => (8, voters(3), marks(2)),
+        "restored" => (successor_id(0, 0), voters(3), marks(2)),
+        _ => panic!("{group} is no group"),
+    };
+    let joined = marks.keys().copied().collect();
+    vec![Answer { node: id(1), cluster, membership, joined, marks }]
+}
+
+fn used_log() -> Log {
+    Log { cluster: 0, id: id(3), mark: 3, marks: marks(3), knows: Knows::Itself, provisional: None }
+}
+
+fn new_log(provisional: Provisional) -> Log {
+    Log { mark: 9, marks: marks(0), provisional: Some(provisional), ..used_log() }
+}
+
+/// Follows the steps of a start, and names the last one.
+fn outcome(content: &str, group: &str, setting: &str) -> &'static str {
+    let answers = answers(group);
+    let log = if content == "used" { used_log() } else { new_log(Provisional::Unused) };
+    let mut disk =
+        if content == "empty" { Disk::Empty } else { Disk::Closed { cluster: 0, id: id(3) } };
+    let mut heard = Heard::NotAsked;
+    loop {
+        match decide(&intent(setting), &disk, heard) {
+            Step::Ask => heard = Heard::First(&answers),
+            Step::Open { cluster: 0, .. } => disk = Disk::Open(log.clone()),
+            Step::Open { .. } => return "owner",
+            Step::Recover(_) => return "recover",
+            Step::Found(_) => return "found",
+            Step::Restore(_) => return "restore",
+            Step::Resume(_) => return "resume",
+            Step::Join { id, .. } if id == log.id => return "join",
+            Step::Join { .. } => return "next",
+            Step::Request { .. } => return "request",
+            Step::Wait(obstacle) | Step::Refuse(obstacle) => return name(obstacle),
+        }
+    }
+}
+
+fn name(obstacle: Obstacle) -> &'static str {
+    match obstacle {
+        Obstacle::NothingRolledBack | Obstacle::NothingToRecover | Obstacle::NothingToJoin => {
+            "no-log"
+        }
+        Obstacle::LostGroup { .. } => "old",
+        Obstacle::StateAhead => "ahead",
+        Obstacle::NoAddress(_) => "address",
+        Obstacle::Unreachable => "silence",
+        Obstacle::WrongCluster(_) => "cluster",
+        Obstacle::NoPlace { need: Need::Place, .. } => "unknown",
+        Obstacle::NoPlace { need: Need::Replacement, .. } => "lost",
+        Obstacle::NoPlace { need: Need::Return, .. } => "removed",
+    }
+}
+
+#[test]
+fn the_recorded_decisions_hold() {
+    let rows: Vec<Vec<&str>> =
+        RECORDED.lines().map(|row| row.split_whitespace().collect()).collect();
+    for row in &rows[1..] {
+        for (setting, recorded) in rows[0].iter().zip(row).skip(2) {
+            let case = [row[0], row[1], setting];
+            let changed = CHANGED.iter().find(|changed| changed[..3] == case);
+            let expected = changed.map_or(*recorded, |changed| changed[3]);
+            assert_eq!(outcome(row[0], row[1], setting), expected, "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn a_backup_succeeds_only_a_group_that_was_not_restored() {
+    for group in ["silent", "recorded", "restored"] {
+        assert_eq!(outcome("empty", group, "backup"), "restore", "{group}");
+    }
+    assert_eq!(outcome("unused", "restored", "members"), "join");
+    assert_eq!(outcome("used", "restored", "backup"), "resume");
+    let last = LogPosition { term: Term(1), index: Index(5) };
+    let from_shell = new_log(Provisional::Restored(last));
+    assert_eq!(superseding(&intent("members"), &from_shell, &answers("restored")), None);
+}
+
+#[test]
+fn a_node_that_has_met_its_group_founds_none_when_that_falls_silent() {
+    for disk in [Disk::Empty, Disk::Open(new_log(Provisional::Unused))] {
+        let step = decide(&intent("rejoin"), &disk, Heard::Again(&[]));
+        assert_eq!(step, Step::Wait(Obstacle::Unreachable));
+    }
+}
+
+#[test]
+fn a_used_log_is_set_aside_only_after_its_own_group_has_removed_it() {
+    assert_eq!(outcome("used", "removed", "return"), "request");
+    for group in ["silent", "recorded", "replaced", "unknown", "restored"] {
+        assert_eq!(outcome("used", group, "return"), "resume", "{group}");
+    }
+    let step =
+        |log| decide(&intent("return"), &Disk::Open(log), Heard::First(&answers("returned")));
+    let old = Some(OldLog::SetAside);
+    assert_eq!(step(used_log()), Step::Join { answer: 0, id: id(3 + ID_STEP), old });
+    let of_other_group = Log { marks: [(id(1), 7)].into(), ..used_log() };
+    assert_eq!(step(of_other_group), Step::Resume(Standing::Expected));
+}

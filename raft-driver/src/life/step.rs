@@ -1,0 +1,114 @@
+//! The steps of a start. A field `answer` is a position among the answers that the node has heard.
+
+use kontiki_core::{LogPosition, NodeId};
+
+/// The next step of a start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Step {
+    /// Open the log, which must have this owner, and decide again.
+    Open {
+        /// The cluster id.
+        cluster: u64,
+        /// The member.
+        id: NodeId,
+    },
+    /// Make this member the only one of a new group unless that is done, and then open the log.
+    Recover(NodeId),
+    /// Ask the nodes in the settings for their groups, and decide again.
+    Ask,
+    /// Create the log of a founder, and run.
+    Found(Standing),
+    /// Create the log of a founder from the backup, and run.
+    Restore(Standing),
+    /// Run with the open log.
+    Resume(Standing),
+    /// Run as a member that a group expects.
+    Join {
+        /// The group.
+        answer: usize,
+        /// The member.
+        id: NodeId,
+        /// The fate of the open log, if there is one. Unless it is kept, create an empty log.
+        old: Option<OldLog>,
+    },
+    /// Send a request to a group, and ask again.
+    Request {
+        /// The group.
+        answer: usize,
+        /// The newest generation of this node that the group knows, or else its own id.
+        id: NodeId,
+        /// The reason for the request.
+        need: Need,
+    },
+    /// Ask again after a pause, and fail if the obstacle stays.
+    Wait(Obstacle),
+    /// Fail.
+    Refuse(Obstacle),
+}
+
+/// The evidence that a node has of its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Standing {
+    /// None: the group may exist without this node.
+    Founding,
+    /// The group expects this node, or has written to its log.
+    Expected,
+}
+
+/// The fate of the log with which a node has come to join a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum OldLog {
+    /// The node has joined with this log before.
+    Keep,
+    /// The log is provisional, and the group will never count it.
+    Delete {
+        /// The end of the backup from which the group was restored too, or zero.
+        shared: LogPosition,
+    },
+    /// The log is that of a removed member.
+    SetAside,
+}
+
+/// The reason why a group has no place for a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Need {
+    /// The group does not know the id.
+    Place,
+    /// The group knows the id with another disk.
+    Replacement,
+    /// The group has removed the id.
+    Return,
+}
+
+/// The reason why a node cannot start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Obstacle {
+    /// The directory is said to be a copy, but is empty.
+    NothingRolledBack,
+    /// The directory of the survivor is empty, and no recovered group answers.
+    NothingToRecover,
+    /// The directory is empty, the node must not found a group, and it knows no other node.
+    NothingToJoin,
+    /// The log belongs to the lost group, which another node recovers.
+    LostGroup {
+        /// The other node.
+        survivor: u64,
+    },
+    /// The state machine is ahead of the log with which the node would join.
+    StateAhead,
+    /// The log of this member lacks its address, and the node knows no other node.
+    NoAddress(NodeId),
+    /// No node answers.
+    Unreachable,
+    /// The settings rule out this cluster id.
+    WrongCluster(u64),
+    /// The group has no place for this node, whose settings do not let it ask for one.
+    NoPlace {
+        /// The group.
+        answer: usize,
+        /// The id that the node would have.
+        id: NodeId,
+        /// The reason.
+        need: Need,
+    },
+}
