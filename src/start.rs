@@ -6,6 +6,7 @@ mod auto_join;
 mod causes;
 mod connect;
 mod disaster;
+mod encryption;
 mod founding;
 mod host;
 pub(crate) mod import;

@@ -183,6 +183,9 @@ pub struct Status {
     /// The members that run, but with which no connection succeeds, each with the cause, such as a mistake
     /// with TLS.
     pub refusals: Vec<String>,
+    /// The `http://` addresses with which the settings allow plaintext, although the node has a secret or
+    /// certificates. Empty if the node uses only TLS, or has no TLS at all.
+    pub plaintext: Vec<String>,
     /// The members of the root, if this is the status of another group of a host.
     pub(crate) hosts: Option<Arc<Membership>>,
 }
@@ -293,6 +296,7 @@ impl Status {
             replay_target: Some(raft.commit_index()),
             conflicts: Vec::new(),
             refusals: Vec::new(),
+            plaintext: Vec::new(),
             hosts: None,
         };
         status.refresh(raft, transfers);

@@ -50,7 +50,7 @@ pub(crate) struct Handshaker {
     pub(crate) own_address: OwnAddress,
     kind: NodeKind,
     /// The parsed addresses of [`Config::seeds`].
-    seeds: Vec<Uri>,
+    pub(crate) seeds: Vec<Uri>,
     /// Limits how many handshakes of unknown nodes are confirmed at the same time.
     confirming: Arc<Semaphore>,
     events: mpsc::Sender<PeerEvent>,

@@ -11,6 +11,7 @@ use kontiki_platform::Listener;
 
 pub use crate::handshake::discovery::{Found, find_groups, survey};
 pub use crate::net::address::is_address;
+use crate::net::plaintext::Plaintext;
 pub use crate::net::sockets::listen_on_platform;
 pub use crate::protocol::proto::{JoinRequest, Standing};
 use crate::services::calls::{CallerFn, CountFn, QuestionError};
@@ -83,6 +84,18 @@ impl GrpcTransport {
     /// Returns the revision in the last handshake of the peer, if there was one.
     pub fn revision(&self, peer: NodeId) -> Option<Revision> {
         self.handshaker.peers.get(peer)?.revision()
+    }
+
+    /// Lets only the settings allow plaintext: the seeds, and the addresses `own` at which this node accepts
+    /// it. Call this before the node has peers.
+    pub fn limit_plaintext(&self, own: Vec<String>) {
+        let seeds = self.handshaker.seeds.clone();
+        self.handshaker.dialer.limit_plaintext(Plaintext { own, seeds });
+    }
+
+    /// Returns the addresses with which the settings of a node with certificates allow plaintext.
+    pub fn plaintext(&self) -> Vec<String> {
+        self.handshaker.dialer.plaintext().map(Plaintext::addresses).unwrap_or_default()
     }
 
     /// Sets the standing of this node. Call this before it has peers.

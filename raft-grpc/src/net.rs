@@ -7,6 +7,7 @@ pub(crate) mod dialer;
 pub(crate) mod failure;
 pub(crate) mod incoming;
 pub(crate) mod liveness;
+pub(crate) mod plaintext;
 pub(crate) mod sockets;
 pub(crate) mod stream;
 #[cfg_attr(not(feature = "tls"), path = "net/tls/absent.rs")]

@@ -27,7 +27,7 @@ use kontiki_tls::{Expiry, warn_before_expiry};
 use tokio::net::TcpListener;
 
 use self::routes::Routes;
-use self::server::Server;
+use self::server::{Accepts, Server};
 use crate::config::{Config, ConfigError, Identity};
 use crate::handshake::{Handshaker, NodeKind};
 use crate::net::accept::Connections;
@@ -114,7 +114,9 @@ impl GrpcTransport {
             .parse(address)
             .map_err(|reason| ConfigError::Address { node, address: address.to_owned(), reason })?;
         let handshaker = &self.handshaker;
-        if node != handshaker.identity.node {
+        if node == handshaker.identity.node {
+            handshaker.own_address.set_listed(addresses);
+        } else {
             handshaker.peers.add_member(node, handshaker.config(), |peer| {
                 peer.set_addresses(addresses, || handshaker.connect(peer));
             });
@@ -277,8 +279,8 @@ impl GrpcTransport {
         self.serve_listener(Box::new(Connections::from(listener)), true, shutdown)
     }
 
-    /// Does the same as [`serve`](Self::serve), but without TLS, for addresses with the scheme
-    /// `http`.
+    /// Does the same as [`serve`](Self::serve), but also accepts connections without TLS, for addresses
+    /// with the scheme `http`.
     ///
     /// # Errors
     /// Returns an error if the listener fails.
@@ -297,8 +299,8 @@ impl GrpcTransport {
         is_encrypted: bool,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        let tls = self.handshaker.dialer.tls.clone().filter(|_| is_encrypted);
-        let server = Server::new(Arc::clone(&self.routes), tls);
+        let accepts = if is_encrypted { Accepts::OnlyTls } else { Accepts::PlaintextToo };
+        let server = Server::new(Arc::clone(&self.routes), accepts);
         async move {
             server.run(listener, shutdown).await;
             Ok(())

@@ -341,6 +341,7 @@ impl<R: Send + 'static> Link<R> {
         status.given = status.given_id(status.id);
         status.stopped = self.stopped.borrow().clone();
         status.conflicts = self.metrics.conflicts();
+        status.plaintext = self.metrics.plaintext();
         status.refusals = self.metrics.refusals().into_iter().map(|(_, cause)| cause).collect();
         status
     }

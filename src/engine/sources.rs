@@ -35,6 +35,15 @@ impl Sources {
         Vec::new()
     }
 
+    /// Returns the addresses at which a node with certificates allows plaintext.
+    pub(crate) fn plaintext(&self) -> Vec<String> {
+        #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+        if let Some(transport) = self.meters.get().and_then(|meters| meters.transport.upgrade()) {
+            return transport.plaintext();
+        }
+        Vec::new()
+    }
+
     pub(crate) fn new(commits: &CommitTimer) -> Self {
         Self {
             commits: commits.histogram(),

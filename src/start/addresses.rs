@@ -8,6 +8,7 @@ use kontiki_core::{Change, ChangeSet, NodeId};
 use kontiki_grpc::GrpcTransport;
 use tokio::time::sleep;
 
+use super::encryption::Encryption;
 use super::listen::{address_in, bind};
 use super::servers::Servers;
 use crate::engine::link::Link;
@@ -25,7 +26,7 @@ pub(super) struct Addresses<R> {
     pub(super) moved_to: Option<String>,
     /// The servers of the node, if they listen on its address among the members.
     pub(super) servers: Option<Servers>,
-    pub(super) has_tls: bool,
+    pub(super) encryption: Encryption,
     /// The time between two attempts.
     pub(super) pause: Duration,
 }
@@ -85,7 +86,8 @@ impl<R: Send + 'static> Addresses<R> {
             if !(is_missed || servers.is_empty()) || self.is_at(stored).await? {
                 continue;
             }
-            match bind(stored, self.has_tls, Duration::ZERO).await.map_err(|it| it.to_string()) {
+            match bind(stored, &self.encryption, Duration::ZERO).await.map_err(|it| it.to_string())
+            {
                 Ok(listeners) => {
                     tracing::info!(address = stored, "listening for peers");
                     servers.add(&*self.transport.upgrade()?, listeners);

@@ -10,6 +10,7 @@ use kontiki_grpc::{
 use kontiki_storage::Recovered;
 use tokio::sync::mpsc;
 
+use super::encryption::Encryption;
 use super::servers::PeerListener;
 use crate::error::{StartError, StartErrorKind as Kind};
 use crate::peers::{Notice, Peers};
@@ -19,6 +20,7 @@ use crate::peers::{Notice, Peers};
 pub(super) struct Network {
     pub(super) settings: Config,
     pub(super) listeners: Vec<PeerListener>,
+    pub(super) encryption: Encryption,
     pub(super) listens_as_member: bool,
     pub(super) port: Option<PeerPort>,
     /// The address in the settings, if the log has another one.
@@ -44,6 +46,8 @@ impl Network {
             None => GrpcTransport::start(identity, settings, none, inbound),
         };
         let transport = transport.map_err(transport_error)?;
+        let open = self.listeners.iter().filter(|listener| !listener.is_encrypted);
+        transport.limit_plaintext(open.map(|listener| listener.address.clone()).collect());
         transport.set_standing(self.standing);
         self.moved_to.iter().for_each(|address| transport.announce(address));
 

@@ -10,6 +10,7 @@ use kontiki_platform::Listener;
 use tokio::time::{Instant, sleep};
 
 use super::Builder;
+use super::encryption::Encryption;
 use super::servers::PeerListener;
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 
@@ -22,9 +23,13 @@ impl Builder {
         self.listen.is_empty() && self.port.is_none()
     }
 
+    pub(super) fn encryption(&self) -> Encryption {
+        Encryption::new(self.tls.is_some(), &self.listen, self.given_address(), &self.seeds())
+    }
+
     /// Binds the addresses of [`listen`](Self::listen).
     pub(super) async fn bind_given(&self) -> Result<Vec<PeerListener>, StartError> {
-        bind(&self.listen.join(","), self.tls.is_some(), self.config.start_patience()).await
+        bind(&self.listen.join(","), &self.encryption(), self.config.start_patience()).await
     }
 
     /// Binds the addresses of a node without a log, which `group` expects.
@@ -56,7 +61,8 @@ impl Builder {
         &self,
         choices: [Option<&str>; 2],
     ) -> Result<Vec<PeerListener>, StartError> {
-        let bind = |address| bind(address, self.tls.is_some(), self.config.start_patience());
+        let encryption = self.encryption();
+        let bind = |address| bind(address, &encryption, self.config.start_patience());
         let mut choices = choices.into_iter().flatten();
         let Some(first) = choices.next() else { return Ok(Vec::new()) };
         match (bind(first).await, choices.find(|it| *it != first)) {
@@ -76,7 +82,7 @@ pub(super) fn address_in(group: &Membership, id: NodeId) -> Option<&str> {
 /// Binds addresses of the form `host:port` with an optional scheme, separated by commas.
 pub(super) async fn bind(
     addresses: &str,
-    has_tls: bool,
+    encryption: &Encryption,
     patience: Duration,
 ) -> Result<Vec<PeerListener>, StartError> {
     let mut listeners = Vec::new();
@@ -85,7 +91,7 @@ pub(super) async fn bind(
             Some((scheme, rest)) => (Some(scheme), rest.trim_end_matches('/')),
             None => (None, address),
         };
-        if scheme == Some("https") && !has_tls {
+        if scheme == Some("https") && !encryption.has_tls {
             let reason = format!("cannot listen on {address}: https needs certificates; call tls");
             return Err(StartError::Settings(reason));
         }
@@ -96,13 +102,14 @@ pub(super) async fn bind(
             };
             kind.error(format!("cannot listen on {address} for peers: {error}; {hint}"))
         })?;
-        if has_tls && scheme == Some("http") {
+        let is_encrypted = encryption.is_required_at(address);
+        if encryption.has_tls && !is_encrypted {
             tracing::warn!(
                 address,
-                "this address accepts peers without TLS, because it begins with http://"
+                "this address accepts peers and callers without TLS, because it begins with http://"
             );
         }
-        listeners.push(PeerListener { listener, is_encrypted: has_tls && scheme != Some("http") });
+        listeners.push(PeerListener { listener, address: address.to_owned(), is_encrypted });
     }
     Ok(listeners)
 }

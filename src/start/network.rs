@@ -41,7 +41,7 @@ impl Builder {
     /// [`tls`](Self::tls), and is introduced into a running group in the same way.
     ///
     /// Every holder of the members' secret can speak for any member. An address that begins with `http://`
-    /// stays unprotected, so that the secret can be introduced.
+    /// in this node's settings stays unprotected, so that the secret can be introduced.
     ///
     /// ```no_run
     /// # async fn example(app: impl kontiki::App) -> Result<(), kontiki::Error> {
@@ -86,8 +86,8 @@ impl Builder {
     /// ```
     ///
     /// To introduce certificates without an interruption, first restart every node with `tls` while
-    /// all addresses begin with `http://`, which stays unencrypted. Then change one address after
-    /// the other to `https://`, and restart that node.
+    /// all addresses begin with `http://`, which stays unencrypted. Then restart every node
+    /// without that prefix. [`Status::plaintext`](crate::status::Status::plaintext) shows what is left.
     #[must_use]
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: PeerTls) -> Self {
@@ -109,7 +109,7 @@ impl Builder {
     ///
     /// With [TLS](Self::tls), a caller needs a certificate of `kontiki cert caller`, which allows
     /// nothing else. With a [`secret`](Self::secret), it needs the one for callers.
-    /// Without either, anyone who can connect may execute commands and queries.
+    /// Without either, or at an `http://` address, anyone who can connect may execute commands and queries.
     ///
     /// Under load, a batch of commands then waits up to 2 ms for the callers that were just answered.
     #[must_use]

@@ -106,6 +106,7 @@ pub(super) async fn open(mut builder: Builder, program: Program) -> Result<Opene
     let network = Network {
         settings: builder.transport(config.raft.id)?,
         listeners,
+        encryption: builder.encryption(),
         listens_as_member: builder.listens_as_member(),
         moved_to: builder.given_address().filter(|it| Some(*it) != stored).map(str::to_owned),
         port: builder.port,

@@ -325,7 +325,7 @@ impl Opened {
             transport: Arc::downgrade(&transport),
             moved_to: network.moved_to,
             servers: network.listens_as_member.then_some(servers),
-            has_tls: network.settings.tls.is_some(),
+            encryption: network.encryption,
             pause,
         };
         let link = node.link();

@@ -17,6 +17,7 @@ const CLOSING_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct PeerListener {
     pub(super) listener: Box<dyn Listener>,
+    pub(super) address: String,
     pub(super) is_encrypted: bool,
 }
 
@@ -38,7 +39,7 @@ impl Servers {
 
     pub(super) fn add(&self, transport: &GrpcTransport, listeners: Vec<PeerListener>) {
         let Some(tasks) = &mut *lock(&self.tasks) else { return };
-        for PeerListener { listener, is_encrypted } in listeners {
+        for PeerListener { listener, is_encrypted, .. } in listeners {
             let mut closing = self.closing.subscribe();
             let closed = async move { drop(closing.wait_for(|closing| *closing).await) };
             tasks.spawn(log_error(transport.serve_on_platform(listener, is_encrypted, closed)));

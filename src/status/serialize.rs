@@ -31,6 +31,7 @@ struct Node<'a> {
     app: &'a Option<AppStatus>,
     conflicts: &'a [String],
     refusals: &'a [String],
+    plaintext: &'a [String],
 }
 
 #[derive(Serialize)]
@@ -92,6 +93,7 @@ impl Serialize for Status {
             app: &self.app,
             conflicts: &self.conflicts,
             refusals: &self.refusals,
+            plaintext: &self.plaintext,
         };
         node.serialize(serializer)
     }

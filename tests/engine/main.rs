@@ -10,6 +10,7 @@ mod crowds;
 #[cfg(unix)]
 mod directory;
 mod durable;
+mod exchanged;
 mod given_ids;
 mod hosts;
 mod identity;

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use kontiki::host::ConnectError;
 use kontiki::{
-    Caller, CallerLimits, ExecuteError, JoinAs, Node, NotExecuted, PeerPort, Secret, SecretError,
+    Builder, Caller, CallerLimits, ExecuteError, JoinAs, Node, NotExecuted, PeerPort, Secret,
+    SecretError,
 };
-use kontiki_grpc::{Connections, listen};
+use kontiki_grpc::{Config, Connections, discover, listen};
 use tonic::transport::Server;
 
 use crate::kit::journals::{Journal, note};
 use crate::kit::site::Site;
-use crate::kit::{eventually, simulate};
+use crate::kit::{eventually, simulate, world};
 
 const OLD: &str = "0123456789abcdef0123456789abcdef";
 const NEW: &str = "fedcba9876543210fedcba9876543210";
@@ -98,7 +99,7 @@ fn a_secret_is_rotated_in_three_rolling_restarts() {
         let error = old.execute(note("b")).await.expect_err("the old secret is worthless");
         assert!(matches!(error, ExecuteError::NotExecuted(NotExecuted::Unreachable(_))), "{error}");
         connect(&site, NEW).await.expect("connects");
-        let log = crate::kit::world().timeline().concat();
+        let log = world().timeline().concat();
         assert!(!log.contains(OLD) && !log.contains(NEW));
     });
 }
@@ -140,4 +141,99 @@ async fn a_mounted_port_without_tls_is_not_taken_for_a_dead_majority() {
         matches!(&error, ExecuteError::NotExecuted(NotExecuted::Unreachable(text)) if text.contains("TLS")),
         "{error}"
     );
+}
+
+/// Returns the settings of a founder whose addresses all have this prefix.
+fn prefixed(site: &Site, number: u64, prefix: &str) -> Builder {
+    let addresses = site.addresses.iter().map(|address| format!("{prefix}{address}"));
+    site.node(number).members((1..).zip(addresses)).serve_callers(CallerLimits::default())
+}
+
+/// Restarts one node after the other with the secret. All nodes must serve in between.
+async fn roll(site: &Site, nodes: &mut [Node<Journal>], prefix: &str) {
+    for (at, number) in (0..nodes.len()).zip(1..) {
+        nodes[at].shutdown().await;
+        let builder = prefixed(site, number, prefix).secret(&secret(OLD));
+        nodes[at] = builder.start(Journal::default()).await.expect("starts");
+        for node in &*nodes {
+            node.execute(note("a")).await.expect("every node serves");
+        }
+    }
+}
+
+async fn found_without_secret(site: &Site, prefix: &str) -> Vec<Node<Journal>> {
+    let mut nodes = Vec::new();
+    for number in 1..=3 {
+        nodes.push(prefixed(site, number, prefix).start(Journal::default()).await.expect("starts"));
+    }
+    nodes[0].execute(note("a")).await.expect("executed");
+    nodes
+}
+
+#[test]
+fn callers_are_served_while_a_secret_is_introduced() {
+    simulate(async {
+        let site = Site::new(3);
+        let mut nodes = found_without_secret(&site, "").await;
+        let connecting = Caller::connect(site.addresses.clone());
+        let plain = world().machine(9).spawn(connecting).await.expect("it runs");
+        let plain = plain.expect("connects").root::<Journal>();
+
+        roll(&site, &mut nodes, "http://").await;
+        plain.execute(note("a")).await.expect("the addresses are still open");
+        assert_eq!(nodes[0].status().plaintext.len(), 3);
+        let protected = connect(&site, OLD).await.expect("connects").root::<Journal>();
+        protected.execute(note("a")).await.expect("executed");
+
+        roll(&site, &mut nodes, "").await;
+        assert_eq!(nodes[0].status().plaintext, [""; 0]);
+        protected.execute(note("a")).await.expect("executed");
+        plain.execute(note("b")).await.expect_err("it has no secret");
+    });
+}
+
+#[test]
+fn stored_addresses_do_not_turn_a_secret_off() {
+    simulate(async {
+        let site = Site::new(3);
+        let mut nodes = found_without_secret(&site, "http://").await;
+        roll(&site, &mut nodes, "http://").await;
+        // This node takes its address from the log, where the prefix stays.
+        nodes[2].shutdown().await;
+        let three = site.node(3).join(&site.addresses[..1]).secret(&secret(OLD));
+        let three = three.start(Journal::default()).await.expect("starts");
+        three.execute(note("a")).await.expect("the others change to TLS for it");
+        roll(&site, &mut nodes[..2], "").await;
+        let addresses = site.addresses.join(",");
+        let asking = async move { discover(&addresses, &Config::default()).await };
+        world().machine(9).spawn(asking).await.expect("it runs").expect_err("all require TLS");
+
+        three.shutdown().await;
+        let three = site.founder(3).start(Journal::default()).await.expect("starts");
+        three.execute(note("b")).await.expect_err("it has no secret");
+        let refusals = nodes[0].status().refusals;
+        assert!(refusals.concat().contains("does not use TLS"), "{refusals:?}");
+    });
+}
+
+#[test]
+fn a_certificate_for_one_side_only_is_refused_before_the_disk_changes() {
+    use kontiki_grpc::kontiki_tls::Pem;
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
+    simulate(async {
+        let site = Site::new(3);
+        for (usage, missing) in [(ServerAuth, "lacks clientAuth"), (ClientAuth, "lacks serverAuth")]
+        {
+            let key = rcgen::KeyPair::generate().expect("a key");
+            let mut params = rcgen::CertificateParams::default();
+            params.extended_key_usages.push(usage);
+            let mut tls = secret(OLD).member_tls().expect("derived");
+            tls.identity.certificate = Pem::text(params.self_signed(&key).expect("signed").pem());
+            tls.identity.key = Pem::text(key.serialize_pem());
+            let error = site.founder(1).tls(tls).open().await.expect_err("refused");
+            assert!(error.to_string().contains(missing), "{error}");
+            assert!(!site.has_directory(1));
+        }
+    });
 }

@@ -6,7 +6,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CommonState, Error};
 use x509_parser::asn1_rs::Tag;
 use x509_parser::prelude::{
-    AttributeTypeAndValue, FromDer, GeneralName, X509Certificate, X509Error,
+    AttributeTypeAndValue, ExtendedKeyUsage, FromDer, GeneralName, X509Certificate, X509Error,
 };
 
 /// The certificate of the other side of a connection, with its intermediate certificates.
@@ -46,6 +46,22 @@ impl PeerCertificate {
             Ok(Some(names)) => names.value.general_names.iter().filter_map(uri).collect(),
             Ok(None) | Err(_) => Vec::new(),
         }
+    }
+
+    /// Returns whether the extended key usage, if there is one, lets a client present the certificate.
+    pub fn allows_client_auth(&self) -> bool {
+        self.allows(|usage| usage.client_auth)
+    }
+
+    /// Returns whether the extended key usage, if there is one, lets a server present the certificate.
+    pub fn allows_server_auth(&self) -> bool {
+        self.allows(|usage| usage.server_auth)
+    }
+
+    fn allows(&self, has_purpose: fn(&ExtendedKeyUsage<'_>) -> bool) -> bool {
+        let Ok(certificate) = parse(&self.0[0]) else { return false };
+        let usage = certificate.extended_key_usage().ok().flatten();
+        usage.is_none_or(|usage| usage.value.any || has_purpose(usage.value))
     }
 
     /// Checks that the certificate is valid for a DNS name or an IP address.

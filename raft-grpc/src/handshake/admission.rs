@@ -3,8 +3,8 @@
 //! Two kinds of nodes are admitted: members that the engine has named, and *unknown members*. An unknown
 //! member belongs to a configuration that this node does not know yet, as its leader or a candidate may
 //! (thesis §4.1: a server accepts requests from servers outside its own configuration). This node opens
-//! streams to it at the address that another member gives. The number of unknown members is limited, and
-//! each is removed once it has no open streams.
+//! streams to it at the address that another member gives, or that it [announces](super::moved). The number of
+//! unknown members is limited, and each is removed once it has no open streams.
 //!
 //! In both cases the handshake must be [confirmed](super::confirm) first. Until then, this node
 //! records none of the caller's claims and opens no stream to it.

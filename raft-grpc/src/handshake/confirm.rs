@@ -114,7 +114,13 @@ impl Handshaker {
                 Some((_, address, Ok(None))) => {
                     search.failures.push(format!("{address} does not know node {from:#}"));
                 }
-                Some((_, address, Err(failure))) => {
+                Some((role, address, Err(failure))) => {
+                    // The node may have stopped accepting plaintext before this one.
+                    if let Some(encrypted) = self.dialer.with_tls(&address)
+                        && !failure.is_unused
+                    {
+                        search.ask(role, encrypted);
+                    }
                     search.failures.push(format!("{address}: {}", failure.message));
                 }
                 None if !has_asked_others => {

@@ -1,11 +1,12 @@
 //! Finds members that are no longer at their addresses in the membership.
 //!
 //! Addresses are only hints, because the [disk](super::foreign) says who has answered. A node learns
-//! a new address in two ways: it asks who listens at its [seeds](crate::Config::seeds), and a member
-//! that has moved names its address in each handshake.
+//! a new address in two ways: it asks who listens at its [seeds](crate::Config::seeds), and every member
+//! names its address in each handshake. The second way also serves a node that was down while all the members
+//! that it knows were replaced.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use http::Uri;
 use kontiki_core::NodeId;
@@ -27,7 +28,9 @@ const ANNOUNCED_MAX: usize = 4;
 /// The address at which this node believes to be.
 #[derive(Debug)]
 pub(crate) struct OwnAddress {
-    /// The address that this node names in its handshakes.
+    /// The address of this node in the membership.
+    listed: Mutex<Vec<Uri>>,
+    /// The address that this node names instead, because it has moved.
     announced: OnceLock<Vec<Uri>>,
     /// True once a peer has opened a stream to that address.
     is_in_use: AtomicBool,
@@ -38,10 +41,21 @@ pub(crate) struct OwnAddress {
 impl OwnAddress {
     pub(crate) fn new() -> Self {
         Self {
+            listed: Mutex::default(),
             announced: OnceLock::new(),
             is_in_use: AtomicBool::new(false),
             session: kontiki_platform::random(),
         }
+    }
+
+    pub(crate) fn set_listed(&self, addresses: Vec<Uri>) {
+        *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
+    }
+
+    /// Returns the addresses for a handshake.
+    fn named(&self) -> Vec<Uri> {
+        let listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
+        self.announced.get().unwrap_or(&listed).iter().take(ANNOUNCED_MAX).cloned().collect()
     }
 
     /// Sets the address that this node names. Only the first call has an effect.
@@ -69,7 +83,8 @@ impl Handshaker {
         let own = self.identity.node;
         let session = self.own_address.session;
         let question = ConfirmRequest { from: own.get(), to: own.get(), session, mark: None };
-        for address in addresses {
+        // An address whose scheme this node refuses does not lead others to it.
+        for address in addresses.iter().filter(|address| !self.dialer.upgrades(address)) {
             let answer = confirm::ask(&self.dialer, Expected::Node(own), address, question).await;
             if matches!(answer, Ok(Some(Answer::Sent(true)))) {
                 return true;
@@ -79,20 +94,22 @@ impl Handshaker {
     }
 
     pub(crate) fn announce_address(&self, metadata: &mut MetadataMap) {
-        if let Some(addresses) = self.own_address.announced.get() {
+        let addresses = &self.own_address.named();
+        if !addresses.is_empty() {
             metadata
                 .insert_bin(KEY, MetadataValue::from_bytes(address::list(addresses).as_bytes()));
         }
     }
 
-    /// Returns the addresses that a caller has announced. They count only if it knows the incarnations
-    /// of both nodes, which only members do.
+    /// Returns the addresses that a caller has announced. They count only if it knows the incarnation
+    /// of this node, which only members do, and has the one that this node expects of it.
     pub(crate) fn announced_by(&self, hello: &Hello, metadata: &MetadataMap) -> Option<Vec<Uri>> {
         let bytes = metadata.get_bin(KEY)?.to_bytes().ok()?;
-        let is_known = self.peers.get(hello.from.node)?.disk()? == hello.from.incarnation;
+        let known = self.peers.get(hello.from.node).and_then(|peer| peer.disk());
+        let may_be_member = known.is_none_or(|disk| disk == hello.from.incarnation);
         let mut addresses = self.dialer.parse(str::from_utf8(&bytes).ok()?).ok()?;
         addresses.truncate(ANNOUNCED_MAX);
-        (is_known && self.is_named_disk(hello)?).then_some(addresses)
+        (may_be_member && self.is_named_disk(hello)?).then_some(addresses)
     }
 
     /// Asks who listens at the seeds, whenever a peer cannot be reached. Returns only if there are no seeds.

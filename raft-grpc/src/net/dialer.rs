@@ -1,7 +1,7 @@
-//! Opens connections to other nodes: TCP, then TLS if the address asks for it, then HTTP/2.
+//! Opens connections to other nodes: TCP, then TLS unless [plaintext](super::plaintext) is allowed, then HTTP/2.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use http::{Request, Response, Uri};
@@ -15,6 +15,7 @@ use tonic::codegen::{BoxFuture, Service, StdError};
 
 use super::failure::Failure;
 use super::liveness::{self, TICK_BYTES_MAX, Ticks, Watchdog, drain};
+use super::plaintext::{Plaintext, encrypted, is_plain};
 use super::sockets::Runtime;
 use super::stream::Stream;
 use super::tls::Tls;
@@ -43,6 +44,8 @@ pub(crate) struct Dialer {
     pub(crate) config: Config,
     /// `None`: there are no certificates.
     pub(crate) tls: Option<Tls>,
+    /// Unless this is set, every address counts as a setting, and its scheme decides.
+    plaintext: OnceLock<Plaintext>,
 }
 
 impl Dialer {
@@ -50,7 +53,29 @@ impl Dialer {
     pub(crate) fn new(config: Config) -> Result<Self, ConfigError> {
         let tls = config.tls.as_ref().map(Tls::load).transpose();
         let tls = tls.map_err(|error| ConfigError::Tls(error.to_string()))?;
-        Ok(Self { runtime: Runtime::current(), config, tls })
+        Ok(Self { runtime: Runtime::current(), config, tls, plaintext: OnceLock::new() })
+    }
+
+    /// Limits plaintext to what the settings allow. Has no effect without certificates.
+    pub(crate) fn limit_plaintext(&self, settings: Plaintext) {
+        if self.tls.is_some() {
+            self.plaintext.get_or_init(|| settings);
+        }
+    }
+
+    pub(crate) fn plaintext(&self) -> Option<&Plaintext> {
+        self.plaintext.get()
+    }
+
+    /// Returns whether connections to this address use TLS although its scheme is `http`.
+    pub(crate) fn upgrades(&self, address: &Uri) -> bool {
+        is_plain(address) && self.plaintext().is_some_and(|settings| !settings.allows(address))
+    }
+
+    /// Returns the `https` form of an address at which this process uses plaintext, but could use TLS.
+    pub(crate) fn with_tls(&self, address: &Uri) -> Option<Uri> {
+        let has_choice = self.tls.is_some() && is_plain(address) && !self.upgrades(address);
+        has_choice.then(|| encrypted(address))
     }
 
     /// Parses addresses that commas separate. The error describes the problem.
@@ -110,10 +135,11 @@ impl Dialer {
         watchdog: Watchdog,
         patience: u32,
     ) -> Result<Channel, StdError> {
+        let address = &if self.upgrades(address) { encrypted(address) } else { address.clone() };
         let max_wait = self.config.connect_timeout * patience.min(CONNECT_PATIENCE_MAX);
         let socket = watchdog.watch(self.runtime.connect(address, max_wait).await?);
         // An address with https was accepted only because this node has certificates.
-        let stream = match self.tls.as_ref().filter(|_| address.scheme_str() == Some("https")) {
+        let stream = match self.tls.as_ref().filter(|_| !is_plain(address)) {
             Some(tls) => {
                 timeout(max_wait, tls.connect(expected, address::host(address), socket)).await??
             }

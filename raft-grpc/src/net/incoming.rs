@@ -7,6 +7,7 @@
 //! because its handshake takes only milliseconds.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -102,7 +103,7 @@ impl IncomingConnections {
         let limits =
             Limits { bytes_left: BYTES_MAX, until: Box::pin(sleep(self.max_wait)), lifted };
         let client = Client { number, remote: Some(remote), certificate: None, connections };
-        Connection { stream, client, limits: Some(limits) }
+        Connection { stream, client, limits: Some(limits), peeked: None }
     }
 
     /// Returns the client of a request that another server has received, and limits by itself.
@@ -178,6 +179,8 @@ pub(crate) struct Connection {
     pub(crate) client: Client,
     /// `None` after an accepted handshake.
     limits: Option<Limits>,
+    /// The byte that the next read returns.
+    peeked: Option<u8>,
 }
 
 #[derive(Debug)]
@@ -188,6 +191,15 @@ struct Limits {
 }
 
 impl Connection {
+    /// Returns the next byte without consuming it, or `None` if the connection has ended.
+    pub(crate) async fn peek(&mut self) -> Option<u8> {
+        let mut byte = [0];
+        let mut buffer = ReadBuf::new(&mut byte);
+        poll_fn(|context| Pin::new(&mut *self).poll_read(context, &mut buffer)).await.ok()?;
+        self.peeked = buffer.filled().first().copied();
+        self.peeked
+    }
+
     /// Returns an error if the connection must be closed.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let Some(limits) = &mut self.limits else { return Ok(()) };
@@ -222,6 +234,10 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check(context)?;
+        if let Some(byte) = self.peeked.take_if(|_| buffer.remaining() > 0) {
+            buffer.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
+        }
         let Self { stream, limits, .. } = &mut *self;
         let stream = Pin::new(stream);
         let Some(limits) = limits else { return stream.poll_read(context, buffer) };

@@ -71,7 +71,20 @@ impl Tls {
             authority.check_algorithms(&client_identity)?;
         }
         let (clients, protocol_of_client) = (authority.clone(), protocol.clone());
-        let is_own = move |certificate: &PeerCertificate| check_own(certificate, node);
+        let has_authority = authority.is_some();
+        let suits_server = move |own: &PeerCertificate| {
+            let serves = node.is_some() && !Self::is_of_caller(own) && !Self::is_of_operator(own);
+            if has_authority && serves && !own.allows_server_auth() {
+                return Err(lacks_usage("serverAuth"));
+            }
+            check_own(own, node)
+        };
+        let suits_client = move |own: &PeerCertificate| {
+            if has_authority && !own.allows_client_auth() {
+                return Err(lacks_usage("clientAuth"));
+            }
+            check_own(own, node)
+        };
         let server = ServerTls { identity, clients, protocol };
         let client = ClientTls {
             servers: authority,
@@ -79,9 +92,9 @@ impl Tls {
             protocol: protocol_of_client,
         };
         Ok(Self {
-            acceptor: Acceptor::new_if(server, is_own)?,
-            connector: Connector::new_if(client, is_own)?,
-            has_authority: settings.authority.is_some(),
+            acceptor: Acceptor::new_if(server, suits_server)?,
+            connector: Connector::new_if(client, suits_client)?,
+            has_authority,
             allowed: Arc::new(settings.allowed.clone()),
             check_caller_host: settings.check_caller_host,
         })
@@ -244,6 +257,13 @@ fn check_own(certificate: &PeerCertificate, node: Option<NodeId>) -> Result<(), 
             named.join(", ")
         )),
     }
+}
+
+fn lacks_usage(usage: &str) -> String {
+    format!(
+        "its extended key usage lacks {usage}, so the members would refuse it; issue it again with \
+         serverAuth and clientAuth"
+    )
 }
 
 /// Returns the URIs of all nodes that the certificate names.

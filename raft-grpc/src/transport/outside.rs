@@ -3,6 +3,9 @@
 //! A cluster is known by the disks of its members, and the first greeting that names any decides. Nodes
 //! of another cluster are refused, even of one that was restored from this one, or from the same backup:
 //! there, commands that this caller has seen acknowledged may be missing.
+//!
+//! A caller that has missed the exchange of all members knows none of the new disks. It accepts a cluster that
+//! has removed all the members that it knows, if an authority or a cluster id shows that the two are related.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +24,7 @@ use crate::net::Expected;
 use crate::net::dialer::Dialer;
 use crate::net::failure::Failure;
 use crate::net::liveness::Watchdog;
+use crate::net::plaintext::{Plaintext, is_plain};
 use crate::peers::calls::{CallError, CallStream, Replies, client};
 use crate::protocol::proto::Greeting;
 
@@ -43,6 +47,8 @@ struct State {
     /// The newest description of the cluster, and its members.
     cluster: Option<Found>,
     members: Arc<Membership>,
+    /// The last description of another cluster, which stays refused when it exchanges its members.
+    foreign: Option<Found>,
     streams: BTreeMap<NodeId, CallStream>,
     /// The members that have had a stream.
     reached: BTreeSet<NodeId>,
@@ -61,6 +67,7 @@ impl CallerTransport {
     /// Starts to connect to these addresses, which commas separate, and to the members that they name.
     pub fn start(addresses: &str, config: Config) -> Result<Self, DiscoverError> {
         let (dialer, seeds) = discovery::prepare(addresses, config)?;
+        dialer.limit_plaintext(Plaintext { own: Vec::new(), seeds: seeds.clone() });
         let cluster = Arc::new(Cluster {
             dialer,
             seeds,
@@ -224,25 +231,49 @@ impl Cluster {
         let found = discovery::read(greeting.introduction.unwrap_or_default());
         let found = found.map_err(|failure| Obstacle::Refused(failure.message))?;
         let node = found.group.node;
-        let State { cluster, members, .. } = &mut *self.state();
+        let state = &mut *self.state();
+        let cluster = &state.cluster;
         // A founder whose group has recorded no disk may be alone with its settings. It is evidence
         // neither of the known cluster nor of another one.
         if found.group.joined.is_empty() {
             let reason = "the node's cluster has never had a leader; start the other founders";
             return Err(Obstacle::Unreachable(reason.to_owned()));
         }
-        if cluster.as_ref().is_some_and(|known| !known.may_be_same_group(&found)) {
+        if cluster.as_ref().is_some_and(|known| !known.may_be_same_group(&found))
+            && !self.is_continued_by(state, &found)
+        {
             let reason = "the node belongs to another cluster than the one that this caller has \
                           connected to; connect again if you have restored the cluster, and otherwise \
                           stop that node";
             return Err(Obstacle::Refused(reason.to_owned()));
         }
+        let State { cluster, members, .. } = state;
         if cluster.as_ref().is_none_or(|known| known.group.index < found.group.index) {
             *members = Arc::new(found.group.membership.clone());
             *cluster = Some(found);
             self.members_changed.notify_one();
         }
         Ok(node)
+    }
+
+    /// Returns whether a cluster without any known disk is the known one with other members. Remembers a
+    /// cluster that cannot be.
+    fn is_continued_by(&self, state: &mut State, found: &Found) -> bool {
+        let Some(Found { group: known, .. }) = &state.cluster else { return false };
+        let new = &found.group;
+        let mut former = known.joined.iter().chain(known.membership.removed());
+        let is_later = new.cluster == known.cluster
+            && new.index > known.index
+            && former.all(|id| new.membership.was_removed(*id));
+        if !is_later || state.foreign.as_ref().is_some_and(|other| other.may_be_same_group(found)) {
+            state.foreign = Some(found.clone());
+            return false;
+        }
+        let is_certified = self.dialer.has_authority() && !self.seeds.iter().any(is_plain);
+        let is_connected = |id: &NodeId| state.streams.get(id).is_some_and(CallStream::is_open);
+        let voters = known.membership.voters();
+        let is_known_running = voters.len() < 2 * voters.filter(is_connected).count();
+        (is_certified || known.cluster.0 != 0) && !is_known_running
     }
 }
 

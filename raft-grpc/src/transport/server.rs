@@ -21,7 +21,6 @@ use crate::net::incoming::{Client, Connection};
 use crate::net::liveness::{self, Watchdog};
 use crate::net::sockets::Runtime;
 use crate::net::stream::Stream;
-use crate::net::tls::Tls;
 
 /// The largest HTTP/2 frame that is accepted. Larger than the default, so that a full batch takes a
 /// few frames instead of dozens.
@@ -35,18 +34,28 @@ const RESETS_MAX: usize = 4 * STREAMS_MAX as usize;
 /// The size limit of a request's headers. Those of a peer take a few hundred bytes.
 const HEADER_BYTES_MAX: u32 = 8 << 10;
 
+/// The first byte of TLS (RFC 8446 §5.1). HTTP/2 begins with a letter.
+const TLS_HANDSHAKE: u8 = 22;
+
+/// The connections that a listener accepts if its node has certificates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Accepts {
+    OnlyTls,
+    /// Members and callers can then change to TLS one at a time.
+    PlaintextToo,
+}
+
 /// The server behind one listener.
 pub(crate) struct Server {
     routes: Arc<Routes>,
-    /// `None`: connections are not encrypted.
-    tls: Option<Tls>,
+    accepts: Accepts,
     /// Has no permits, and is closed when the shutdown begins.
     closing: Semaphore,
 }
 
 impl Server {
-    pub(crate) fn new(routes: Arc<Routes>, tls: Option<Tls>) -> Arc<Self> {
-        Arc::new(Self { routes, tls, closing: Semaphore::new(0) })
+    pub(crate) fn new(routes: Arc<Routes>, accepts: Accepts) -> Arc<Self> {
+        Arc::new(Self { routes, accepts, closing: Semaphore::new(0) })
     }
 
     /// Accepts connections until `shutdown` resolves, then waits for their open requests. Dropping
@@ -102,9 +111,14 @@ impl Server {
     }
 
     /// Performs the TLS handshake, if there is one. Each reason for a failure is logged once a minute.
-    async fn encrypt(&self, connection: Connection) -> Option<(Stream, Client)> {
+    async fn encrypt(&self, mut connection: Connection) -> Option<(Stream, Client)> {
         let mut client = connection.client.clone();
-        let Some(tls) = &self.tls else { return Some((Stream::plain(connection), client)) };
+        let Some(tls) = &self.routes.handshaker.dialer.tls else {
+            return Some((Stream::plain(connection), client));
+        };
+        if self.accepts == Accepts::PlaintextToo && connection.peek().await? != TLS_HANDSHAKE {
+            return Some((Stream::plain(connection), client));
+        }
         match tls.accept(connection).await {
             Ok((stream, certificate)) => {
                 client.certificate = certificate.map(Arc::new);

@@ -18,6 +18,11 @@ pub(super) fn families(meters: &Meters, status: &Status) -> Vec<MetricFamily> {
             "The number of nodes of other groups that this node has met lately.",
             transport.conflicts().len() as f64,
         ));
+        families.push(gauge(
+            "kontiki_plaintext_addresses",
+            "The number of peer addresses at which a node with TLS allows plaintext.",
+            transport.plaintext().len() as f64,
+        ));
         #[cfg(feature = "tls")]
         families.extend(super::certificates::families("peer", transport.expiries()));
     }

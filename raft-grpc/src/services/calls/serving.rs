@@ -142,10 +142,11 @@ impl Lines for Calls {
             ));
         };
         let caller = Client::of(&request).expect("the route has added it");
-        if self.handshaker.dialer.has_authority() && !caller.may_only_call() {
+        // A caller without a certificate has come through an address that the settings leave open.
+        if caller.certificate.is_some() && !caller.may_only_call() {
             return Err(Status::permission_denied(
                 "this node needs the certificate of a caller; make one with kontiki cert caller, \
-                 or pass the secret for callers, and use an https address",
+                 or pass the secret for callers",
             ));
         }
         self.handshaker.introduction()?;

@@ -162,17 +162,21 @@ pub(crate) async fn complete(backend: Backend, checks: Arc<Checks>) {
 }
 
 /// Returns the peer URLs of the members from which the store in `path` is being rebuilt, if it is.
-pub(crate) fn sources(path: &Path) -> Vec<String> {
+pub(crate) fn sources(config: &ServeConfig, path: &Path) -> Vec<String> {
     // Without the list, the node still accepts the members that its log or its settings name.
     let text = fs::read_to_string(rebuild_marker(path)).unwrap_or_default();
     let lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
-    lines.filter(|line| line.parse::<UrlList>().is_ok()).map(str::to_owned).collect()
+    // These URLs come from the log, and only the settings can allow plaintext.
+    let requires_tls = config.listen_peer_urls.iter().all(|url| url.is_https());
+    let scheme = if requires_tls { "https://" } else { "http://" };
+    let urls = lines.filter(|line| line.parse::<UrlList>().is_ok());
+    urls.map(|urls| urls.replace("http://", scheme)).collect()
 }
 
 /// Waits until another member runs. If all members have lost their stores, each thus keeps its log,
 /// and an operator can still put copies of the stores back.
 async fn wait_for_a_source(config: &ServeConfig, path: &Path) {
-    let (sources, transport) = (sources(path).join(","), bootstrap::transport(config));
+    let (sources, transport) = (sources(config, path).join(","), bootstrap::transport(config));
     let mut warn_at = Instant::now();
     while let Err(error) = kontiki_grpc::discover(&sources, &transport).await {
         if warn_at <= Instant::now() {

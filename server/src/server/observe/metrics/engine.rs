@@ -43,7 +43,7 @@ fn translated(family: MetricFamily, own: &str) -> Vec<MetricFamily> {
     }
     match family.name() {
         // etcd has nothing like these.
-        "kontiki_conflicts" => vec![family],
+        "kontiki_conflicts" | "kontiki_plaintext_addresses" => vec![family],
         name if name.starts_with("kontiki_certificate_") => vec![family],
         // A gauge in etcd, despite its name.
         "kontiki_log_written_bytes_total" => {

@@ -1,0 +1,28 @@
+//! Decides at which of its addresses a node with certificates also accepts plaintext.
+//!
+//! Only the current settings can allow that. The node's address in the log may be older than its certificates.
+
+/// The settings that decide whether a listener requires TLS.
+#[derive(Clone, Debug)]
+pub(super) struct Encryption {
+    pub(super) has_tls: bool,
+    /// The addresses of this node in its settings, separated by commas.
+    written: String,
+}
+
+impl Encryption {
+    /// A node whose settings have no address of its own follows the scheme of its `seeds`.
+    pub(super) fn new(has_tls: bool, listen: &[String], given: Option<&str>, seeds: &str) -> Self {
+        let written =
+            if listen.is_empty() { given.unwrap_or(seeds).to_owned() } else { listen.join(",") };
+        Self { has_tls, written }
+    }
+
+    /// Returns whether the listener at this address, from the settings or the log, requires TLS.
+    pub(super) fn is_required_at(&self, address: &str) -> bool {
+        let is_plain = |address: &str| address.starts_with("http://");
+        let written = || self.written.split(',').map(str::trim);
+        let is_allowed = written().all(is_plain) || written().any(|own| own == address);
+        self.has_tls && !(is_plain(address) && is_allowed)
+    }
+}
