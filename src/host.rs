@@ -71,7 +71,7 @@ pub use placement::Placement;
 pub(crate) use remote::CallerService;
 pub use remote::{Caller, CallerBuilder, ConnectError, QueryError, Remote, RemoteMachine};
 pub(crate) use replicas::HostGroups;
-pub(crate) use replicas::admission::{has_own_entry, was_admitted};
+pub(crate) use replicas::admission::was_admitted;
 pub(crate) use replicas::factory::Factory;
 pub use replicas::factory::{Group, Started};
 pub use replicas::machine::{HostedMachine, MachineNode};

@@ -166,6 +166,9 @@ pub struct Status {
     /// it neither votes nor acknowledges entries. `None` if it does not wait. For the only voter of
     /// a host's group, the list is empty until all hosts have answered, and may then name learners.
     pub awaited_voters: Option<Vec<NodeId>>,
+    /// The voters that do not count for a majority yet: founders that have missed the first election. A
+    /// majority of the other voters must run to record their disks.
+    pub unrecorded_voters: Vec<NodeId>,
     /// The member to which this leader is transferring its leadership.
     pub transferring_to: Option<NodeId>,
     /// Whether a write to the log takes longer than the disk stall timeout.
@@ -289,6 +292,7 @@ impl Status {
             snapshot_failure: None,
             repair_target: None,
             awaited_voters: None,
+            unrecorded_voters: Vec::new(),
             transferring_to: None,
             is_storage_stalled: false,
             peers: Vec::new(),
@@ -320,6 +324,8 @@ impl Status {
         self.snapshot = raft.snapshot().index;
         self.repair_target = raft.repair_target();
         self.awaited_voters = raft.awaited_voters().map(Iterator::collect);
+        self.unrecorded_voters.clear();
+        self.unrecorded_voters.extend(raft.unrecorded_voters());
         self.transferring_to = raft.transferring_to();
         self.is_storage_stalled = raft.is_stalled();
         self.peers.clear();

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use kontiki_core::{Lane, NodeId, Revision};
 use kontiki_platform::Listener;
 
-pub use crate::handshake::discovery::{Found, find_groups, survey};
-pub use crate::net::address::is_address;
+pub use crate::handshake::discovery::{Found, find_groups, mark, survey};
+pub use crate::net::address::{is_address, is_wildcard};
 use crate::net::plaintext::Plaintext;
 pub use crate::net::sockets::listen_on_platform;
 pub use crate::protocol::proto::{JoinRequest, Standing};

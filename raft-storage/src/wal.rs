@@ -6,6 +6,7 @@ pub(crate) mod inspect;
 mod open;
 pub(crate) mod reader;
 pub(crate) mod recovered;
+pub(crate) mod set_aside;
 pub(crate) mod take_back;
 
 use std::path::Path;

@@ -25,6 +25,8 @@ pub struct Config {
     /// Records every event and effect of the core. Default: off.
     pub trace: Option<Sink>,
     pub(crate) callers: Callers,
+    /// True if the transport reports the disk of every peer, and refuses all but the recorded one.
+    pub(crate) identifies_disks: bool,
 }
 
 /// The place from which a caller's next command comes.
@@ -47,6 +49,7 @@ impl Config {
             snapshot_bytes: 64 << 20,
             trace: None,
             callers: Callers::default(),
+            identifies_disks: false,
         }
     }
 

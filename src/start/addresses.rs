@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kontiki_core::{Change, ChangeSet, NodeId};
 use kontiki_grpc::GrpcTransport;
+use kontiki_grpc::internal::is_wildcard;
 use tokio::time::sleep;
 
 use super::encryption::Encryption;
@@ -24,6 +25,8 @@ pub(super) struct Addresses<R> {
     pub(super) transport: Weak<GrpcTransport>,
     /// The address in the settings, if the log had another one at the start.
     pub(super) moved_to: Option<String>,
+    /// True if the node listens on the stored address only until the group has the new one.
+    pub(super) has_both: bool,
     /// The servers of the node, if they listen on its address among the members.
     pub(super) servers: Option<Servers>,
     pub(super) encryption: Encryption,
@@ -38,7 +41,7 @@ impl<R: Send + 'static> Addresses<R> {
         self.listen().await;
     }
 
-    /// Replaces the stored address by the new one, if only that one leads here.
+    /// Replaces the stored address by the new one, if only that one leads here for good.
     async fn correct(&self) -> Option<()> {
         let new = self.moved_to.as_deref()?;
         loop {
@@ -47,13 +50,17 @@ impl<R: Send + 'static> Addresses<R> {
             let group = &members.membership;
             let stored = address_in(group, self.id).unwrap_or_default();
             // A member that is being replaced has passed its address on.
-            if stored == new || current_id(group, self.id) != self.id || self.is_at(stored).await? {
+            if stored == new || current_id(group, self.id) != self.id {
                 return None;
             }
-            let is_proven = match group.members() {
-                [_] => self.is_at(new).await?,
-                _ => self.transport.upgrade()?.is_called_as_announced(),
-            };
+            // A wildcard leads here only from this machine.
+            let is_outdated = (self.has_both || is_wildcard(stored)) && !is_wildcard(new);
+            if !is_outdated && self.is_at(stored).await? {
+                return None;
+            }
+            // No peer calls the new address while the stored one works.
+            let is_proven = self.transport.upgrade()?.is_called_as_announced()
+                || (is_outdated || group.members().len() == 1) && self.is_at(new).await?;
             if is_proven {
                 let result = self.link.change_membership(self.change(&members, new)).await;
                 let error = result.as_ref().err().map(ToString::to_string);

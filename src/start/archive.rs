@@ -12,89 +12,85 @@ use kontiki_driver::protocol::{Control, Registration};
 use kontiki_platform::spawn_blocking;
 use kontiki_storage::{Access, Archive, Disk, Identity, Options, Recovered, Wal, list_or_empty};
 
-use super::Builder;
 use super::causes::{open_error, restore_error, storage_error};
 use super::disaster::time_for_term;
+use super::plan::Plan;
 use crate::error::{StartError, StartErrorKind as Kind};
 
 /// The start of the marker's name. The checksum of the backup follows.
 const MARKER: &str = "kontiki-restoring-";
 
-impl Builder {
-    /// Uses the backup that `kontiki snapshot restore` has put into the directory.
-    pub(super) fn find_staged_backup(&mut self, options: &Options) {
-        let staged = self.data_dir.join(Archive::STAGED);
-        if options.disk.open(&staged, Access::Read).is_ok() {
-            self.backup = Some(staged);
+/// Uses the backup that `kontiki snapshot restore` has put into the directory.
+pub(super) fn find_staged_backup(plan: &mut Plan) {
+    let staged = plan.settings.data_dir.join(Archive::STAGED);
+    if plan.options.disk.open(&staged, Access::Read).is_ok() {
+        plan.settings.backup = Some(staged);
+        plan.intent.has_backup = true;
+    }
+}
+
+pub(super) async fn restore_host(
+    plan: &Plan,
+    backup: &Path,
+    identity: Identity,
+    founders: Membership,
+) -> Result<(Wal, Recovered), StartError> {
+    with_archive(plan, backup, move |it| {
+        let Restoring { archive, dir, options, now } = it;
+        it.create_marker().map_err(failed(dir))?;
+        let root = archive.restore_root(dir, identity, &founders, *now, options);
+        let (log, root) = root.map_err(restore_error)?;
+        it.add_groups(log, &root)?;
+        Wal::open(dir, root.identity.owner(), options).map_err(open_error)
+    })
+    .await
+}
+
+/// Adds the replicas to an existing log if its restore was interrupted.
+pub(super) async fn finish_restore(plan: &Plan, found: Identity) -> Result<(), StartError> {
+    let names = list_or_empty(&*plan.options.disk, &plan.settings.data_dir)
+        .map_err(failed(&plan.settings.data_dir))?;
+    let Some(marker) = names.into_iter().find(|it| it.starts_with(MARKER)) else {
+        return Ok(());
+    };
+    let refusal = Kind::Backup.error(format!(
+        "the restore of {} was interrupted; start with the same backup, or empty the directory",
+        plan.settings.data_dir.display()
+    ));
+    let Some(backup) = &plan.settings.backup else { return Err(refusal) };
+    with_archive(plan, backup, move |it| {
+        if it.marker() != marker {
+            return Err(refusal);
         }
-    }
+        let (log, root) = Wal::open(&it.dir, found.owner(), &it.options).map_err(open_error)?;
+        it.add_groups(log, &root)
+    })
+    .await
+}
 
-    pub(super) async fn restore_host(
-        &self,
-        backup: &Path,
-        identity: Identity,
-        founders: Membership,
-        options: &Options,
-    ) -> Result<(Wal, Recovered), StartError> {
-        self.with_archive(backup, options, move |it| {
-            let Restoring { archive, dir, options, now } = it;
-            it.create_marker().map_err(failed(dir))?;
-            let root = archive.restore_root(dir, identity, &founders, *now, options);
-            let (log, root) = root.map_err(restore_error)?;
-            it.add_groups(log, &root)?;
-            Wal::open(dir, root.identity.owner(), options).map_err(open_error)
-        })
-        .await
-    }
+/// Removes the marker, and then the staged backup. Call this once the log is complete.
+pub(super) fn remove_restore_files(plan: &Plan) -> Result<(), StartError> {
+    let remove = |prefix| remove_all(&*plan.options.disk, &plan.settings.data_dir, prefix);
+    [MARKER, Archive::STAGED]
+        .into_iter()
+        .try_for_each(remove)
+        .map_err(failed(&plan.settings.data_dir))
+}
 
-    /// Adds the replicas to an existing log if its restore was interrupted.
-    pub(super) async fn finish_restore(
-        &self,
-        found: Identity,
-        options: &Options,
-    ) -> Result<(), StartError> {
-        let names =
-            list_or_empty(&*options.disk, &self.data_dir).map_err(failed(&self.data_dir))?;
-        let Some(marker) = names.into_iter().find(|it| it.starts_with(MARKER)) else {
-            return Ok(());
-        };
-        let refusal = Kind::Backup.error(format!(
-            "the restore of {} was interrupted; start with the same backup, or empty the directory",
-            self.data_dir.display()
-        ));
-        let Some(backup) = &self.backup else { return Err(refusal) };
-        self.with_archive(backup, options, move |it| {
-            if it.marker() != marker {
-                return Err(refusal);
-            }
-            let (log, root) = Wal::open(&it.dir, found.owner(), &it.options).map_err(open_error)?;
-            it.add_groups(log, &root)
-        })
-        .await
-    }
-
-    /// Removes the marker, and then the staged backup. Call this once the log is complete.
-    pub(super) fn remove_restore_files(&self, options: &Options) -> Result<(), StartError> {
-        let remove = |prefix| remove_all(&*options.disk, &self.data_dir, prefix);
-        [MARKER, Archive::STAGED].into_iter().try_for_each(remove).map_err(failed(&self.data_dir))
-    }
-
-    async fn with_archive<T: Send + 'static>(
-        &self,
-        backup: &Path,
-        options: &Options,
-        job: impl FnOnce(&Restoring) -> Result<T, StartError> + Send + 'static,
-    ) -> Result<T, StartError> {
-        let now = time_for_term().await;
-        let dir = self.data_dir.clone();
-        let backup = backup.to_owned();
-        let options = options.clone();
-        let done = spawn_blocking(move || {
-            let archive = Archive::open(&*options.disk, &backup).map_err(restore_error)?;
-            job(&Restoring { archive, dir, options, now })
-        });
-        done.await.map_err(storage_error)?
-    }
+async fn with_archive<T: Send + 'static>(
+    plan: &Plan,
+    backup: &Path,
+    job: impl FnOnce(&Restoring) -> Result<T, StartError> + Send + 'static,
+) -> Result<T, StartError> {
+    let now = time_for_term().await;
+    let dir = plan.settings.data_dir.clone();
+    let backup = backup.to_owned();
+    let options = plan.options.clone();
+    let done = spawn_blocking(move || {
+        let archive = Archive::open(&*options.disk, &backup).map_err(restore_error)?;
+        job(&Restoring { archive, dir, options, now })
+    });
+    done.await.map_err(storage_error)?
 }
 
 struct Restoring {

@@ -25,6 +25,8 @@ pub(super) struct Network {
     pub(super) port: Option<PeerPort>,
     /// The address in the settings, if the log has another one.
     pub(super) moved_to: Option<String>,
+    /// True if the node listens on that address and on the stored one.
+    pub(super) has_both: bool,
     pub(super) standing: Standing,
     /// The addresses of the members, if the node has just joined the group.
     pub(super) others: BTreeMap<NodeId, String>,

@@ -1,78 +1,99 @@
 //! Chooses and binds the addresses on which a node listens.
 
 use core::net::SocketAddr;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use kontiki_core::{Membership, NodeId};
 use kontiki_grpc::internal::listen_on_platform;
 use kontiki_platform::Listener;
+use kontiki_storage::Recovered;
 use tokio::time::{Instant, sleep};
 
-use super::Builder;
 use super::encryption::Encryption;
 use super::servers::PeerListener;
+use super::settings::Settings;
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 
 /// The pause before a name is looked up again.
 const NAME_PAUSE: Duration = Duration::from_millis(250);
 
-impl Builder {
-    /// Returns whether the node listens on its address among the members.
-    pub(super) fn listens_as_member(&self) -> bool {
-        self.listen.is_empty() && self.port.is_none()
-    }
+/// Binds the addresses of `Builder::listen`.
+pub(super) async fn bind_given(settings: &Settings) -> Result<Vec<PeerListener>, StartError> {
+    bind(&settings.listen.join(","), &settings.encryption(), settings.engine.start_patience()).await
+}
 
-    pub(super) fn encryption(&self) -> Encryption {
-        Encryption::new(self.tls.is_some(), &self.listen, self.given_address(), &self.seeds())
+/// Binds the addresses of a node without a log, which `group` expects.
+pub(super) async fn bind_as(
+    settings: &Settings,
+    id: NodeId,
+    group: &Membership,
+) -> Result<Vec<PeerListener>, StartError> {
+    if !settings.listens_as_member() {
+        return bind_given(settings).await;
     }
-
-    /// Binds the addresses of [`listen`](Self::listen).
-    pub(super) async fn bind_given(&self) -> Result<Vec<PeerListener>, StartError> {
-        bind(&self.listen.join(","), &self.encryption(), self.config.start_patience()).await
+    let stored = address_in(group, id);
+    let (Some(old), Some(new)) =
+        (stored, settings.address.as_deref().filter(|new| Some(*new) != stored))
+    else {
+        return bind_either(settings, [stored, settings.given_address()]).await;
+    };
+    // The members believe a new address only from a disk that they know, so they first call the old one.
+    let encryption = settings.encryption();
+    let Ok(mut listeners) = bind(old, &encryption, Duration::ZERO).await else {
+        return bind_either(settings, [Some(new), stored]).await;
+    };
+    match bind(new, &encryption, Duration::ZERO).await {
+        Ok(more) => listeners.extend(more),
+        // The two may be names of one socket.
+        Err(error) => tracing::warn!(%error, address = old, "listening only on the stored address"),
     }
+    Ok(listeners)
+}
 
-    /// Binds the addresses of a node without a log, which `group` expects.
-    pub(super) async fn bind_as(
-        &self,
-        id: NodeId,
-        group: &Membership,
-    ) -> Result<Vec<PeerListener>, StartError> {
-        match self.listens_as_member() {
-            true => self.bind_either([address_in(group, id), self.given_address()]).await,
-            false => self.bind_given().await,
+/// Binds the newer one of the address in the settings and the `stored` one. The settings are older
+/// if they still have the address with which the node was `founded`.
+pub(super) async fn bind_newer(
+    settings: &Settings,
+    founded: Option<&str>,
+    stored: Option<&str>,
+) -> Result<Vec<PeerListener>, StartError> {
+    let given = settings.given_address();
+    let is_older = given == founded && settings.address.is_none();
+    bind_either(settings, if is_older { [stored, given] } else { [given, stored] }).await
+}
+
+/// Binds the first address, or else the second one. A group of one may have none.
+async fn bind_either(
+    settings: &Settings,
+    choices: [Option<&str>; 2],
+) -> Result<Vec<PeerListener>, StartError> {
+    let encryption = settings.encryption();
+    let bind = |address| bind(address, &encryption, settings.engine.start_patience());
+    let mut choices = choices.into_iter().flatten();
+    let Some(first) = choices.next() else { return Ok(Vec::new()) };
+    match (bind(first).await, choices.find(|it| *it != first)) {
+        (Err(error), Some(second)) => {
+            tracing::warn!(%error, address = second, "trying the other address of this node");
+            bind(second).await.map_err(|_| error)
         }
+        (bound, _) => bound,
     }
+}
 
-    /// Binds the newer one of the address in the settings and the `stored` one. The settings are older
-    /// if they still have the address with which the node was `founded`.
-    pub(super) async fn bind_newer(
-        &self,
-        founded: Option<&str>,
-        stored: Option<&str>,
-    ) -> Result<Vec<PeerListener>, StartError> {
-        let given = self.given_address();
-        let is_older = given == founded && self.address.is_none();
-        self.bind_either(if is_older { [stored, given] } else { [given, stored] }).await
-    }
+/// Returns the address of each member that has one.
+pub(super) fn addresses(membership: &Membership) -> BTreeMap<NodeId, String> {
+    let members = membership.members().iter().filter(|member| !member.address.is_empty());
+    members.map(|member| (member.id, member.address.clone())).collect()
+}
 
-    /// Binds the first address, or else the second one. A group of one may have none.
-    async fn bind_either(
-        &self,
-        choices: [Option<&str>; 2],
-    ) -> Result<Vec<PeerListener>, StartError> {
-        let encryption = self.encryption();
-        let bind = |address| bind(address, &encryption, self.config.start_patience());
-        let mut choices = choices.into_iter().flatten();
-        let Some(first) = choices.next() else { return Ok(Vec::new()) };
-        match (bind(first).await, choices.find(|it| *it != first)) {
-            (Err(error), Some(second)) => {
-                tracing::warn!(%error, address = second, "trying the other address of this node");
-                bind(second).await.map_err(|_| error)
-            }
-            (bound, _) => bound,
-        }
-    }
+/// Returns this node's address in the newest configuration that contains it. A removed node listens
+/// too, so that a member can tell it of its removal.
+pub(super) fn stored_address(recovered: &Recovered) -> Option<&str> {
+    let id = recovered.identity.node_id;
+    let (_, newest) = recovered.memberships.iter().rfind(|(_, it)| it.member(id).is_some())?;
+    address_in(newest, id)
 }
 
 pub(super) fn address_in(group: &Membership, id: NodeId) -> Option<&str> {

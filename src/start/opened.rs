@@ -1,5 +1,7 @@
 //! A node that has opened its log and bound its address, but does not take part in the group yet.
 
+mod lost_state;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,11 +15,12 @@ use kontiki_platform::Platform;
 use kontiki_storage::{Options, Recovered, Wal};
 use tokio::sync::mpsc;
 
+use self::lost_state::usable_groups;
 use super::addresses::Addresses;
-use super::auto_join;
 use super::causes::{Report, storage_error};
 use super::connect::{Network, pass_on};
-use super::lost_state::usable_groups;
+use super::grants::{self, Grants};
+use super::metadata;
 use super::provisional::Newcomer;
 use super::servers::Servers;
 use crate::admin::Admin;
@@ -72,8 +75,9 @@ pub struct Opened {
     pub(super) incarnation: Incarnation,
     pub(super) network: Network,
     pub(super) has_open_admin: bool,
-    pub(super) rejoins: bool,
-    pub(super) accepts_joins: bool,
+    pub(super) grants: Grants,
+    /// The metadata in the settings of a node that has joined.
+    pub(super) metadata: Option<String>,
     /// Set if the log is provisional.
     pub(super) newcomer: Option<Newcomer>,
     pub(super) callers: Option<Arc<CallerService>>,
@@ -201,7 +205,7 @@ impl Opened {
             on_removed,
         );
         let states = states.map_err(storage_error).map_err(self.report)?;
-        Ok(Hosting { factory, limits, placement, states, rejoins: self.rejoins })
+        Ok(Hosting { factory, limits, placement, states, rejoins: self.grants.rejoins })
     }
 
     fn root_snapshots(&self) -> Arc<dyn SnapshotStore> {
@@ -314,16 +318,16 @@ impl Opened {
         let node = launch.start()?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
-        let grants = auto_join::Grants { joins: opened.accepts_joins, rejoins: opened.rejoins };
-        auto_join::serve(&transport, node.link(), grants);
-        if opened.rejoins {
-            super::rejoin::watch_disks(&node, meters.clone());
+        grants::serve(&transport, node.link(), opened.grants);
+        if opened.grants.rejoins {
+            grants::watch_disks(&node, meters.clone());
         }
         let addresses = Addresses {
             id: identity.node,
             link: node.link(),
             transport: Arc::downgrade(&transport),
             moved_to: network.moved_to,
+            has_both: network.has_both,
             servers: network.listens_as_member.then_some(servers),
             encryption: network.encryption,
             pause,
@@ -342,7 +346,12 @@ impl Opened {
                     link.request_stop(maintaining.await).await;
                 }
             };
-            tokio::join!(passing, watching, scrubbing, saving, addresses.run())
+            let publishing = async {
+                if let Some(text) = opened.metadata {
+                    metadata::publish(&link, identity.node, text, pause).await;
+                }
+            };
+            tokio::join!(passing, watching, scrubbing, saving, publishing, addresses.run())
         };
         let stopped = node.stopped();
         kontiki_platform::spawn(async move {

@@ -62,6 +62,35 @@ const HOST: Layers = Layers {
     exported: &[],
 };
 
+const START: Layers = Layers {
+    source: "src",
+    folder: "start",
+    order: &[
+        "builder",
+        "open",
+        "opened",
+        "provisional",
+        "grants",
+        "request",
+        "addresses",
+        "metadata",
+        "connect",
+        "obstacles",
+        "facts",
+        "directory",
+        "archive",
+        "disaster",
+        "listen",
+        "servers",
+        "plan",
+        "settings",
+        "encryption",
+        "causes",
+        "import",
+    ],
+    exported: &[],
+};
+
 const TRANSPORT: Layers = Layers {
     source: "raft-grpc/src",
     folder: "",
@@ -108,7 +137,7 @@ const SERVER: Layers = Layers {
 
 #[test]
 fn layers_use_only_those_below() {
-    for layers in [ENGINE, HOST, TRANSPORT, LOG, SERVER] {
+    for layers in [ENGINE, START, HOST, TRANSPORT, LOG, SERVER] {
         check(layers.source, layers.folder, |module, text| match module {
             ["lib" | "former_names"] => Vec::new(),
             _ => layers.upward_paths(module, text),

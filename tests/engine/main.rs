@@ -18,6 +18,7 @@ mod in_memory;
 mod kit;
 mod leader_tasks;
 mod leadership;
+mod life;
 mod many;
 mod members;
 mod metrics;

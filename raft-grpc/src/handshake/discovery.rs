@@ -120,7 +120,7 @@ pub struct Found {
     /// The revision of the member. Those before 5 state it only in a handshake.
     pub revision: Option<Revision>,
     /// The [marks](mark) of the members' disks. Empty in a new group, and in earlier releases.
-    pub(crate) marks: BTreeSet<(NodeId, u32)>,
+    pub marks: BTreeSet<(NodeId, u32)>,
     /// The address at which the member was asked, if it was.
     address: Uri,
 }
@@ -151,11 +151,6 @@ impl Found {
         }
     }
 
-    /// Returns whether the group knows a member with another disk than this one.
-    pub fn knows_other_disk(&self, member: NodeId, disk: Incarnation) -> bool {
-        self.marks.iter().any(|(id, known)| *id == member && *known != mark(disk))
-    }
-
     pub(crate) fn may_be_same_group(&self, other: &Self) -> bool {
         let is_undecided = self.marks.is_empty() || other.marks.is_empty();
         self.group.cluster == other.group.cluster
@@ -168,7 +163,7 @@ impl Found {
 }
 
 /// Returns enough of an incarnation to tell disks apart, but too little to pose as one.
-pub(crate) fn mark(disk: Incarnation) -> u32 {
+pub fn mark(disk: Incarnation) -> u32 {
     (disk.get() & 0xffff) as u32
 }
 

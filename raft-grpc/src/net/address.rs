@@ -1,5 +1,7 @@
 //! Parses peer addresses: `host:port` with an optional scheme, or several of these.
 
+use core::net::IpAddr;
+
 use http::Uri;
 
 /// Parses one or more addresses, separated by commas, and keeps their order. Without a scheme, an
@@ -11,6 +13,13 @@ pub(crate) fn parse_all(addresses: &str, has_tls: bool) -> Result<Vec<Uri>, Stri
 /// Returns whether a node with or without certificates can connect to these addresses.
 pub fn is_address(addresses: &str, has_tls: bool) -> bool {
     parse_all(addresses, has_tls).is_ok()
+}
+
+/// Returns whether each of these addresses is `0.0.0.0` or `[::]`, which every machine takes for itself.
+pub fn is_wildcard(addresses: &str) -> bool {
+    let is_unspecified =
+        |address: &Uri| host(address).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    parse_all(addresses, true).is_ok_and(|all| all.iter().all(is_unspecified))
 }
 
 /// Formats addresses in the form that [`parse_all`] accepts.

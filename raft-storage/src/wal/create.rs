@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use kontiki_core::Membership;
+use kontiki_core::{Knowledge, Membership};
 
 use crate::disk::{
     Access, Disk, DiskError, DiskLock, list_dir, list_dir_or_empty, read_stored, remove_file,
@@ -29,7 +29,7 @@ use crate::logs::single::map::Map;
 use crate::options::{Identity, Options};
 use crate::snapshots::format::Name;
 use crate::wal::recovered::Recovered;
-use crate::wal::{Wal, Writer};
+use crate::wal::{Wal, Writer, set_aside};
 
 const FIRST_SEGMENT: u64 = 1;
 /// The marker of a deleted log.
@@ -47,7 +47,7 @@ impl Wal {
         let disk = &*options.witnessed(dir).disk;
         let copies = Copies::read(disk, dir)?;
         let names = list_dir_or_empty(disk, dir)?;
-        if is_deleted(&names) {
+        if is_deleted(&names) || set_aside::target(&names).is_some() {
             return Ok(false);
         }
         if copies.newest().is_some() || copies.newer(dir).is_some() {
@@ -142,6 +142,7 @@ impl<'a> EmptyDir<'a> {
             let found = Copies::read(&**disk, dir)?.newest().map(|meta| meta.identity);
             return Err(CreateError::Exists { dir: dir.to_owned(), identity: found });
         }
+        set_aside::finish(&**disk, dir)?;
         remove_remains(&**disk, dir)?;
         Ok(Self { dir, identity, options, lock })
     }
@@ -161,6 +162,8 @@ impl<'a> EmptyDir<'a> {
         let space = preallocator.take(header_bytes(&before), options.first_bytes())?;
         let header = Header { identity, number, bytes: space.bytes, before };
         let segment = Arc::new(publish(&**disk, dir, space, &header)?);
+        let mut knowledge = Knowledge::default();
+        knowledge.backup_term = header.before.log.last().term;
         let meta = Meta {
             generation: 1,
             identity,
@@ -170,7 +173,7 @@ impl<'a> EmptyDir<'a> {
             founders,
             repair_target: None,
             repair: None,
-            knowledge: Default::default(),
+            knowledge: Box::new(knowledge),
             records: Records::Entries,
         };
         meta.write(&**disk, dir)?;

@@ -4,8 +4,7 @@
 //! disk. Before that, the host may have restored a backup for the second time, and its replicas would
 //! form majorities with those of other such hosts.
 
-use kontiki_core::{Incarnation, Index, LogPosition, Raft, SavedReplica, Term};
-use kontiki_storage::TERM_JUMP_MIN;
+use kontiki_core::{Incarnation, Raft, Saved, SavedReplica};
 
 /// Returns whether the root has committed this disk as that of its member.
 pub(super) fn is_admitted(root: &Raft, disk: Option<Incarnation>) -> bool {
@@ -16,13 +15,15 @@ pub(super) fn is_admitted(root: &Raft, disk: Option<Incarnation>) -> bool {
 /// Returns whether these replicas prove that their host was admitted in an earlier run. Its groups then
 /// do not wait for the root, whose commit index need not be durable.
 pub(crate) fn was_admitted(replicas: &[SavedReplica]) -> bool {
-    replicas.iter().any(|SavedReplica { founding, saved, .. }| {
-        founding.backup().is_none() || has_own_entry(saved.log.last(), saved.hard_state.term)
-    })
+    replicas
+        .iter()
+        .any(|SavedReplica { founding, saved, .. }| founding.backup().is_none() || has_run(saved))
 }
 
-/// Returns whether a log that ends at `last` has an entry of its own group. The entries of a backup do
-/// not count: a restore lets the term jump past them.
-pub(crate) fn has_own_entry(last: LogPosition, term: Term) -> bool {
-    last.index > Index::ZERO && term.0.saturating_sub(last.term.0) < TERM_JUMP_MIN
+/// Returns whether a replica has more than a restore writes: a snapshot, and a later term without a vote.
+fn has_run(saved: &Saved) -> bool {
+    let last = saved.log.last();
+    last != saved.log.base()
+        || last.term == saved.hard_state.term
+        || saved.hard_state.vote.is_some()
 }

@@ -54,6 +54,10 @@ impl Simulator {
                 raft.repair_target().is_none() && raft.awaited_voters().is_none()
             })
         };
+        // A late founder cannot stand in for a damaged one: it needs the others to record its disk.
+        let unrecorded: Vec<_> = self.rafts(ROOT).flat_map(Raft::unrecorded_voters).collect();
+        let has_damage = self.nodes.values().any(|node| node.is_damaged);
+        let is_whole = |id| is_whole(id) && !(has_damage && unrecorded.contains(&id));
         let mut monitor = self.monitor(ROOT);
         let is_stuck = monitor.shadows.values().any(|shadow| {
             let (_, membership) = shadow.live().membership();

@@ -217,11 +217,9 @@ impl Simulator {
         Some(place)
     }
 
-    /// Replaces the disk by an empty one and restarts the node as a founder with a new log. This
-    /// happens only after the group has recorded the node's disk; before that, the group cannot
-    /// detect the replacement.
+    /// Replaces the disk by an empty one and restarts the node as a founder with a new log.
     fn wipe(&mut self, id: NodeId) {
-        if !self.expendable.contains(&id) || !self.is_known(id) {
+        if !self.expendable.contains(&id) || self.may_found_again() {
             return;
         }
         self.crash(id, false);

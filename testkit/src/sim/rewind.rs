@@ -61,8 +61,7 @@ fn may_have_lost_vote(plan: &Plan, id: NodeId, until_ms: u64) -> bool {
 impl Simulator {
     pub(super) fn rewind(&mut self, id: NodeId, step: DiskAction) {
         let node = &self.nodes[&id];
-        // The group cannot be protected from a disk that it does not know yet; see `wipe`.
-        if !self.expendable.contains(&id) || node.rejected.is_some() || !self.is_known(id) {
+        if !self.expendable.contains(&id) || node.rejected.is_some() || self.may_found_again() {
             return;
         }
         if step == DiskAction::Copy {

@@ -4,13 +4,13 @@
 use core::time::Duration;
 use std::mem;
 
-use kontiki_core::{Incarnation, Instant, NodeId, PeerReport, Raft, RoleKind, Ticket};
+use kontiki_core::{Incarnation, Instant, NodeId, PeerReport, RoleKind, Ticket};
 use kontiki_driver::{Driver, Input, MembershipUpdate, Task, Work};
 
 use super::Mark;
 use super::links::{Body, Message};
 use super::process::{Event, Exit};
-use super::replica::{Turn, Waiter};
+use super::replica::{Replica, Turn, Waiter};
 use super::simulator::{ROOT, Simulator, root_on};
 use crate::oracles::NodeView as _;
 
@@ -105,13 +105,14 @@ impl Turn<'_> {
     /// nodes whose disk is not the one that the group knows, in both directions.
     fn admit(&mut self, from: NodeId, disk: u64) -> bool {
         let simulator = &mut *self.simulator;
-        if let Some(rejection) = rejection(self.replica.driver.raft(), from, disk) {
+        if let Some(rejection) = rejection(self.replica, from, disk) {
             let (at, run) = (simulator.now + Duration::from_millis(1), simulator.nodes[&from].run);
             simulator.schedule(at, from, Some(run), Event::Rejected(rejection));
             return false;
         }
         let (id, own_disk) = (self.process.id, simulator.nodes[&self.process.id].incarnation);
-        let by_sender = simulator.raft(ROOT, from).and_then(|raft| rejection(raft, id, own_disk));
+        let by_sender =
+            simulator.replica(ROOT, from).and_then(|sender| rejection(sender, id, own_disk));
         by_sender != Some(Rejection::WrongDisk)
     }
 
@@ -168,27 +169,30 @@ impl Simulator {
         self.stop(id, reason);
     }
 
-    /// Returns whether every node has recorded the disk of this one. Only then can the group detect
-    /// a replaced disk.
-    pub(super) fn is_known(&self, id: NodeId) -> bool {
-        let known = Incarnation::new(self.nodes[&id].incarnation);
+    /// Returns whether the expendable founders form a majority with those that have no entry. The
+    /// guarantees exclude that: such a majority cannot tell the loss of disks from a first start.
+    pub(super) fn may_found_again(&self) -> bool {
         let monitor = self.monitor(ROOT);
-        let mut others = monitor.shadows.iter().filter(|(other, _)| **other != id);
-        known.is_some()
-            && others.all(|(_, shadow)| {
-                let (_, membership) = shadow.durable().membership();
-                let is_joining = membership.members().is_empty();
-                is_joining || membership.member(id).is_some_and(|it| it.incarnation == known)
-            })
+        let may_be_empty = |id| {
+            self.expendable.contains(&id)
+                || monitor
+                    .shadows
+                    .get(&id)
+                    .is_none_or(|shadow| shadow.durable().last_index().0 == 0)
+        };
+        self.nodes.values().any(|node| node.founders.has_quorum(may_be_empty))
     }
 }
 
-/// Returns why a core rejects a peer that has this disk, if it does.
-fn rejection(raft: &Raft, peer: NodeId, disk: u64) -> Option<Rejection> {
+/// Returns why a node rejects a peer that has this disk, if it does. Until a disk is recorded, the
+/// transport expects the first one that it has met.
+fn rejection(replica: &Replica, peer: NodeId, disk: u64) -> Option<Rejection> {
+    let raft = replica.driver.raft();
     let is_membership_committed = raft.membership_index() <= raft.commit_index();
     if is_membership_committed && raft.membership().was_removed(peer) {
         return Some(Rejection::Removed);
     }
-    let known = raft.membership().member(peer)?.incarnation?;
+    let met = || Incarnation::new(*replica.identified.get(&peer)?);
+    let known = raft.membership().member(peer)?.incarnation.or_else(met)?;
     (Incarnation::new(disk) != Some(known)).then_some(Rejection::WrongDisk)
 }

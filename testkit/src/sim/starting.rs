@@ -168,6 +168,9 @@ impl Simulator {
             StartFailed::Snapshot { reason, .. } => StartFailure::Unreadable(reason),
             other => StartFailure::Invalid(other.to_string()),
         })?;
+        if key == ROOT {
+            driver = driver.counting_recorded_disks();
+        }
         // A trace must not hold a restored disk to the promises of the one that it replaced.
         let node = &self.nodes[&process.id];
         let disk = node.incarnation.wrapping_add(node.restores);

@@ -203,6 +203,14 @@ fn errors(status: &kontiki::status::Status) -> Vec<String> {
             .push(format!("the log is corrupt or an old copy, repairing entries up to {missing}"));
     }
     errors.extend(status.conflicts.iter().cloned());
+    if status.leadership.leader.is_none() {
+        errors.extend(status.unrecorded_voters.iter().map(|voter| {
+            format!(
+                "member {voter} has missed the first election, and counts only after the others have \
+                 recorded its disk; start the other members"
+            )
+        }));
+    }
     if let Some(voters) = &status.awaited_voters {
         let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         errors.push(format!(

@@ -3,15 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, NodeId};
+use kontiki_core::GroupId;
 use kontiki_driver::{App, Runner};
 
 use super::Builder;
-use super::open::Program;
-use super::opened::HostSettings;
 use crate::app::{Node, typed};
 use crate::error::StartError;
 use crate::host::{Group, Host, HostLimits, OnRemoved, Placement, Started};
+use crate::start::opened::HostSettings;
+use crate::start::plan::Program;
 
 /// Many groups in one process; see [`host`](crate::host).
 impl Builder {
@@ -19,7 +19,7 @@ impl Builder {
     /// list of hosts. This includes [`rejoin`](Self::rejoin), so a host may return with an empty disk.
     #[must_use]
     pub fn placement(mut self, placement: Placement) -> Self {
-        self.placement = Some(placement);
+        self.settings.placement = Some(placement);
         self.rejoin()
     }
 
@@ -27,7 +27,7 @@ impl Builder {
     /// snapshots and retention, apply to each group.
     #[must_use]
     pub fn host_limits(mut self, limits: HostLimits) -> Self {
-        self.host_limits = limits;
+        self.settings.host_limits = limits;
         self
     }
 
@@ -41,7 +41,7 @@ impl Builder {
         mut self,
         delete: impl Fn(GroupId) -> io::Result<()> + Send + Sync + 'static,
     ) -> Self {
-        self.on_removed = OnRemoved(Some(Arc::new(delete)));
+        self.settings.on_removed = OnRemoved(Some(Arc::new(delete)));
         self
     }
 
@@ -63,17 +63,11 @@ impl Builder {
         root: R,
         start_group: impl Fn(Group) -> Result<Started, StartError> + Send + Sync + 'static,
     ) -> Result<Host<R>, StartError> {
-        if self.id > NodeId::HOST_MAX {
-            let (id, max) = (self.id, NodeId::HOST_MAX);
-            return Err(StartError::Settings(format!(
-                "a host cannot have the id {id:#}; choose one up to {max}"
-            )));
-        }
         let settings = HostSettings {
             factory: Arc::new(start_group),
-            limits: self.host_limits,
-            placement: self.placement.clone(),
-            on_removed: self.on_removed.clone(),
+            limits: self.settings.host_limits,
+            placement: self.settings.placement.clone(),
+            on_removed: self.settings.on_removed.clone(),
         };
         let machine = Runner::new(root).map_err(StartError::State)?.erase();
         let opened = self.open_for(Program::Host).await?;

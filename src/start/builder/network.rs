@@ -1,22 +1,22 @@
 //! The settings of a node's connections: its addresses, its port and its certificates.
 
-use kontiki_core::NodeId;
-use kontiki_grpc::internal::is_address;
-use kontiki_grpc::{CallerLimits, PeerPort, PeerTls};
+#[cfg(feature = "tls")]
+use kontiki_grpc::PeerTls;
+use kontiki_grpc::{CallerLimits, PeerPort};
 
 use super::Builder;
-use crate::error::StartError;
 
 /// Addresses and certificates.
 impl Builder {
     /// Sets the address at which the other members reach this node now. By default, that is its entry in
     /// [`members`](Self::members), so only a node that [joins](Self::join) needs this call.
+    /// Pass `0.0.0.0` to [`listen`](Self::listen) instead.
     ///
     /// If the group knows the node at another address that no longer leads to it, the node has moved.
     /// It tells the others, and corrects the membership once one of them has reached it.
     #[must_use]
     pub fn address(mut self, address: impl Into<String>) -> Self {
-        self.address = Some(address.into());
+        self.settings.address = Some(address.into());
         self
     }
 
@@ -25,14 +25,14 @@ impl Builder {
     /// that of your server, which should run before the node starts.
     #[must_use]
     pub fn mount(mut self, port: &PeerPort) -> Self {
-        self.port = Some(port.clone());
+        self.settings.port = Some(port.clone());
         self
     }
 
     /// Adds an address to listen on. By default the node listens on its address among the members.
     #[must_use]
     pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.listen.push(address.into());
+        self.settings.listen.push(address.into());
         self
     }
 
@@ -61,8 +61,8 @@ impl Builder {
     #[cfg(feature = "tls")]
     pub fn secret(mut self, secret: &kontiki_grpc::Secret) -> Self {
         let tls = secret.member_tls();
-        self.wrong_secret = tls.as_ref().err().map(ToString::to_string);
-        self.tls = tls.ok();
+        self.settings.wrong_secret = tls.as_ref().err().map(ToString::to_string);
+        self.settings.tls = tls.ok();
         self
     }
 
@@ -91,7 +91,7 @@ impl Builder {
     #[must_use]
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: PeerTls) -> Self {
-        self.tls = Some(tls);
+        self.settings.tls = Some(tls);
         self
     }
 
@@ -100,7 +100,7 @@ impl Builder {
     /// state. With TLS, these commands always work, and need a certificate of the authority.
     #[must_use]
     pub fn admin_without_tls(mut self) -> Self {
-        self.has_open_admin = true;
+        self.settings.has_open_admin = true;
         self
     }
 
@@ -114,58 +114,7 @@ impl Builder {
     /// Under load, a batch of commands then waits up to 2 ms for the callers that were just answered.
     #[must_use]
     pub fn serve_callers(mut self, limits: CallerLimits) -> Self {
-        self.caller_limits = Some(limits);
+        self.settings.caller_limits = Some(limits);
         self.remote_callers()
     }
-
-    /// Returns this node's address according to the settings.
-    pub(super) fn given_address(&self) -> Option<&str> {
-        let listed =
-            self.founders.iter().find(|(id, _)| *id == self.id).map(|(_, address)| address);
-        self.address.as_ref().or(listed).map(String::as_str).filter(|it| !it.is_empty())
-    }
-
-    /// Returns the addresses at which to find the group, separated by commas.
-    pub(super) fn seeds(&self) -> String {
-        let others =
-            self.founders.iter().filter(|(id, _)| *id != self.id).map(|(_, address)| address);
-        let others = others.filter(|address| is_address(address, self.tls.is_some()));
-        self.join.iter().chain(others).cloned().collect::<Vec<_>>().join(",")
-    }
-
-    /// Returns the settings of all connections of the node `id`, also of those before its start.
-    pub(super) fn transport(&self, id: NodeId) -> Result<kontiki_grpc::Config, StartError> {
-        if let Some(reason) = &self.wrong_secret {
-            return Err(StartError::Settings(reason.clone()));
-        }
-        if let Some(address) =
-            self.address.as_ref().filter(|it| !is_address(it, self.tls.is_some()))
-        {
-            return Err(StartError::Settings(format!(
-                "this node has the invalid address {address:?}; write it as host:port"
-            )));
-        }
-        let raft = self.config.config(id)?.raft;
-        let mut settings =
-            kontiki_grpc::Config::for_timing(raft.heartbeat_interval, raft.election_timeout);
-        // Leave room for the largest entry and its envelope.
-        settings.message_bytes_max = settings.message_bytes_max.max(raft.entry_bytes_max * 2);
-        settings.snapshot_bytes_per_second = self.snapshot_bytes_per_second;
-        settings.seeds = self.seeds();
-        settings.tls = self.tls.as_ref().map(|tls| checked(tls, id)).transpose()?;
-        settings.validate().map_err(|error| StartError::Settings(error.to_string()))?;
-        Ok(settings)
-    }
-}
-
-#[cfg(feature = "tls")]
-fn checked(tls: &PeerTls, id: NodeId) -> Result<PeerTls, StartError> {
-    let tls = PeerTls { node: Some(id), ..tls.clone() };
-    tls.check().map_err(|error| StartError::Settings(error.to_string()))?;
-    Ok(tls)
-}
-
-#[cfg(not(feature = "tls"))]
-fn checked(tls: &PeerTls, _: NodeId) -> Result<PeerTls, StartError> {
-    match *tls {}
 }

@@ -9,10 +9,10 @@ use kontiki_storage::internal::{take_back_log, witnessed};
 use kontiki_storage::{Identity, SavedGroups, SnapshotError, StateKept, Wal};
 
 use super::Opened;
-use super::causes::{open_error, storage_error};
 use crate::database::{FILE_NAME, LogStart, Loss, OpenDatabase, SetAside};
 use crate::error::{StartError, StartErrorKind as Kind};
 use crate::host::{StateFiles, lacks_snapshot};
+use crate::start::causes::{open_error, storage_error};
 
 impl Opened {
     /// Returns true if a state machine that has applied this index cannot catch up from the files of
@@ -39,7 +39,7 @@ impl Opened {
     ///
     /// The new log names only the founders of the group. If the node may restart before it is
     /// repaired, first save the addresses of the members, and pass them to
-    /// [`Builder::join`](super::Builder::join) in the next start.
+    /// [`Builder::join`](crate::Builder::join) in the next start.
     ///
     /// # Errors
     /// Fails if the log cannot be read or written.

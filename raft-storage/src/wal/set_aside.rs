@@ -1,0 +1,96 @@
+//! Moves the log of a removed member into a directory of its own, so that another log can be created.
+//!
+//! A marker file gives the log up in one step. The next creation moves its files, and removes the marker last.
+
+use std::path::Path;
+
+use crate::disk::{Disk, DiskError, list_dir, remove_file, sync_dir};
+use crate::files::meta;
+use crate::logs::shared::{catalog_file, segments};
+use crate::snapshots::format::Name;
+use crate::snapshots::groups;
+use crate::wal::Wal;
+
+/// The start of the directory's name. The id of the member follows.
+const PREFIX: &str = "kontiki-removed-";
+/// The marker has the name of the directory, and this end.
+const MARKER_END: &str = ".moving";
+
+/// Sets a log aside, with the files in its directory that `others` names. Deletes the logs that earlier
+/// members have set aside there.
+///
+/// # Errors
+/// Returns an error if the disk fails. The log is then either complete or set aside.
+pub fn set_aside_log(log: Wal, others: &[&str]) -> Result<(), DiskError> {
+    let disk = &*log.store.disk;
+    let dir = &log.store.dir;
+    let name = format!("{PREFIX}{}", log.identity().node_id.get());
+    let target = dir.join(&name);
+    tracing::warn!(dir = %target.display(), "setting the log of a removed member aside");
+    for earlier in list_dir(disk, dir)? {
+        if earlier.starts_with(PREFIX) && earlier != name {
+            remove_tree(disk, &dir.join(earlier))?;
+        }
+    }
+    move_files(disk, dir, &target, &|name| others.contains(&name))?;
+    let marker = dir.join(name + MARKER_END);
+    let created = disk.create(&marker).and_then(|file| file.sync_data());
+    created.map_err(|error| DiskError::new("create", &marker, 0, error))?;
+    sync_dir(disk, dir)
+}
+
+/// Returns the name of the directory to which the log among these files is being moved.
+pub(super) fn target(names: &[String]) -> Option<&str> {
+    names
+        .iter()
+        .filter(|name| name.starts_with(PREFIX))
+        .find_map(|name| name.strip_suffix(MARKER_END))
+}
+
+/// Moves the files of a log that was set aside, if there is one.
+pub(super) fn finish(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+    let names = list_dir(disk, dir)?;
+    let Some(name) = target(&names) else { return Ok(()) };
+    sync_dir(disk, dir)?; // The process that wrote the marker may have died before its sync.
+    move_files(disk, dir, &dir.join(name), &is_of_log)?;
+    remove_file(disk, &dir.join(format!("{name}{MARKER_END}")))?;
+    sync_dir(disk, dir)
+}
+
+fn is_of_log(name: &str) -> bool {
+    name.ends_with(".wal")
+        || name.ends_with(".undo")
+        || name == groups::PARENT_NAME
+        || meta::NAMES.contains(&name)
+        || catalog_file::NAMES.contains(&name)
+        || segments::number_in(name).is_some()
+        || Name::parse(name).is_some()
+}
+
+/// Moves the chosen files and directories. A [`Disk`] renames only files.
+fn move_files(
+    disk: &dyn Disk,
+    from: &Path,
+    to: &Path,
+    is_chosen: &dyn Fn(&str) -> bool,
+) -> Result<(), DiskError> {
+    disk.create_dir(to).map_err(|error| DiskError::new("create", to, 0, error))?;
+    for name in list_dir(disk, from)?.iter().filter(|name| is_chosen(name)) {
+        let source = from.join(name);
+        let moved = if disk.list(&source).is_ok() {
+            move_files(disk, &source, &to.join(name), &|_| true)?;
+            disk.remove_dir(&source)
+        } else {
+            disk.rename(&source, &to.join(name))
+        };
+        moved.map_err(|error| DiskError::new("move", &source, 0, error))?;
+    }
+    sync_dir(disk, to)?;
+    sync_dir(disk, from)
+}
+
+fn remove_tree(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
+    let Ok(names) = disk.list(path) else { return remove_file(disk, path) };
+    names.iter().try_for_each(|name| remove_tree(disk, &path.join(name)))?;
+    disk.remove_dir(path).map_err(|error| DiskError::new("remove", path, 0, error))
+}

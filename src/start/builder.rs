@@ -1,0 +1,108 @@
+//! Collects the settings of a node, and starts it.
+
+mod group;
+mod host;
+mod limits;
+mod network;
+
+use kontiki_driver::{App, Runner, StateMachine};
+use kontiki_platform::Boxed;
+
+use super::open;
+use super::opened::Opened;
+use super::plan::Program;
+use super::settings::Settings;
+use crate::app::{Node, typed};
+use crate::error::StartError;
+use crate::handle::Handle;
+
+/// The settings of a node; [`Node::builder`] creates them. Most nodes need
+/// [`members`](Self::members) and [`data_dir`](Self::data_dir) only: the defaults are safe, and
+/// suit a group within one region.
+///
+/// ```no_run
+/// # async fn example(app: impl kontiki::App) -> Result<(), kontiki::StartError> {
+/// let node = kontiki::Node::builder(1)
+///     .members([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "10.0.0.3:7000")])
+///     .data_dir("/var/lib/my-service/raft")
+///     .start(app)
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Builder {
+    settings: Settings,
+}
+
+impl Node<()> {
+    /// Returns the settings of the node `id`, to start it with. Zero is not an id. Never give an id
+    /// to a second node of the group, not even that of a removed one.
+    pub fn builder(id: u64) -> Builder {
+        Builder::new(id)
+    }
+}
+
+/// The start.
+impl Builder {
+    pub(crate) fn new(id: u64) -> Self {
+        Self { settings: Settings::new(id) }
+    }
+
+    /// Reports failures of the directory, the address and joining as [`StartError::Failed`], which
+    /// contains their kind, instead of as the variants that contain only a message.
+    #[deprecated(note = "call `StartError::kind`, which needs no setting")]
+    #[must_use]
+    pub fn typed_errors(mut self) -> Self {
+        self.settings.report = std::convert::identity;
+        self
+    }
+
+    /// Starts the node: opens or creates its log, listens, and joins the group. `app` is the state
+    /// of a new group, and should be the same on all founders: the first leader replicates its own.
+    /// An existing group ignores `app`.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub async fn start<A: App>(self, app: A) -> Result<Node<A>, StartError> {
+        let machine = Runner::new(app).map_err(StartError::State)?.erase();
+        let opened = self.open_for(Program::App).await?;
+        let started = opened.start_app(typed::of::<A>(), machine, None)?;
+        Ok(Node::new(started.handle, started.service))
+    }
+
+    /// Starts the node with a state machine that you have implemented yourself.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub async fn start_machine<S: StateMachine>(
+        self,
+        machine: S,
+    ) -> Result<Handle<S::Response>, StartError> {
+        self.applied(machine.applied()).open().await?.start(machine)
+    }
+
+    /// Binds the node's address and opens or creates its log, but does not join the group yet. Use
+    /// this for a state machine with files of its own: open them afterwards, when no other process
+    /// can run this node. With [`rejoin`](Self::rejoin), name their [`applied`](Self::applied) index.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
+    pub async fn open(self) -> Result<Opened, StartError> {
+        self.open_for(Program::Machine).await
+    }
+
+    /// The future is boxed, so that it is compiled here and not in each program.
+    fn open_for(self, program: Program) -> Boxed<'static, Result<Opened, StartError>> {
+        let report = self.settings.report;
+        let platform = self.settings.platform.clone();
+        let opening = Box::pin(open::open(self.settings, program));
+        Box::pin(async move { platform.scope(opening).await.map_err(report) })
+    }
+}

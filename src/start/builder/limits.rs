@@ -1,0 +1,132 @@
+//! The settings of timeouts and sizes.
+
+use std::time::Duration;
+
+use kontiki_core::Lease;
+use kontiki_driver::trace::Sink;
+
+use super::Builder;
+use crate::engine::config::Callers;
+
+/// Timeouts and limits.
+impl Builder {
+    /// Sets how often the leader sends heartbeats. 100 ms by default.
+    #[must_use]
+    pub fn heartbeat_interval(mut self, interval: Duration) -> Self {
+        self.settings.engine.heartbeat_interval = Some(interval);
+        self
+    }
+
+    /// Sets the time scale of elections. Followers replace a silent leader after half of it, or
+    /// after all of it if long pauses are usual. A node without a leader campaigns after one to two
+    /// times as long, at random. A leader that does not hear from a majority for this long steps
+    /// down. 1 s by default; at least five heartbeats.
+    #[must_use]
+    pub fn election_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.engine.election_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the longest time that a command, a linearizable read or a membership change may take. A
+    /// call waits for a leader until one election timeout before its end, so make this at least three
+    /// election timeouts. By default seven election timeouts, and at least 7 s.
+    #[must_use]
+    pub fn call_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.engine.call_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the size of the largest command, in bytes. 8 MiB by default, and at most 1000 MiB.
+    #[must_use]
+    pub fn entry_bytes_max(mut self, bytes: usize) -> Self {
+        self.settings.engine.entry_bytes_max = Some(bytes);
+        self
+    }
+
+    /// Sets how many bytes of recent entries are kept in memory. 32 MiB by default.
+    #[must_use]
+    pub fn recent_bytes_max(mut self, bytes: usize) -> Self {
+        self.settings.engine.recent_bytes_max = Some(bytes);
+        self
+    }
+
+    /// Sets the size of a file of the log, in bytes. 64 MiB by default.
+    #[must_use]
+    pub fn segment_bytes(mut self, bytes: u64) -> Self {
+        self.settings.segment_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets after how many entries another snapshot is taken. 100 000 by default.
+    #[must_use]
+    pub fn snapshot_entries(mut self, entries: u64) -> Self {
+        self.settings.engine.snapshot_entries = Some(entries);
+        self
+    }
+
+    /// Sets after how many bytes of the log another snapshot is taken. 64 MiB by default.
+    #[must_use]
+    pub fn snapshot_bytes(mut self, bytes: u64) -> Self {
+        self.settings.engine.snapshot_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets how long entries stay in the log after they were written, even if a snapshot covers
+    /// them. A follower that was away for less receives entries instead of a snapshot. 60 s by
+    /// default.
+    #[must_use]
+    pub fn log_retention(mut self, time: Duration) -> Self {
+        self.settings.engine.log_retention = Some(time);
+        self
+    }
+
+    /// Sets the most bytes of entries that [`log_retention`](Self::log_retention) keeps. On disk,
+    /// the log also contains the entries since the last snapshot. 512 MiB by default.
+    #[must_use]
+    pub fn log_retention_bytes(mut self, bytes: u64) -> Self {
+        self.settings.engine.log_retention_bytes = Some(bytes);
+        self
+    }
+
+    /// Limits the bytes of snapshots that this node sends per second, to all others together. No
+    /// limit by default.
+    #[must_use]
+    pub fn snapshot_bytes_per_second(mut self, bytes: u64) -> Self {
+        self.settings.snapshot_bytes_per_second = Some(bytes);
+        self
+    }
+
+    /// Sets how long a write to the log may take before the disk counts as stalled. The node then
+    /// warns, and a leader transfers its leadership if another voter's disk is much faster. 3 s by default.
+    #[must_use]
+    pub fn disk_stall_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.engine.disk_stall_timeout = Some(timeout);
+        self
+    }
+
+    /// Allows reads under a [lease](crate::Consistency::Lease), which need no message to other
+    /// nodes. They are linearizable only while the clocks of all nodes gain or lose less than
+    /// `clock_error_ppm` parts per million; `margin` shortens the lease in addition. Give the same
+    /// values on all nodes. Off by default.
+    #[must_use]
+    pub fn lease_reads(mut self, clock_error_ppm: u32, margin: Duration) -> Self {
+        self.settings.engine.lease = Some(Lease { clock_error_ppm, margin });
+        self
+    }
+
+    /// Records every event and effect of the consensus core, for `kontiki-testkit` to check and
+    /// draw. The node waits for the sink, so it must be quick.
+    #[must_use]
+    pub fn trace(mut self, sink: Sink) -> Self {
+        self.settings.engine.trace = Some(sink);
+        self
+    }
+
+    /// Lets a batch wait up to 2 ms for the callers that were just answered. Use this if they are clients
+    /// in other processes, whose next calls take a round trip to arrive.
+    #[must_use]
+    pub fn remote_callers(mut self) -> Self {
+        self.settings.engine.callers = Callers::Remote;
+        self
+    }
+}

@@ -1,0 +1,86 @@
+//! Gathers the facts for the decisions of a start, from the log and from the other nodes.
+
+use kontiki_core::{Incarnation, Index, LogStore};
+use kontiki_driver::life::{Answer, Disk, Knows, Log, Provisional, is_known};
+use kontiki_grpc::internal::{Found, find_groups, mark};
+use kontiki_grpc::{Config, Discovered};
+use kontiki_storage::{Identity, Recovered, Wal};
+
+use crate::host::was_admitted;
+
+/// The result of one question to the nodes in the settings.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) answers: Vec<Answer>,
+    /// The senders of the answers, in the same order.
+    pub(super) found: Vec<Found>,
+    /// The reason why there is no answer.
+    pub(super) failure: String,
+}
+
+impl Survey {
+    pub(super) async fn take(transport: &Config) -> Self {
+        match find_groups(&transport.seeds, transport).await {
+            Ok(found) => {
+                Self { answers: found.iter().map(answer).collect(), found, ..Self::default() }
+            }
+            Err(error) => Self { failure: error.to_string(), ..Self::default() },
+        }
+    }
+
+    /// Returns the sender of an answer, and then the others of its cluster.
+    pub(super) fn members_like(&self, answer: usize) -> Vec<Found> {
+        let mut members = self.found.clone();
+        members.swap(0, answer);
+        members.retain(|member| member.group.cluster == self.found[answer].group.cluster);
+        members
+    }
+}
+
+pub(super) fn of_identity(found: Option<Identity>) -> Disk {
+    found.map_or(Disk::Empty, |found| Disk::Closed { cluster: found.cluster_id, id: found.node_id })
+}
+
+pub(super) fn of_log(log: &Wal, recovered: &Recovered) -> Log {
+    let Identity { cluster_id, node_id: id, incarnation } = recovered.identity;
+    let groups = || recovered.memberships.iter().map(|(_, group)| group);
+    let knows = if groups().any(|group| is_known(group, id)) {
+        Knows::Itself
+    } else if groups().any(|group| !group.members().is_empty()) {
+        Knows::Others
+    } else {
+        Knows::Nobody
+    };
+    let members = groups().next_back().into_iter().flat_map(|newest| newest.members());
+    Log {
+        cluster: cluster_id,
+        id,
+        mark: Incarnation::new(incarnation).map_or(0, mark),
+        marks: members.filter_map(|member| Some((member.id, mark(member.incarnation?)))).collect(),
+        knows,
+        provisional: provisional(log, recovered),
+    }
+}
+
+/// Returns `None` unless the log still ends in the term with which it was created. A restore stores that
+/// term. Without it, every entry counts as a leader's.
+fn provisional(log: &Wal, recovered: &Recovered) -> Option<Provisional> {
+    let last = recovered.log.last();
+    let knowledge = log.knowledge();
+    let has_lost_entries = recovered.repair_target.is_some() || knowledge.is_restored;
+    if has_lost_entries || was_admitted(&log.saved_groups().replicas) {
+        None
+    } else if last.index > Index::ZERO {
+        (last.term == knowledge.backup_term).then_some(Provisional::Restored(last))
+    } else if log.is_unused() && !recovered.founders.members().is_empty() {
+        Some(Provisional::Unused)
+    } else {
+        Some(Provisional::Empty)
+    }
+}
+
+fn answer(found: &Found) -> Answer {
+    let Discovered { cluster, node, membership, joined, .. } = found.group.clone();
+    let marks = found.marks.iter().copied().collect();
+    Answer { node, cluster: cluster.0, membership, joined, marks }
+}

@@ -1,0 +1,30 @@
+//! Gives a member that an operator has added the metadata in its own settings.
+
+use std::time::Duration;
+
+use kontiki_core::{Change, ChangeSet, NodeId};
+use tokio::time::sleep;
+
+use crate::engine::link::Link;
+
+/// Returns once the member has metadata, from this node or from the operator.
+pub(super) async fn publish<R: Send + 'static>(
+    link: &Link<R>,
+    id: NodeId,
+    metadata: String,
+    pause: Duration,
+) {
+    loop {
+        sleep(pause).await;
+        let members = link.members.borrow().clone();
+        let Some(own) = members.membership.member(id) else { continue };
+        if !own.metadata.is_empty() {
+            return;
+        }
+        let change = ChangeSet::from(Change::SetMetadata(id, metadata.clone()));
+        let change = ChangeSet { expected: Some(members.index), ..change };
+        if let Err(error) = link.change_membership(change).await {
+            tracing::debug!(%error, "cannot set the metadata of this node yet");
+        }
+    }
+}
