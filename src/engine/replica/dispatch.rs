@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{LogReader, RoleChange};
+use kontiki_core::{LogReader, NodeId, RoleChange, RoleKind};
 use kontiki_driver::{Load, MembershipUpdate};
 
 use super::Replica;
@@ -37,6 +37,9 @@ impl<R: Send + 'static> Replica<R> {
         }
         for change in work.role_changes.drain(..) {
             log_role(&RoleChange { leader: change.leader.map(process_of), ..change });
+            if change.role == RoleKind::PreCandidate {
+                self.driver.raft().unrecorded_voters().for_each(warn_of_late_founder);
+            }
         }
         if !work.snapshots.is_empty() {
             self.do_snapshot_jobs();
@@ -82,6 +85,11 @@ fn log_role(change: &RoleChange) {
     let leader = change.leader.map(|leader| leader.display().to_string());
     tracing::info!(term = %change.term, role = ?change.role,
         leader = leader.as_deref().unwrap_or("none"), last = ?change.last, "role changed");
+}
+
+fn warn_of_late_founder(voter: NodeId) {
+    tracing::warn!(voter = %voter.display(),
+        "a founder that missed the first election counts only after the others have recorded its disk");
 }
 
 fn read<A>(reader: &impl LogReader, load: Load) -> Completion<A> {
