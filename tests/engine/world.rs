@@ -65,6 +65,7 @@ fn each_fault_keeps_a_member_from_answering_until_it_is_healed() {
     World::run(0, async |world| {
         let one = start(&world, 2).await.get(1).await;
         for fault in faults {
+            sleep(SECOND).await; // A job that is on the disk already could take the next write along.
             fault(&world);
             assert!(timeout(2 * SECOND, one.execute(note("a"))).await.is_err());
             world.settle().await;
