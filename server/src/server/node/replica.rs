@@ -48,7 +48,7 @@ impl Replica {
         if config.is_restored && damage.is_none() {
             builder = builder.rolled_back();
         }
-        let sources = rebuild::sources(config, &path);
+        let sources = rebuild::sources(&config, &path);
         if !sources.is_empty() {
             builder = builder.join(sources);
         }
