@@ -4,7 +4,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::{Index, Membership};
+use crate::{Index, MemberState, Membership, NodeId};
 
 /// Invariants: never empty; the indexes ascend.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,6 +38,17 @@ impl Configurations {
         Some((*start, membership))
     }
 
+    /// Returns the entry that has announced the pending promotion or retirement of a member, or `None`
+    /// if a snapshot has replaced that entry.
+    pub(crate) fn announced_at(&self, id: NodeId) -> Option<Index> {
+        let is_settled = |membership: &Membership| {
+            let state = membership.member(id).map(|member| member.state);
+            matches!(state, None | Some(MemberState::VOTER | MemberState::LEARNER))
+        };
+        let before = self.0.iter().rposition(|(_, membership)| is_settled(membership))?;
+        self.0.get(before + 1).map(|(index, _)| *index)
+    }
+
     /// Adds a configuration from the end of the log.
     pub(crate) fn push(&mut self, index: Index, membership: Arc<Membership>) {
         assert!(index > self.newest().0, "configurations ascend along the log");
@@ -67,7 +78,6 @@ impl Configurations {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::NodeId;
 
     /// Groups of one, two and three voters, in force from these indexes.
     fn configurations(starts: [u64; 3]) -> Configurations {

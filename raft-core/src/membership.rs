@@ -23,9 +23,11 @@ use crate::{Incarnation, NodeId};
 
 mod change;
 mod encoding;
+mod successors;
 
 pub use change::{Change, ChangeError, ChangeSet, NewMember};
 pub use encoding::MembershipDecodeError;
+pub(crate) use successors::Circumstances;
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -59,7 +61,7 @@ pub enum MemberState {
     },
     /// Votes.
     Voter {
-        /// Set if the voter leaves as soon as its replacements can join.
+        /// Set if the voter leaves as soon as its successor can join.
         retiring: Option<AfterLeaving>,
     },
     /// Votes only in the new configuration of a joint phase.
@@ -174,6 +176,20 @@ impl Membership {
             member.incarnation = None;
         }
         self
+    }
+
+    /// Returns a group whose only voter is `survivor`. Its earlier generations count as removed, so that
+    /// the id in its settings still leads to it. All other ids are free again.
+    #[doc(hidden)]
+    pub fn recovered_by(&self, survivor: NodeId) -> Option<Self> {
+        let address = self.member(survivor).map_or("", |member| member.address.as_str());
+        let is_replaced = |id: &NodeId| {
+            self.was_removed(*id)
+                || self.member(*id).is_some_and(|member| member.address.is_empty())
+        };
+        let earlier = |id: &NodeId| NodeId::new(id.get().wrapping_sub(1 << 32)).filter(is_replaced);
+        let removed = core::iter::successors(earlier(&survivor), earlier).collect();
+        Self::from_parts(Self::founded([(survivor, address)])?.members, removed)
     }
 
     /// Returns the member `id`.

@@ -82,6 +82,38 @@ story! { two_of_three_voters_are_replaced_in_one_change, r#"
     > N5 has applied 7: x y
 "# }
 
+story! { a_replacement_does_not_wait_for_the_successor_of_another_voter, r#"
+    nodes 3
+    elect N1
+    run 200ms
+    change N1 c +N4 -N2
+    run 200ms
+    > N1: c committed at 2
+    start N5
+    change N1 d +N5 -N3
+    run 1s
+    > N1: d committed at 3
+    members N1
+    > N1 at 6: N1+N2-retiring+N4-promoting+N5, removed N3
+"# }
+
+story! { the_removal_of_a_successor_keeps_its_own_voter, r#"
+    nodes 3
+    elect N1
+    run 200ms
+    change N1 c +N4 -N2
+    run 200ms
+    > N1: c committed at 2
+    change N1 d +N5 -N3
+    run 200ms
+    > N1: d committed at 3
+    change N1 e -N5
+    run 200ms
+    > N1: e committed at 4
+    members N1
+    > N1 at 4: N1+N2-retiring+N3+N4-promoting, removed N5
+"# }
+
 story! { a_learner_that_never_connects_blocks_nothing_and_can_be_cancelled, r#"
     nodes 3
     elect N1

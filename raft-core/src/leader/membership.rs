@@ -23,14 +23,16 @@
 //! joint phase is committed or together with its leader. The group then waits for them.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use super::Leader;
 use crate::admin::{AdminOutcome, Caller};
+use crate::membership::Circumstances;
 use crate::node::Node;
 use crate::progress::{CatchUp, Progress};
 use crate::untracked::Untracked;
 use crate::{
-    ChangeError, ChangeSet, Entry, Index, Instant, Member, MemberState, Membership, NodeId,
+    Change, ChangeError, ChangeSet, Entry, Index, Instant, Member, MemberState, Membership, NodeId,
     Payload, Refusal,
 };
 
@@ -96,7 +98,7 @@ impl PendingJoint {
 impl Leader {
     /// Handles a request to change the members.
     pub(crate) fn on_change(&mut self, node: &mut Node, caller: Caller, set: &ChangeSet) {
-        let after = match self.changed(node, set) {
+        let after = match self.changed(node, caller, set) {
             Ok(after) => after,
             Err(reason) => return node.refuse_admin(caller, reason),
         };
@@ -110,7 +112,7 @@ impl Leader {
         self.replicate(node);
     }
 
-    fn changed(&self, node: &Node, set: &ChangeSet) -> Result<Membership, Refusal> {
+    fn changed(&self, node: &Node, caller: Caller, set: &ChangeSet) -> Result<Membership, Refusal> {
         let (in_force, _) = node.configurations.newest();
         if self.transfer.is_some() {
             return Err(Refusal::Transferring);
@@ -126,12 +128,27 @@ impl Leader {
         if set.expected.is_some_and(|expected| expected != in_force) {
             return Err(Refusal::Change(ChangeError::NotExpected { in_force }));
         }
-        let ready = |id| self.is_ready(node, id);
-        let after = node.membership.changed(&set.changes, ready).map_err(Refusal::Change)?;
+        let changes = with_predecessor(&node.membership, caller, &set.changes);
+        let after =
+            self.with_circumstances(node, |known| node.membership.changed_under(&changes, known));
+        let after = after.map_err(Refusal::Change)?;
         if !set.force && !self.has_working_quorum(node, &after) {
             return Err(Refusal::Change(ChangeError::NoLiveQuorum));
         }
         Ok(after)
+    }
+
+    pub(super) fn with_circumstances<T>(
+        &self,
+        node: &Node,
+        decide: impl FnOnce(Circumstances<'_>) -> T,
+    ) -> T {
+        let is_live = |peer: &Progress| peer.is_live(node.now.0, node.config.election_timeout);
+        decide(Circumstances {
+            is_ready: &|id| self.is_ready(node, id),
+            is_live: &|id| self.peers.get(id).is_none_or(is_live),
+            announced_at: &|id| node.configurations.announced_at(id),
+        })
     }
 
     /// Returns whether a membership change is in progress, which the next one has to wait for.
@@ -333,7 +350,7 @@ impl Leader {
     /// Returns the joint phase that promotes the learners that are ready. The voters that they
     /// replace stay if too few of the others work.
     fn promoted(&self, node: &Node) -> Option<Membership> {
-        let promoted = node.membership.promoted(|id| self.is_ready(node, id));
+        let promoted = self.with_circumstances(node, |known| node.membership.promoted_under(known));
         promoted.filter(|after| self.has_working_quorum(node, after))
     }
 
@@ -349,4 +366,16 @@ impl Leader {
         };
         self.peers.retain(stays);
     }
+}
+
+/// Lets a node that removes itself take its earlier generation along, which would stay as a dead voter.
+/// The node cannot name that voter, because it may not have received the members yet.
+fn with_predecessor(members: &Membership, caller: Caller, changes: &[Change]) -> Vec<Change> {
+    let mut all = changes.to_vec();
+    if let Caller::Remote(own, _) = caller
+        && changes == [Change::Remove(own)]
+    {
+        all.extend(members.predecessor(own).map(Change::Remove));
+    }
+    all
 }

@@ -2,6 +2,7 @@
 
 use super::Leader;
 use crate::NodeId;
+use crate::membership::Circumstances;
 use crate::node::Node;
 use crate::progress::Progress;
 
@@ -40,6 +41,8 @@ impl Leader {
         membership.is_joint()
             || !membership.is_voter(node.id())
             || membership.voters().any(is_preferred)
-            || membership.promoted(&is_live).is_some()
+            || self.with_circumstances(node, |known| {
+                membership.promoted_under(Circumstances { is_ready: &is_live, ..known }).is_some()
+            })
     }
 }

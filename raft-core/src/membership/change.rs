@@ -7,7 +7,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::{AfterLeaving, Member, MemberState, Membership};
+use super::{AfterLeaving, Circumstances, Member, MemberState, Membership};
 use crate::{Incarnation, Index, NodeId};
 
 /// The maximum length of a member's address, in bytes.
@@ -105,9 +105,8 @@ pub enum ChangeError {
     LearnerLags(NodeId),
     /// Another change is in progress. Retry when it has ended.
     InProgress,
-    /// Voters are being replaced by new members that have not caught up yet. Until they have, or
-    /// until the replacement is [cancelled](Change::Cancel), the voters cannot be changed. A new
-    /// member that has never connected does not cause this error.
+    /// The learner replaces a voter, so the leader promotes it when it has caught up. To promote it
+    /// and keep that voter, [cancel](Change::Cancel) the replacement first.
     Replacing,
     /// The configuration in force is not the expected one.
     NotExpected {
@@ -188,10 +187,21 @@ impl Membership {
         changes: &[Change],
         has_caught_up: impl Fn(NodeId) -> bool,
     ) -> Result<Self, ChangeError> {
+        self.changed_under(changes, Circumstances::assumed(&has_caught_up))
+    }
+
+    pub(crate) fn changed_under(
+        &self,
+        changes: &[Change],
+        known: Circumstances<'_>,
+    ) -> Result<Self, ChangeError> {
         if self.is_joint() {
             return Err(ChangeError::InProgress);
         }
-        if self.replacement_forbids(changes) {
+        if changes
+            .iter()
+            .any(|change| matches!(change, Change::Promote(id) if self.is_successor(*id)))
+        {
             return Err(ChangeError::Replacing);
         }
         let mut after = self.clone();
@@ -201,11 +211,12 @@ impl Membership {
             {
                 return Err(ChangeError::Contradiction(id));
             }
-            after.apply(change, &has_caught_up)?;
+            after.apply(change, known.is_ready)?;
         }
         // Retiring voters wait for the learners that replace them.
         if !changes.iter().any(|change| matches!(change, Change::AddVoter(_))) {
             after.retire_now(changes);
+            after.keep_voters_without_successor(self, known);
         }
         after.derive_voters();
         if after.voters.is_empty() || after.loses_all_voters() {
@@ -215,44 +226,6 @@ impl Membership {
             return Err(ChangeError::NothingChanges);
         }
         Ok(after)
-    }
-
-    /// Returns the joint configuration in which the learners that are ready are promoted, and the
-    /// voters that they replace leave. `None` if it cannot begin yet.
-    ///
-    /// A replacement waits for all its learners, except those that have never connected. The others
-    /// are promoted without them, and the retiring voters leave if as many join.
-    #[must_use]
-    pub fn promoted(&self, is_ready: impl Fn(NodeId) -> bool) -> Option<Self> {
-        let waiting = || self.members.iter().filter(|member| member.awaits_promotion());
-        let ready = waiting().filter(|it| is_ready(it.id)).count();
-        let are_all_ready = ready == waiting().count();
-        let may_enter = match self.is_replacing() {
-            true if are_all_ready => true,
-            true => ready > 0 && waiting().all(|it| is_ready(it.id) || self.never_came(it)),
-            false => ready > 0,
-        };
-        // Called after every commit while there are learners, so avoid a needless copy.
-        if self.is_joint() || !may_enter {
-            return None;
-        }
-        let retiring = self.members.iter().filter(|member| member.is_retiring()).count();
-        let mut after = self.clone();
-        for member in &mut after.members {
-            member.state = match member.state {
-                MemberState::Learner { promote: true } if is_ready(member.id) => {
-                    MemberState::Joining
-                }
-                MemberState::Voter { retiring: Some(next) }
-                    if are_all_ready || ready >= retiring =>
-                {
-                    MemberState::Leaving(next)
-                }
-                other => other,
-            };
-        }
-        after.derive_voters();
-        after.is_joint().then_some(after)
     }
 
     /// Returns the configuration after the joint phase, or `None` outside of one (Raft §6).
@@ -278,28 +251,6 @@ impl Membership {
         Some(after)
     }
 
-    /// Returns whether retiring voters wait for their replacements.
-    fn is_replacing(&self) -> bool {
-        self.members.iter().any(Member::is_retiring)
-    }
-
-    /// Returns whether a member has never connected. Only a group that records disks can tell.
-    fn never_came(&self, member: &Member) -> bool {
-        member.incarnation.is_none() && self.members.iter().any(|it| it.incarnation.is_some())
-    }
-
-    /// Returns whether `changes` have to wait for a replacement whose learners are catching up.
-    fn replacement_forbids(&self, changes: &[Change]) -> bool {
-        let is_harmless = |change: &Change| *change == Change::Cancel || change.keeps_voters();
-        let is_coming = |it: &Member| {
-            let has_come = !self.never_came(it) || changes.contains(&Change::Promote(it.id));
-            it.awaits_promotion() && has_come && !changes.contains(&Change::Remove(it.id))
-        };
-        self.is_replacing()
-            && !changes.iter().all(is_harmless)
-            && self.members.iter().any(is_coming)
-    }
-
     fn loses_all_voters(&self) -> bool {
         let stays = |member: &Member| match member.state {
             MemberState::Learner { promote } => promote,
@@ -311,16 +262,13 @@ impl Membership {
     }
 
     /// Lets the voters leave that `changes` remove or demote. Voters that retire because of an
-    /// earlier change continue to wait, or stay if no learner is left to replace them.
+    /// earlier change continue to wait.
     fn retire_now(&mut self, changes: &[Change]) {
-        let is_awaiting = self.members.iter().any(Member::awaits_promotion);
         for member in &mut self.members {
             let MemberState::Voter { retiring: Some(next) } = member.state else { continue };
             let named = [Change::Remove(member.id), Change::Demote(member.id)];
             if named.iter().any(|change| changes.contains(change)) {
                 member.state = MemberState::Leaving(next);
-            } else if !is_awaiting {
-                member.state = MemberState::VOTER;
             }
         }
     }
@@ -445,16 +393,6 @@ impl Membership {
         if let Err(at) = self.removed.binary_search(&id) {
             self.removed.insert(at, id);
         }
-    }
-}
-
-impl Member {
-    fn is_retiring(&self) -> bool {
-        matches!(self.state, MemberState::Voter { retiring: Some(_) })
-    }
-
-    fn awaits_promotion(&self) -> bool {
-        self.state == MemberState::Learner { promote: true }
     }
 }
 

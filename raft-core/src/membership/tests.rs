@@ -70,7 +70,6 @@ fn a_joint_phase_needs_both_majorities() {
     );
     assert_eq!(ids(waiting.voters()), [1, 2, 3], "no voter leaves before the others can join");
     assert_eq!(waiting.promoted(|it| it != node(6)), None, "all learners must be ready");
-    assert_eq!(waiting.changed(&[add(7)], |_| true), Err(ChangeError::Replacing));
 
     let joint = waiting.promoted(|_| true).expect("all are ready");
     let of = |some: &'static [u64]| move |it: NodeId| some.contains(&it.get());
@@ -309,11 +308,12 @@ fn a_set_may_contain_independent_changes_of_one_member() {
 }
 
 #[test]
-fn voters_cannot_change_while_others_are_being_replaced() {
+fn only_the_leader_promotes_a_successor() {
     let waiting = changed(&group(3), &[add(4), Change::Remove(node(3))]);
     let preferred = changed(&waiting, &[Change::SetPriority(node(4), 9)]);
     assert_eq!(preferred.member(node(4)).map(|member| member.priority), Some(9));
-    let refused = waiting.changed(&[Change::SetPriority(node(4), 9), add(5)], |_| true);
+    let refused =
+        waiting.changed(&[Change::SetPriority(node(4), 9), Change::Promote(node(4))], |_| true);
     assert_eq!(refused, Err(ChangeError::Replacing));
 }
 
@@ -334,11 +334,24 @@ fn a_member_that_never_came_blocks_nothing() {
     let five_is_ready = |group: Membership| group.promoted(|id| id == node(5)).map(voters);
     assert_eq!(five_is_ready(changed(&waiting, &[add(5)])), Some(vec![1, 2, 5]));
     let two_retire = changed(&waiting, &[add(5), Change::Remove(node(2))]);
-    assert_eq!(five_is_ready(two_retire.clone()), Some(vec![1, 2, 3, 5]), "too few have come");
+    assert_eq!(five_is_ready(two_retire.clone()), Some(vec![1, 3, 5]), "one for one");
 
     let has_come = changed(&two_retire, &[disk(4)]);
-    assert_eq!(has_come.changed(&[add(6)], |_| true), Err(ChangeError::Replacing));
     assert_eq!(five_is_ready(has_come), None);
+}
+
+#[test]
+fn a_later_generation_replaces_its_own_voter() {
+    const STEP: u64 = 1 << 32;
+    let replace = |id| [add(id + STEP), Change::Remove(node(id))];
+    let waiting = changed(&changed(&group(5), &replace(4)), &replace(5));
+    let joint = waiting.promoted(|id| id == node(5 + STEP)).expect("it waits for no other");
+    assert_eq!(ids(joint.voters()), [1, 2, 3, 4, 5 + STEP]);
+
+    let withdrawn = changed(&waiting, &[Change::Remove(node(5 + STEP))]);
+    assert_eq!(withdrawn.member(node(5)).expect("it stays").address, (5 + STEP).to_string());
+    let joint = withdrawn.promoted(|_| true).expect("the other is ready");
+    assert_eq!(ids(joint.voters()), [1, 2, 3, 5, 4 + STEP]);
 }
 
 #[test]

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use kontiki_core::{
-    Entries, Entry, HardState, Index, LogPosition, LogStore, Member, Membership, NodeId, Payload,
-    Ticket, Write,
+    Entries, Entry, HardState, Index, LogPosition, LogStore, Membership, NodeId, Payload, Ticket,
+    Write,
 };
 
 use crate::backup::successor::{first_term, successor_id};
@@ -178,9 +178,8 @@ impl Survivor {
             return Err(RecoverError::Incomplete { dir, repair_target: target.last, last });
         }
         let members = memberships.last().map_or(&[][..], |(_, newest)| newest.members());
-        let own = members.iter().find(|member| member.id == identity.node_id);
-        let address = own.map_or("", |member: &Member| member.address.as_str());
-        let alone = Membership::founded([(identity.node_id, address)]);
+        let alone =
+            memberships.last().and_then(|(_, newest)| newest.recovered_by(identity.node_id));
         let Some(alone) = alone.filter(|_| !members.is_empty()) else {
             return Err(RecoverError::NotJoined { dir });
         };

@@ -166,7 +166,7 @@ async fn has_banned(cluster: &Cluster, group: GroupId, host: NodeId) -> bool {
 async fn cancel_move(link: &Link<Answer>, host: u64) -> Result<(), HostError> {
     let Members { index, membership } = link.newest_members().await?;
     if let Some(new) = on_host(&membership, host).filter(|it| membership.is_learner(it.id)) {
-        let changes = vec![Change::Cancel, Change::Remove(new.id)];
+        let changes = vec![Change::Remove(new.id)];
         link.change_membership(ChangeSet { changes, expected: Some(index), force: false }).await?;
     }
     Ok(())

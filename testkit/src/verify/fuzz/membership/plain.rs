@@ -66,6 +66,10 @@ impl Plain {
         self.voters.values().any(Option::is_some)
     }
 
+    fn retiring(&self) -> Vec<u64> {
+        self.voters.iter().filter(|(_, retiring)| retiring.is_some()).map(|(id, _)| *id).collect()
+    }
+
     /// Returns the learners that are promoted automatically.
     fn awaited(&self) -> impl Iterator<Item = u64> {
         self.learners.iter().filter(|(_, promote)| **promote).map(|(id, _)| *id)
@@ -80,14 +84,12 @@ impl Plain {
         changes: &[Change],
         caught_up: impl Fn(u64) -> bool,
     ) -> Option<Self> {
-        let leaves_voters_alone = |change: &Change| is_data(change) || *change == Change::Cancel;
         let has = |make: fn(NodeId) -> Change, id| {
             NodeId::new(id).is_some_and(|id| changes.contains(&make(id)))
         };
-        let is_coming =
-            |id| (!self.never_came(id) || has(Change::Promote, id)) && !has(Change::Remove, id);
-        let is_blocked = self.is_replacing() && self.awaited().any(is_coming);
-        if self.is_joint() || is_blocked && !changes.iter().all(leaves_voters_alone) {
+        let promotes_successor =
+            self.is_replacing() && self.awaited().any(|id| has(Change::Promote, id));
+        if self.is_joint() || promotes_successor {
             return None;
         }
         for (at, change) in changes.iter().enumerate() {
@@ -103,8 +105,13 @@ impl Plain {
         let adds = changes.iter().any(|change| matches!(change, Change::AddVoter(_)));
         if !adds {
             after.leave(|id| has(Change::Remove, id) || has(Change::Demote, id));
-            if after.awaited().next().is_none() {
-                after.voters.values_mut().for_each(|retiring| *retiring = None);
+            // A voter stays for each successor that was removed, and all stay without any successor.
+            let left = after.awaited().count();
+            let removed = self.awaited().filter(|id| has(Change::Remove, *id)).count();
+            let lacking = after.retiring().len().saturating_sub(left);
+            let staying = if left == 0 { lacking } else { lacking.min(removed) };
+            for id in after.retiring().into_iter().take(staying) {
+                after.voters.insert(id, None);
             }
         }
         let stays = after.voters.values().any(Option::is_none)
@@ -196,7 +203,9 @@ impl Plain {
         let mut after = self.clone();
         after.learners.retain(|id, _| !ready.contains(id));
         after.joining.extend(&ready);
-        after.leave(|_| late.is_empty() || ready.len() >= self.voters.values().flatten().count());
+        after.leave(|id| {
+            late.is_empty() || self.retiring().iter().take(ready.len()).any(|old| *old == id)
+        });
         after.is_joint().then_some(after)
     }
 
