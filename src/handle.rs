@@ -175,7 +175,8 @@ impl<R: Send + 'static> Handle<R> {
     }
 
     /// Removes this node from its group for good, and waits until it has stopped. A leader first hands
-    /// over. The id cannot be used again. For a host, call [`Host::leave`](crate::Host::leave).
+    /// over. The node can return only as its next [generation](crate::status::GivenId). For a host,
+    /// call [`Host::leave`](crate::Host::leave).
     ///
     /// # Errors
     /// See [`change_membership`](Self::change_membership). The call can be repeated.

@@ -181,6 +181,8 @@
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 #[doc(hidden)]
 pub mod admin;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+mod admission;
 mod app;
 mod clock;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]

@@ -16,7 +16,6 @@ mod directory;
 mod disaster;
 mod encryption;
 mod facts;
-mod grants;
 pub(crate) mod import;
 mod listen;
 mod metadata;

@@ -4,7 +4,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::{Index, MemberState, Membership, NodeId};
+use crate::{Incarnation, Index, MemberState, Membership, NodeId};
 
 /// Invariants: never empty; the indexes ascend.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -47,6 +47,14 @@ impl Configurations {
         };
         let before = self.0.iter().rposition(|(_, membership)| is_settled(membership))?;
         self.0.get(before + 1).map(|(index, _)| *index)
+    }
+
+    /// Returns whether any configuration has the member with this disk.
+    pub(crate) fn name_disk(&self, id: NodeId, disk: Option<Incarnation>) -> bool {
+        self.0
+            .iter()
+            .filter_map(|(_, group)| group.member(id))
+            .any(|member| member.incarnation == disk)
     }
 
     /// Adds a configuration from the end of the log.

@@ -79,7 +79,18 @@ impl Raft {
 
     /// Returns whether this node was removed from the group, and the removal is committed.
     pub fn is_removed(&self) -> bool {
-        self.membership_index() <= self.node.commit && self.node.membership.was_removed(self.id())
+        self.membership_index() <= self.node.commit
+            && self.node.membership.was_removed(self.id())
+            && !self.may_precede_own_entry()
+    }
+
+    /// Returns whether this node may still be receiving the history from before it joined. A recovery frees
+    /// ids, so a removal in that history concerns another disk. The transport reports a real one.
+    fn may_precede_own_entry(&self) -> bool {
+        let node = &self.node;
+        node.needs_records
+            && node.log.last().term < node.term
+            && !node.configurations.name_disk(self.id(), node.config.incarnation)
     }
 
     /// Returns the newest configuration that this node knows to be committed.

@@ -2,14 +2,19 @@
 //!
 //! An empty directory is ambiguous: the group may be new, or the node may have lost its disk, and with
 //! it its votes and entries. [`decide`] chooses each step of a start from the node's settings, its disk
-//! and the answers of the other nodes. The engine only performs the steps.
+//! and the answers of the other nodes. If the group has no place for the node, it sends a [`Request`], on
+//! which a member decides with [`admit`]. The engine only performs the steps and the changes.
 
+mod admit;
 mod decide;
 mod facts;
 mod ids;
+mod request;
 mod step;
 
+pub use admit::{Admission, Liveness, Policy, admit, replacement, successor};
 pub use decide::{decide, superseding};
 pub use facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recovery};
-pub use ids::{ID_STEP, current_id, is_known, next_id};
+pub use ids::{ID_STEP, current_id, is_known, next_id, unused_id};
+pub use request::{Claim, Refusal, Request};
 pub use step::{Need, Obstacle, OldLog, Standing, Step};

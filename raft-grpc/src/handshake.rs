@@ -19,6 +19,7 @@ pub(crate) mod discovery;
 mod foreign;
 mod moved;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http::Uri;
@@ -51,6 +52,8 @@ pub(crate) struct Handshaker {
     kind: NodeKind,
     /// The parsed addresses of [`Config::seeds`].
     pub(crate) seeds: Vec<Uri>,
+    /// True if no handshake is accepted before the node has peers. Otherwise the seeds confirm callers.
+    pub(crate) waits_for_peers: AtomicBool,
     /// Limits how many handshakes of unknown nodes are confirmed at the same time.
     confirming: Arc<Semaphore>,
     events: mpsc::Sender<PeerEvent>,
@@ -87,6 +90,7 @@ impl Handshaker {
             foreign: ForeignClusters::default(),
             own_address: OwnAddress::new(),
             kind,
+            waits_for_peers: AtomicBool::new(seeds.is_empty()),
             seeds,
             confirming: Arc::new(Semaphore::new(CONFIRMING_MAX)),
             events,

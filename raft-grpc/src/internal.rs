@@ -1,5 +1,6 @@
 //! Items for the engine, the command line and our tests. Other programs should not use them.
 
+mod former;
 pub mod wire;
 
 use std::io;
@@ -9,11 +10,13 @@ use bytes::Bytes;
 use kontiki_core::{Lane, NodeId, Revision};
 use kontiki_platform::Listener;
 
+pub use self::former::JoinRequest;
 pub use crate::handshake::discovery::{Found, find_groups, mark, survey};
 pub use crate::net::address::{is_address, is_wildcard};
 use crate::net::plaintext::Plaintext;
 pub use crate::net::sockets::listen_on_platform;
-pub use crate::protocol::proto::{JoinRequest, Standing};
+pub use crate::protocol::proto::admission_response::Reason as AdmissionReason;
+pub use crate::protocol::proto::{AdmissionRequest, AdmissionResponse, Standing};
 use crate::services::calls::{CallerFn, CountFn, QuestionError};
 use crate::services::discovery::JoinFn;
 use crate::transport::GrpcTransport;
@@ -67,7 +70,7 @@ impl GrpcTransport {
     }
 
     /// Answers the requests of nodes to join. Only the first call has an effect.
-    pub fn serve_joins(&self, on_join: Box<JoinFn>) {
+    pub fn serve_admissions(&self, on_join: Box<JoinFn>) {
         self.routes.discovery.on_join.get_or_init(|| on_join);
     }
 

@@ -1,6 +1,7 @@
 //! [`GrpcTransport`], the engine's handle to the transport.
 
 mod hosts;
+pub(crate) mod joining;
 pub(crate) mod outside;
 pub(crate) mod port;
 mod routes;

@@ -224,7 +224,7 @@ impl<R: Send + 'static> Link<R> {
         result.map_err(|error| self.explain(error))
     }
 
-    pub(super) async fn request_change(
+    pub(crate) async fn request_change(
         &self,
         set: &ChangeSet,
         deadline: Instant,

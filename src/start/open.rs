@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki_core::{Incarnation, LogStore, NodeId};
-use kontiki_driver::life::{Disk, Heard, Intent, Need, OldLog, Standing, Step, decide};
+use kontiki_driver::life::{Disk, Heard, Intent, Need, OldLog, Policy, Standing, Step, decide};
 use kontiki_grpc::internal::Standing as Claim;
 use kontiki_storage::Recovered;
 use tokio::time::{Instant, sleep};
@@ -16,13 +16,12 @@ use super::causes::storage_error;
 use super::connect::Network;
 use super::directory::{self, OpenLog};
 use super::facts::{self, Survey};
-use super::grants::Grants;
 use super::listen::{address_in, addresses, bind_as, bind_given, bind_newer, stored_address};
 use super::obstacles::explain;
 use super::opened::Opened;
 use super::plan::{Plan, Program, check_reachable};
 use super::provisional::Newcomer;
-use super::request::Requester;
+use super::request::{Asked, Requester};
 use super::servers::PeerListener;
 use super::settings::Settings;
 use super::{archive, disaster};
@@ -135,7 +134,11 @@ impl Start<'_> {
         if need != Need::Replacement {
             check_reachable(&self.plan.settings).map_err(StartError::Settings)?;
         }
-        let error = self.requester.send(&self.survey.members_like(answer), id, need).await?;
+        let Asked { error, patience } =
+            self.requester.send(&self.survey.members_like(answer), id, need).await?;
+        if !patience.is_zero() {
+            self.deadline = Instant::now() + patience + self.plan.settings.engine.start_patience();
+        }
         self.retry(error).await
     }
 
@@ -184,6 +187,7 @@ impl Start<'_> {
         id: NodeId,
         old: Option<OldLog>,
     ) -> Result<Begun, StartError> {
+        self.requester.claim_address(&self.survey.members_like(answer), id).await?;
         self.requester.end().await;
         let group = &self.survey.answers[answer];
         self.plan.transport(id)?;
@@ -251,7 +255,12 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
         incarnation,
         network,
         has_open_admin: settings.has_open_admin,
-        grants: Grants { joins: intent.auto_joins, rejoins: intent.rejoins },
+        policy: Policy {
+            joins: intent.auto_joins,
+            rejoins: intent.rejoins,
+            replaces_after: settings.replaces_after,
+            ..Policy::default()
+        },
         metadata: settings
             .own_metadata()
             .filter(|text| has_joined && !text.is_empty())

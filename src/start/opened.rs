@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use kontiki_core::{GroupId, Incarnation, LogStore, ReplicaId, SnapshotStore};
+use kontiki_driver::life::Policy;
 use kontiki_driver::protocol::AnyApp;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{Runner, StateMachine};
@@ -19,11 +20,12 @@ use self::lost_state::usable_groups;
 use super::addresses::Addresses;
 use super::causes::{Report, storage_error};
 use super::connect::{Network, pass_on};
-use super::grants::{self, Grants};
+use super::listen::stored_address;
 use super::metadata;
 use super::provisional::Newcomer;
 use super::servers::Servers;
 use crate::admin::Admin;
+use crate::admission;
 use crate::app::typed::Typed;
 use crate::app::{Deployment, OldEntries, Service};
 use crate::database::OpenDatabase;
@@ -75,7 +77,7 @@ pub struct Opened {
     pub(super) incarnation: Incarnation,
     pub(super) network: Network,
     pub(super) has_open_admin: bool,
-    pub(super) grants: Grants,
+    pub(super) policy: Policy,
     /// The metadata in the settings of a node that has joined.
     pub(super) metadata: Option<String>,
     /// Set if the log is provisional.
@@ -205,7 +207,7 @@ impl Opened {
             on_removed,
         );
         let states = states.map_err(storage_error).map_err(self.report)?;
-        Ok(Hosting { factory, limits, placement, states, rejoins: self.grants.rejoins })
+        Ok(Hosting { factory, limits, placement, states, rejoins: self.policy.rejoins })
     }
 
     fn root_snapshots(&self) -> Arc<dyn SnapshotStore> {
@@ -283,6 +285,8 @@ impl Opened {
         let weak_host = service.as_ref().map(Arc::downgrade).unwrap_or_default();
         let scrubbing = scrub::run(log.scrubber(), notices.downgrade(), weak_host.clone());
         let maintaining = database.as_ref().map(OpenDatabase::maintain);
+        let address = network.moved_to.as_deref().or_else(|| stored_address(&recovered));
+        let address = address.map(str::to_owned);
         let saved = recovered.into_saved(machine.applied());
         let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
         let admin = Arc::new(Admin::new(cluster.0, weak_host));
@@ -318,10 +322,7 @@ impl Opened {
         let node = launch.start()?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
-        grants::serve(&transport, node.link(), opened.grants);
-        if opened.grants.rejoins {
-            grants::watch_disks(&node, meters.clone());
-        }
+        let admitting = admission::serve(&transport, node.link(), opened.policy, address);
         let addresses = Addresses {
             id: identity.node,
             link: node.link(),
@@ -351,7 +352,15 @@ impl Opened {
                     metadata::publish(&link, identity.node, text, pause).await;
                 }
             };
-            tokio::join!(passing, watching, scrubbing, saving, publishing, addresses.run())
+            tokio::join!(
+                passing,
+                watching,
+                scrubbing,
+                saving,
+                publishing,
+                admitting,
+                addresses.run()
+            )
         };
         let stopped = node.stopped();
         kontiki_platform::spawn(async move {

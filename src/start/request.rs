@@ -1,134 +1,221 @@
-//! Asks a group for a place.
+//! Asks a group for a place, and answers the call back of its leader.
 
-use kontiki_core::{Incarnation, NodeId};
-use kontiki_driver::life::{Need, next_id};
-use kontiki_grpc::internal::{Found, JoinRequest};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kontiki_core::{Feature, Incarnation, NodeId};
+use kontiki_driver::life::{Claim, Need, Refusal, Request, unused_id};
+use kontiki_grpc::internal::Found;
 use kontiki_grpc::{Discovered, GrpcTransport, Identity, Inbound};
 use tokio::sync::mpsc;
 
-use super::listen::{addresses, bind_as};
-use super::plan::Plan;
+use super::listen::{address_in, addresses, bind_as};
+use super::plan::{Plan, check_reachable};
 use super::servers::Servers;
 use super::settings::JoinAs;
+use crate::admission::asking::ask;
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 
 /// The requests of one start.
 pub(super) struct Requester<'a> {
     plan: &'a Plan,
-    knocking: Option<Knocking>,
+    applicant: Option<Applicant>,
+    /// True once the group has told the node to wait.
+    has_waited: bool,
+}
+
+/// The outcome of one request. The node has its place only when a member's answer shows it.
+pub(super) struct Asked {
+    /// The error of the start in case the node gets no place in time.
+    pub(super) error: StartError,
+    /// The time for which the group has told the node to wait.
+    pub(super) patience: Duration,
 }
 
 impl<'a> Requester<'a> {
     pub(super) fn new(plan: &'a Plan) -> Self {
-        Self { plan, knocking: None }
+        Self { plan, applicant: None, has_waited: false }
     }
 
-    /// Asks once. Returns the error of the start in case the node gets no place in time.
+    /// Sends the request once. `id` is the generation of this node that the members know.
     pub(super) async fn send(
         &mut self,
         members: &[Found],
         id: NodeId,
         need: Need,
-    ) -> Result<StartError, StartError> {
+    ) -> Result<Asked, StartError> {
+        let plan = self.plan;
         let group = &members[0].group;
-        if need == Need::Replacement {
-            if self.knocking.is_none() {
-                self.knocking = Some(Knocking::begin(self.plan, id, group).await?);
-            }
-            let obstacle =
-                self.ask_for_place(&members[..1], id, true).await?.err().unwrap_or_default();
-            return Ok(Kind::DiskLost.error(format!(
-                "member {id:#} has joined with another disk, {} is empty, and no leader has replaced \
-                 the member; {obstacle}; {}",
-                self.plan.settings.data_dir.display(),
-                advice::NOT_REPLACED
-            )));
+        let next = unused_id(&group.membership, id).filter(|_| need != Need::Place).unwrap_or(id);
+        // Fail before the members change if the certificate names an earlier generation.
+        plan.transport(next)?;
+        let (node, claim) = match (need, plan.settings.joins_as) {
+            (Need::Replacement, _) => (id, Claim::LostDisk),
+            (_, Some(JoinAs::Voter)) => (next, Claim::NewVoter),
+            _ => (next, Claim::NewLearner),
+        };
+        let stored = address_in(&group.membership, id);
+        let address = self.given_address().or(stored);
+        let request = Request {
+            id: plan.intent.id,
+            address: address.unwrap_or_default().to_owned(),
+            claim,
+            metadata: plan.settings.own_metadata().unwrap_or_default().to_owned(),
+        };
+        let applicant = self.listen(node, group).await?;
+        let mut outcome = applicant.ask_any(members, &request).await;
+        // The settings may be older than the stored address.
+        if let (Err((_, Refusal::NotCalledBack(called))), Some(stored)) = (&outcome, stored)
+            && called != stored
+        {
+            let request = Request { address: stored.to_owned(), ..request };
+            outcome = applicant.ask_any(members, &request).await.or(outcome);
         }
-        let id = next_id(id).filter(|_| need == Need::Return).unwrap_or(id);
-        // The group may have dropped the member for which this node still listens.
-        self.end().await;
-        // A node that cannot listen must not become a member.
-        drop(bind_as(&self.plan.settings, id, &group.membership).await?);
-        let obstacle = self.ask_for_place(members, id, false).await?.err();
-        let obstacle =
-            obstacle.unwrap_or_else(|| "wait until the members have its entry".to_owned());
-        Ok(Kind::NotMember.error(format!(
-            "the group has not added node {id:#}; {obstacle}; {}",
-            advice::NOT_ADDED
-        )))
+        let (obstacle, patience) = match outcome {
+            Ok(()) => ("wait until the members have its entry".to_owned(), Duration::ZERO),
+            Err((member, refusal)) => {
+                (format!("node {member:#} says: {refusal}"), refusal.patience())
+            }
+        };
+        if !patience.is_zero() && !std::mem::replace(&mut self.has_waited, true) {
+            tracing::warn!(obstacle, "waiting for a place in the group");
+        }
+        Ok(Asked { error: self.error(node, need, &obstacle), patience })
+    }
+
+    /// Asks for this node's address if the member `id` was announced with another, for example by a machine
+    /// that is gone. A refusal does not stop the start, because both addresses may lead here.
+    pub(super) async fn claim_address(
+        &mut self,
+        members: &[Found],
+        id: NodeId,
+    ) -> Result<(), StartError> {
+        let Discovered { membership, joined, .. } = &members[0].group;
+        let differs =
+            self.given_address().is_some_and(|given| Some(given) != address_in(membership, id));
+        let may_ask = self.plan.intent.auto_joins || self.plan.intent.rejoins;
+        if differs && may_ask && membership.is_learner(id) && !joined.contains(&id) {
+            self.send(members, id, Need::Place).await?;
+        }
+        Ok(())
     }
 
     /// Frees the addresses of the node.
     pub(super) async fn end(&mut self) {
-        if let Some(knocking) = self.knocking.take() {
-            knocking.end().await;
+        if let Some(Applicant { transport, servers }) = self.applicant.take() {
+            transport.shutdown();
+            servers.close().await;
         }
     }
 
-    /// Asks these members in turn to add this node, or why it was not replaced. Returns the last obstacle.
-    async fn ask_for_place(
-        &self,
-        members: &[Found],
-        id: NodeId,
-        has_lost_disk: bool,
-    ) -> Result<Result<(), String>, StartError> {
-        let settings = self.plan.transport(id)?;
-        let mut outcome = Ok(());
-        for found in members {
-            let stored = found.group.membership.member(id).map(|member| member.address.as_str());
-            let request = JoinRequest {
-                cluster: found.group.cluster.0,
-                node: id.get(),
-                address: self
-                    .plan
-                    .settings
-                    .given_address()
-                    .or(stored)
-                    .unwrap_or_default()
-                    .to_owned(),
-                is_voter: self.plan.settings.joins_as == Some(JoinAs::Voter),
-                metadata: self.plan.settings.own_metadata().unwrap_or_default().to_owned(),
-                has_lost_disk,
-            };
-            let asked = found.ask_to_join(request, &settings).await;
-            outcome =
-                asked.map_err(|obstacle| format!("node {:#} says: {obstacle}", found.group.node));
-            if outcome.is_ok() {
-                break;
-            }
+    /// Listens as the member `node`. A node that cannot listen must not become a member.
+    async fn listen(&mut self, node: NodeId, group: &Discovered) -> Result<&Applicant, StartError> {
+        let fits = |applicant: &mut Applicant| {
+            let identity = applicant.transport.identity();
+            identity.node == node && identity.cluster == group.cluster
+        };
+        if let Some(applicant) = self.applicant.take_if(fits) {
+            return Ok(self.applicant.insert(applicant));
         }
-        Ok(outcome)
+        self.end().await;
+        Ok(self.applicant.insert(Applicant::start(self.plan, node, group).await?))
+    }
+
+    fn given_address(&self) -> Option<&'a str> {
+        let settings = &self.plan.settings;
+        settings.given_address().filter(|_| check_reachable(settings).is_ok())
+    }
+
+    fn error(&self, id: NodeId, need: Need, obstacle: &str) -> StartError {
+        match need {
+            Need::Replacement => Kind::DiskLost.error(format!(
+                "member {id:#} has joined with another disk, {} is empty, and no leader has replaced \
+                 the member; {obstacle}; {}",
+                self.plan.settings.data_dir.display(),
+                advice::NOT_REPLACED
+            )),
+            Need::Return => Kind::Removed.error(format!(
+                "the group has not added node {id:#}; {obstacle}; its last generation was removed, {}",
+                advice::REMOVED
+            )),
+            Need::Place => Kind::NotMember.error(format!(
+                "the group has not added node {id:#}; {obstacle}; {}",
+                advice::NOT_ADDED
+            )),
+        }
     }
 }
 
-/// A transport that shows the members that a node has another disk. It drops all messages.
-struct Knocking {
+/// A transport without a log behind it. It drops all messages.
+struct Applicant {
     transport: GrpcTransport,
     servers: Servers,
 }
 
-impl Knocking {
-    async fn begin(plan: &Plan, node: NodeId, group: &Discovered) -> Result<Self, StartError> {
-        // Fail before the member is replaced if its certificate names the old id.
-        next_id(node).map(|next| plan.transport(next)).transpose()?;
-        tracing::warn!(node = %node.display(), "this member has lost its disk; waiting for the leader to replace it");
+impl Applicant {
+    async fn start(plan: &Plan, node: NodeId, group: &Discovered) -> Result<Self, StartError> {
+        if group.joined.contains(&node) {
+            tracing::warn!(node = %node.display(), "this member has lost its disk; waiting for the leader to replace it");
+        }
         let listeners = bind_as(&plan.settings, node, &group.membership).await?;
         let incarnation = Incarnation::new(kontiki_platform::random() | 1).expect("an odd number");
         let identity = Identity { cluster: group.cluster, node, incarnation };
         let (control, bulk, events) = (mpsc::channel(1).0, mpsc::channel(1).0, mpsc::channel(1).0);
         let inbound = Inbound { control, bulk, events, snapshots: None };
-        let settings = plan.transport(node)?;
         let transport =
-            GrpcTransport::start(identity, settings, &addresses(&group.membership), inbound);
+            GrpcTransport::start(identity, plan.transport(node)?, &BTreeMap::new(), inbound);
         let transport = transport.map_err(|error| Kind::Transport.error(error))?;
+        let open = listeners.iter().filter(|listener| !listener.is_encrypted);
+        transport.limit_plaintext(open.map(|listener| listener.address.clone()).collect());
+        transport.wait_for_peers();
         plan.settings.port.iter().for_each(|port| transport.mount(port));
         let servers = Servers::start(&transport, listeners);
         Ok(Self { transport, servers })
     }
 
-    /// Closes the connections and frees the addresses.
-    async fn end(self) {
-        self.transport.shutdown();
-        self.servers.close().await;
+    /// Asks the members in turn, until one grants the request, or the leader has decided.
+    async fn ask_any(&self, members: &[Found], request: &Request) -> Result<(), (NodeId, Refusal)> {
+        let mut outcome = Ok(());
+        for found in members {
+            outcome = self.ask(found, request).await;
+            match &outcome {
+                Err((member, refusal))
+                    if *member == found.group.node
+                        && !matches!(refusal, Refusal::NotCalledBack(_)) => {}
+                _ => break,
+            }
+        }
+        outcome
+    }
+
+    /// Asks a member, and then the leader if the member names it. The error has the one that has refused.
+    async fn ask(&self, found: &Found, request: &Request) -> Result<(), (NodeId, Refusal)> {
+        let mut member = found.group.node;
+        let mut revision = found.revision;
+        let mut outcome = ask(&self.transport, &found.address(), request).await;
+        if let Err(Refusal::NotLeader { leader, address }) = outcome {
+            member = leader;
+            revision = self
+                .transport
+                .revision_at(&address)
+                .await
+                .map_err(|error| (leader, Refusal::Failed(error)))?;
+            outcome = ask(&self.transport, &address, request).await;
+        }
+        if request.claim == Claim::LostDisk
+            && !revision.is_some_and(|revision| revision.has(Feature::Admission))
+        {
+            self.show_disk(&found.group);
+        }
+        outcome.map_err(|refusal| (member, refusal))
+    }
+
+    /// Connects to all members. The leader of an earlier release replaces a member whose disk it refuses.
+    fn show_disk(&self, group: &Discovered) {
+        for (id, address) in addresses(&group.membership) {
+            if let Err(error) = self.transport.set_peer(id, &address) {
+                tracing::warn!(%error, "a member has an invalid address; correct it");
+            }
+        }
     }
 }

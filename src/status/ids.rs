@@ -4,7 +4,7 @@ use std::fmt;
 
 use kontiki_core::{Membership, NodeId};
 use kontiki_driver::life::is_known;
-pub(crate) use kontiki_driver::life::{ID_STEP, current_id, next_id};
+pub(crate) use kontiki_driver::life::{ID_STEP, current_id};
 use serde::Serialize;
 
 /// A member, as its operator knows it. All calls that name a member accept [`id`](Self::id).

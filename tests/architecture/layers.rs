@@ -26,6 +26,7 @@ const ENGINE: Layers = Layers {
         "tables",
         "start",
         "admin",
+        "admission",
         "scrub",
         "host",
         "database",

@@ -32,6 +32,7 @@ mod secrets;
 mod slow_links;
 mod snapshots;
 mod start;
+mod successors;
 mod tables;
 mod values;
 mod world;

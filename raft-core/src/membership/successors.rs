@@ -35,10 +35,19 @@ impl<'a> Circumstances<'a> {
         (self.announced_at)(one).is_some_and(|index| (self.announced_at)(other) == Some(index))
     }
 
-    /// Takes the voter that `learner` replaces out of `voters`.
-    fn take_voter_of(&self, learner: NodeId, voters: &mut Vec<NodeId>) -> Option<NodeId> {
-        let entry = (self.announced_at)(learner);
-        let rank = |voter| ((self.announced_at)(voter) != entry, (self.is_live)(voter));
+    /// Takes the voter that `learner` replaces out of `voters`. The voters of other `learners` come last.
+    fn take_voter_of(
+        &self,
+        learner: NodeId,
+        learners: &[NodeId],
+        voters: &mut Vec<NodeId>,
+    ) -> Option<NodeId> {
+        let rank = |voter| {
+            let is_own = self.are_announced_together(voter, learner);
+            let has_successor =
+                learners.iter().any(|other| self.are_announced_together(voter, *other));
+            (!is_own, has_successor, (self.is_live)(voter))
+        };
         let at = (0..voters.len()).min_by_key(|at| rank(voters[*at]))?;
         Some(voters.remove(at))
     }
@@ -73,8 +82,9 @@ impl Membership {
         };
         let joining: Vec<_> =
             self.awaited().filter(|id| (known.is_ready)(*id) && !waits(*id)).collect();
-        let voter_of =
-            |id: &NodeId| self.predecessor(*id).or_else(|| known.take_voter_of(*id, &mut voters));
+        let voter_of = |id: &NodeId| {
+            self.predecessor(*id).or_else(|| known.take_voter_of(*id, &learners, &mut voters))
+        };
         let leaving: Vec<_> = joining.iter().filter_map(voter_of).collect();
         // A set may retire more voters than it adds.
         let are_last = joining.len() == self.awaited().count();
@@ -113,7 +123,7 @@ impl Membership {
             } else if learners.is_empty() {
                 staying.append(&mut voters);
             } else if learners.len() < voters.len() {
-                staying.extend(known.take_voter_of(learner, &mut voters));
+                staying.extend(known.take_voter_of(learner, &learners, &mut voters));
             }
         }
         let is_awaiting = self.awaited().next().is_some();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kontiki_core::{Index, LogPosition, Membership, NodeId, is_successor};
 
-use super::ids::{ID_STEP, current_id};
+use super::ids::{ID_STEP, current_id, is_known};
 
 /// The validated settings that decide a node's place in its group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -187,7 +187,9 @@ impl Intent {
 
     /// Returns the id that the member `id` would have in `group` with an empty directory.
     pub(super) fn id_in(&self, group: &Membership, id: NodeId) -> NodeId {
-        if self.follows_replacements() { current_id(group, id) } else { id }
+        // A successor may have been withdrawn, so that an earlier generation is the member.
+        let first = if is_known(group, self.id) { self.id } else { id };
+        if self.follows_replacements() { current_id(group, first) } else { id }
     }
 
     /// Returns whether this node takes the id of its replacement. Ids of the user's own choice may look

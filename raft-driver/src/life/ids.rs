@@ -8,10 +8,19 @@ use kontiki_core::{Membership, NodeId};
 /// The difference between the id of a member and that of its replacement.
 pub const ID_STEP: u64 = 1 << 32;
 
-/// Returns the id of the newest replacement of `id`, or `id` if it was never replaced.
+/// The most generations of an id. The ids of a host's replicas use the higher bits.
+const GENERATIONS_MAX: usize = 1 << 16;
+
+/// Returns the newest generation of `id` that is a member, or else the last one that was. A removed
+/// generation may follow a member, which it was to replace.
 pub fn current_id(group: &Membership, id: NodeId) -> NodeId {
-    let later = |id: &NodeId| next_id(*id).filter(|id| is_known(group, *id));
-    std::iter::successors(Some(id), later).last().unwrap_or(id)
+    generations(group, id).max_by_key(|id| group.member(*id).is_some()).unwrap_or(id)
+}
+
+/// Returns the first generation of `id` that the group has never had, unless all are used.
+pub fn unused_id(group: &Membership, id: NodeId) -> Option<NodeId> {
+    let last = generations(group, id).take(GENERATIONS_MAX - 1).last()?;
+    [Some(last), next_id(last)].into_iter().flatten().find(|id| !is_known(group, *id))
 }
 
 /// Returns the id of the replacement of `id`.
@@ -22,4 +31,9 @@ pub fn next_id(id: NodeId) -> Option<NodeId> {
 /// Returns whether `id` is a member of the group, or was one.
 pub fn is_known(group: &Membership, id: NodeId) -> bool {
     group.member(id).is_some() || group.was_removed(id)
+}
+
+/// Returns `id`, and its later generations that the group knows.
+fn generations(group: &Membership, id: NodeId) -> impl Iterator<Item = NodeId> {
+    std::iter::successors(Some(id), |id| next_id(*id).filter(|id| is_known(group, *id)))
 }

@@ -10,6 +10,7 @@
 //! records none of the caller's claims and opens no stream to it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use http::Uri;
 use kontiki_core::NodeId;
@@ -18,6 +19,7 @@ use tonic::{Request, Status};
 
 use super::Handshaker;
 use super::confirm::Unconfirmed;
+use super::foreign::outdates_disk;
 use crate::net::address;
 use crate::net::incoming::Client;
 use crate::net::tls::{PeerCertificate, Tls};
@@ -98,6 +100,9 @@ impl Handshaker {
         if let Some(certificate) = caller.and_then(|it| it.certificate.as_ref()) {
             self.check_host(certificate, &peer)?;
         }
+        if outdates_disk(&hello, &peer) {
+            peer.expect_incarnation(hello.from.incarnation, || self.connect(&peer));
+        }
         peer.check_incarnation(hello.from.incarnation, node, &self.events)?;
         // Leave the other half for the rest of the handshake.
         let max_wait = self.config().handshake_timeout / 2;
@@ -122,7 +127,7 @@ impl Handshaker {
     /// Checks that this node can tell members from other nodes. It listens before the engine has
     /// named its peers, and the other members may connect at once.
     fn check_started(&self) -> Result<(), Status> {
-        if !self.peers.knows_members() && self.seeds.is_empty() {
+        if !self.peers.knows_members() && self.waits_for_peers.load(Relaxed) {
             let node = self.identity.node;
             let reason = format!("node {node:#} does not know its members yet; the caller retries");
             return Err(Status::unavailable(reason));

@@ -10,13 +10,13 @@ use http::Uri;
 use kontiki_core::{Incarnation, Index, Membership, MembershipDecodeError, NodeId, Revision};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
 use super::Handshaker;
 use crate::config::{ClusterId, Config, ConfigError};
-use crate::net::Expected;
 use crate::net::dialer::Dialer;
 use crate::net::failure::Failure;
+use crate::net::{Expected, address};
 use crate::protocol::VERSION;
 use crate::protocol::proto::{self, discovery_client::DiscoveryClient};
 
@@ -126,29 +126,9 @@ pub struct Found {
 }
 
 impl Found {
-    /// Sends a request to join to the member that has given this answer.
-    ///
-    /// # Errors
-    /// Returns the obstacle. The node may still have been added.
-    pub async fn ask_to_join(
-        &self,
-        request: proto::JoinRequest,
-        config: &Config,
-    ) -> Result<(), String> {
-        let dialer = Dialer::new(config.clone()).map_err(|error| error.to_string())?;
-        let channel = dialer.call(Expected::Host, &self.address, PATIENCE).await;
-        let channel = channel.map_err(|failure| failure.message)?;
-        let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        match timeout(config.handshake_timeout * PATIENCE, client.join(request)).await {
-            Ok(Ok(response)) => response.into_inner().obstacle.map_or(Ok(()), Err),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                Err("its release of Kontiki takes no such request; upgrade it".to_owned())
-            }
-            Ok(Err(status)) => Err(Failure::from(status).message),
-            Err(_) => {
-                Err("the group has not answered in time; check that a majority runs".to_owned())
-            }
-        }
+    /// Returns the address at which the member was asked.
+    pub fn address(&self) -> String {
+        address::list(std::slice::from_ref(&self.address))
     }
 
     pub(crate) fn may_be_same_group(&self, other: &Self) -> bool {
@@ -179,7 +159,7 @@ pub(crate) fn prepare(
     Ok((Arc::new(dialer), parsed))
 }
 
-async fn ask_from_outside(dialer: Arc<Dialer>, address: Uri) -> Result<Found, String> {
+pub(crate) async fn ask_from_outside(dialer: Arc<Dialer>, address: Uri) -> Result<Found, String> {
     let found = ask(&dialer, Expected::Host, &address, PATIENCE).await;
     found.map_err(|failure| format!("{address}: {}", failure.message))
 }

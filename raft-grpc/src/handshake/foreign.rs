@@ -86,8 +86,9 @@ impl Handshaker {
         let is_removed = self.peers.is_removed(from);
         // The caller has named the disk of the node that it wanted to reach.
         let knows_us = self.is_named_disk(hello).filter(|_| hello.to == node);
-        let is_known =
-            peer.as_ref().and_then(|it| it.disk()).map(|it| it == hello.from.incarnation);
+        let disk =
+            peer.as_ref().filter(|peer| !outdates_disk(hello, peer)).and_then(|peer| peer.disk());
+        let is_known = disk.map(|disk| disk == hello.from.incarnation);
         let is_unrelated = knows_us.is_none() && is_known.is_none() && !is_removed;
         let standings = (self.foreign.standing(), hello.claim.standing);
         // The founders may have asked in vain, because the group has moved on to other members.
@@ -164,4 +165,11 @@ impl Handshaker {
             conflicts.insert(node, (text, now + self.config().handshake_timeout * CONFLICT_MEMORY));
         }
     }
+}
+
+/// Returns whether the group has recorded the caller's disk, while this node has only seen an earlier one.
+/// If that caller leads, this node can learn of the record from nobody else.
+pub(super) fn outdates_disk(hello: &Hello, peer: &Peer) -> bool {
+    hello.claim.standing == Standing::Recorded
+        && peer.unrecorded_disk().is_some_and(|seen| seen != hello.from.incarnation)
 }

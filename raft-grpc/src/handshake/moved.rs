@@ -80,17 +80,20 @@ impl OwnAddress {
 impl Handshaker {
     /// Returns whether a connection to one of these addresses reaches this process.
     pub(crate) async fn is_at(&self, addresses: &[Uri]) -> bool {
-        let own = self.identity.node;
-        let session = self.own_address.session;
-        let question = ConfirmRequest { from: own.get(), to: own.get(), session, mark: None };
         // An address whose scheme this node refuses does not lead others to it.
         for address in addresses.iter().filter(|address| !self.dialer.upgrades(address)) {
-            let answer = confirm::ask(&self.dialer, Expected::Node(own), address, question).await;
-            if matches!(answer, Ok(Some(Answer::Sent(true)))) {
+            if self.finds(self.identity.node, self.own_address.session, address).await {
                 return true;
             }
         }
         false
+    }
+
+    /// Returns whether the process at this address recognizes `session` as its own.
+    pub(crate) async fn finds(&self, node: NodeId, session: u64, address: &Uri) -> bool {
+        let question = ConfirmRequest { from: node.get(), to: node.get(), session, mark: None };
+        let answer = confirm::ask(&self.dialer, Expected::Node(node), address, question).await;
+        matches!(answer, Ok(Some(Answer::Sent(true))))
     }
 
     pub(crate) fn announce_address(&self, metadata: &mut MetadataMap) {

@@ -67,6 +67,8 @@ struct State {
     confirmed: Option<u64>,
     /// The peer's incarnation. Another one is rejected.
     incarnation: Option<Incarnation>,
+    /// True if `incarnation` is from a membership, and not just the first one seen.
+    is_recorded: bool,
     refused_incarnation: Option<Incarnation>,
     /// The protocol revision in the last response of the peer.
     revision: Option<Revision>,
@@ -102,6 +104,7 @@ impl Peer {
             is_gone: false,
             confirmed: None,
             incarnation: None,
+            is_recorded: false,
             refused_incarnation: None,
             revision: None,
             identified: false,
@@ -147,6 +150,12 @@ impl Peer {
     /// Returns the incarnation that is accepted from the peer, once it is known.
     pub(crate) fn disk(&self) -> Option<Incarnation> {
         self.lock().incarnation
+    }
+
+    /// Returns the disk that this node has seen, if it knows of no recorded one.
+    pub(crate) fn unrecorded_disk(&self) -> Option<Incarnation> {
+        let state = self.lock();
+        state.incarnation.filter(|_| !state.is_recorded)
     }
 
     /// Records that the engine has named this node.
@@ -282,6 +291,7 @@ impl Peer {
         let mut state = self.lock();
         let before = state.incarnation.replace(incarnation);
         state.identified = true;
+        state.is_recorded = true;
         if before.is_some_and(|before| before != incarnation) {
             state.replace_links(link());
             drop(state);

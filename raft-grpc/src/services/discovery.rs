@@ -12,13 +12,16 @@ use crate::handshake::Handshaker;
 use crate::net::address;
 use crate::net::incoming::Client;
 use crate::net::tls::Tls;
-use crate::protocol::proto::{self, JoinRequest, discovery_server::Discovery};
+use crate::protocol::proto::{
+    self, AdmissionRequest, AdmissionResponse, discovery_server::Discovery,
+};
 
 /// The most requests to join that wait for the group at a time.
 const JOINS_MAX: usize = 8;
 
-/// Decides on the request of a node to join. The error is the obstacle, with advice.
-pub type JoinFn = dyn Fn(NodeId, JoinRequest) -> Boxed<'static, Result<(), String>> + Send + Sync;
+/// Decides on the request of a node for a place in the group.
+pub type JoinFn =
+    dyn Fn(NodeId, AdmissionRequest) -> Boxed<'static, AdmissionResponse> + Send + Sync;
 
 pub(crate) struct DiscoveryService {
     handshaker: Arc<Handshaker>,
@@ -33,9 +36,9 @@ impl DiscoveryService {
     }
 
     /// Returns the id of the node if it could connect as a member afterwards.
-    fn check_join(&self, request: &Request<JoinRequest>) -> Result<NodeId, Status> {
+    fn check_join(&self, request: &Request<AdmissionRequest>) -> Result<NodeId, Status> {
         let Handshaker { identity, dialer, .. } = &*self.handshaker;
-        let JoinRequest { cluster, node, address, .. } = request.get_ref();
+        let AdmissionRequest { cluster, node, address, .. } = request.get_ref();
         let node = NodeId::new(*node).filter(|_| *cluster == identity.cluster.0);
         let node =
             node.ok_or_else(|| Status::invalid_argument("the node or the cluster is wrong"))?;
@@ -89,15 +92,14 @@ impl Discovery for DiscoveryService {
 
     async fn join(
         &self,
-        request: Request<JoinRequest>,
-    ) -> Result<Response<proto::JoinResponse>, Status> {
+        request: Request<AdmissionRequest>,
+    ) -> Result<Response<AdmissionResponse>, Status> {
         let on_join =
             self.on_join.get().ok_or_else(|| Status::unavailable("the member is starting"))?;
         let node = self.check_join(&request)?;
         let _permit = self.joins.try_acquire().map_err(|_| {
             Status::resource_exhausted(format!("{JOINS_MAX} other nodes are joining; retry later"))
         })?;
-        let obstacle = on_join(node, request.into_inner()).await.err();
-        Ok(Response::new(proto::JoinResponse { obstacle }))
+        Ok(Response::new(on_join(node, request.into_inner()).await))
     }
 }

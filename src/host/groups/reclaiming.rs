@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use kontiki_core::{Change, GroupId};
 use kontiki_driver::host::placement::{member_for, plan_move};
 use kontiki_driver::host::planner::ReplicaReport;
+use kontiki_driver::life::successor;
 use tokio::time::{sleep, timeout_at};
 
 use super::locating::Located;
@@ -30,6 +31,15 @@ pub(in crate::host) async fn run(local: Arc<LocalHost>) {
     let mut timeouts = 1;
     while cluster.this_host.get() > ID_STEP {
         sleep(cluster.election_timeout * timeouts).await;
+        // Before its promotion, this host is withdrawn with all its replicas if its former disk returns.
+        let hosts = cluster.hosts();
+        if hosts
+            .members()
+            .iter()
+            .any(|old| successor(&hosts, old.id).is_some_and(|new| new.id == cluster.this_host))
+        {
+            continue;
+        }
         let Ok(is_full) = local.call(|groups| groups.host.is_full()).await else { return };
         let groups = survey(cluster).await.into_values().filter_map(Located::among);
         let moves = groups.filter_map(|group| Some((plan(cluster, &group)?, group)));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kontiki::membership::{Change, ChangeMembershipError, ChangeSet, NewMember};
-use kontiki::{GroupId, Host, NotExecuted};
+use kontiki::{Builder, GroupId, Host, JoinAs, NotExecuted};
 use kontiki_testkit::world::{Cluster, World};
 use tokio::time::sleep;
 
@@ -120,6 +120,31 @@ fn a_host_that_returns_with_an_empty_disk_is_replaced_without_force() {
         world.machine(3).lose_disk();
         world.machine(3).start().await.expect("it rejoins");
         assert_lost(&one).await;
+    });
+}
+
+#[test]
+fn a_new_host_takes_the_place_of_a_silent_one_unless_that_has_an_only_replica() {
+    World::search(0..1, async |world| {
+        let with =
+            |builder: Builder| builder.auto_join(JoinAs::Voter).replace_silent_voters(FAILOVER);
+        let hosts =
+            world.start(3, move |builder| with(builder).start_host(Root, start_group)).await;
+        let one = only_on_three(&hosts).await;
+        let start_fourth = async || {
+            world.machine(3).cut_power();
+            sleep(FAILOVER).await;
+            let builder = world.machine(4).builder(4).address(world.machine(4).address());
+            with(builder.join([world.machine(1).address()])).start_host(Root, start_group).await
+        };
+        let refusal = start_fourth().await.expect_err("refused").to_string();
+        assert!(refusal.contains("the only replica of group 7"), "{refusal}");
+
+        world.machine(3).start().await.expect("starts");
+        hosts.get(3).await.move_replica(GROUP, 3, 1).await.expect("moved");
+        let _four = start_fourth().await.expect("starts");
+        eventually("it votes", || one.root().status().members.membership.to_string() == "1, 2, 4")
+            .await;
     });
 }
 

@@ -1,0 +1,100 @@
+//! The request of a node for a place in its group, and the reasons to refuse it.
+
+use std::time::Duration;
+
+use kontiki_core::{Incarnation, NodeId};
+
+/// A node's request: "I am 3, at this address, with this disk".
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Request {
+    /// The id in the node's settings. With [`Claim::KeptDisk`], the member that owns the disk.
+    pub id: NodeId,
+    /// The address at which the node listens.
+    pub address: String,
+    /// The node's disk.
+    pub claim: Claim,
+    /// The metadata in the node's settings. A replacement without any keeps that of its member.
+    pub metadata: String,
+}
+
+/// The disk with which a node comes, and the place that it asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Claim {
+    /// The disk is empty, and the node wants to vote.
+    NewVoter,
+    /// The disk is empty, and the node wants to be a learner.
+    NewLearner,
+    /// The disk is empty, and the node was a member with another one.
+    LostDisk,
+    /// The node has its recorded disk, which the group may have given up.
+    KeptDisk(Incarnation),
+}
+
+/// The reason why a member has not granted a request. Each may pass, so the node asks again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The member knows no leader.
+    #[error(
+        "the group has no leader; start a majority of its voters, or recover the group with \
+         Builder::recover if their disks are lost"
+    )]
+    NoLeader,
+    /// Only the leader replaces a member.
+    #[error("node {leader:#} leads; check that this node reaches it at {address}")]
+    NotLeader {
+        /// The leader.
+        leader: NodeId,
+        /// Its address.
+        address: String,
+    },
+    /// The member's settings admit no new node.
+    #[error("it accepts no requests to join; start the members with Builder::auto_join")]
+    NoJoins,
+    /// The leader's settings admit no new disk.
+    #[error("the leader replaces no lost disks; start it with Builder::rejoin too")]
+    NoRejoins,
+    /// The members are changing, or have changed since the node has seen them.
+    #[error("the members are changing; wait until the change has ended")]
+    Changing,
+    /// Another process runs as this node.
+    #[error("member {member:#} is running at {address}; give this node an id of its own")]
+    Running {
+        /// The member of the other process.
+        member: NodeId,
+        /// Its address.
+        address: String,
+    },
+    /// This member has the node's address.
+    #[error(
+        "member {0:#} already has this address; remove that member, or start the members with \
+         Builder::replace_silent_voters"
+    )]
+    AddressTaken(NodeId),
+    /// A voter is silent, but may still return.
+    #[error("voter {member:#} is silent, and this node takes its place in {remaining:.0?}; wait")]
+    Undecided {
+        /// The voter.
+        member: NodeId,
+        /// The time that it has left to return.
+        remaining: Duration,
+    },
+    /// The node has not answered the leader's call at this address.
+    #[error(
+        "the leader does not reach this node at {0}; check that address, or allow a new one with \
+         Builder::auto_join, a secret or certificates"
+    )]
+    NotCalledBack(String),
+    /// The request or its change has failed, or the member's release has given this other reason.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Refusal {
+    /// Returns the time for which the node is told to wait.
+    pub fn patience(&self) -> Duration {
+        match self {
+            Self::Undecided { remaining, .. } => *remaining,
+            _ => Duration::ZERO,
+        }
+    }
+}

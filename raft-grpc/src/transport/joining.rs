@@ -1,0 +1,119 @@
+//! The request of a node for a place in a group, and the call back that confirms its address.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use kontiki_core::{NodeId, Revision};
+use tokio::time::timeout;
+use tonic::Code;
+
+use super::GrpcTransport;
+use crate::handshake::discovery;
+use crate::net::Expected;
+use crate::net::dialer::{Channel, Dialer};
+use crate::net::failure::Failure;
+use crate::protocol::proto::discovery_client::DiscoveryClient;
+use crate::protocol::proto::{AdmissionRequest, AdmissionResponse};
+
+/// The size limit of a response, which has an address twice.
+const RESPONSE_BYTES_MAX: usize = 16 << 10;
+/// The factor for the time to connect.
+const CONNECT_PATIENCE: u32 = 2;
+/// The most addresses at which a node is called back.
+const CALL_BACKS_MAX: usize = 4;
+/// The time for a call back, in handshake timeouts.
+const CALL_BACK_TIMEOUTS: u32 = 6;
+/// The time for a response, in handshake timeouts. It covers the call back, and the questions with which
+/// hosts look for the replicas of a silent one.
+const RESPONSE_TIMEOUTS: u32 = 12;
+
+#[doc(hidden)]
+impl GrpcTransport {
+    /// Sends a request to the member at `addresses`, with the session by which this transport answers the
+    /// call back. After an error, the request may still have been granted.
+    pub fn ask_to_join(
+        &self,
+        addresses: &str,
+        request: AdmissionRequest,
+    ) -> impl Future<Output = Result<AdmissionResponse, String>> + Send + use<> {
+        let dialer = Arc::clone(&self.handshaker.dialer);
+        let addresses = addresses.to_owned();
+        let request =
+            AdmissionRequest { session: Some(self.handshaker.own_address.session), ..request };
+        async move { ask(&dialer, &addresses, request).await }
+    }
+
+    /// Asks the member at `addresses` for its revision, which earlier releases do not state.
+    pub async fn revision_at(&self, addresses: &str) -> Result<Option<Revision>, String> {
+        let dialer = &self.handshaker.dialer;
+        let mut failures = Vec::new();
+        for address in dialer.parse(addresses)? {
+            match discovery::ask_from_outside(Arc::clone(dialer), address).await {
+                Ok(found) => return Ok(found.revision),
+                Err(failure) => failures.push(failure),
+            }
+        }
+        Err(failures.join("; "))
+    }
+
+    /// Accepts no handshake until this transport has a peer. A node without a log must not be taken for a
+    /// member, because the group would record a disk that does not exist.
+    pub fn wait_for_peers(&self) {
+        self.handshaker.waits_for_peers.store(true, Relaxed);
+    }
+
+    /// Returns whether the process that has sent a request with this session answers at `addresses`.
+    pub fn call_back(
+        &self,
+        node: NodeId,
+        session: u64,
+        addresses: &str,
+    ) -> impl Future<Output = bool> + Send + use<> {
+        let handshaker = Arc::clone(&self.handshaker);
+        let addresses = handshaker.dialer.parse(addresses).unwrap_or_default();
+        let max_wait = handshaker.config().handshake_timeout * CALL_BACK_TIMEOUTS;
+        async move {
+            for address in addresses.iter().take(CALL_BACKS_MAX) {
+                if timeout(max_wait, handshaker.finds(node, session, address)).await == Ok(true) {
+                    return true;
+                }
+            }
+            false
+        }
+    }
+
+    /// Returns whether a request to join needs a certificate of the group.
+    pub fn has_authority(&self) -> bool {
+        self.handshaker.dialer.has_authority()
+    }
+}
+
+pub(crate) async fn ask(
+    dialer: &Dialer,
+    addresses: &str,
+    request: AdmissionRequest,
+) -> Result<AdmissionResponse, String> {
+    let mut failures = Vec::new();
+    for address in dialer.parse(addresses)? {
+        match dialer.call(Expected::Host, &address, CONNECT_PATIENCE).await {
+            Ok(channel) => {
+                let max_wait = dialer.config.handshake_timeout * RESPONSE_TIMEOUTS;
+                let late = "the group has not answered in time; check that a majority runs";
+                return timeout(max_wait, join(channel, request)).await.map_err(|_| late)?;
+            }
+            Err(failure) => failures.push(format!("{address}: {}", failure.message)),
+        }
+    }
+    Err(failures.join("; "))
+}
+
+async fn join(channel: Channel, request: AdmissionRequest) -> Result<AdmissionResponse, String> {
+    let mut client = DiscoveryClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    match client.join(request).await {
+        Ok(response) => Ok(response.into_inner()),
+        Err(status) if status.code() == Code::Unimplemented => {
+            Err("its release of Kontiki takes no such request; upgrade it".to_owned())
+        }
+        Err(status) => Err(Failure::from(status).message),
+    }
+}

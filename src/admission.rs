@@ -1,0 +1,205 @@
+//! The member's side of the requests for a place in the group.
+//!
+//! [`admit`] decides. This module gathers its inputs, calls the node back, and proposes the changes.
+
+pub(crate) mod asking;
+mod wire;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use kontiki_core::{Change, ChangeError, ChangeSet, Membership, NodeId, Transport};
+use kontiki_driver::life::{
+    Admission, Claim, Liveness, Policy, Refusal, Request, admit, current_id, unused_id,
+};
+use kontiki_grpc::GrpcTransport;
+use kontiki_grpc::internal::AdmissionRequest;
+use tokio::time::sleep;
+
+use crate::engine::link::Link;
+use crate::error::ChangeMembershipError;
+use crate::status::Members;
+use crate::sync::lock;
+
+/// The time between two looks at the connections to the other members.
+const WATCH_PAUSE: Duration = Duration::from_millis(250);
+
+/// Answers the requests of other nodes. Returns the duties that go with that, to run until the node stops.
+/// `address` is that of this node.
+pub(crate) fn serve<R: Send + 'static>(
+    transport: &Arc<GrpcTransport>,
+    link: Link<R>,
+    policy: Policy,
+    address: Option<String>,
+) -> impl Future<Output = ()> + Send + use<R> {
+    let service = Arc::new(Admissions {
+        link,
+        transport: Arc::downgrade(transport),
+        policy: Policy { is_authenticated: transport.has_authority(), ..policy },
+        silences: Mutex::default(),
+    });
+    let answering = Arc::clone(&service);
+    transport.serve_admissions(Box::new(move |node, request| {
+        let service = Arc::clone(&answering);
+        Box::pin(async move { wire::response(service.answer(node, request).await) })
+    }));
+    async move {
+        let keeping = async {
+            let address = address.filter(|_| policy.rejoins)?;
+            asking::keep_place(&service.link, &service.transport, address).await
+        };
+        tokio::join!(service.measure_silences(), service.watch_refused_disks(), keeping);
+    }
+}
+
+struct Admissions<R> {
+    link: Link<R>,
+    transport: Weak<GrpcTransport>,
+    policy: Policy,
+    /// The time for which each member has had no connection to this one.
+    silences: Mutex<BTreeMap<NodeId, Duration>>,
+}
+
+impl<R: Send + 'static> Admissions<R> {
+    async fn answer(&self, node: NodeId, request: AdmissionRequest) -> Result<(), Refusal> {
+        let session = request.session;
+        self.grant(&wire::read_request(node, request)?, node, session).await
+    }
+
+    /// Grants the request of the process that answers as `node`. Earlier releases have no session.
+    async fn grant(
+        &self,
+        request: &Request,
+        node: NodeId,
+        session: Option<u64>,
+    ) -> Result<(), Refusal> {
+        let Members { index, membership } = self.link.members.borrow().clone();
+        let policy =
+            Policy { replaces_after: session.and(self.policy.replaces_after), ..self.policy };
+        let Admission { changes, call_back } =
+            admit(&membership, request, &self.liveness(&membership)?, policy)?;
+        if changes.is_empty() {
+            return Ok(());
+        }
+        // The transport has checked the certificate for `node` only.
+        let old = membership.member(current_id(&membership, request.id));
+        let meant = match request.claim {
+            Claim::KeptDisk(_) => Some(request.id),
+            _ => old.map(|old| old.id).or_else(|| unused_id(&membership, request.id)),
+        };
+        if meant != Some(node) {
+            return Err(Refusal::Changing);
+        }
+        let is_at_old_address = old.is_some_and(|old| call_back.as_ref() == Some(&old.address));
+        if let Some(address) = &call_back {
+            let is_there = match session {
+                Some(session) => {
+                    let calling = self.transport()?.call_back(node, session, address);
+                    calling.await
+                }
+                None => is_at_old_address && self.transport()?.is_absent(node),
+            };
+            if !is_there {
+                return Err(Refusal::NotCalledBack(address.clone()));
+            }
+        }
+        // A plain addition rests on nothing that the leader does not check again, so many can wait in line.
+        let is_plain = call_back.is_none() && policy.replaces_after.is_none();
+        let set = ChangeSet { changes, expected: (!is_plain).then_some(index), force: false };
+        let removed = set.changes.iter().find_map(|change| match change {
+            Change::Remove(id) => Some(format!("{id:#}")),
+            _ => None,
+        });
+        let changed = if is_at_old_address && request.claim == Claim::LostDisk {
+            // A host that answers with an empty disk has no replicas, so its rules have nothing to protect.
+            self.link.request_change(&set, self.link.deadline()).await
+        } else {
+            self.link.change_membership(set).await
+        };
+        changed.map_err(refusal)?;
+        let Request { id, address, .. } = request;
+        match removed {
+            Some(old) => {
+                tracing::warn!(node = %id.display(), address, old, "a node takes the place of a member")
+            }
+            None => {
+                tracing::info!(node = %id.display(), address, "a node has asked to join, and was added")
+            }
+        }
+        Ok(())
+    }
+
+    fn liveness(&self, group: &Membership) -> Result<Liveness, Refusal> {
+        let leader = self.link.leadership().current().leader.ok_or(Refusal::NoLeader)?;
+        let transport = self.transport()?;
+        let own = transport.identity().node;
+        let measured = lock(&self.silences);
+        let others = group.members().iter().map(|member| member.id).filter(|id| *id != own);
+        let silent = others.filter(|id| !transport.is_reachable(*id));
+        let silences =
+            silent.map(|id| (id, measured.get(&id).copied().unwrap_or_default())).collect();
+        Ok(Liveness { own, leader, silences })
+    }
+
+    /// Measures on every member, so that a new leader need not begin again. The time without a leader does
+    /// not count, because this node may be the one that is unreachable. Neither does a pause of this process.
+    async fn measure_silences(&self) {
+        while self.policy.replaces_after.is_some() {
+            sleep(WATCH_PAUSE).await;
+            let group = self.link.members.borrow().membership.clone();
+            if let Ok(Liveness { mut silences, .. }) = self.liveness(&group) {
+                let mut measured = lock(&self.silences);
+                for (_, silence) in silences.iter_mut().filter(|(id, _)| measured.contains_key(id))
+                {
+                    *silence += WATCH_PAUSE;
+                }
+                *measured = silences;
+            }
+        }
+    }
+
+    /// Serves the nodes of earlier releases, whose request is a handshake with another disk.
+    async fn watch_refused_disks(&self) -> Option<()> {
+        // The refused disks of members that have come back with the right one since.
+        let mut outdated = BTreeMap::new();
+        while self.policy.rejoins {
+            sleep(WATCH_PAUSE).await;
+            let peers = self.transport.upgrade()?.stats();
+            outdated.retain(|id, _| peers.contains_key(id));
+            for (id, peer) in peers {
+                let Some(refused) = peer.refused_incarnation else { continue };
+                if peer.connected {
+                    outdated.insert(id, refused);
+                }
+                let group = self.link.members.borrow().membership.clone();
+                let Some(member) = group.member(id) else { continue };
+                let is_lost = outdated.get(&id) != Some(&refused)
+                    && member.incarnation != Some(refused)
+                    && current_id(&group, id) == id;
+                let address = member.address.clone();
+                let request =
+                    Request { id, address, claim: Claim::LostDisk, metadata: String::new() };
+                if is_lost && let Err(refusal) = self.grant(&request, id, None).await {
+                    tracing::debug!(id = %id.display(), %refusal, "cannot replace a member yet");
+                }
+            }
+        }
+        None
+    }
+
+    fn transport(&self) -> Result<Arc<GrpcTransport>, Refusal> {
+        self.transport.upgrade().ok_or_else(|| refusal(ChangeMembershipError::Stopped))
+    }
+}
+
+fn refusal(error: ChangeMembershipError) -> Refusal {
+    use ChangeError::{DuplicateMember, InProgress, NotExpected, TooEarly};
+    match error {
+        ChangeMembershipError::NotLeader { leader: None } => Refusal::NoLeader,
+        ChangeMembershipError::Refused(
+            DuplicateMember(_) | InProgress | NotExpected { .. } | TooEarly,
+        ) => Refusal::Changing,
+        other => Refusal::Failed(other.to_string()),
+    }
+}
