@@ -4,6 +4,7 @@ mod conformance;
 mod fuzz;
 mod history;
 mod hosts;
+mod life;
 mod model;
 mod mutations;
 mod sim;
