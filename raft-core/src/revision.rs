@@ -16,6 +16,8 @@ pub enum Feature {
     CallStreams,
     /// A rejected handshake shows whether the node has the disk that the caller has named.
     DiskProof,
+    /// A host takes several chunks of a snapshot at a time.
+    PipelinedTransfers,
     /// The node reads runs of commands, in a message and in a log.
     Runs,
     /// The node takes a snapshot as a stream.
@@ -33,7 +35,7 @@ impl Revision {
         let first = match feature {
             Feature::ForwardedAdmin => 1,
             Feature::Questions => 2,
-            Feature::CallStreams | Feature::DiskProof => 3,
+            Feature::CallStreams | Feature::DiskProof | Feature::PipelinedTransfers => 3,
             Feature::Runs | Feature::SnapshotStreams => 4,
             Feature::Admission => 5,
         };

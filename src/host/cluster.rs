@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use kontiki_core::{AfterLeaving, GroupId, MemberState, Membership, NodeId};
+use kontiki_core::{AfterLeaving, Feature, GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
 use kontiki_driver::protocol::{Directive, Format, Registered, Registration, Registry};
 use kontiki_platform::Boxed;
@@ -198,6 +198,12 @@ impl Cluster {
 
     pub(super) async fn pause(&self) {
         sleep(self.election_timeout / 50).await;
+    }
+
+    /// Returns whether the last handshake of a host has shown a release without the feature.
+    pub(super) fn lacks(&self, host: NodeId, feature: Feature) -> bool {
+        let revision = self.transport.upgrade().and_then(|transport| transport.revision(host));
+        revision.is_some_and(|revision| !revision.has(feature))
     }
 
     pub(super) fn is_reachable(&self, host: NodeId) -> bool {

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use kontiki_core::SnapshotOffer;
+use kontiki_core::{Feature, SnapshotOffer};
 use kontiki_driver::host::transfers::BUSY_PAUSE;
 use kontiki_driver::transfer::{Extent, Receipt, STALL_TIMEOUT, Sender, Step, Window, checksum};
 use kontiki_platform::spawn_blocking;
@@ -96,15 +96,11 @@ impl Outgoing<'_> {
         if self.sender.extent() == Extent::Stream {
             return Ok(self.cluster.ask(host, Question::StreamOffer { address, offer }).await?);
         }
-        let pipelined = Question::PipelinedOffer { address, offer: offer.clone() };
-        match self.cluster.ask(host, pipelined).await? {
-            // The peer may run an earlier release. Otherwise it repeats its refusal.
-            Reply::Refused(_) => {
-                self.chunks_max = 1;
-                Ok(self.cluster.ask(host, Question::Offer { address, offer }).await?)
-            }
-            reply => Ok(reply),
+        if self.cluster.lacks(host, Feature::PipelinedTransfers) {
+            self.chunks_max = 1;
+            return Ok(self.cluster.ask(host, Question::Offer { address, offer }).await?);
         }
+        Ok(self.cluster.ask(host, Question::PipelinedOffer { address, offer }).await?)
     }
 
     /// Passes a reply to the sender. `refusal` is the meaning of [`Reply::Refused`].
