@@ -11,7 +11,7 @@ use kontiki_grpc::{Config, Connections, discover, listen};
 use tonic::transport::Server;
 
 use crate::kit::journals::{Journal, note};
-use crate::kit::site::Site;
+use crate::kit::site::{Running, Site};
 use crate::kit::{eventually, simulate, world};
 
 const OLD: &str = "0123456789abcdef0123456789abcdef";
@@ -235,5 +235,18 @@ fn a_certificate_for_one_side_only_is_refused_before_the_disk_changes() {
             assert!(error.to_string().contains(missing), "{error}");
             assert!(!site.has_directory(1));
         }
+    });
+}
+
+#[test]
+fn a_lost_disk_is_replaced_while_the_addresses_are_open() {
+    simulate(async {
+        let mut site = Site::new(3);
+        site.addresses.iter_mut().for_each(|address| address.insert_str(0, "http://"));
+        let with = |builder: Builder| builder.secret(&secret(OLD)).rejoin();
+        let nodes = site.establish("a", with).await;
+        nodes[2].node.shutdown().await;
+        site.lose_disk(3);
+        assert_eq!(Running::start(with(site.founder(3))).await.read().await, ["a"]);
     });
 }

@@ -105,14 +105,25 @@ impl Handshaker {
     }
 
     /// Returns the addresses that a caller has announced. They count only if it knows the incarnation
-    /// of this node, which only members do, and has the one that this node expects of it.
+    /// of this node, which only members do, and has the one that this node expects of it. A removed member
+    /// knows that too, so an unknown caller is believed only while too few members can be asked about it.
     pub(crate) fn announced_by(&self, hello: &Hello, metadata: &MetadataMap) -> Option<Vec<Uri>> {
         let bytes = metadata.get_bin(KEY)?.to_bytes().ok()?;
         let known = self.peers.get(hello.from.node).and_then(|peer| peer.disk());
-        let may_be_member = known.is_none_or(|disk| disk == hello.from.incarnation);
+        let may_be_member =
+            known.map_or_else(|| !self.reaches_majority(), |disk| disk == hello.from.incarnation);
         let mut addresses = self.dialer.parse(str::from_utf8(&bytes).ok()?).ok()?;
         addresses.truncate(ANNOUNCED_MAX);
         (may_be_member && self.is_named_disk(hello)?).then_some(addresses)
+    }
+
+    fn reaches_majority(&self) -> bool {
+        let Some((_, group)) = self.peers.membership() else { return false };
+        let is_reached = |voter: &NodeId| {
+            *voter == self.identity.node
+                || self.peers.get(*voter).is_some_and(|peer| peer.is_connected())
+        };
+        2 * group.voters().filter(is_reached).count() > group.voters().len()
     }
 
     /// Asks who listens at the seeds, whenever a peer cannot be reached. Returns only if there are no seeds.

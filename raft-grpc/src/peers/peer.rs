@@ -290,7 +290,8 @@ impl Peer {
     ) {
         let mut state = self.lock();
         let before = state.incarnation.replace(incarnation);
-        state.identified = true;
+        // The entry with this disk may still be truncated, so the engine needs the handshake too.
+        state.identified &= before == Some(incarnation);
         state.is_recorded = true;
         if before.is_some_and(|before| before != incarnation) {
             state.replace_links(link());

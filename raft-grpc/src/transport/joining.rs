@@ -94,7 +94,10 @@ pub(crate) async fn ask(
     request: AdmissionRequest,
 ) -> Result<AdmissionResponse, String> {
     let mut failures = Vec::new();
-    for address in dialer.parse(addresses)? {
+    // A member with certificates needs one for this request, even at an address that it leaves open.
+    let tls_first = |address| dialer.with_tls(&address).into_iter().chain([address]);
+    let addresses: Vec<_> = dialer.parse(addresses)?.into_iter().flat_map(tls_first).collect();
+    for address in addresses {
         match dialer.call(Expected::Host, &address, CONNECT_PATIENCE).await {
             Ok(channel) => {
                 let max_wait = dialer.config.handshake_timeout * RESPONSE_TIMEOUTS;

@@ -229,3 +229,34 @@ async fn follow_updates_the_peers_to_the_membership() {
     a.transport.publish_membership(Index(9), group(&[(1, "a:1")]));
     assert_eq!(known(&a), [(3, at("c:2"))], "publishing does not change the peers");
 }
+
+#[tokio::test]
+async fn an_expected_incarnation_is_reported_too() {
+    let ((one, first), (two, second)) = (listen().await, listen().await);
+    let mut a = Node::start(identity(1), Config::default(), &[(2, second)]);
+    a.transport.expect_incarnation(id(2), incarnation(1002));
+    let b = Node::start(identity(2), Config::default(), &[(1, first)]);
+    a.serve(one);
+    b.serve(two);
+    a.until(2, "connection", |peer| peer.connected).await;
+    let identified = PeerEvent::Identified { peer: id(2), incarnation: incarnation(1002) };
+    assert_eq!(a.events.try_recv(), Ok(identified));
+}
+
+#[tokio::test]
+async fn an_unknown_node_is_believed_only_by_one_that_reaches_no_majority() {
+    for (voters, is_believed) in [(1, false), (2, true)] {
+        let ((one, first), (nine, ninth)) = (listen().await, listen().await);
+        let called = Node::start(identity(1), Config::default(), &[]);
+        let group = Membership::new((1..=voters).map(id)).expect("voters");
+        called.transport.publish_membership(Index(1), group.into());
+        let unknown = Node::start(identity(9), Config::default(), &[(1, first), (9, ninth)]);
+        unknown.transport.expect_incarnation(id(1), incarnation(1001));
+        called.serve(one);
+        unknown.serve(nine);
+        let has_outcome =
+            |peer: &PeerStats| peer.connected || !is_believed && peer.control.last_error.is_some();
+        unknown.until(1, "an outcome", has_outcome).await;
+        assert_eq!(unknown.stats(1).connected, is_believed);
+    }
+}
