@@ -158,7 +158,9 @@ pub(super) fn run_seed(
             episode.play(&cluster).await;
         }
         cluster.facts().ledger.check();
-        checks::messages(&cluster.world, episodes.iter().all(|kind| kind.family != "networks"));
+        let reuses_addresses =
+            episodes.iter().any(|kind| kind.family == "networks" || kind.name == "lose_instances");
+        checks::messages(&cluster.world, !reuses_addresses);
         mem::take(&mut cluster.facts().ledger.history)
     })
 }

@@ -18,8 +18,10 @@ mod beginnings;
 mod disks;
 mod duties;
 mod faults;
+mod founders;
 mod groups;
 mod growth;
+mod life;
 mod networks;
 mod placement;
 mod runs;
@@ -81,6 +83,20 @@ pub(super) const KINDS: &[Kind] = kinds! {
     growth::replace [Usual, Unplaced, Movable],
     growth::unknown_leader [Usual, Unplaced],
     growth::leave_at_once [Usual, Nodes, Last],
+    life::lose_learner [Usual, Unplaced, Movable],
+    life::return_volume [Usual, AutoJoin],
+    life::lose_two [FiveFounders, Unplaced, Movable],
+    life::overlap [Peers],
+    life::leave_early [Usual, Unplaced],
+    life::lose_survivor [Usual, Nodes, AutoJoin],
+    life::exchange_others [Usual, Nodes],
+    life::pause_caller [Peers, Nodes],
+    life::scale [Usual, AutoJoin],
+    life::lose_instances [Usual, AutoJoin, Unplaced],
+    life::correct_address [Peers, AutoJoin],
+    life::introduce_secret [Usual, Last],
+    founders::lose_late_disk [Peers, Unplaced, Movable],
+    founders::restore_late [Peers, Unplaced, Movable],
     advice::unwanted_node [Usual, Nodes, AutoJoin],
     advice::lost_majority [Usual, Nodes, AutoJoin],
     advice::one_address [Usual, Hosts],

@@ -119,7 +119,7 @@ impl Cluster {
         self.finish_beginning().await;
     }
 
-    fn end_cluster(&self) {
+    pub(super) fn end_cluster(&self) {
         let mut facts = self.facts();
         facts.traces = Traces::default();
         facts.deployment.has_begun = false;
@@ -128,7 +128,7 @@ impl Cluster {
         facts.deployment.listed = self.world.machines().len();
     }
 
-    async fn finish_beginning(&self) {
+    pub(super) async fn finish_beginning(&self) {
         self.complete_root().await;
         self.facts().deployment.has_begun = true;
         self.connect_caller(&self.any_machine()).await;

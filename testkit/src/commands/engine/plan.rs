@@ -22,7 +22,6 @@ pub(super) struct Plan {
     pub(super) release: u32,
     pub(super) tables: Tables,
     pub(super) has_group_everywhere: bool,
-    #[cfg_attr(not(feature = "tls"), expect(dead_code))]
     pub(super) has_secret: bool,
     pub(super) never_founds: bool,
     pub(super) election_timeout: Duration,

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use kontiki::host::HostError;
 use kontiki::{App, Builder, Caller, GroupId, Host, JoinAs, Placement, StartError};
 use kontiki_testkit::world::Machine;
 
 use super::cluster::{Cluster, EVERYWHERE, OUTSIDE};
-use super::plan::{Arrangement, Need, Startup, Tables};
+use super::plan::{Arrangement, Need, Plan, Startup, Tables};
 use super::service::{KIND, Lists, worker};
 
 pub(super) const BACKUP: &str = "/backup";
@@ -33,6 +34,11 @@ pub(super) struct Deployment {
     pub(super) survivor: Option<u64>,
     /// Set if only one machine has `auto_join` and `rejoin`.
     pub(super) only_applicant: Option<u64>,
+    pub(super) lets_removed_return: bool,
+    /// The silence after which a new voter takes the place of another.
+    pub(super) replaces_after: Option<Duration>,
+    /// True if the running cluster was given a secret.
+    pub(super) has_new_secret: bool,
     /// A machine, and a group whose replica it fails to start.
     pub(super) unstartable: Option<(u64, GroupId)>,
 }
@@ -81,7 +87,7 @@ impl Cluster {
         let outside = self.world.machine(OUTSIDE);
         outside.kill();
         let address = self.address_of(first);
-        let plan = *self.plan;
+        let plan = self.current_plan();
         let connecting = outside.spawn(async move {
             let builder = Caller::builder([address]).election_timeout(plan.election_timeout);
             #[cfg(feature = "tls")]
@@ -115,6 +121,12 @@ impl Cluster {
         if joins_by_itself {
             let is_placed = self.plan.has(Need::Placed);
             builder = builder.auto_join(if is_placed { JoinAs::Learner } else { JoinAs::Voter });
+        }
+        if deployment.lets_removed_return {
+            builder = builder.return_after_removal();
+        }
+        if let Some(silence) = deployment.replaces_after {
+            builder = builder.replace_silent_voters(silence);
         }
         let has_joined =
             deployment.has_begun && self.plan.startup == Startup::Join && all.len() > 1;
@@ -150,8 +162,15 @@ impl Cluster {
         }
     }
 
+    fn current_plan(&self) -> Plan {
+        let mut plan = *self.plan;
+        plan.has_secret |= self.facts().deployment.has_new_secret;
+        plan
+    }
+
     fn builder(&self, id: u64, builder: Builder) -> Builder {
-        let builder = self.configure(&self.world.machine(id), self.plan.configure(builder));
+        let builder =
+            self.configure(&self.world.machine(id), self.current_plan().configure(builder));
         builder.trace(self.facts().traces.sink(GroupId::ROOT))
     }
 

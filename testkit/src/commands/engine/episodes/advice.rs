@@ -35,8 +35,7 @@ pub(super) async fn unwanted_node(episode: &Episode) {
 pub(super) async fn lost_majority(episode: &Episode) {
     let machines = episode.world.machines();
     let survivor = &machines[0];
-    let is_replaced = |machine: &Machine| host_of(machine) != machine.id();
-    if !episode.facts().deployment.is_first_cluster() || machines.iter().any(is_replaced) {
+    if !episode.facts().deployment.is_first_cluster() {
         return;
     }
     machines[1..].iter().for_each(Machine::lose_disk);

@@ -3,7 +3,7 @@
 use kontiki::GroupId;
 use kontiki::membership::Change;
 use kontiki::membership::ChangeMembershipError::{HostInUse, HostSilent};
-use kontiki_testkit::world::Fault;
+use kontiki_testkit::world::{Fault, Machine};
 use tokio::time::sleep;
 
 use super::{Episode, FAILOVER};
@@ -26,20 +26,24 @@ pub(super) async fn leave(episode: &Episode) {
         episode.evacuate(|host| host == own).await;
     }
     let _load = episode.start_usual_load();
+    let faults = async {
+        episode.world.faults(&[Fault::Partition, Fault::Delay, Fault::Reset], 4 * SECOND).await;
+        episode.world.network().heal();
+    };
+    tokio::join!(biased; leave_root(episode, machine), faults);
+}
+
+pub(super) async fn leave_root(episode: &Episode, machine: &Machine) {
     let has_hosts = episode.plan.has(Need::Hosts);
-    let leaving = retry(async || {
+    retry(async || {
         let left = on!(machine, |server| if has_hosts {
             server.host().leave().await.map_err(|error| error.to_string())
         } else {
             server.root.leave().await.map_err(|error| error.to_string())
         });
         left.unwrap_or(Ok(())) // The end of the node is the end of its process.
-    });
-    let faults = async {
-        episode.world.faults(&[Fault::Partition, Fault::Delay, Fault::Reset], 4 * SECOND).await;
-        episode.world.network().heal();
-    };
-    tokio::join!(biased; leaving, faults);
+    })
+    .await;
     machine.uninstall();
 }
 
