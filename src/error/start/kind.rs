@@ -38,7 +38,7 @@ pub enum StartErrorKind {
     WrongCluster,
     /// The group to join does not contain this node. Add it, and retry.
     NotMember,
-    /// The group has removed this node. Its id cannot be used again.
+    /// The group has removed this node. Its id can return only with `auto_join`.
     Removed,
     /// The directory is empty, but the group knows this member with a disk. Replace the member.
     DiskLost,

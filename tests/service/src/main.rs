@@ -2,14 +2,18 @@
 //!
 //! ```text
 //!   bank RELEASE ID DIRECTORY ADDRESS,ADDRESS,… [BACKUP]
+//!   bank DEPLOYMENT ID DIRECTORY ADDRESS,ADDRESS,…
 //! ```
 
+#[path = "../../../examples/deployments/settings.rs"]
+mod deployments;
 mod releases;
 
 use std::io::stdin;
 use std::time::Duration;
 
-use kontiki::{App, Node};
+use kontiki::membership::MemberState;
+use kontiki::{App, Builder, Node, Secret};
 use releases::{Bank, Code, Deposits, Memos, Withdrawals};
 use serde_json::json;
 
@@ -41,8 +45,28 @@ async fn main() -> Result<(), Failure> {
             changes(Code::Careless);
             serve(Bank::<Deposits, 1>::default(), rest).await
         }
-        _ => Err(format!("there is no release {release}").into()),
+        deployment => deploy(deployment, rest).await,
     }
+}
+
+/// Runs the first release with the start-up code of the manual.
+async fn deploy(deployment: &str, arguments: &[String]) -> Result<(), Failure> {
+    let [id, dir, addresses] = arguments else { return Err("expected three arguments".into()) };
+    let id: u64 = id.parse()?;
+    let mut addresses: Vec<_> = addresses.split(',').collect();
+    let secret = &Secret::new("0123456789abcdef".repeat(2))?;
+    let builder = match deployment {
+        "fixed" => deployments::fixed_machine(id, &addresses, secret),
+        "pod" => deployments::pod(id - 1, |ordinal| addresses[ordinal as usize].into(), secret),
+        "first-instance" | "instance" => {
+            let own = addresses.remove(id as usize - 1);
+            let founds = deployment == "first-instance";
+            let builder = deployments::instance(id, own, &addresses, founds, secret);
+            builder.replace_silent_voters(Duration::from_secs(3))
+        }
+        _ => return Err(format!("there is no release or deployment {deployment}").into()),
+    };
+    run(Bank::<Deposits, 1>::default(), builder, dir).await
 }
 
 async fn serve<A: App>(app: A, arguments: &[String]) -> Result<(), Failure> {
@@ -53,6 +77,10 @@ async fn serve<A: App>(app: A, arguments: &[String]) -> Result<(), Failure> {
     if let [backup] = backup {
         builder = builder.restore(backup);
     }
+    run(app, builder, dir).await
+}
+
+async fn run<A: App>(app: A, builder: Builder, dir: &str) -> Result<(), Failure> {
     let builder = builder.data_dir(dir).segment_bytes(1 << 20);
     let builder = builder.heartbeat_interval(Duration::from_millis(50));
     let node = builder.election_timeout(Duration::from_millis(500)).start(app).await?;
@@ -89,6 +117,19 @@ async fn answer<A: App>(node: &Node<A>, verb: &str, argument: &str) -> Result<St
             let (term, base) = (status.leadership.term.0, status.base.0);
             json!({"term": term, "base": base, "repairs": app.repairs, "version": app.active_version})
         }
+        // A member that is not simply a voter with a recorded disk appears as null.
+        "voters" => {
+            node.read(|_| ()).await?;
+            let status = node.status();
+            let members = status.members.membership.members().iter().map(|member| {
+                let votes = member.state == MemberState::VOTER && member.incarnation.is_some();
+                votes.then(|| status.given_id(member.id).id)
+            });
+            let mut ids: Vec<_> = members.collect();
+            ids.sort_unstable();
+            json!(ids)
+        }
+        "leave" => node.leave().await.map(|()| json!(null))?,
         "shutdown" => json!(node.shutdown().await.to_string()),
         "stopped" => json!(node.stopped().await.to_string()),
         _ => return Err(format!("there is no verb {verb}").into()),

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 pub const ALL: [usize; 3] = [1, 2, 3];
 
 pub struct Group {
-    nodes: [Mutex<Option<Node>>; 3],
+    nodes: Vec<Mutex<Option<Node>>>,
     addresses: String,
     pub dir: TempDir,
 }
@@ -26,9 +26,14 @@ struct Node {
 impl Group {
     /// Returns a group whose nodes are not started yet.
     pub fn stopped() -> Self {
-        let addresses = ALL.map(|_| free_address());
+        Self::with_machines(ALL.len())
+    }
+
+    pub fn with_machines(count: usize) -> Self {
+        let addresses: Vec<_> = (0..count).map(|_| free_address()).collect();
+        let nodes = (0..count).map(|_| Mutex::default()).collect();
         let dir = tempfile::tempdir().expect("a directory");
-        Self { nodes: Default::default(), addresses: addresses.join(","), dir }
+        Self { nodes, addresses: addresses.join(","), dir }
     }
 
     pub fn new(release: &str) -> Self {
