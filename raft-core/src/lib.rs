@@ -61,8 +61,10 @@ mod raft;
 mod reads;
 mod report;
 mod retention;
+mod revision;
 pub mod run;
 mod saved;
+mod successor;
 pub mod transfer;
 mod untracked;
 mod view;
@@ -89,5 +91,9 @@ pub use ports::{
 };
 pub use raft::{Raft, RestoreError};
 pub use report::PeerReport;
+#[doc(hidden)]
+pub use revision::{Feature, Revision};
 pub use saved::{HardState, RepairTarget, Saved, Snapshot, SnapshotMark, TermRuns};
+#[doc(hidden)]
+pub use successor::{is_successor, successor_id};
 pub use view::PeerView;

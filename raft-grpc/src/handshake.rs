@@ -19,9 +19,11 @@ pub(crate) mod discovery;
 mod foreign;
 mod moved;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http::Uri;
+use kontiki_core::Revision;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -36,7 +38,6 @@ use crate::net::failure::Failure;
 use crate::peers::PeerTable;
 use crate::peers::event::PeerEvent;
 use crate::peers::peer::{CONFIRMING_MAX, Kind, Peer};
-use crate::protocol::REVISION;
 use crate::protocol::hello::{Claim, ConnectReason, Hello, StreamKind};
 use crate::protocol::refusal::HandshakeError;
 
@@ -50,7 +51,9 @@ pub(crate) struct Handshaker {
     pub(crate) own_address: OwnAddress,
     kind: NodeKind,
     /// The parsed addresses of [`Config::seeds`].
-    seeds: Vec<Uri>,
+    pub(crate) seeds: Vec<Uri>,
+    /// True if no handshake is accepted before the node has peers. Otherwise the seeds confirm callers.
+    pub(crate) waits_for_peers: AtomicBool,
     /// Limits how many handshakes of unknown nodes are confirmed at the same time.
     confirming: Arc<Semaphore>,
     events: mpsc::Sender<PeerEvent>,
@@ -87,6 +90,7 @@ impl Handshaker {
             foreign: ForeignClusters::default(),
             own_address: OwnAddress::new(),
             kind,
+            waits_for_peers: AtomicBool::new(seeds.is_empty()),
             seeds,
             confirming: Arc::new(Semaphore::new(CONFIRMING_MAX)),
             events,
@@ -162,7 +166,7 @@ impl Handshaker {
                 Kind::Member => ConnectReason::Peer,
                 Kind::Unknown => ConnectReason::CallBack,
             },
-            revision: REVISION,
+            revision: Revision::CURRENT,
             is_host: self.is_host(),
             claim: Claim { standing: self.foreign.standing(), your_disk: peer.disk() },
         }

@@ -1,18 +1,22 @@
 //! Items for the engine, the command line and our tests. Other programs should not use them.
 
+mod former;
 pub mod wire;
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Lane, NodeId};
+use kontiki_core::{Lane, NodeId, Revision};
 use kontiki_platform::Listener;
 
-pub use crate::handshake::discovery::{Found, find_groups, survey};
-pub use crate::net::address::is_address;
+pub use self::former::JoinRequest;
+pub use crate::handshake::discovery::{Found, find_groups, mark, survey};
+pub use crate::net::address::{is_address, is_wildcard};
+use crate::net::plaintext::Plaintext;
 pub use crate::net::sockets::listen_on_platform;
-pub use crate::protocol::proto::{JoinRequest, Standing};
+pub use crate::protocol::proto::admission_response::Reason as AdmissionReason;
+pub use crate::protocol::proto::{AdmissionRequest, AdmissionResponse, Standing};
 use crate::services::calls::{CallerFn, CountFn, QuestionError};
 use crate::services::discovery::JoinFn;
 use crate::transport::GrpcTransport;
@@ -66,7 +70,7 @@ impl GrpcTransport {
     }
 
     /// Answers the requests of nodes to join. Only the first call has an effect.
-    pub fn serve_joins(&self, on_join: Box<JoinFn>) {
+    pub fn serve_admissions(&self, on_join: Box<JoinFn>) {
         self.routes.discovery.on_join.get_or_init(|| on_join);
     }
 
@@ -78,6 +82,23 @@ impl GrpcTransport {
             .iter()
             .filter_map(|peer| Some((peer.id, peer.refusal()?)))
             .collect()
+    }
+
+    /// Returns the revision in the last handshake of the peer, if there was one.
+    pub fn revision(&self, peer: NodeId) -> Option<Revision> {
+        self.handshaker.peers.get(peer)?.revision()
+    }
+
+    /// Lets only the settings allow plaintext: the seeds, and the addresses `own` at which this node accepts
+    /// it. Call this before the node has peers.
+    pub fn limit_plaintext(&self, own: Vec<String>) {
+        let seeds = self.handshaker.seeds.clone();
+        self.handshaker.dialer.limit_plaintext(Plaintext { own, seeds });
+    }
+
+    /// Returns the addresses with which the settings of a node with certificates allow plaintext.
+    pub fn plaintext(&self) -> Vec<String> {
+        self.handshaker.dialer.plaintext().map(Plaintext::addresses).unwrap_or_default()
     }
 
     /// Sets the standing of this node. Call this before it has peers.

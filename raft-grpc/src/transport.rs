@@ -1,6 +1,7 @@
 //! [`GrpcTransport`], the engine's handle to the transport.
 
 mod hosts;
+pub(crate) mod joining;
 pub(crate) mod outside;
 pub(crate) mod port;
 mod routes;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{
-    Envelope, Incarnation, Index, Lane, Membership, Message, NodeId, Refusal, Requests,
+    Envelope, Feature, Incarnation, Index, Lane, Membership, Message, NodeId, Refusal, Requests,
     SnapshotSource, Term, Transport,
 };
 use kontiki_platform::{JoinSet, Listener};
@@ -27,13 +28,12 @@ use kontiki_tls::{Expiry, warn_before_expiry};
 use tokio::net::TcpListener;
 
 use self::routes::Routes;
-use self::server::Server;
+use self::server::{Accepts, Server};
 use crate::config::{Config, ConfigError, Identity};
 use crate::handshake::{Handshaker, NodeKind};
 use crate::net::accept::Connections;
 use crate::net::dialer::Dialer;
 use crate::protocol::proto::Standing;
-use crate::protocol::{ADMIN_REVISION, RUNS_REVISION, STREAMS_REVISION};
 use crate::services::calls::QuestionError;
 use crate::services::messages::{HostInbound, Inbound};
 use crate::services::snapshots::SnapshotSending;
@@ -115,7 +115,9 @@ impl GrpcTransport {
             .parse(address)
             .map_err(|reason| ConfigError::Address { node, address: address.to_owned(), reason })?;
         let handshaker = &self.handshaker;
-        if node != handshaker.identity.node {
+        if node == handshaker.identity.node {
+            handshaker.own_address.set_listed(addresses);
+        } else {
             handshaker.peers.add_member(node, handshaker.config(), |peer| {
                 peer.set_addresses(addresses, || handshaker.connect(peer));
             });
@@ -278,8 +280,8 @@ impl GrpcTransport {
         self.serve_listener(Box::new(Connections::from(listener)), true, shutdown)
     }
 
-    /// Does the same as [`serve`](Self::serve), but without TLS, for addresses with the scheme
-    /// `http`.
+    /// Does the same as [`serve`](Self::serve), but also accepts connections without TLS, for addresses
+    /// with the scheme `http`.
     ///
     /// # Errors
     /// Returns an error if the listener fails.
@@ -298,8 +300,8 @@ impl GrpcTransport {
         is_encrypted: bool,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        let tls = self.handshaker.dialer.tls.clone().filter(|_| is_encrypted);
-        let server = Server::new(Arc::clone(&self.routes), tls);
+        let accepts = if is_encrypted { Accepts::OnlyTls } else { Accepts::PlaintextToo };
+        let server = Server::new(Arc::clone(&self.routes), accepts);
         async move {
             server.run(listener, shutdown).await;
             Ok(())
@@ -313,12 +315,16 @@ impl GrpcTransport {
 
     /// Returns whether the peer is connected, and runs a release that reads the newest format of the log.
     pub fn is_upgraded(&self, peer: NodeId) -> bool {
-        self.handshaker.peers.get(peer).is_some_and(|peer| peer.has_revision(RUNS_REVISION))
+        // A peer without a connection may have been rolled back.
+        self.handshaker
+            .peers
+            .get(peer)
+            .is_some_and(|peer| peer.is_connected() && !peer.lacks(Feature::Runs))
     }
 
     /// Returns whether the peer takes a snapshot as a stream, as far as its last handshake tells.
     pub fn takes_streams(&self, peer: NodeId) -> bool {
-        self.handshaker.peers.get(peer).is_some_and(|peer| !peer.is_older_than(STREAMS_REVISION))
+        self.handshaker.peers.get(peer).is_some_and(|peer| !peer.lacks(Feature::SnapshotStreams))
     }
 
     /// Returns the validity of the certificates and revocation lists that are in use.
@@ -353,7 +359,7 @@ impl GrpcTransport {
             return;
         }
         let is_older =
-            |id| self.handshaker.peers.get(id).is_some_and(|it| it.is_older_than(ADMIN_REVISION));
+            |id| self.handshaker.peers.get(id).is_some_and(|it| it.lacks(Feature::ForwardedAdmin));
         for envelope in envelopes.extract_if(.., |it| is_admin(it) && is_older(it.to)) {
             let Envelope { from, to, term, message: Message::Admin { request, .. } } = envelope
             else {

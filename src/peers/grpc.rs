@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Index, Lane, Membership, NodeId};
+use kontiki_core::{Index, Lane, Membership, NodeId, Revision};
 use kontiki_grpc::{Identity, QuestionError, SnapshotSendError};
 use kontiki_platform::Boxed;
 
@@ -30,6 +30,10 @@ impl Peers for kontiki_grpc::GrpcTransport {
         }
         self.follow(membership);
         self.publish_membership(index, Arc::clone(membership));
+    }
+
+    fn revision(&self, peer: NodeId) -> Option<Revision> {
+        Self::revision(self, peer)
     }
 
     fn is_upgraded(&self, peer: NodeId) -> bool {
@@ -109,11 +113,11 @@ fn ask(
     })
 }
 
-/// Returns whether a membership is from the time before this node. A new member passes such ones while
+/// Returns whether a membership may be from the time before this node. A new member passes such ones while
 /// it catches up. It must not refuse a peer on their word, because a recovery frees ids for other disks.
 fn predates(membership: &Membership, own: Identity) -> bool {
     match membership.member(own.node) {
         Some(member) => member.incarnation.is_some_and(|disk| disk != own.incarnation),
-        None => !membership.was_removed(own.node),
+        None => true,
     }
 }

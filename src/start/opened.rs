@@ -1,9 +1,12 @@
 //! A node that has opened its log and bound its address, but does not take part in the group yet.
 
+mod lost_state;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use kontiki_core::{GroupId, Incarnation, LogStore, ReplicaId, SnapshotStore};
+use kontiki_driver::life::Policy;
 use kontiki_driver::protocol::AnyApp;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{Runner, StateMachine};
@@ -13,13 +16,16 @@ use kontiki_platform::Platform;
 use kontiki_storage::{Options, Recovered, Wal};
 use tokio::sync::mpsc;
 
+use self::lost_state::usable_groups;
 use super::addresses::Addresses;
-use super::auto_join;
 use super::causes::{Report, storage_error};
 use super::connect::{Network, pass_on};
-use super::lost_state::usable_groups;
+use super::listen::stored_address;
+use super::metadata;
 use super::provisional::Newcomer;
 use super::servers::Servers;
+use crate::admin::Admin;
+use crate::admission;
 use crate::app::typed::Typed;
 use crate::app::{Deployment, OldEntries, Service};
 use crate::database::OpenDatabase;
@@ -34,8 +40,7 @@ use crate::host::{
     RootParts, StateFiles,
 };
 use crate::peers::{Inbox, Notice};
-use crate::start::admin::Admin;
-use crate::start::scrub;
+use crate::scrub;
 
 /// The maximum numbers of received messages that wait for the driver, on each lane.
 const CONTROL_MESSAGES_MAX: usize = 256;
@@ -72,8 +77,9 @@ pub struct Opened {
     pub(super) incarnation: Incarnation,
     pub(super) network: Network,
     pub(super) has_open_admin: bool,
-    pub(super) rejoins: bool,
-    pub(super) accepts_joins: bool,
+    pub(super) policy: Policy,
+    /// The metadata in the settings of a node that has joined.
+    pub(super) metadata: Option<String>,
     /// Set if the log is provisional.
     pub(super) newcomer: Option<Newcomer>,
     pub(super) callers: Option<Arc<CallerService>>,
@@ -201,7 +207,7 @@ impl Opened {
             on_removed,
         );
         let states = states.map_err(storage_error).map_err(self.report)?;
-        Ok(Hosting { factory, limits, placement, states, rejoins: self.rejoins })
+        Ok(Hosting { factory, limits, placement, states, rejoins: self.policy.rejoins })
     }
 
     fn root_snapshots(&self) -> Arc<dyn SnapshotStore> {
@@ -279,6 +285,8 @@ impl Opened {
         let weak_host = service.as_ref().map(Arc::downgrade).unwrap_or_default();
         let scrubbing = scrub::run(log.scrubber(), notices.downgrade(), weak_host.clone());
         let maintaining = database.as_ref().map(OpenDatabase::maintain);
+        let address = network.moved_to.as_deref().or_else(|| stored_address(&recovered));
+        let address = address.map(str::to_owned);
         let saved = recovered.into_saved(machine.applied());
         let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
         let admin = Arc::new(Admin::new(cluster.0, weak_host));
@@ -314,18 +322,15 @@ impl Opened {
         let node = launch.start()?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         admin.on_started(&node);
-        let grants = auto_join::Grants { joins: opened.accepts_joins, rejoins: opened.rejoins };
-        auto_join::serve(&transport, node.link(), grants);
-        if opened.rejoins {
-            super::rejoin::watch_disks(&node, meters.clone());
-        }
+        let admitting = admission::serve(&transport, node.link(), opened.policy, address);
         let addresses = Addresses {
             id: identity.node,
             link: node.link(),
             transport: Arc::downgrade(&transport),
             moved_to: network.moved_to,
+            has_both: network.has_both,
             servers: network.listens_as_member.then_some(servers),
-            has_tls: network.settings.tls.is_some(),
+            encryption: network.encryption,
             pause,
         };
         let link = node.link();
@@ -342,7 +347,20 @@ impl Opened {
                     link.request_stop(maintaining.await).await;
                 }
             };
-            tokio::join!(passing, watching, scrubbing, saving, addresses.run())
+            let publishing = async {
+                if let Some(text) = opened.metadata {
+                    metadata::publish(&link, identity.node, text, pause).await;
+                }
+            };
+            tokio::join!(
+                passing,
+                watching,
+                scrubbing,
+                saving,
+                publishing,
+                admitting,
+                addresses.run()
+            )
         };
         let stopped = node.stopped();
         kontiki_platform::spawn(async move {

@@ -25,6 +25,9 @@ const ENGINE: Layers = Layers {
         "machine",
         "tables",
         "start",
+        "admin",
+        "admission",
+        "scrub",
         "host",
         "database",
         "app",
@@ -56,6 +59,35 @@ const HOST: Layers = Layers {
         "messages",
         "files",
         "error",
+    ],
+    exported: &[],
+};
+
+const START: Layers = Layers {
+    source: "src",
+    folder: "start",
+    order: &[
+        "builder",
+        "open",
+        "opened",
+        "provisional",
+        "grants",
+        "request",
+        "addresses",
+        "metadata",
+        "connect",
+        "obstacles",
+        "facts",
+        "directory",
+        "archive",
+        "disaster",
+        "listen",
+        "servers",
+        "plan",
+        "settings",
+        "encryption",
+        "causes",
+        "import",
     ],
     exported: &[],
 };
@@ -106,7 +138,7 @@ const SERVER: Layers = Layers {
 
 #[test]
 fn layers_use_only_those_below() {
-    for layers in [ENGINE, HOST, TRANSPORT, LOG, SERVER] {
+    for layers in [ENGINE, START, HOST, TRANSPORT, LOG, SERVER] {
         check(layers.source, layers.folder, |module, text| match module {
             ["lib" | "former_names"] => Vec::new(),
             _ => layers.upward_paths(module, text),

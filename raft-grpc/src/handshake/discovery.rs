@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Uri;
-use kontiki_core::{Incarnation, Index, Membership, MembershipDecodeError, NodeId};
+use kontiki_core::{Incarnation, Index, Membership, MembershipDecodeError, NodeId, Revision};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
 use super::Handshaker;
 use crate::config::{ClusterId, Config, ConfigError};
-use crate::net::Expected;
 use crate::net::dialer::Dialer;
 use crate::net::failure::Failure;
+use crate::net::{Expected, address};
 use crate::protocol::VERSION;
 use crate::protocol::proto::{self, discovery_client::DiscoveryClient};
 
@@ -117,41 +117,18 @@ pub async fn find_groups(addresses: &str, config: &Config) -> Result<Vec<Found>,
 pub struct Found {
     /// The member's description of its group.
     pub group: Discovered,
+    /// The revision of the member. Those before 5 state it only in a handshake.
+    pub revision: Option<Revision>,
     /// The [marks](mark) of the members' disks. Empty in a new group, and in earlier releases.
-    pub(crate) marks: BTreeSet<(NodeId, u32)>,
+    pub marks: BTreeSet<(NodeId, u32)>,
     /// The address at which the member was asked, if it was.
     address: Uri,
 }
 
 impl Found {
-    /// Sends a request to join to the member that has given this answer.
-    ///
-    /// # Errors
-    /// Returns the obstacle. The node may still have been added.
-    pub async fn ask_to_join(
-        &self,
-        request: proto::JoinRequest,
-        config: &Config,
-    ) -> Result<(), String> {
-        let dialer = Dialer::new(config.clone()).map_err(|error| error.to_string())?;
-        let channel = dialer.call(Expected::Host, &self.address, PATIENCE).await;
-        let channel = channel.map_err(|failure| failure.message)?;
-        let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        match timeout(config.handshake_timeout * PATIENCE, client.join(request)).await {
-            Ok(Ok(response)) => response.into_inner().obstacle.map_or(Ok(()), Err),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                Err("its release of Kontiki takes no such request; upgrade it".to_owned())
-            }
-            Ok(Err(status)) => Err(Failure::from(status).message),
-            Err(_) => {
-                Err("the group has not answered in time; check that a majority runs".to_owned())
-            }
-        }
-    }
-
-    /// Returns whether the group knows a member with another disk than this one.
-    pub fn knows_other_disk(&self, member: NodeId, disk: Incarnation) -> bool {
-        self.marks.iter().any(|(id, known)| *id == member && *known != mark(disk))
+    /// Returns the address at which the member was asked.
+    pub fn address(&self) -> String {
+        address::list(std::slice::from_ref(&self.address))
     }
 
     pub(crate) fn may_be_same_group(&self, other: &Self) -> bool {
@@ -166,7 +143,7 @@ impl Found {
 }
 
 /// Returns enough of an incarnation to tell disks apart, but too little to pose as one.
-pub(crate) fn mark(disk: Incarnation) -> u32 {
+pub fn mark(disk: Incarnation) -> u32 {
     (disk.get() & 0xffff) as u32
 }
 
@@ -182,7 +159,7 @@ pub(crate) fn prepare(
     Ok((Arc::new(dialer), parsed))
 }
 
-async fn ask_from_outside(dialer: Arc<Dialer>, address: Uri) -> Result<Found, String> {
+pub(crate) async fn ask_from_outside(dialer: Arc<Dialer>, address: Uri) -> Result<Found, String> {
     let found = ask(&dialer, Expected::Host, &address, PATIENCE).await;
     found.map_err(|failure| format!("{address}: {}", failure.message))
 }
@@ -219,6 +196,7 @@ pub(crate) fn read(answer: proto::Introduction) -> Result<Found, Failure> {
     let marks = joined.clone().zip(answer.marks).collect();
     Ok(Found {
         group: Discovered { cluster, node, index, membership, joined: joined.collect() },
+        revision: answer.revision.map(Revision),
         marks,
         address: Uri::default(),
     })
@@ -240,6 +218,7 @@ impl Handshaker {
             joined: joined.map(|member| member.id.get()).collect(),
             membership: Membership::clone(&membership).without_incarnations().encode().into(),
             membership_index: index.0,
+            revision: Some(Revision::CURRENT.0),
         })
     }
 }

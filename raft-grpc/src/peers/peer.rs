@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::Uri;
-use kontiki_core::{Incarnation, Lane, NodeId};
+use kontiki_core::{Feature, Incarnation, Lane, NodeId, Revision};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -67,9 +67,11 @@ struct State {
     confirmed: Option<u64>,
     /// The peer's incarnation. Another one is rejected.
     incarnation: Option<Incarnation>,
+    /// True if `incarnation` is from a membership, and not just the first one seen.
+    is_recorded: bool,
     refused_incarnation: Option<Incarnation>,
     /// The protocol revision in the last response of the peer.
-    revision: Option<u32>,
+    revision: Option<Revision>,
     /// Whether the engine knows `incarnation`.
     identified: bool,
     /// The peer's last rejection of this node that was reported to the engine.
@@ -102,6 +104,7 @@ impl Peer {
             is_gone: false,
             confirmed: None,
             incarnation: None,
+            is_recorded: false,
             refused_incarnation: None,
             revision: None,
             identified: false,
@@ -147,6 +150,12 @@ impl Peer {
     /// Returns the incarnation that is accepted from the peer, once it is known.
     pub(crate) fn disk(&self) -> Option<Incarnation> {
         self.lock().incarnation
+    }
+
+    /// Returns the disk that this node has seen, if it knows of no recorded one.
+    pub(crate) fn unrecorded_disk(&self) -> Option<Incarnation> {
+        let state = self.lock();
+        state.incarnation.filter(|_| !state.is_recorded)
     }
 
     /// Records that the engine has named this node.
@@ -259,20 +268,17 @@ impl Peer {
         !state.is_connected() && state.refused_incarnation.is_some()
     }
 
-    pub(crate) fn set_revision(&self, revision: u32) {
+    pub(crate) fn set_revision(&self, revision: Revision) {
         self.lock().revision = Some(revision);
     }
 
-    /// Returns whether the peer is known to have an older protocol revision.
-    pub(crate) fn is_older_than(&self, revision: u32) -> bool {
-        self.lock().revision.is_some_and(|theirs| theirs < revision)
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        self.lock().revision
     }
 
-    /// Returns whether the peer runs with this protocol revision or a later one. A peer without a
-    /// connection may have been rolled back.
-    pub(crate) fn has_revision(&self, revision: u32) -> bool {
-        let state = self.lock();
-        state.is_connected() && state.revision >= Some(revision)
+    /// Returns whether the last handshake has shown a release without the feature.
+    pub(crate) fn lacks(&self, feature: Feature) -> bool {
+        self.revision().is_some_and(|revision| !revision.has(feature))
     }
 
     /// Sets the incarnation that [`check_incarnation`](Self::check_incarnation) accepts. If another
@@ -284,7 +290,9 @@ impl Peer {
     ) {
         let mut state = self.lock();
         let before = state.incarnation.replace(incarnation);
-        state.identified = true;
+        // The entry with this disk may still be truncated, so the engine needs the handshake too.
+        state.identified &= before == Some(incarnation);
+        state.is_recorded = true;
         if before.is_some_and(|before| before != incarnation) {
             state.replace_links(link());
             drop(state);
