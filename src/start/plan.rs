@@ -204,6 +204,8 @@ fn founders(settings: &Settings, id: NodeId) -> Result<Membership, String> {
     if !settings.join.is_empty() {
         check_reachable(settings)?;
     }
+    #[cfg(feature = "tls")]
+    check_key_usages(settings)?;
     let mut changes = Vec::new();
     for (member, metadata) in &settings.metadata {
         // Without a list, the others join later, and bring their own.
@@ -246,6 +248,18 @@ fn transport(
 
 fn node_id(id: u64) -> Result<NodeId, String> {
     NodeId::new(id).ok_or_else(|| "0 is not a valid node id; use another number".to_owned())
+}
+
+/// A node that is alone, or reaches its peers in plaintext, works with any key usage.
+#[cfg(feature = "tls")]
+fn check_key_usages(settings: &Settings) -> Result<(), String> {
+    let needs_tls = |seed: &str| !seed.is_empty() && !seed.trim().starts_with("http://");
+    match &settings.tls {
+        Some(tls) if settings.seeds().split(',').any(needs_tls) => {
+            tls.check_for_peers().map_err(|error| error.to_string())
+        }
+        _ => Ok(()),
+    }
 }
 
 #[cfg(feature = "tls")]

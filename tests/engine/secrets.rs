@@ -231,9 +231,18 @@ fn a_certificate_for_one_side_only_is_refused_before_the_disk_changes() {
             let mut tls = secret(OLD).member_tls().expect("derived");
             tls.identity.certificate = Pem::text(params.self_signed(&key).expect("signed").pem());
             tls.identity.key = Pem::text(key.serialize_pem());
-            let error = site.founder(1).tls(tls).open().await.expect_err("refused");
+            let error = site.founder(1).tls(tls.clone()).open().await.expect_err("refused");
             assert!(error.to_string().contains(missing), "{error}");
             assert!(!site.has_directory(1));
+            let alone = site.node(2).members([(2, site.addresses[1].clone())]);
+            drop(
+                alone
+                    .tls(tls)
+                    .data_dir(format!("/{missing}"))
+                    .open()
+                    .await
+                    .expect("it has no peer"),
+            );
         }
     });
 }

@@ -50,6 +50,15 @@ impl PeerTls {
     pub fn check(&self) -> Result<(), TlsError> {
         Tls::load(self).map(drop)
     }
+
+    /// Also checks that other members will accept the key usages. It is not a stable API.
+    ///
+    /// # Errors
+    /// Fails like [`check`](Self::check), or if a usage is missing.
+    #[doc(hidden)]
+    pub fn check_for_peers(&self) -> Result<(), TlsError> {
+        Tls::load_checked(self, self.authority.is_some()).map(drop)
+    }
 }
 
 /// The loaded certificates.
@@ -64,6 +73,10 @@ pub(crate) struct Tls {
 
 impl Tls {
     pub(crate) fn load(settings: &PeerTls) -> Result<Self, TlsError> {
+        Self::load_checked(settings, false)
+    }
+
+    fn load_checked(settings: &PeerTls, checks_usage: bool) -> Result<Self, TlsError> {
         let PeerTls { node, identity, client_identity, authority, protocol, .. } = settings.clone();
         let client_identity = client_identity.unwrap_or_else(|| identity.clone());
         if let Some(authority) = &authority {
@@ -73,14 +86,13 @@ impl Tls {
         let (clients, protocol_of_client) = (authority.clone(), protocol.clone());
         let has_authority = authority.is_some();
         let suits_server = move |own: &PeerCertificate| {
-            let serves = node.is_some() && !Self::is_of_caller(own) && !Self::is_of_operator(own);
-            if has_authority && serves && !own.allows_server_auth() {
+            if checks_usage && !own.allows_server_auth() {
                 return Err(lacks_usage("serverAuth"));
             }
             check_own(own, node)
         };
         let suits_client = move |own: &PeerCertificate| {
-            if has_authority && !own.allows_client_auth() {
+            if checks_usage && !own.allows_client_auth() {
                 return Err(lacks_usage("clientAuth"));
             }
             check_own(own, node)
