@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use kontiki_core::{Change, ChangeError, ChangeSet, Membership, NodeId, Transport};
 use kontiki_driver::life::{
-    Admission, Claim, Liveness, Policy, Refusal, Request, admit, current_id, unused_id,
+    Admission, Certificate, Claim, Liveness, Policy, Refusal, Request, admit, current_id, unused_id,
 };
 use kontiki_grpc::GrpcTransport;
-use kontiki_grpc::internal::AdmissionRequest;
+use kontiki_grpc::internal::{AdmissionRequest, Credentials};
 use tokio::time::sleep;
 
 use crate::engine::link::Link;
@@ -36,13 +36,13 @@ pub(crate) fn serve<R: Send + 'static>(
     let service = Arc::new(Admissions {
         link,
         transport: Arc::downgrade(transport),
-        policy: Policy { is_authenticated: transport.has_authority(), ..policy },
+        policy,
         silences: Mutex::default(),
     });
     let answering = Arc::clone(&service);
-    transport.serve_admissions(Box::new(move |node, request| {
+    transport.serve_admissions(Box::new(move |node, credentials, request| {
         let service = Arc::clone(&answering);
-        Box::pin(async move { wire::response(service.answer(node, request).await) })
+        Box::pin(async move { wire::response(service.answer(node, credentials, request).await) })
     }));
     async move {
         let keeping = async {
@@ -62,9 +62,14 @@ struct Admissions<R> {
 }
 
 impl<R: Send + 'static> Admissions<R> {
-    async fn answer(&self, node: NodeId, request: AdmissionRequest) -> Result<(), Refusal> {
+    async fn answer(
+        &self,
+        node: NodeId,
+        credentials: Option<Credentials>,
+        request: AdmissionRequest,
+    ) -> Result<(), Refusal> {
         let session = request.session;
-        self.grant(&wire::read_request(node, request)?, node, session).await
+        self.grant(&wire::read_request(node, request)?, node, session, credentials).await
     }
 
     /// Grants the request of the process that answers as `node`. Earlier releases have no session.
@@ -73,17 +78,25 @@ impl<R: Send + 'static> Admissions<R> {
         request: &Request,
         node: NodeId,
         session: Option<u64>,
+        credentials: Option<Credentials>,
     ) -> Result<(), Refusal> {
         let Members { index, membership } = self.link.members.borrow().clone();
-        let policy =
-            Policy { replaces_after: session.and(self.policy.replaces_after), ..self.policy };
+        let old = membership.member(current_id(&membership, request.id));
+        let certificate = match (credentials, old) {
+            (None, _) => Certificate::Absent,
+            (Some(shown), Some(old)) if shown.are_of_member_at(&old.address) => {
+                Certificate::OfMember
+            }
+            (Some(_), _) => Certificate::OfOtherHost,
+        };
+        let replaces_after = session.and(self.policy.replaces_after);
+        let policy = Policy { certificate, replaces_after, ..self.policy };
         let Admission { changes, call_back } =
             admit(&membership, request, &self.liveness(&membership)?, policy)?;
         if changes.is_empty() {
             return Ok(());
         }
         // The transport has checked the certificate for `node` only.
-        let old = membership.member(current_id(&membership, request.id));
         let meant = match request.claim {
             Claim::KeptDisk(_) => Some(request.id),
             _ => old.map(|old| old.id).or_else(|| unused_id(&membership, request.id)),
@@ -145,7 +158,7 @@ impl<R: Send + 'static> Admissions<R> {
     /// Measures on every member, so that a new leader need not begin again. The time without a leader does
     /// not count, because this node may be the one that is unreachable. Neither does a pause of this process.
     async fn measure_silences(&self) {
-        while self.policy.replaces_after.is_some() {
+        while self.policy.rejoins || self.policy.replaces_after.is_some() {
             sleep(WATCH_PAUSE).await;
             let group = self.link.members.borrow().membership.clone();
             if let Ok(Liveness { mut silences, .. }) = self.liveness(&group) {
@@ -180,7 +193,7 @@ impl<R: Send + 'static> Admissions<R> {
                 let address = member.address.clone();
                 let request =
                     Request { id, address, claim: Claim::LostDisk, metadata: String::new() };
-                if is_lost && let Err(refusal) = self.grant(&request, id, None).await {
+                if is_lost && let Err(refusal) = self.grant(&request, id, None, None).await {
                     tracing::debug!(id = %id.display(), %refusal, "cannot replace a member yet");
                 }
             }

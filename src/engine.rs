@@ -19,7 +19,7 @@ mod pacer;
 pub(crate) mod persist;
 pub(crate) mod proposing;
 pub(crate) mod reads;
-mod removal;
+pub(crate) mod removal;
 pub(crate) mod replica;
 mod root;
 pub(crate) mod slots;

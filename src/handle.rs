@@ -19,6 +19,7 @@ use tokio::time::timeout_at;
 
 use crate::engine::link::Link;
 use crate::engine::reads::{Consistency, ReadPermit};
+use crate::engine::removal;
 use crate::error::{
     ChangeMembershipError, ProposeError, ReadError, SnapshotError, StopReason,
     TransferLeadershipError,
@@ -183,7 +184,9 @@ impl<R: Send + 'static> Handle<R> {
     pub async fn leave(&self) -> Result<(), ChangeMembershipError> {
         let status = self.status();
         if status.stopped != Some(StopReason::Removed) {
-            self.change_membership(Change::Remove(status.id).into()).await?;
+            removal::leave(&self.link, status.id)
+                .await
+                .map_err(|error| self.link.name_group(error))?;
         }
         // The node may never hear that its removal is committed.
         if timeout_at(self.link.deadline(), self.stopped()).await.is_err() {

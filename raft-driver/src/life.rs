@@ -12,7 +12,7 @@ mod ids;
 mod request;
 mod step;
 
-pub use admit::{Admission, Liveness, Policy, admit, replacement, successor};
+pub use admit::{Admission, Certificate, Liveness, Policy, admit, replacement, successor};
 pub use decide::{decide, superseding};
 pub use facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recovery};
 pub use ids::{ID_STEP, current_id, is_known, next_id, unused_id};

@@ -18,6 +18,7 @@ pub use crate::net::sockets::listen_on_platform;
 pub use crate::protocol::proto::admission_response::Reason as AdmissionReason;
 pub use crate::protocol::proto::{AdmissionRequest, AdmissionResponse, Standing};
 use crate::services::calls::{CallerFn, CountFn, QuestionError};
+pub use crate::services::discovery::Credentials;
 use crate::services::discovery::JoinFn;
 use crate::transport::GrpcTransport;
 

@@ -76,6 +76,8 @@ pub(crate) struct Shared<R> {
     pub(crate) runtime: tokio::runtime::Handle,
     /// Set for the replicas of a host, including its root.
     pub(crate) host: OnceLock<Box<dyn HostRules>>,
+    /// The id in the node's settings, if the builder has started it.
+    pub(crate) first_id: OnceLock<NodeId>,
     /// Saves a state that is durable by itself, so that a snapshot can include all of it.
     pub(crate) save: OnceLock<Box<dyn Fn() -> Boxed<'static, ()> + Send + Sync>>,
     /// Set by a host before the callers of a replica that is down get their errors.
@@ -212,11 +214,26 @@ impl<R: Send + 'static> Link<R> {
         &self,
         set: ChangeSet,
     ) -> Result<Index, ChangeMembershipError> {
-        let set = match self.host.get() {
-            Some(host) => host.check_change(set).await.map_err(|error| self.explain(error))?,
-            None => set,
-        };
-        let deadline = self.deadline();
+        let set = self.check_change(set).await?;
+        self.make_change(set, self.deadline()).await
+    }
+
+    /// Applies the rules of the host, if this is one of its replicas.
+    pub(super) async fn check_change(
+        &self,
+        set: ChangeSet,
+    ) -> Result<ChangeSet, ChangeMembershipError> {
+        match self.host.get() {
+            Some(host) => host.check_change(set).await.map_err(|error| self.explain(error)),
+            None => Ok(set),
+        }
+    }
+
+    pub(super) async fn make_change(
+        &self,
+        set: ChangeSet,
+        deadline: Instant,
+    ) -> Result<Index, ChangeMembershipError> {
         let result = match self.request_change(&set, deadline).await {
             Err(ChangeMembershipError::Unknown) => removal::conclude(self, &set, deadline).await,
             result => result,

@@ -1,4 +1,4 @@
-//! The outcome of a membership change that removes the node on which it was requested.
+//! Membership changes that remove the node on which they were requested.
 //!
 //! The other members close their connections to a node as soon as its removal is committed, so the
 //! leader's answer may never arrive. The node learns of its removal nevertheless, from its log or
@@ -6,11 +6,44 @@
 //! no such news, so the node repeats it. That is safe, because a member is removed only once.
 
 use kontiki_core::{Change, ChangeError, ChangeSet, Index, MemberState, Membership, NodeId};
+use kontiki_driver::life::{ID_STEP, successor};
 use tokio::time::Instant;
 
 use crate::engine::link::Link;
 use crate::error::ChangeMembershipError::{self, Refused, Unknown};
 use crate::sync::lock;
+
+/// Removes this node together with the voter that it is about to replace, which would stay as a dead one.
+pub(crate) async fn leave<R: Send + 'static>(
+    link: &Link<R>,
+    own: NodeId,
+) -> Result<(), ChangeMembershipError> {
+    let alone = link.check_change(Change::Remove(own).into()).await?;
+    let deadline = link.deadline();
+    let group = link.members.borrow().membership.clone();
+    let first = link.first_id.get().copied().unwrap_or(own);
+    for earlier in predecessors(&group, first, own) {
+        let mut both = alone.clone();
+        both.changes.push(Change::Remove(earlier));
+        match link.make_change(both, deadline).await {
+            Err(Refused(ChangeError::UnknownMember(id))) if id == earlier => {}
+            Err(Unknown) if *link.is_removed.borrow() => return Ok(()),
+            result => return result.map(drop),
+        }
+    }
+    link.make_change(alone, deadline).await.map(drop)
+}
+
+/// Returns the members that `own` may be about to replace. Until it has received its own entry, these are
+/// all its generations since `first`, the newest first.
+fn predecessors(group: &Membership, first: NodeId, own: NodeId) -> Vec<NodeId> {
+    if group.member(own).is_some() {
+        let is_replaced = |id: &NodeId| successor(group, *id).is_some_and(|next| next.id == own);
+        return group.voters().filter(is_replaced).collect();
+    }
+    let generations = own.get().saturating_sub(first.get()) / ID_STEP;
+    (1..=generations).filter_map(|back| NodeId::new(own.get() - back * ID_STEP)).collect()
+}
 
 /// Finds the outcome of `set` after the engine has reported it as unknown. A node that has missed the new
 /// configuration returns the index of the newest one that it has.

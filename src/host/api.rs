@@ -135,7 +135,7 @@ impl<R: App> Host<R> {
     /// deleted, once the new one has caught up; a learner leaves at once. Any host takes the call.
     /// With placement, it [pins](Self::pin) the group, and so needs a majority of the root.
     ///
-    /// To cancel a pending move, swap `from` and `to`.
+    /// A group moves one voter at a time. To cancel a pending move, swap `from` and `to`.
     ///
     /// # Errors
     /// [`HostError::TooManyGroups`] if `to` has no room; the members are then as before.

@@ -255,10 +255,14 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
         incarnation,
         network,
         has_open_admin: settings.has_open_admin,
+        first_id: intent.id,
         policy: Policy {
             joins: intent.auto_joins,
             rejoins: intent.rejoins,
             replaces_after: settings.replaces_after,
+            moves_after: settings
+                .replaces_after
+                .unwrap_or_else(|| settings.engine.start_patience()),
             ..Policy::default()
         },
         metadata: settings

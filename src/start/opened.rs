@@ -5,7 +5,7 @@ mod lost_state;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Incarnation, LogStore, ReplicaId, SnapshotStore};
+use kontiki_core::{GroupId, Incarnation, LogStore, NodeId, ReplicaId, SnapshotStore};
 use kontiki_driver::life::Policy;
 use kontiki_driver::protocol::AnyApp;
 use kontiki_driver::sessions::Answer;
@@ -78,6 +78,8 @@ pub struct Opened {
     pub(super) network: Network,
     pub(super) has_open_admin: bool,
     pub(super) policy: Policy,
+    /// The id in the settings.
+    pub(super) first_id: NodeId,
     /// The metadata in the settings of a node that has joined.
     pub(super) metadata: Option<String>,
     /// Set if the log is provisional.
@@ -321,6 +323,7 @@ impl Opened {
         };
         let node = launch.start()?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
+        node.link().first_id.get_or_init(|| opened.first_id);
         admin.on_started(&node);
         let admitting = admission::serve(&transport, node.link(), opened.policy, address);
         let addresses = Addresses {

@@ -65,9 +65,12 @@ impl<'a> Requester<'a> {
         let applicant = self.listen(node, group).await?;
         let mut outcome = applicant.ask_any(members, &request).await;
         // The settings may be older than the stored address.
-        if let (Err((_, Refusal::NotCalledBack(called))), Some(stored)) = (&outcome, stored)
-            && called != stored
-        {
+        let may_help = |stored: &&str| match &outcome {
+            Err((_, Refusal::NotCalledBack(called))) => called != stored,
+            Err((_, Refusal::Undecided { .. })) => claim == Claim::LostDisk,
+            _ => false,
+        };
+        if let Some(stored) = stored.filter(may_help) {
             let request = Request { address: stored.to_owned(), ..request };
             outcome = applicant.ask_any(members, &request).await.or(outcome);
         }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use kontiki::membership::Change;
-use kontiki::{Builder, JoinAs};
+use kontiki::{Builder, JoinAs, PeerTls};
+use kontiki_grpc::kontiki_tls::{Authority, Identity, Pem};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio::time::{Instant, sleep};
 
 use crate::kit::site::{Running, Site, stop};
@@ -81,6 +83,84 @@ fn a_node_that_leaves_during_its_rejoin_leaves_no_dead_voter() {
         let three = Running::start(site.founder(3).rejoin()).await;
         three.node.leave().await.expect("it leaves");
         expect_members(&nodes[0], "1, 2").await;
+    });
+}
+
+#[test]
+fn the_removal_of_a_successor_keeps_its_voter_even_if_the_successor_takes_the_call() {
+    simulate(async {
+        let site = Site::new(3);
+        let mut nodes = site.establish("a", Builder::rejoin).await;
+        stop(nodes.split_off(2)).await;
+        site.lose_disk(3);
+        let three = Running::start(site.founder(3).rejoin()).await;
+        three.node.change_membership(Change::Remove(id(3 + STEP)).into()).await.expect("removed");
+        expect_members(&nodes[0], "1, 2, 3").await;
+    });
+}
+
+#[test]
+fn a_duplicate_does_not_replace_a_member_that_restarts() {
+    simulate(async {
+        let site = Site::new(3);
+        let mut nodes = site.establish("a", open).await;
+        stop(nodes.split_off(2)).await;
+        let restarting = async {
+            sleep(Duration::from_secs(3)).await;
+            Running::start(open(site.founder(3))).await
+        };
+        let (three, duplicate) = tokio::join!(restarting, instance(&site, 3, 4).open());
+        let error = duplicate.expect_err("refused").to_string();
+        assert!(error.contains("give this node an id of its own"), "{error}");
+        expect_members(&three, "1, 2, 3").await;
+    });
+}
+
+#[test]
+fn a_node_rejoins_on_another_host_only_if_its_certificate_names_the_stored_one() {
+    simulate(async {
+        let site = Site::new(3);
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, "authority");
+        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key"))
+            .expect("signed");
+        let tls = |machines: &[u64]| {
+            let hosts: Vec<_> = machines.iter().map(|number| format!("machine{number}")).collect();
+            let key = KeyPair::generate().expect("a key");
+            let signed = CertificateParams::new(hosts).expect("names").signed_by(&key, &issuer);
+            let certificate = Pem::text(signed.expect("signed").pem());
+            let mut tls = PeerTls::files("", "", "");
+            tls.identity = Identity { certificate, key: Pem::text(key.serialize_pem()) };
+            tls.authority =
+                Some(Authority { certificates: Pem::text(issuer.pem()), revocations: None });
+            tls
+        };
+        let mut nodes =
+            site.establish("a", |builder: Builder| builder.rejoin().tls(tls(&[1, 2, 3]))).await;
+        stop(nodes.split_off(2)).await;
+        let error =
+            instance(&site, 3, 4).tls(tls(&[4])).open().await.expect_err("refused").to_string();
+        assert!(error.contains("a certificate that also names that host"), "{error}");
+        expect_members(&nodes[0], "1, 2, 3").await;
+        let three = Running::start(instance(&site, 3, 4).tls(tls(&[3, 4]))).await;
+        expect_members(&three, "1, 2, 3 (generation 1)").await;
+    });
+}
+
+#[test]
+fn the_transport_keeps_the_method_with_which_earlier_engines_compare_disks() {
+    simulate(async {
+        let site = Site::new(3);
+        let nodes = site.establish("a", open).await;
+        let group = nodes[0].node.status().members.membership;
+        let disk = group.members()[0].incarnation.expect("recorded");
+        let address = site.addresses[0].clone();
+        let finding = async move {
+            kontiki_grpc::internal::find_groups(&address, &kontiki_grpc::Config::default()).await
+        };
+        let found = world().machine(4).spawn(finding).await.expect("it runs").expect("found");
+        assert_eq!([1, 2].map(|number| found[0].knows_other_disk(id(number), disk)), [false, true]);
     });
 }
 

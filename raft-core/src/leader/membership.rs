@@ -23,7 +23,6 @@
 //! joint phase is committed or together with its leader. The group then waits for them.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::Leader;
 use crate::admin::{AdminOutcome, Caller};
@@ -32,7 +31,7 @@ use crate::node::Node;
 use crate::progress::{CatchUp, Progress};
 use crate::untracked::Untracked;
 use crate::{
-    Change, ChangeError, ChangeSet, Entry, Index, Instant, Member, MemberState, Membership, NodeId,
+    ChangeError, ChangeSet, Entry, Index, Instant, Member, MemberState, Membership, NodeId,
     Payload, Refusal,
 };
 
@@ -98,7 +97,7 @@ impl PendingJoint {
 impl Leader {
     /// Handles a request to change the members.
     pub(crate) fn on_change(&mut self, node: &mut Node, caller: Caller, set: &ChangeSet) {
-        let after = match self.changed(node, caller, set) {
+        let after = match self.changed(node, set) {
             Ok(after) => after,
             Err(reason) => return node.refuse_admin(caller, reason),
         };
@@ -112,7 +111,7 @@ impl Leader {
         self.replicate(node);
     }
 
-    fn changed(&self, node: &Node, caller: Caller, set: &ChangeSet) -> Result<Membership, Refusal> {
+    fn changed(&self, node: &Node, set: &ChangeSet) -> Result<Membership, Refusal> {
         let (in_force, _) = node.configurations.newest();
         if self.transfer.is_some() {
             return Err(Refusal::Transferring);
@@ -128,9 +127,8 @@ impl Leader {
         if set.expected.is_some_and(|expected| expected != in_force) {
             return Err(Refusal::Change(ChangeError::NotExpected { in_force }));
         }
-        let changes = with_predecessor(&node.membership, caller, &set.changes);
-        let after =
-            self.with_circumstances(node, |known| node.membership.changed_under(&changes, known));
+        let after = self
+            .with_circumstances(node, |known| node.membership.changed_under(&set.changes, known));
         let after = after.map_err(Refusal::Change)?;
         if !set.force && !self.has_working_quorum(node, &after) {
             return Err(Refusal::Change(ChangeError::NoLiveQuorum));
@@ -366,16 +364,4 @@ impl Leader {
         };
         self.peers.retain(stays);
     }
-}
-
-/// Lets a node that removes itself take its earlier generation along, which would stay as a dead voter.
-/// The node cannot name that voter, because it may not have received the members yet.
-fn with_predecessor(members: &Membership, caller: Caller, changes: &[Change]) -> Vec<Change> {
-    let mut all = changes.to_vec();
-    if let Caller::Remote(own, _) = caller
-        && changes == [Change::Remove(own)]
-    {
-        all.extend(members.predecessor(own).map(Change::Remove));
-    }
-    all
 }

@@ -106,7 +106,8 @@ pub enum ChangeError {
     /// Another change is in progress. Retry when it has ended.
     InProgress,
     /// The learner replaces a voter, so the leader promotes it when it has caught up. To promote it
-    /// and keep that voter, [cancel](Change::Cancel) the replacement first.
+    /// and keep that voter, [cancel](Change::Cancel) the replacement first. A host also refuses
+    /// to move a voter with this error while another move of the group is pending.
     Replacing,
     /// The configuration in force is not the expected one.
     NotExpected {

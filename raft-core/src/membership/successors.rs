@@ -145,7 +145,7 @@ impl Membership {
 
     /// Returns the retiring voter of which this learner is a later generation. That voter has passed its
     /// address on; one with an address is another node with a similar id.
-    pub(crate) fn predecessor(&self, learner: NodeId) -> Option<NodeId> {
+    fn predecessor(&self, learner: NodeId) -> Option<NodeId> {
         self.member(learner).filter(|member| member.awaits_promotion())?;
         let is_earlier = |voter: &&Member| {
             voter.is_retiring()

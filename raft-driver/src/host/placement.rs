@@ -3,6 +3,8 @@
 
 use kontiki_core::{Change, Member, MemberState, Membership, NewMember, NodeId};
 
+use crate::life::ID_STEP;
+
 /// The reason why a replica cannot be moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveRefused {
@@ -43,6 +45,22 @@ pub fn is_moved(membership: &Membership, from: u64, new: NodeId) -> bool {
     let has_joined =
         |it: &Member| matches!(it.state, MemberState::Voter { .. } | MemberState::LEARNER);
     on_host(membership, from).is_none() && membership.member(new).is_some_and(has_joined)
+}
+
+/// Returns whether a move from the host `from` to the member `new` must wait for a pending move.
+///
+/// The members do not show which learner replaces which voter, so a group moves one voter at a time. A
+/// later generation of the same host need not wait for other voters, because its id shows its own.
+#[doc(hidden)]
+pub fn overlaps(membership: &Membership, from: u64, new: NodeId) -> bool {
+    let Some(old) = on_host(membership, from) else { return false };
+    let is_new_move = membership.is_voter(old.id) && membership.member(new).is_none();
+    let is_same_host = new.get().wrapping_sub(from).is_multiple_of(ID_STEP);
+    let blocks = |member: &Member| {
+        matches!(member.state, MemberState::Voter { retiring: Some(_) })
+            && (member.id == old.id || !is_same_host)
+    };
+    is_new_move && membership.members().iter().any(blocks)
 }
 
 /// Returns the changes that a move from the host `from` to the member `new` still needs.

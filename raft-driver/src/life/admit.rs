@@ -3,7 +3,7 @@
 //! Invariants:
 //! - An empty disk never gets the id of a recorded one.
 //! - Only a silent member loses its place or its address. The leader decides that, and calls the node
-//!   back first.
+//!   back first. A node at another address may be a duplicate, so the member gets time to return.
 //! - A voter leaves only for a successor, so no request lowers the number of voters.
 //! - A repeated request changes nothing.
 
@@ -17,17 +17,31 @@ use kontiki_core::{
 use super::ids::{current_id, unused_id};
 use super::request::{Claim, Refusal, Request};
 
-/// The requests that the settings of a member grant.
+/// The rights of one request, from the settings of the member and the certificate of the node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Policy {
     /// True if new nodes may add themselves, and removed ones may return.
     pub joins: bool,
     /// True if a member that has lost its disk is replaced.
     pub rejoins: bool,
-    /// True if each request has come with a certificate of the group.
-    pub is_authenticated: bool,
+    /// The certificate with which the request has come.
+    pub certificate: Certificate,
     /// The silence after which a new voter takes the place of another.
     pub replaces_after: Option<Duration>,
+    /// The silence after which a member is replaced by a node with its id at another address.
+    pub moves_after: Duration,
+}
+
+/// The relation between the certificate of a request and the member that the node claims to be.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Certificate {
+    /// The group asks for no certificate.
+    #[default]
+    Absent,
+    /// It comes from the secret, or names the member's id or the host of its stored address.
+    OfMember,
+    /// It names only other hosts.
+    OfOtherHost,
 }
 
 /// The state of the group, as the member that decides sees it.
@@ -150,6 +164,11 @@ impl Case<'_> {
             return Err(Refusal::Changing);
         }
         let address = self.address_for(old);
+        let silence = self.liveness.silences.get(&old.id).copied().unwrap_or_default();
+        let remaining = self.policy.moves_after.saturating_sub(silence);
+        if address != old.address && !remaining.is_zero() {
+            return Err(Refusal::Undecided { member: old.id, remaining });
+        }
         let given = &self.request.metadata;
         let metadata = if given.is_empty() { &old.metadata } else { given };
         self.take_over(
@@ -167,9 +186,12 @@ impl Case<'_> {
         }
         self.check_silent(newest)?;
         self.check_rejoins()?;
+        // Other members know the disk id too, so it does not outweigh a certificate.
+        let is_other_host = self.policy.certificate == Certificate::OfOtherHost;
+        let address = if is_other_host { self.address_for(newest) } else { address };
         self.take_over(
             address,
-            vec![Change::Remove(newest.id), Change::SetAddress(*id, address.clone())],
+            vec![Change::Remove(newest.id), Change::SetAddress(*id, address.to_owned())],
         )
     }
 
@@ -190,9 +212,10 @@ impl Case<'_> {
     }
 
     /// Returns the address that the node gets in the place of `member`. Unless anyone may join anyway, a
-    /// node without a certificate proves its identity only by answering at the stored address.
+    /// node without the member's certificate proves its identity only by answering at the stored address.
     fn address_for<'a>(&'a self, member: &'a Member) -> &'a str {
-        let Policy { joins, rejoins, is_authenticated, .. } = self.policy;
+        let Policy { joins, rejoins, certificate, .. } = self.policy;
+        let is_authenticated = certificate == Certificate::OfMember;
         if joins || rejoins && is_authenticated { &self.request.address } else { &member.address }
     }
 

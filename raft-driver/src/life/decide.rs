@@ -194,7 +194,8 @@ fn supersedes(intent: &Intent, group: &Answer, log: &Log) -> bool {
         return false;
     }
     let has_missed_restore = !is_same_cluster && intent.is_own_cluster(group.cluster, log);
-    let is_replaced = intent.id_in(&group.membership, id) != id;
+    // A stale answer knows only the generations before this one.
+    let is_replaced = is_known(&group.membership, id) && intent.id_in(&group.membership, id) != id;
     let has_lost_disk =
         is_same_cluster && group.marks.get(&id).is_some_and(|mark| *mark != log.mark);
     let has_other_founders = provisional == Provisional::Unused

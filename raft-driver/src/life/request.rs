@@ -70,10 +70,10 @@ pub enum Refusal {
          Builder::replace_silent_voters"
     )]
     AddressTaken(NodeId),
-    /// A voter is silent, but may still return.
-    #[error("voter {member:#} is silent, and this node takes its place in {remaining:.0?}; wait")]
+    /// A member is silent, but may still return.
+    #[error("member {member:#} is silent, and this node takes its place in {remaining:.0?}; wait")]
     Undecided {
-        /// The voter.
+        /// The member.
         member: NodeId,
         /// The time that it has left to return.
         remaining: Duration,
@@ -81,7 +81,7 @@ pub enum Refusal {
     /// The node has not answered the leader's call at this address.
     #[error(
         "the leader does not reach this node at {0}; check that address, or allow a new one with \
-         Builder::auto_join, a secret or certificates"
+         Builder::auto_join, a secret, or a certificate that also names that host"
     )]
     NotCalledBack(String),
     /// The request or its change has failed, or the member's release has given this other reason.

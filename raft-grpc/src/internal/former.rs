@@ -1,10 +1,10 @@
-//! The requests to join of earlier releases of the engine, which may be built with this release of the transport.
+//! Items for earlier releases of the engine, which may be built with this release of the transport.
 
-use kontiki_core::NodeId;
+use kontiki_core::{Incarnation, NodeId};
 use kontiki_platform::Boxed;
 
 use crate::config::Config;
-use crate::handshake::discovery::Found;
+use crate::handshake::discovery::{Found, mark};
 use crate::net::dialer::Dialer;
 use crate::protocol::proto::{AdmissionRequest, AdmissionResponse};
 use crate::transport::{GrpcTransport, joining};
@@ -23,6 +23,11 @@ pub struct JoinRequest {
 }
 
 impl Found {
+    /// Returns whether the group knows a member with another disk than this one.
+    pub fn knows_other_disk(&self, member: NodeId, disk: Incarnation) -> bool {
+        self.marks.iter().any(|(id, known)| *id == member && *known != mark(disk))
+    }
+
     /// Sends a request to the member that has given this answer.
     ///
     /// # Errors
@@ -47,7 +52,7 @@ impl Found {
 impl GrpcTransport {
     /// Does the same as [`serve_admissions`](Self::serve_admissions).
     pub fn serve_joins(&self, on_join: Box<JoinFn>) {
-        self.serve_admissions(Box::new(move |id, request| {
+        self.serve_admissions(Box::new(move |id, _, request| {
             let AdmissionRequest {
                 cluster, node, address, is_voter, metadata, has_lost_disk, ..
             } = request;

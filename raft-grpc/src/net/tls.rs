@@ -234,7 +234,12 @@ impl Tls {
     /// Returns whether the certificate of a caller names a host only, and has to be compared with
     /// the caller's address.
     pub(crate) fn must_name_host(&self, certificate: &PeerCertificate) -> bool {
-        self.check_caller_host && nodes(certificate).is_empty() && !has_uri(certificate, MEMBER_URI)
+        self.check_caller_host && !Self::names_member(certificate)
+    }
+
+    /// Returns whether a certificate names a node id or comes from a secret, so that it is valid on any host.
+    pub(crate) fn names_member(certificate: &PeerCertificate) -> bool {
+        !nodes(certificate).is_empty() || has_uri(certificate, MEMBER_URI)
     }
 }
 

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use crate::handshake::Handshaker;
 use crate::net::address;
 use crate::net::incoming::Client;
-use crate::net::tls::Tls;
+use crate::net::tls::{PeerCertificate, Tls};
 use crate::protocol::proto::{
     self, AdmissionRequest, AdmissionResponse, discovery_server::Discovery,
 };
@@ -20,8 +20,27 @@ use crate::protocol::proto::{
 const JOINS_MAX: usize = 8;
 
 /// Decides on the request of a node for a place in the group.
-pub type JoinFn =
-    dyn Fn(NodeId, AdmissionRequest) -> Boxed<'static, AdmissionResponse> + Send + Sync;
+pub type JoinFn = dyn Fn(NodeId, Option<Credentials>, AdmissionRequest) -> Boxed<'static, AdmissionResponse>
+    + Send
+    + Sync;
+
+/// The certificate of a request to join. The group's authority has signed it, and it names no other id.
+pub struct Credentials(Arc<PeerCertificate>);
+
+impl Credentials {
+    /// Returns whether the certificate is valid for the node's member, which has these stored addresses.
+    pub fn are_of_member_at(&self, addresses: &str) -> bool {
+        let addresses = address::parse_all(addresses, true).unwrap_or_default();
+        let is_named = |address| self.0.check_host(address::host(address)).is_ok();
+        Tls::names_member(&self.0) || addresses.iter().any(is_named)
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
+    }
+}
 
 pub(crate) struct DiscoveryService {
     handshaker: Arc<Handshaker>,
@@ -35,8 +54,11 @@ impl DiscoveryService {
         Self { handshaker, on_join: OnceLock::new(), joins: Semaphore::new(JOINS_MAX) }
     }
 
-    /// Returns the id of the node if it could connect as a member afterwards.
-    fn check_join(&self, request: &Request<AdmissionRequest>) -> Result<NodeId, Status> {
+    /// Returns the id and the certificate of the node if it could connect as a member afterwards.
+    fn check_join(
+        &self,
+        request: &Request<AdmissionRequest>,
+    ) -> Result<(NodeId, Option<Credentials>), Status> {
         let Handshaker { identity, dialer, .. } = &*self.handshaker;
         let AdmissionRequest { cluster, node, address, .. } = request.get_ref();
         let node = NodeId::new(*node).filter(|_| *cluster == identity.cluster.0);
@@ -48,9 +70,9 @@ impl DiscoveryService {
             ))
         })?;
         let Some(tls) = dialer.tls.as_ref().filter(|tls| tls.has_authority()) else {
-            return Ok(node);
+            return Ok((node, None));
         };
-        let certificate = Client::of(request).and_then(|caller| caller.certificate.as_deref());
+        let certificate = Client::of(request).and_then(|caller| caller.certificate.as_ref());
         let certificate = certificate.ok_or_else(|| {
             Status::permission_denied("a node needs a certificate to join; use an https address")
         })?;
@@ -62,7 +84,7 @@ impl DiscoveryService {
                 "the certificate names neither node {node:#} nor the host of {address}; issue one that does"
             )));
         }
-        Ok(node)
+        Ok((node, Some(Credentials(Arc::clone(certificate)))))
     }
 }
 
@@ -96,10 +118,10 @@ impl Discovery for DiscoveryService {
     ) -> Result<Response<AdmissionResponse>, Status> {
         let on_join =
             self.on_join.get().ok_or_else(|| Status::unavailable("the member is starting"))?;
-        let node = self.check_join(&request)?;
+        let (node, credentials) = self.check_join(&request)?;
         let _permit = self.joins.try_acquire().map_err(|_| {
             Status::resource_exhausted(format!("{JOINS_MAX} other nodes are joining; retry later"))
         })?;
-        Ok(Response::new(on_join(node, request.into_inner()).await))
+        Ok(Response::new(on_join(node, credentials, request.into_inner()).await))
     }
 }

@@ -81,11 +81,6 @@ impl GrpcTransport {
             false
         }
     }
-
-    /// Returns whether a request to join needs a certificate of the group.
-    pub fn has_authority(&self) -> bool {
-        self.handshaker.dialer.has_authority()
-    }
 }
 
 pub(crate) async fn ask(

@@ -226,6 +226,7 @@ impl<R: Send + 'static> Replica<R> {
             platform: Platform::current(),
             runtime: tokio::runtime::Handle::current(),
             host: Default::default(),
+            first_id: Default::default(),
             save: Default::default(),
             down: Mutex::default(),
         });

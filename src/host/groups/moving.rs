@@ -1,8 +1,10 @@
 //! Moves a replica to another host. Each call finds the state of the move in the group's members, so
 //! it can be repeated.
 
-use kontiki_core::{Change, ChangeSet, GroupId, MemberState, Membership, NodeId};
-use kontiki_driver::host::placement::{MoveRefused, is_moved, member_for, on_host, plan_move};
+use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, MemberState, Membership, NodeId};
+use kontiki_driver::host::placement::{
+    MoveRefused, is_moved, member_for, on_host, overlaps, plan_move,
+};
 use kontiki_driver::protocol::Directive;
 use kontiki_driver::sessions::Answer;
 use tokio::time::{sleep, timeout};
@@ -53,6 +55,9 @@ async fn move_through_replica(
     })?;
     if !changes.is_empty() {
         check_room(&local.cluster, group, new).await?;
+        if overlaps(&membership, from, new) {
+            return Err(ChangeMembershipError::Refused(ChangeError::Replacing).into());
+        }
         pin_for_move(&local.cluster, group).await?;
         let set = ChangeSet { changes, expected: Some(index), force: false };
         match link.change_membership(set).await {

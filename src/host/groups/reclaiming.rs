@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use kontiki_core::{Change, GroupId};
-use kontiki_driver::host::placement::{member_for, plan_move};
+use kontiki_driver::host::placement::{member_for, overlaps, plan_move};
 use kontiki_driver::host::planner::ReplicaReport;
 use kontiki_driver::life::successor;
 use tokio::time::{sleep, timeout_at};
@@ -61,8 +61,9 @@ fn plan(cluster: &Cluster, group: &Located) -> Option<Vec<Change>> {
     let hosts = group.membership.members().iter().map(|member| member.id.host().get());
     let former =
         hosts.filter(|host| *host != own.get() && cluster.present_id(*host) == own.get()).max()?;
-    let changes = plan_move(&group.membership, former, member_for(&group.membership, own)).ok()?;
-    (!changes.is_empty()).then_some(changes)
+    let new = member_for(&group.membership, own);
+    let changes = plan_move(&group.membership, former, new).ok()?;
+    (!changes.is_empty() && !overlaps(&group.membership, former, new)).then_some(changes)
 }
 
 async fn survey(cluster: &Cluster) -> BTreeMap<GroupId, Vec<ReplicaReport>> {

@@ -79,6 +79,10 @@ fn a_move_to_a_silent_host_is_cancelled_or_sent_elsewhere() {
             one.move_replica(group, 2, 1).await,
             Err(HostError::HasReplica { group, host: 1 })
         );
+        for from in [1, 2] {
+            let replacing = ChangeMembershipError::Refused(ChangeError::Replacing);
+            assert_eq!(one.move_replica(group, from, 3).await, Err(replacing.into()));
+        }
         one.move_replica(group, 4, 2).await.expect("cancelled");
         assert_eq!(members(&node), [(1, true), (2, true)]);
 

@@ -2,8 +2,13 @@ use super::*;
 use crate::life::ID_STEP;
 
 const LIMIT: Duration = Duration::from_secs(60);
-const OPEN: Policy =
-    Policy { joins: true, rejoins: true, is_authenticated: false, replaces_after: Some(LIMIT) };
+const OPEN: Policy = Policy {
+    joins: true,
+    rejoins: true,
+    certificate: Certificate::Absent,
+    replaces_after: Some(LIMIT),
+    moves_after: LIMIT,
+};
 
 fn id(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
@@ -56,9 +61,11 @@ fn only_the_leader_replaces_and_only_a_silent_member() {
 }
 
 #[test]
-fn a_closed_group_calls_a_node_without_a_certificate_at_the_stored_address() {
-    for (is_authenticated, address) in [(false, "c"), (true, "x")] {
-        let policy = Policy { rejoins: true, is_authenticated, ..Policy::default() };
+fn a_closed_group_calls_a_node_without_the_members_certificate_at_the_stored_address() {
+    for (certificate, address) in
+        [(Certificate::Absent, "c"), (Certificate::OfOtherHost, "c"), (Certificate::OfMember, "x")]
+    {
+        let policy = Policy { rejoins: true, certificate, ..Policy::default() };
         let moved =
             admit(&three(), &request(3, "x", Claim::LostDisk), &silent(&[3], LIMIT), policy);
         assert_eq!(moved.expect("granted").call_back.as_deref(), Some(address));
@@ -101,4 +108,28 @@ fn a_replacement_is_announced_once_and_can_itself_be_replaced() {
     assert_eq!(group.voters().collect::<Vec<_>>(), [id(1), id(2), second]);
     assert_eq!((current_id(&group, id(3)), second), (second, id(3 + 2 * ID_STEP)));
     assert_eq!(replacement(&group, id(4)), Err(ChangeError::UnknownMember(id(4))));
+}
+
+#[test]
+fn a_disk_id_gives_another_host_no_place() {
+    let group = granted(&three(), &request(3, "c", Claim::LostDisk), &[3]);
+    let kept = request(3, "x", Claim::KeptDisk(disk(3)));
+    for (certificate, address) in [(Certificate::Absent, "x"), (Certificate::OfOtherHost, "c")] {
+        let policy = Policy { rejoins: true, certificate, ..Policy::default() };
+        let admission = admit(&group, &kept, &silent(&[3 + ID_STEP], LIMIT), policy);
+        assert_eq!(admission.expect("granted").call_back.as_deref(), Some(address));
+    }
+}
+
+#[test]
+fn only_a_node_at_another_address_waits_for_the_member_with_its_id() {
+    let ask = |address, time| {
+        admit(&three(), &request(3, address, Claim::LostDisk), &silent(&[3], time), OPEN)
+    };
+    assert_eq!(
+        ask("x", LIMIT / 2),
+        Err(Refusal::Undecided { member: id(3), remaining: LIMIT / 2 })
+    );
+    ask("x", LIMIT).expect("granted");
+    ask("c", Duration::ZERO).expect("granted");
 }

@@ -172,3 +172,12 @@ fn a_used_log_is_set_aside_only_after_its_own_group_has_removed_it() {
     let of_other_group = Log { marks: [(id(1), 7)].into(), ..used_log() };
     assert_eq!(step(of_other_group), Step::Resume(Standing::Expected));
 }
+
+#[test]
+fn a_successor_keeps_its_empty_log_if_a_stale_answer_lacks_it() {
+    let log = Log { id: id(3 + ID_STEP), knows: Knows::Nobody, ..new_log(Provisional::Empty) };
+    let stale = answers("recorded");
+    assert_eq!(superseding(&intent("rejoin"), &log, &stale), None);
+    let step = decide(&intent("rejoin"), &Disk::Open(log), Heard::First(&stale));
+    assert!(matches!(step, Step::Wait(_)), "{step:?}");
+}

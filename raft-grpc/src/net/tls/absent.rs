@@ -47,6 +47,10 @@ impl PeerTls {
         match *self {}
     }
 
+    pub(crate) fn names_member(certificate: &PeerCertificate) -> bool {
+        match *certificate {}
+    }
+
     pub(crate) fn must_name_host(&self, _: &Self) -> bool {
         match *self {}
     }

@@ -3,7 +3,7 @@
 use kontiki_core::{AdminRequest, ChangeSet, Membership, NewMember};
 use kontiki_driver::ReadKind;
 use kontiki_driver::host::placement::{
-    MoveRefused, member_for, on_host, plan_move, plan_preference,
+    MoveRefused, member_for, on_host, overlaps, plan_move, plan_preference,
 };
 
 use crate::cluster::node;
@@ -67,6 +67,9 @@ impl Change {
             None => Ok(NewMember { id: id(host), address: String::new() }),
         };
         let changes = match self {
+            Self::Move { from, to } if overlaps(membership, from, id(to)) => {
+                return Err(kontiki_core::ChangeError::Replacing.to_string());
+            }
             Self::Move { from, to } => match plan_move(membership, from, id(to)) {
                 // The move has begun before. A read confirms that this node still leads.
                 Ok(changes) if changes.is_empty() => {
