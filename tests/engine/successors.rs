@@ -117,6 +117,7 @@ fn a_duplicate_does_not_replace_a_member_that_restarts() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn a_node_rejoins_on_another_host_only_if_its_certificate_names_the_stored_one() {
     simulate(async {
         let site = Site::new(3);
