@@ -174,9 +174,12 @@ impl<R: Send + 'static> Admissions<R> {
 
     /// Serves the nodes of earlier releases, whose request is a handshake with another disk.
     async fn watch_refused_disks(&self) -> Option<()> {
+        if !self.policy.rejoins {
+            return None;
+        }
         // The refused disks of members that have come back with the right one since.
         let mut outdated = BTreeMap::new();
-        while self.policy.rejoins {
+        loop {
             sleep(WATCH_PAUSE).await;
             let peers = self.transport.upgrade()?.stats();
             outdated.retain(|id, _| peers.contains_key(id));
@@ -198,7 +201,6 @@ impl<R: Send + 'static> Admissions<R> {
                 }
             }
         }
-        None
     }
 
     fn transport(&self) -> Result<Arc<GrpcTransport>, Refusal> {

@@ -32,7 +32,7 @@ use founding::{First, FirstState};
 use replay::Replay;
 
 /// The most due timers that the engine fires at once.
-const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 1 };
+const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 64 };
 /// The size of a report without its fields, and of each field, at most.
 const REPORT_BYTES: usize = 40;
 const FIELD_BYTES: usize = 18;
