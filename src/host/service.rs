@@ -213,6 +213,7 @@ impl HostService {
 
     pub(crate) async fn groups(&self) -> Result<Vec<GroupStatus>, HostError> {
         let mut groups = status::groups(&self.local).await?;
+        groups.iter_mut().for_each(status::explain_orphan);
         let missing = groups.iter_mut().flat_map(|group| &mut group.missing_hosts);
         missing.for_each(|host| *host = self.given_id(*host).id);
         Ok(groups)

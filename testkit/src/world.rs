@@ -45,13 +45,13 @@ mod threads;
 mod timeline;
 
 use std::any::type_name;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kontiki::{Builder, StartError};
+use kontiki::{Builder, StartError, StopReason};
 use kontiki_platform::Platform;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -208,9 +208,18 @@ impl World {
     pub async fn settle(&self) {
         self.heal().await;
         let deadline = Instant::now() + SETTLING_MAX;
+        let mut restarted = BTreeSet::new();
         for goal in [service::Goal::Serving, service::Goal::AtRest] {
             while let Some(obstacle) = self.obstacle(goal).await {
                 assert!(Instant::now() < deadline, "the world does not settle: {obstacle}");
+                // A write may have failed just before the healing, and stop its node only now.
+                for machine in self.machines() {
+                    let has_failed =
+                        matches!(machine.end(), Some(End::Stopped(StopReason::Storage(_))));
+                    if has_failed && restarted.insert(machine.id()) {
+                        drop(machine.start());
+                    }
+                }
                 sleep(SETTLING_PAUSE).await;
             }
         }

@@ -75,6 +75,19 @@ fn each_fault_keeps_a_member_from_answering_until_it_is_healed() {
 }
 
 #[test]
+fn a_world_settles_right_after_its_disks_were_full() {
+    World::run(0, async |world| {
+        let one = start(&world, 3).await.get(1).await;
+        for machine in world.machines() {
+            machine.disk().limit_growth(Some(0));
+        }
+        while one.execute(note("a".repeat(30_000))).await.is_ok() {}
+        world.settle().await;
+        assert!(world.machines().iter().all(|machine| machine.end().is_none()));
+    });
+}
+
+#[test]
 fn only_a_killed_leader_is_replaced_without_a_timeout() {
     let failover = |fault: fn(&kontiki_testkit::world::Machine)| {
         World::run(0, async |world| {

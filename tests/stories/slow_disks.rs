@@ -14,6 +14,7 @@ story! { an_election_waits_for_the_syncs_of_its_votes, r#"
     sync-disk N1
     run 5s
     > N2 is follower t1
+    > N1 is pre-candidate t1
     sync-disk N2
     deliver
     > N1 is leader t1
@@ -46,6 +47,10 @@ story! { a_stall_that_has_ended_delays_no_election, r#"
     resume-disk N2
     restart N1
     run 3s
+    > N2 is pre-candidate t1
+    > N2 is candidate t2
+    > N1 is follower t2
+    > N2 is leader t2
 "# }
 
 story! { a_candidate_backs_off_after_several_elections, r#"

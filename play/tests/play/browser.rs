@@ -244,7 +244,7 @@ impl Page {
         self.click("[data-to=compare]");
         self.click("#failures :nth-child(3)");
         self.browser.wait_for("#results dl > :first-child dd", &["N2", "N2", "no leader"]);
-        self.expect("#results .kinds", "20 pre-vote");
+        self.expect("#results .kinds", "30 pre-vote");
         self.click("#failures :nth-child(5)");
         self.picture("compare");
         let colour = || self.browser.evaluate("getComputedStyle(document.body).backgroundColor");

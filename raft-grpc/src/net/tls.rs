@@ -86,7 +86,8 @@ impl Tls {
         let (clients, protocol_of_client) = (authority.clone(), protocol.clone());
         let has_authority = authority.is_some();
         let suits_server = move |own: &PeerCertificate| {
-            if checks_usage && !own.allows_server_auth() {
+            let is_of_member = !Self::is_of_caller(own) && !Self::is_of_operator(own);
+            if checks_usage && is_of_member && !own.allows_server_auth() {
                 return Err(lacks_usage("serverAuth"));
             }
             check_own(own, node)

@@ -86,6 +86,18 @@ pub(in crate::host) async fn groups(local: &LocalHost) -> Result<Vec<GroupStatus
     Ok(replicas.into_iter().map(describe).collect())
 }
 
+/// Says why a replica without members or a leader cannot serve, because it can name no missing host.
+/// Placement must not take that for a failure: the leader may only be restarting.
+pub(in crate::host) fn explain_orphan(group: &mut GroupStatus) {
+    let is_orphan =
+        |it: &Status| it.members.membership.members().is_empty() && it.leadership.leader.is_none();
+    if group.failure.is_none() && group.status.as_ref().is_some_and(is_orphan) {
+        let reason = "it has not received the group's state, and knows no leader; start the group's \
+                      other hosts, or if none has a replica, restore a backup under another id";
+        group.failure = Some(reason.to_owned());
+    }
+}
+
 /// Describes a replica for another host.
 pub(in crate::host) fn report(
     group: GroupId,

@@ -106,7 +106,7 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
     let mut calls = 0;
     let mut failures = 0;
     let mut elapsed = Duration::ZERO;
-    for seed in arguments.first..arguments.first.saturating_add(arguments.seeds) {
+    for seed in (0..arguments.seeds).map(|offset| arguments.first.wrapping_add(offset)) {
         let run = match run_seed(seed) {
             Ok(run) => run,
             Err(failure) if arguments.keep_going => {

@@ -151,10 +151,9 @@ async fn the_certificate_of_a_caller_allows_calls_and_nothing_else() {
         connect(address, "app").await.expect("connects").root::<Sum>().execute(5).await,
         Ok(5)
     );
-    for refused in [connect(address, "operator").await, connect(&plain, "app").await] {
-        let error = refused.expect_err("refused");
-        assert!(error.to_string().contains("kontiki cert caller"), "{error}");
-    }
+    let error = connect(address, "operator").await.expect_err("refused");
+    assert!(error.to_string().contains("kontiki cert caller"), "{error}");
+    connect(&plain, "app").await.expect("the settings leave this address open");
 
     let only = "allows only commands and queries";
     assert_refused(address, &flags(&group, "app"), only).await;

@@ -140,7 +140,9 @@ impl Cluster {
                 self.replicas_of(group).await.into_iter().unzip();
             let is_down = |replica: &GroupStatus| replica.failure.is_some();
             // A replica that waits for a state reports a failure too, but `create` accepts it.
-            let lacks_state = matches!(error, ExecuteError::NotExecuted(NotExecuted::Diverged(_)));
+            let is_empty = |it: &GroupStatus| it.status.as_ref().is_some_and(|it| it.last.0 == 0);
+            let lacks_state = matches!(error, ExecuteError::NotExecuted(NotExecuted::Diverged(_)))
+                || replicas.iter().any(is_empty);
             let are_all_down = !lacks_state && !replicas.is_empty() && replicas.iter().all(is_down);
             assert!(!(is_confirmed && are_all_down), "a creation has succeeded, but {error}");
             let says_why = |replica| is_down(replica) || !replica.missing_hosts.is_empty();
