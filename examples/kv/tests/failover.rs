@@ -22,6 +22,10 @@ fn no_value_is_lost_when_nodes_are_killed() {
         Process::spawn(serve.args(["serve", &id.to_string(), "--data"]).arg(data.path()))
     };
     let mut processes = vec![start(1), start(2), start(3)];
+    // A founder counts once the group has recorded its disk, which the second round makes known to all.
+    for node in nodes.iter().chain(&nodes) {
+        run(node, &["put", "ready", "yes"]);
+    }
 
     // One of them is the leader.
     for killed in 0..3 {
