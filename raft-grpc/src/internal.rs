@@ -15,8 +15,11 @@ pub use crate::handshake::discovery::{Found, find_groups, mark, survey};
 pub use crate::net::address::{is_address, is_wildcard};
 use crate::net::plaintext::Plaintext;
 pub use crate::net::sockets::listen_on_platform;
-pub use crate::protocol::proto::admission_response::Reason as AdmissionReason;
-pub use crate::protocol::proto::{AdmissionRequest, AdmissionResponse, Standing};
+pub use crate::protocol::proto::join_response::Reason as AdmissionReason;
+// The name `JoinRequest` stays with the fields that earlier engines know.
+pub use crate::protocol::proto::{
+    JoinRequest as AdmissionRequest, JoinResponse as AdmissionResponse, Standing,
+};
 use crate::services::calls::{CallerFn, CountFn, QuestionError};
 pub use crate::services::discovery::Credentials;
 use crate::services::discovery::JoinFn;

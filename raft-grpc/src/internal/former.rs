@@ -3,10 +3,10 @@
 use kontiki_core::{Incarnation, NodeId};
 use kontiki_platform::Boxed;
 
+use super::{AdmissionRequest, AdmissionResponse};
 use crate::config::Config;
 use crate::handshake::discovery::{Found, mark};
 use crate::net::dialer::Dialer;
-use crate::protocol::proto::{AdmissionRequest, AdmissionResponse};
 use crate::transport::{GrpcTransport, joining};
 
 type JoinFn = dyn Fn(NodeId, JoinRequest) -> Boxed<'static, Result<(), String>> + Send + Sync;

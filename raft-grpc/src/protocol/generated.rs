@@ -3,7 +3,7 @@
 pub struct Tick {}
 /// Nodes before revision 5 know only the first six fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AdmissionRequest {
+pub struct JoinRequest {
     #[prost(fixed64, tag = "1")]
     pub cluster: u64,
     /// The member that the sender is, or would be. Its certificate must be valid for this id.
@@ -31,11 +31,11 @@ pub struct AdmissionRequest {
 }
 /// Nodes before revision 5 know only the first field.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AdmissionResponse {
+pub struct JoinResponse {
     /// The refusal for people, with advice. Absent if the node has its place.
     #[prost(string, optional, tag = "1")]
     pub obstacle: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(enumeration = "admission_response::Reason", tag = "2")]
+    #[prost(enumeration = "join_response::Reason", tag = "2")]
     pub reason: i32,
     /// The fields of the reason.
     #[prost(fixed64, optional, tag = "3")]
@@ -45,8 +45,8 @@ pub struct AdmissionResponse {
     #[prost(uint32, tag = "5")]
     pub remaining_ms: u32,
 }
-/// Nested message and enum types in `AdmissionResponse`.
-pub mod admission_response {
+/// Nested message and enum types in `JoinResponse`.
+pub mod join_response {
     /// The variants of kontiki_driver::life::Refusal.
     #[derive(
         Clone,
@@ -1578,11 +1578,8 @@ pub mod discovery_client {
         /// waits until Introduce names the node.
         pub async fn join(
             &mut self,
-            request: impl tonic::IntoRequest<super::AdmissionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AdmissionResponse>,
-            tonic::Status,
-        > {
+            request: impl tonic::IntoRequest<super::JoinRequest>,
+        ) -> std::result::Result<tonic::Response<super::JoinResponse>, tonic::Status> {
             self.inner
                 .ready()
                 .await
@@ -1629,11 +1626,8 @@ pub mod discovery_server {
         /// waits until Introduce names the node.
         async fn join(
             &self,
-            request: tonic::Request<super::AdmissionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AdmissionResponse>,
-            tonic::Status,
-        >;
+            request: tonic::Request<super::JoinRequest>,
+        ) -> std::result::Result<tonic::Response<super::JoinResponse>, tonic::Status>;
     }
     /// Answers any caller. Requests are small, and only Join has an effect.
     #[derive(Debug)]
@@ -1803,18 +1797,16 @@ pub mod discovery_server {
                 "/kontiki.raft.v1.Discovery/Join" => {
                     #[allow(non_camel_case_types)]
                     struct JoinSvc<T: Discovery>(pub Arc<T>);
-                    impl<
-                        T: Discovery,
-                    > tonic::server::UnaryService<super::AdmissionRequest>
+                    impl<T: Discovery> tonic::server::UnaryService<super::JoinRequest>
                     for JoinSvc<T> {
-                        type Response = super::AdmissionResponse;
+                        type Response = super::JoinResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::AdmissionRequest>,
+                            request: tonic::Request<super::JoinRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {

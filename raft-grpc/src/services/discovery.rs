@@ -12,17 +12,14 @@ use crate::handshake::Handshaker;
 use crate::net::address;
 use crate::net::incoming::Client;
 use crate::net::tls::{PeerCertificate, Tls};
-use crate::protocol::proto::{
-    self, AdmissionRequest, AdmissionResponse, discovery_server::Discovery,
-};
+use crate::protocol::proto::{self, JoinRequest, JoinResponse, discovery_server::Discovery};
 
 /// The most requests to join that wait for the group at a time.
 const JOINS_MAX: usize = 8;
 
 /// Decides on the request of a node for a place in the group.
-pub type JoinFn = dyn Fn(NodeId, Option<Credentials>, AdmissionRequest) -> Boxed<'static, AdmissionResponse>
-    + Send
-    + Sync;
+pub type JoinFn =
+    dyn Fn(NodeId, Option<Credentials>, JoinRequest) -> Boxed<'static, JoinResponse> + Send + Sync;
 
 /// The certificate of a request to join. The group's authority has signed it, and it names no other id.
 pub struct Credentials(Arc<PeerCertificate>);
@@ -57,10 +54,10 @@ impl DiscoveryService {
     /// Returns the id and the certificate of the node if it could connect as a member afterwards.
     fn check_join(
         &self,
-        request: &Request<AdmissionRequest>,
+        request: &Request<JoinRequest>,
     ) -> Result<(NodeId, Option<Credentials>), Status> {
         let Handshaker { identity, dialer, .. } = &*self.handshaker;
-        let AdmissionRequest { cluster, node, address, .. } = request.get_ref();
+        let JoinRequest { cluster, node, address, .. } = request.get_ref();
         let node = NodeId::new(*node).filter(|_| *cluster == identity.cluster.0);
         let node =
             node.ok_or_else(|| Status::invalid_argument("the node or the cluster is wrong"))?;
@@ -112,10 +109,7 @@ impl Discovery for DiscoveryService {
         Ok(Response::new(proto::ConfirmResponse { answer }))
     }
 
-    async fn join(
-        &self,
-        request: Request<AdmissionRequest>,
-    ) -> Result<Response<AdmissionResponse>, Status> {
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let on_join =
             self.on_join.get().ok_or_else(|| Status::unavailable("the member is starting"))?;
         let (node, credentials) = self.check_join(&request)?;

@@ -13,7 +13,7 @@ use crate::net::Expected;
 use crate::net::dialer::{Channel, Dialer};
 use crate::net::failure::Failure;
 use crate::protocol::proto::discovery_client::DiscoveryClient;
-use crate::protocol::proto::{AdmissionRequest, AdmissionResponse};
+use crate::protocol::proto::{JoinRequest, JoinResponse};
 
 /// The size limit of a response, which has an address twice.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -34,12 +34,11 @@ impl GrpcTransport {
     pub fn ask_to_join(
         &self,
         addresses: &str,
-        request: AdmissionRequest,
-    ) -> impl Future<Output = Result<AdmissionResponse, String>> + Send + use<> {
+        request: JoinRequest,
+    ) -> impl Future<Output = Result<JoinResponse, String>> + Send + use<> {
         let dialer = Arc::clone(&self.handshaker.dialer);
         let addresses = addresses.to_owned();
-        let request =
-            AdmissionRequest { session: Some(self.handshaker.own_address.session), ..request };
+        let request = JoinRequest { session: Some(self.handshaker.own_address.session), ..request };
         async move { ask(&dialer, &addresses, request).await }
     }
 
@@ -86,8 +85,8 @@ impl GrpcTransport {
 pub(crate) async fn ask(
     dialer: &Dialer,
     addresses: &str,
-    request: AdmissionRequest,
-) -> Result<AdmissionResponse, String> {
+    request: JoinRequest,
+) -> Result<JoinResponse, String> {
     let mut failures = Vec::new();
     // A member with certificates needs one for this request, even at an address that it leaves open.
     let tls_first = |address| dialer.with_tls(&address).into_iter().chain([address]);
@@ -105,7 +104,7 @@ pub(crate) async fn ask(
     Err(failures.join("; "))
 }
 
-async fn join(channel: Channel, request: AdmissionRequest) -> Result<AdmissionResponse, String> {
+async fn join(channel: Channel, request: JoinRequest) -> Result<JoinResponse, String> {
     let mut client = DiscoveryClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     match client.join(request).await {
         Ok(response) => Ok(response.into_inner()),
