@@ -1,6 +1,6 @@
 //! Decides at which of its addresses a node with certificates also accepts plaintext.
 //!
-//! Only the current settings can allow that. The node's address in the log may be older than its certificates.
+//! Plaintext needs the current settings. The node's address in the log may be older than its certificates.
 
 /// The settings that decide whether a listener requires TLS.
 #[derive(Clone, Debug)]

@@ -38,9 +38,9 @@ pub enum Certificate {
     /// The group asks for no certificate.
     #[default]
     Absent,
-    /// It comes from the secret, or names the member's id or the host of its stored address.
+    /// A certificate that comes from the secret, or names the member's id or the host of its stored address.
     OfMember,
-    /// It names only other hosts.
+    /// A certificate that names only other hosts.
     OfOtherHost,
 }
 
@@ -88,7 +88,7 @@ pub fn admit(
 }
 
 /// Returns the next generation of the member `id`, and the changes that announce it at the same address.
-/// They are empty if it is announced, and has not come yet.
+/// The list is empty if the node is announced, and has not come yet.
 ///
 /// # Errors
 /// Fails if no generation of `id` is a member.

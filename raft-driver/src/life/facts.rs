@@ -86,7 +86,7 @@ pub struct Log {
 pub enum Knows {
     /// No member.
     Nobody,
-    /// Only other members.
+    /// Other members, but not the owner.
     Others,
     /// Its owner too, as a member or as removed.
     Itself,

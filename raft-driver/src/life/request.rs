@@ -39,7 +39,7 @@ pub enum Refusal {
          Builder::recover if their disks are lost"
     )]
     NoLeader,
-    /// Only the leader replaces a member.
+    /// The request is for a replacement, which needs the leader.
     #[error("node {leader:#} leads; check that this node reaches it at {address}")]
     NotLeader {
         /// The leader.

@@ -1,6 +1,6 @@
 //! Decides where a process with certificates connects without them.
 //!
-//! Only its current settings can allow that. An address from the log or from another node may be older than
+//! Plaintext needs the current settings. An address from the log or from another node may be older than
 //! the certificates, so its scheme `http` is no permission.
 
 use http::Uri;

@@ -151,7 +151,7 @@ impl Builder {
 
     /// Lets a node that was removed or replaced return although it still has its directory, as a pod of a
     /// StatefulSet does. Without this setting, such a node stops, so that an operator's removal holds.
-    /// It needs [`auto_join`](Self::auto_join).
+    /// This setting needs [`auto_join`](Self::auto_join).
     ///
     /// Each start first asks the other members. Once they have added the next
     /// [generation](crate::status::GivenId) of its id, the node moves its log and its tables to
