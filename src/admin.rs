@@ -188,6 +188,7 @@ pub fn describe(cluster: u64, status: &Status) -> NodeState {
         conflicts: status.conflicts.clone(),
         refusals: status.refusals.clone(),
         removed: status.members.membership.removed().iter().map(|id| id.get()).collect(),
+        plaintext: status.plaintext.clone(),
         replay_target: status.replay_target.map(|index| index.0),
     }
 }

@@ -1,4 +1,7 @@
 //! The revision of the peer protocol, which says what the release of a peer can do.
+//!
+//! A transport of the user's own has no handshake. So the questions that it also carries, about the time,
+//! the format of an `App` and the state for a repair, show in their answers what the peer can do.
 
 /// The revision that a node states in its handshake. Nodes of all revisions work together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

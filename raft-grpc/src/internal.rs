@@ -110,6 +110,11 @@ impl GrpcTransport {
         self.handshaker.foreign.set_standing(standing);
     }
 
+    /// Tells the nodes that ask for the group that this node was started for an existing one.
+    pub fn expect_history(&self) {
+        self.handshaker.foreign.expect_history();
+    }
+
     /// Returns whether the peer's machine answers with another disk. This is false for a peer that
     /// is silent, or whose connections are refused: a firewall or a proxy refuses them too.
     pub fn is_absent(&self, peer: NodeId) -> bool {

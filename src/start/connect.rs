@@ -28,6 +28,8 @@ pub(super) struct Network {
     /// True if the node listens on that address and on the stored one.
     pub(super) has_both: bool,
     pub(super) standing: Standing,
+    /// True if the settings say that the group exists.
+    pub(super) expects_history: bool,
     /// The addresses of the members, if the node has just joined the group.
     pub(super) others: BTreeMap<NodeId, String>,
 }
@@ -51,6 +53,9 @@ impl Network {
         let open = self.listeners.iter().filter(|listener| !listener.is_encrypted);
         transport.limit_plaintext(open.map(|listener| listener.address.clone()).collect());
         transport.set_standing(self.standing);
+        if self.expects_history {
+            transport.expect_history();
+        }
         self.moved_to.iter().for_each(|address| transport.announce(address));
 
         let commit = recovered.hard_state.commit.max(recovered.snapshot.index);

@@ -82,5 +82,12 @@ fn provisional(log: &Wal, recovered: &Recovered) -> Option<Provisional> {
 fn answer(found: &Found) -> Answer {
     let Discovered { cluster, node, membership, joined, .. } = found.group.clone();
     let marks = found.marks.iter().copied().collect();
-    Answer { node, cluster: cluster.0, membership, joined, marks }
+    Answer {
+        node,
+        cluster: cluster.0,
+        membership,
+        joined,
+        marks,
+        expects_history: found.expects_history,
+    }
 }

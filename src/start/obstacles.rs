@@ -43,6 +43,12 @@ pub(super) fn explain(obstacle: Obstacle, settings: &Settings, survey: &Survey) 
             Kind::Unreachable
                 .error(format!("cannot join the group: {failure}; {hint}{}", advice::UNREACHABLE))
         }
+        Obstacle::NoHistory { witness } => Kind::Unreachable.error(format!(
+            "cannot join the group: node {witness:#} has never heard from a leader, and both nodes were \
+             started for an existing group; if the group is new, start node {witness:#} as a founder; \
+             otherwise start the other members, and {}",
+            advice::UNREACHABLE
+        )),
         Obstacle::WrongCluster(theirs) => Kind::WrongCluster.error(format!(
             "the group at {} has cluster id {theirs:x}, which the settings rule out; {}",
             settings.seeds(),

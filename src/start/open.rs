@@ -236,6 +236,7 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
     let is_new = |listener: &PeerListener| {
         moved_to.is_some_and(|new| new.split(',').any(|one| one.trim() == listener.address))
     };
+    let facts = facts::of_log(&log, &recovered);
     let network = Network {
         settings: transport.clone(),
         has_both: settings.listens_as_member()
@@ -247,6 +248,7 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
         moved_to: moved_to.map(str::to_owned),
         port: settings.port.clone(),
         standing: if standing == Standing::Founding { Claim::Founding } else { Claim::Expected },
+        expects_history: intent.expects_history(&facts),
         others,
     };
     let has_joined = recovered.founders.members().is_empty();
@@ -269,7 +271,7 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
             .own_metadata()
             .filter(|text| has_joined && !text.is_empty())
             .map(str::to_owned),
-        newcomer: Newcomer::new(intent, facts::of_log(&log, &recovered), transport),
+        newcomer: Newcomer::new(intent, facts, transport),
         callers: settings.caller_limits.map(CallerService::new),
         dir: settings.data_dir.clone(),
         report: settings.report,

@@ -5,6 +5,8 @@
 //!   disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks).
 //! - A node founds a group without evidence only if no group answers its first question, because one
 //!   node has to be the first. Its log is then [provisional](Provisional).
+//! - An empty disk takes part in a first election only if its node, or the node that answers, may found a
+//!   group. Otherwise it could replace a lost disk beside a founder that no leader has reached.
 //! - Only a provisional log is deleted, and only when the node has another place in the group.
 
 use kontiki_core::{Index, LogPosition, NodeId};
@@ -45,7 +47,7 @@ fn begin(intent: &Intent, heard: Heard<'_>) -> Step {
         return Step::Refuse(Obstacle::NothingToRecover);
     }
     // The other nodes of a recovery would otherwise found the lost group again.
-    let may_found = !intent.joins && !intent.never_founds && intent.recovery.is_none();
+    let may_found = !intent.only_joins() && intent.recovery.is_none();
     let expects_founder =
         |group: &Answer| is_founder_of(intent, group, id) && !group.joined.contains(&id);
     if may_found && (is_first || groups().any(expects_founder)) {
@@ -147,6 +149,8 @@ fn place_in(
             return Step::Wait(no_place(Need::Place));
         }
         request(Need::Place)
+    } else if is_new_disk && is_unwanted_founding(intent, group) {
+        Step::Wait(Obstacle::NoHistory { witness: group.node })
     } else if !(is_new_disk && group.joined.contains(&id)) {
         Step::Join { answer, id, old }
     } else if intent.rejoins {
@@ -158,6 +162,11 @@ fn place_in(
         return Step::Refuse(Obstacle::WrongCluster(group.cluster));
     }
     step
+}
+
+/// Returns whether both nodes were started for an existing group, of which neither knows anything.
+fn is_unwanted_founding(intent: &Intent, group: &Answer) -> bool {
+    group.joined.is_empty() && group.expects_history && intent.only_joins()
 }
 
 /// Returns whether a group has had a leader, and the settings do not give it up. Its ids need not be

@@ -116,6 +116,8 @@ pub struct Answer {
     pub joined: BTreeSet<NodeId>,
     /// The marks of these disks. Early releases send none.
     pub marks: BTreeMap<NodeId, u32>,
+    /// True if that node was started [for an existing group](Intent::expects_history).
+    pub expects_history: bool,
 }
 
 /// The newest answers of each group at the addresses in the settings.
@@ -155,6 +157,15 @@ impl Intent {
         cluster == log.cluster
             || !self.is_deliberate(log)
                 && is_successor(cluster, self.cluster_id.unwrap_or_default())
+    }
+
+    /// Returns whether a node with these settings and this log says that its group has had a leader.
+    pub fn expects_history(&self, log: &Log) -> bool {
+        self.only_joins() && !self.is_deliberate(log)
+    }
+
+    pub(super) fn only_joins(&self) -> bool {
+        self.joins || self.never_founds
     }
 
     /// Returns whether the settings allow this cluster id. Without one, they allow any.

@@ -100,6 +100,11 @@ pub enum Obstacle {
     NoAddress(NodeId),
     /// No node answers.
     Unreachable,
+    /// The node that answers has never heard from a leader, and neither node may found a group.
+    NoHistory {
+        /// The node that answers.
+        witness: NodeId,
+    },
     /// The settings rule out this cluster id.
     WrongCluster(u64),
     /// The group has no place for this node, whose settings do not let it ask for one.

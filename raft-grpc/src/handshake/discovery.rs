@@ -121,6 +121,8 @@ pub struct Found {
     pub revision: Option<Revision>,
     /// The [marks](mark) of the members' disks. Empty in a new group, and in earlier releases.
     pub marks: BTreeSet<(NodeId, u32)>,
+    /// True if the member was started for an existing group.
+    pub expects_history: bool,
     /// The address at which the member was asked, if it was.
     address: Uri,
 }
@@ -198,6 +200,7 @@ pub(crate) fn read(answer: proto::Introduction) -> Result<Found, Failure> {
         group: Discovered { cluster, node, index, membership, joined: joined.collect() },
         revision: answer.revision.map(Revision),
         marks,
+        expects_history: answer.expects_history,
         address: Uri::default(),
     })
 }
@@ -219,6 +222,7 @@ impl Handshaker {
             membership: Membership::clone(&membership).without_incarnations().encode().into(),
             membership_index: index.0,
             revision: Some(Revision::CURRENT.0),
+            expects_history: self.foreign.expects_history(),
         })
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct ForeignClusters(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     standing: Standing,
+    /// True if the settings say that the group exists.
+    expects_history: bool,
     /// The peers that reject this node for good, but cannot prove that they belong to its group.
     unproven: BTreeSet<NodeId>,
     /// The description of each foreign node, and the end of its report.
@@ -49,6 +51,14 @@ impl ForeignClusters {
 
     pub(crate) fn set_standing(&self, standing: Standing) {
         self.lock().standing = standing;
+    }
+
+    pub(crate) fn expects_history(&self) -> bool {
+        self.lock().expects_history
+    }
+
+    pub(crate) fn expect_history(&self) {
+        self.lock().expects_history = true;
     }
 
     /// Describes the foreign nodes that were met recently.

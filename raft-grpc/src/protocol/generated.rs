@@ -337,6 +337,9 @@ pub struct Introduction {
     /// As in Hello. Absent before revision 5.
     #[prost(uint32, optional, tag = "8")]
     pub revision: ::core::option::Option<u32>,
+    /// True if the node was started for an existing group, and must not help to found one.
+    #[prost(bool, tag = "9")]
+    pub expects_history: bool,
 }
 /// Asks whether node `from` sent a Hello with this session to node `to`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2243,6 +2246,9 @@ pub struct NodeState {
     /// The former members.
     #[prost(fixed64, repeated, tag = "24")]
     pub removed: ::prost::alloc::vec::Vec<u64>,
+    /// The addresses with which the settings allow plaintext, although the node has a secret or certificates.
+    #[prost(string, repeated, tag = "25")]
+    pub plaintext: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The numbers of the replicas of a host.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -157,6 +157,26 @@ fn reads_and_writes_meta_files_of_format_2() {
     assert_eq!(meta(&disk).expect("the file exists").1[8], 1, "earlier releases can open it again");
 }
 
+/// The term of a backup follows the knowledge, where earlier releases ignore it.
+#[test]
+fn reads_and_writes_the_term_of_a_backup() {
+    const GOLDEN: &[u8] = include_bytes!("golden/format-1/restored-meta");
+    let disk = SimDisk::new();
+    let mut wal = create(&disk);
+    let mut knowledge = wal.knowledge();
+    knowledge.backup_term = Term(7 << 20);
+    wal.remember(&knowledge).expect("a healthy disk");
+    drop(wal);
+    let meta = disk.files().into_iter().find(|(path, _)| *path == dir().join("meta.0"));
+    let (_, written) = meta.expect("the file exists");
+    if let Some(target) = std::env::var_os("WAL_GOLDEN") {
+        std::fs::write(Path::new(&target).join("restored-meta"), &written).expect("a directory");
+    }
+    assert!(written == GOLDEN, "the format has changed; give it a new number");
+    assert_eq!(written[8], 1);
+    assert_eq!(open(&disk).0.knowledge(), knowledge);
+}
+
 #[test]
 fn writes_the_same_bytes_as_before() {
     let (disk, _) = written();

@@ -15,5 +15,6 @@ mod reading;
 mod recover;
 mod repair;
 mod scrub;
+mod set_aside;
 mod snapshots;
 mod survey;

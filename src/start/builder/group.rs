@@ -107,7 +107,8 @@ impl Builder {
     /// addresses in [`members`](Self::members) or [`join`](Self::join), or fails to start.
     ///
     /// A founder asks the others anyway. This setting also covers a majority that starts with empty
-    /// directories while no other member answers.
+    /// directories while no other member answers, or only a founder that has this setting too and
+    /// has never heard from a leader.
     #[must_use]
     pub fn never_found(mut self) -> Self {
         self.settings.may_found = false;

@@ -21,6 +21,7 @@ const FOUNDING: Bounds = Bounds {
     machines: 3,
     is_founded: false,
     replaces_silent_voters: false,
+    never_founds: false,
     periods: 3,
     interruptions: 0,
     losses: 1,
@@ -51,6 +52,13 @@ fn a_late_founder_loses_writes_unless_its_disk_must_be_recorded() {
 }
 
 #[test]
+fn an_unreached_founder_loses_writes_unless_it_tells_of_never_found() {
+    let bounds = Bounds { never_founds: true, periods: 2, lone_starts: 1, ..FOUNDING };
+    assert_eq!(failure(Bounds { rules: Rules::AnyFounderInvites, ..bounds }), Failure::Overwritten);
+    pass(bounds);
+}
+
+#[test]
 fn replacements_block_each_other_unless_each_has_its_own_successor() {
     for bounds in [GROWING, RETURNING] {
         assert_eq!(failure(Bounds { rules: Rules::OneReplacement, ..bounds }), Failure::Stuck);
@@ -61,7 +69,9 @@ fn replacements_block_each_other_unless_each_has_its_own_successor() {
 #[test]
 #[ignore = "slow: takes minutes"]
 fn every_interrupted_founding_is_safe_and_heals() {
-    pass(Bounds { interruptions: 1, losses: 2, lone_starts: 1, ..FOUNDING });
+    for never_founds in [false, true] {
+        pass(Bounds { never_founds, interruptions: 1, losses: 2, lone_starts: 1, ..FOUNDING });
+    }
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn answers(group: &str) -> Vec<Answer> {
     let add_next = Change::AddVoter(NewMember { id: id(3 + ID_STEP), address: String::new() });
     let (cluster, membership, marks) = match group {
         "silent" => return Vec::new(),
-        "leaderless" => (0, voters(3), marks(0)),
+        "leaderless" | "unreached" => (0, voters(3), marks(0)),
         "late" => (0, voters(3), marks(2)),
         "recorded" => (0, voters(3), marks(3)),
         "replaced" => (0, changed(voters(3), add_next), marks(3)),
@@ -74,7 +74,14 @@ fn answers(group: &str) -> Vec<Answer> {
         _ => panic!("{group} is no group"),
     };
     let joined = marks.keys().copied().collect();
-    vec![Answer { node: id(1), cluster, membership, joined, marks }]
+    vec![Answer {
+        node: id(1),
+        cluster,
+        membership,
+        joined,
+        marks,
+        expects_history: group != "leaderless",
+    }]
 }
 
 fn used_log() -> Log {
@@ -118,6 +125,7 @@ fn name(obstacle: Obstacle) -> &'static str {
         Obstacle::StateAhead => "ahead",
         Obstacle::NoAddress(_) => "address",
         Obstacle::Unreachable => "silence",
+        Obstacle::NoHistory { .. } => "history",
         Obstacle::WrongCluster(_) => "cluster",
         Obstacle::NoPlace { need: Need::Place, .. } => "unknown",
         Obstacle::NoPlace { need: Need::Replacement, .. } => "lost",
@@ -137,6 +145,18 @@ fn the_recorded_decisions_hold() {
             assert_eq!(outcome(row[0], row[1], setting), expected, "{case:?}");
         }
     }
+}
+
+#[test]
+fn a_first_election_needs_a_node_that_may_found() {
+    for setting in ["never", "join"] {
+        assert_eq!(outcome("empty", "unreached", setting), "history", "{setting}");
+    }
+    assert_eq!(outcome("empty", "unreached", "members"), "found");
+    assert_eq!(outcome("unused", "unreached", "never"), "resume");
+    let from_shell = new_log(Provisional::Restored(LogPosition { term: Term(1), index: Index(5) }));
+    assert!(intent("never").expects_history(&new_log(Provisional::Unused)));
+    assert!(!intent("never").expects_history(&from_shell));
 }
 
 #[test]

@@ -62,6 +62,7 @@ pub(super) fn table(answers: &[Answer]) -> Table {
         ("ACTIVE VERSION", Align::Right),
         ("STATE SIZE", Align::Right),
         ("DIVERGED", Align::Left),
+        ("PLAINTEXT", Align::Left),
     ]);
     for Answer { endpoint, embedded, .. } in answers {
         let Some(node) = embedded else { continue };
@@ -78,6 +79,7 @@ pub(super) fn table(answers: &[Answer]) -> Table {
             cell(|app| app.active_version.to_string()),
             cell(|app| size(app.state_bytes.try_into().unwrap_or(i64::MAX))),
             cell(|app| app.divergence.is_some().to_string()),
+            node.plaintext.join(","),
         ]);
     }
     table.without_empty_columns()
@@ -114,6 +116,17 @@ mod tests {
             (&json["app"]["version"], &json["app"]["active_version"]),
             (&json!(3), &json!(2))
         );
+    }
+
+    #[test]
+    fn shows_where_a_node_with_a_secret_allows_plaintext() {
+        let plaintext = vec!["http://a:1".to_owned(), "http://b:1".to_owned()];
+        let node = NodeState { leader: 1, plaintext: plaintext.clone(), ..Default::default() };
+        let answers = [answer("a:1".parse().expect("an endpoint"), node)];
+        let text = table(&answers).markdown().replace(' ', "");
+        assert!(text.contains("|PLAINTEXT|\n"), "{text}");
+        assert!(text.ends_with("|http://a:1,http://b:1|\n"), "{text}");
+        assert_eq!(answer_json(&answers[0])["plaintext"], json!(plaintext));
     }
 
     #[test]

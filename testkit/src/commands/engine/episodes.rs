@@ -96,6 +96,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     life::correct_address [Peers, AutoJoin],
     life::introduce_secret [Usual, Last],
     founders::lose_late_disk [Peers, Unplaced, Movable],
+    founders::miss_first_leader [Peers, Unplaced, Movable, NeverFounding],
     founders::restore_late [Peers, Unplaced, Movable],
     advice::unwanted_node [Usual, Nodes, AutoJoin],
     advice::lost_majority [Usual, Nodes, AutoJoin],

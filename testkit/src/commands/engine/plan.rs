@@ -100,6 +100,7 @@ pub(super) enum Need {
     Movable,
     /// A machine with an empty disk may found a group.
     Founding,
+    NeverFounding,
     AutoJoin,
     /// The timeouts and disks for which the manual states its bounds of progress.
     Usual,
@@ -179,6 +180,7 @@ impl Plan {
             Need::Tables => self.tables != Tables::Nowhere,
             Need::Movable => !self.has_group_everywhere,
             Need::Founding => self.startup != Startup::Join && !self.never_founds,
+            Need::NeverFounding => !self.has(Need::Founding),
             Need::AutoJoin => self.startup == Startup::AutoJoin,
             Need::Usual => {
                 self.has(Need::Peers)

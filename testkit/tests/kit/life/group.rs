@@ -10,7 +10,8 @@ use kontiki_core::{
     RoleKind,
 };
 use kontiki_driver::life::{
-    Claim, Heard, Intent, Liveness, Need, OldLog, Policy, Request, Step, admit, decide, successor,
+    Answer, Claim, Heard, Intent, Liveness, Need, OldLog, Policy, Request, Step, admit, decide,
+    successor,
 };
 
 use super::machine::{Machine, Process, Volume};
@@ -106,6 +107,10 @@ impl Group {
         }
     }
 
+    pub(super) fn never_founds(&self) -> bool {
+        self.left.never_founds && !self.committed.is_empty()
+    }
+
     /// Returns whether the voters are the machines, and each has committed the leader's whole log.
     pub(super) fn is_whole(&self) -> bool {
         let Some(leader) = self.leader().and_then(|at| self.raft(at)) else { return false };
@@ -127,11 +132,14 @@ impl Group {
             others.iter().filter_map(|other| self.machines[*other].answer()).collect();
         let newest = answers.iter().map(|(index, _)| *index).max();
         let answers = answers.into_iter().filter(|(index, _)| Some(*index) == newest);
-        let answers: Vec<_> = answers.map(|(_, answer)| answer).collect();
+        let expects_history = self.never_founds() && self.left.rules != Rules::AnyFounderInvites;
+        let answers: Vec<_> =
+            answers.map(|(_, answer)| Answer { expects_history, ..answer }).collect();
         let listed = (0..3).filter(|_| at < 3).map(given_id).collect();
         let intent = Intent {
             has_seeds: true,
             joins: at >= 3,
+            never_founds: self.never_founds(),
             rejoins: true,
             auto_joins: true,
             returns: true,

@@ -56,6 +56,7 @@ impl Machine {
             membership: Membership::clone(members).without_incarnations(),
             joined: marks.keys().copied().collect(),
             marks,
+            expects_history: false,
         };
         is_known(members, volume.id).then_some((index, answer))
     }

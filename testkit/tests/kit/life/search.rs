@@ -16,6 +16,8 @@ pub(super) struct Bounds {
     /// True to begin after a first period of all founders.
     pub(super) is_founded: bool,
     pub(super) replaces_silent_voters: bool,
+    /// True if all nodes have `never_found` from the first commit on.
+    pub(super) never_founds: bool,
     /// The periods before the one in which the group has to heal.
     pub(super) periods: u8,
     pub(super) interruptions: u8,
@@ -32,6 +34,8 @@ pub(super) enum Rules {
     Current,
     /// A disk counts before it is recorded.
     AllDisksCount,
+    /// An empty disk joins a first election, whatever the settings of the founder that answers.
+    AnyFounderInvites,
     /// While a voter retires, everything waits for all learners that have come, and none is withdrawn.
     OneReplacement,
 }
@@ -156,7 +160,9 @@ fn disk_changes(group: &Group) -> Vec<(String, Group)> {
             all.push((format!("the volume of {at} returns"), next));
         }
     }
-    all.retain(|(_, next)| is_minority_lost(next) && !may_found_again(next));
+    all.retain(|(_, next)| {
+        is_minority_lost(next) && (next.never_founds() || !may_found_again(next))
+    });
     all
 }
 
@@ -172,8 +178,8 @@ fn is_minority_lost(group: &Group) -> bool {
     })
 }
 
-/// Returns whether a majority of the founders has no entry of an existing group. The guarantees exclude
-/// this, because these founders cannot tell it from their first start.
+/// Returns whether a majority of the founders has no entry of an existing group. Without `never_found`, the
+/// guarantees exclude this, because these founders cannot tell it from their first start.
 fn may_found_again(group: &Group) -> bool {
     let first = |at: usize| group.machines[at].volume.as_ref()?.entries.first();
     let mut foundings = (0..3).filter_map(first).chain(group.committed.first());

@@ -33,6 +33,29 @@ pub(super) async fn lose_late_disk(episode: &Episode) {
     episode.facts().deployment.has_begun = true;
 }
 
+/// Lets a founder create its log and go down before the first election. It returns beside a member that
+/// has lost its disk. The two form a majority, but their settings now forbid a new group.
+pub(super) async fn miss_first_leader(episode: &Episode) {
+    let machines = begin_again(episode, None);
+    let (elected, unreached) = machines.split_at(machines.len() / 2 + 1);
+    let lost = &elected[..1];
+    for machine in unreached {
+        machine.start().await.expect("there is no fault");
+        machine.cut_power();
+    }
+    start_and_write(episode, elected).await;
+    episode.facts().deployment.has_begun = true;
+    machines.iter().for_each(Machine::cut_power);
+    let volume = lost[0].disk().files();
+    lost[0].lose_disk();
+    run_and_try_writing(episode, unreached).await;
+    run_and_try_writing(episode, lost).await;
+    // The group needs this disk, because it has recorded no other beside those that are down.
+    lost[0].lose_disk();
+    volume.iter().for_each(|(path, bytes)| lost[0].disk().put_file(path, bytes));
+    episode.complete_root().await;
+}
+
 /// Lets a founder restore the backup so late that its first term is far above that of the group. The
 /// log of another must not pass for one that was only restored, even if a successor is announced.
 pub(super) async fn restore_late(episode: &Episode) {
