@@ -1,0 +1,76 @@
+//! Setting the log of a removed member aside, with a crash at each operation of the disk.
+
+use std::path::PathBuf;
+
+use kontiki_core::Index;
+use kontiki_storage::internal::set_aside_log;
+use kontiki_storage::{Identity, Wal};
+use kontiki_testkit::disk::SimDisk;
+
+use crate::model::{
+    Model, at, command, create, dir, entries, hard, identity, mark, model_of, node, open, options,
+    owner, persist, voters,
+};
+
+const TABLES: &str = "tables.db";
+
+fn aside() -> PathBuf {
+    dir().join("kontiki-removed-1")
+}
+
+fn successor() -> Identity {
+    Identity { node_id: node(1 + (1 << 32)), incarnation: 7, ..identity() }
+}
+
+/// Returns a disk with several segments, a snapshot and tables.
+fn used_disk() -> (SimDisk, Model) {
+    let disk = SimDisk::new();
+    disk.put_file(&dir().join(TABLES), b"rows");
+    let mut wal = create(&disk);
+    persist(&mut wal, &[hard(1, Some(1), 0)]).expect("a healthy disk");
+    for index in 1..=12 {
+        persist(&mut wal, &[entries([command(index, 1, &[0xa5; 3000])])]).expect("a healthy disk");
+    }
+    let snapshot = mark(at(4, 1), at(2, 1), (Index(0), voters().into()));
+    persist(&mut wal, &[hard(1, Some(1), 12), snapshot]).expect("a healthy disk");
+    drop(wal);
+    let model = open(&disk).1;
+    (disk, model)
+}
+
+/// Does what a start does, whatever the directory holds. Returns `None` after an error of the disk.
+fn replace(disk: &SimDisk) -> Option<()> {
+    match Wal::identity_in(dir(), &options(disk)).ok()? {
+        Some(found) if found == successor() => return Some(()),
+        Some(_) => {
+            let (wal, _) = Wal::open(dir(), owner(), &options(disk)).ok()?;
+            set_aside_log(wal, &[TABLES]).ok()?;
+        }
+        None => {}
+    }
+    Wal::create(dir(), successor(), &voters(), &options(disk)).ok().map(drop)
+}
+
+#[test]
+fn a_crash_at_any_moment_loses_nothing_and_leaves_nothing_to_the_successor() {
+    for operations in 0.. {
+        let (disk, old) = used_disk();
+        disk.cut_after(operations);
+        let is_complete = replace(&disk).is_some();
+        for disk in (0..8).map(|seed| disk.power_cut(seed)) {
+            replace(&disk).expect("a healthy disk");
+            let (wal, recovered) =
+                Wal::open(dir(), successor().owner(), &options(&disk)).expect("the new log opens");
+            assert_eq!(model_of(&wal, &recovered), Model::default(), "after {operations}");
+            let (wal, recovered) =
+                Wal::open(&aside(), owner(), &options(&disk)).expect("the old log opens");
+            assert_eq!(model_of(&wal, &recovered), old, "after {operations}");
+            let tables = disk.files().into_iter().filter(|(path, _)| path.ends_with(TABLES));
+            let expected = [(aside().join(TABLES), b"rows".to_vec())];
+            assert_eq!(Vec::from_iter(tables), expected, "after {operations}");
+        }
+        if is_complete {
+            break;
+        }
+    }
+}
