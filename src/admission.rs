@@ -9,16 +9,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kontiki_core::{Change, ChangeError, ChangeSet, Membership, NodeId, Transport};
 use kontiki_driver::life::{
     Admission, Certificate, Claim, Liveness, Policy, Refusal, Request, admit, current_id, unused_id,
 };
 use kontiki_grpc::GrpcTransport;
 use kontiki_grpc::internal::{AdmissionRequest, Credentials};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::engine::link::Link;
 use crate::error::ChangeMembershipError;
+use crate::peers::AskError;
 use crate::status::Members;
 use crate::sync::lock;
 
@@ -91,8 +93,14 @@ impl<R: Send + 'static> Admissions<R> {
         };
         let replaces_after = session.and(self.policy.replaces_after);
         let policy = Policy { certificate, replaces_after, ..self.policy };
-        let Admission { changes, call_back } =
-            admit(&membership, request, &self.liveness(&membership)?, policy)?;
+        let mut liveness = self.liveness(&membership)?;
+        if replaces_after.is_some()
+            && request.claim == Claim::NewVoter
+            && liveness.silences.is_empty()
+        {
+            liveness.silences = self.probe(&membership, liveness.own).await;
+        }
+        let Admission { changes, call_back } = admit(&membership, request, &liveness, policy)?;
         if changes.is_empty() {
             return Ok(());
         }
@@ -153,6 +161,18 @@ impl<R: Send + 'static> Admissions<R> {
         let silences =
             silent.map(|id| (id, measured.get(&id).copied().unwrap_or_default())).collect();
         Ok(Liveness { own, leader, silences })
+    }
+
+    /// Returns the voters that do not answer. A machine may have lost its power so recently that its
+    /// connections still look open.
+    async fn probe(&self, group: &Membership, own: NodeId) -> BTreeMap<NodeId, Duration> {
+        let probes = group.voters().filter(|id| *id != own).map(|id| async move {
+            let answer =
+                timeout(2 * self.link.election_timeout, self.link.questions.ask_for_time(id)).await;
+            let is_silent = matches!(answer, Err(_) | Ok(Err(AskError::Unreachable { .. })));
+            is_silent.then_some((id, Duration::ZERO))
+        });
+        join_all(probes).await.into_iter().flatten().collect()
     }
 
     /// Measures on every member, so that a new leader need not begin again. The time without a leader does

@@ -176,6 +176,11 @@ impl Cluster {
             }
             Directive::Zone { .. } | Directive::Pause | Directive::Resume => {}
         }
+        self.direct(directive).await
+    }
+
+    /// Records a directive without any check.
+    pub(super) async fn direct(&self, directive: Directive) -> Result<(), HostError> {
         let cluster = self.id;
         let registration = Registration::Direct { cluster, directive: directive.clone() };
         let is_done = |registry: &Registry| registry.follows(cluster, &directive).then_some(());

@@ -17,6 +17,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kontiki_core::{Change, ChangeSet, NodeId};
 use kontiki_driver::clock::ReplicatedClock;
+use kontiki_driver::life::{ID_STEP, current_id};
+use kontiki_driver::protocol::{Directive, Registry};
 use kontiki_platform::Boxed;
 use tokio::time::{timeout, timeout_at};
 
@@ -45,8 +47,12 @@ impl HostRules for RootRules {
             let cluster = self.0.upgrade().ok_or(ChangeMembershipError::Stopped)?;
             let checks = async {
                 for change in &set.changes {
-                    if let Change::Remove(host) = change {
-                        check(&cluster, *host, &set).await?;
+                    match change {
+                        Change::Remove(host) => check(&cluster, *host, &set).await?,
+                        Change::AddVoter(new) | Change::AddLearner(new) => {
+                            end_drain(&cluster, new.id).await?;
+                        }
+                        _ => {}
                     }
                 }
                 Ok(())
@@ -92,6 +98,25 @@ async fn check(
         Some(group) => Err(ChangeMembershipError::HostSilent { host: given, group }),
         None => Ok(()),
     }
+}
+
+/// Ends the drain of a host that has left, and is about to return as `next`. Its next generation would
+/// take that drain over, as after the loss of a disk.
+async fn end_drain(cluster: &Cluster, next: NodeId) -> Result<(), ChangeMembershipError> {
+    let root = cluster.hosts();
+    let Some(first) = NodeId::new(next.get() % ID_STEP) else { return Ok(()) };
+    if !root.was_removed(current_id(&root, first)) {
+        return Ok(());
+    }
+    let drained = |registry: &Registry| {
+        let mut hosts = registry.directives(cluster.id)?.draining.iter().copied();
+        hosts.find(|host| host % ID_STEP == first.get())
+    };
+    while let Some(host) = cluster.registry().look(drained).await {
+        let ended = cluster.direct(Directive::Undrain(host)).await;
+        ended.map_err(|_| ChangeMembershipError::Stopped)?;
+    }
+    Ok(())
 }
 
 /// Asks a host for the replicas on `leaving`. Only a host that has connected gets the time for its own

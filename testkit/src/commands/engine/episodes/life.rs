@@ -13,6 +13,8 @@ use crate::commands::engine::plan::{Need, SECOND};
 
 /// Lets a new voter die while it catches up, and another member lose its disk afterwards.
 pub(super) async fn lose_learner(episode: &Episode) {
+    // A silent host leaves only while no group is lost.
+    vacate(episode, &[&episode.machine]).await;
     let _load = episode.start_usual_load();
     let learner = episode.add_machine().await;
     let id = node_id(learner.id());
