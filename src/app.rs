@@ -1,5 +1,8 @@
 //! A node that runs an [`App`]: the typed [`Node`] around a [`Service`], which is the same code for every app.
 
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+mod arrivals;
+pub(crate) mod calls;
 mod decode_test;
 mod deployment;
 mod executing;
@@ -28,12 +31,12 @@ use kontiki_driver::{App, Runner};
 use crate::error::{ExecuteError, StartError, StopReason};
 use crate::handle::Handle;
 pub(crate) use deployment::{Deployment, OldEntries};
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-pub(crate) use executing::conclude;
 pub use reading::Changes;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) use registry::RootRegistry;
 pub(crate) use service::Service;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub(crate) use service::Serving;
 
 /// A running node of a replicated service. Clones are cheap and share it; when the last one is
 /// dropped, the node stops.

@@ -24,6 +24,7 @@ pub(crate) mod replica;
 mod root;
 pub(crate) mod slots;
 mod sources;
+mod window;
 
 use std::convert::Infallible;
 use std::future::{poll_fn, ready};

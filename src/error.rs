@@ -107,8 +107,8 @@ pub enum ExecuteError {
     #[error(transparent)]
     NotExecuted(#[from] NotExecuted),
     /// The command may have been executed, or may still be: there was no response before the call
-    /// timed out or the node stopped. Retry only if executing it twice does no harm, for example
-    /// because it carries an id that [`App::apply`](crate::App::apply) remembers.
+    /// timed out or the node stopped. Retry only if executing it twice does no harm, or if the
+    /// command [has a key](crate::Node::execute_with_key).
     #[error(
         "the outcome is unknown: the command may have been executed, or may still be; retry only \
          if executing it twice does no harm"
@@ -212,6 +212,27 @@ pub enum NotExecuted {
     /// each with the cause, such as a mistake with TLS or a load balancer in the way.
     #[error("the command was not executed, because running members cannot be reached: {0}")]
     Unreachable(String),
+    /// An earlier command of the [stream](crate::Node::execute_stream) has failed. Continue in a new stream.
+    #[error("the command was not executed: an earlier command of its stream has failed")]
+    Interrupted,
+    /// The [key](crate::Node::execute_with_key) is empty, or longer than 128 bytes.
+    #[error("the command was not executed: its key must have 1 to 128 bytes")]
+    InvalidKey,
+    /// The group remembers the key with another command. Use a new key for each command.
+    #[error("the command was not executed: its key belongs to another command; use a new key")]
+    KeyReused,
+    /// The keys have reached [their limit](crate::App::KEY_MEMORY_BYTES). Retry when some have expired.
+    #[error(
+        "the command was not executed: the group has no room for another key; retry later, raise \
+         App::KEY_MEMORY_BYTES, or lower App::KEY_RETENTION"
+    )]
+    KeysFull,
+    /// The call needs a feature that a member lacks. Upgrade Kontiki on all members.
+    #[error(
+        "the command was not executed: keys need Kontiki 0.1.4 on all members; upgrade or remove the \
+         others, and retry"
+    )]
+    NotUpgraded,
 }
 
 pub(crate) fn lost(group: GroupId) -> String {
@@ -546,7 +567,7 @@ mod tests {
     fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
         let mut expected = [
             variants!(ExecuteError: NotExecuted, Unknown, Executed),
-            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown, Behind, Refused, Unreachable),
+            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown, Behind, Refused, Unreachable, Interrupted, InvalidKey, KeyReused, KeysFull, NotUpgraded),
             variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged, ReplicaDown),
         ]
         .concat();

@@ -57,8 +57,9 @@
 //!
 //! - **Exactly once.** You can call [`Node::execute`] on any node. The call retries automatically
 //!   when the leader changes, and its command still takes effect only once. A second call is a
-//!   second command: if your clients repeat requests, let them send an id, and let `apply` ignore
-//!   an id that it has seen.
+//!   second command: if your clients repeat requests, let them send a key for
+//!   [`Node::execute_with_key`].
+//! - **In order.** [`Node::execute_many`] and [`Node::execute_stream`] keep the order of their commands.
 //! - **Durable.** Once `execute` has returned a response, the effect survives a crash of all nodes,
 //!   and the loss of the disks of any minority.
 //! - **Linearizable reads.** [`Node::read`] sees the effect of every command that completed on any

@@ -27,6 +27,8 @@ pub enum Feature {
     SnapshotStreams,
     /// One request admits a new node, a new disk or a new address, and its refusal has a type.
     Admission,
+    /// The node begins a stream of questions with their size limit.
+    CallLimit,
 }
 
 impl Revision {
@@ -40,7 +42,7 @@ impl Revision {
             Feature::Questions => 2,
             Feature::CallStreams | Feature::DiskProof | Feature::PipelinedTransfers => 3,
             Feature::Runs | Feature::SnapshotStreams => 4,
-            Feature::Admission => 5,
+            Feature::Admission | Feature::CallLimit => 5,
         };
         self.0 >= first
     }

@@ -9,6 +9,7 @@
 //! | `fidelity` | a value is written only if decoding gives it back |
 //! | `format` | a group writes only what all of its members can read |
 //! | `group` | the first state and the active version are replicated |
+//! | `keys` | a command with a key is executed once while the group remembers that key |
 //! | `registry` | the root of the hosts registers the id of each group once |
 //! | `rejections` | a command that panics is rejected by an entry, so that no later release executes it |
 //! | `digest`, `comparison` | replicas compare their responses and states through the log |
@@ -29,6 +30,7 @@ mod fidelity;
 mod format;
 mod group;
 mod image;
+mod keys;
 mod outside;
 mod query;
 mod registry;
@@ -39,6 +41,8 @@ mod sample;
 mod savepoint;
 mod timers;
 
+use std::time::Duration;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +50,7 @@ use crate::codec::Encoding;
 use crate::sessions::Context;
 
 use crate::tables::Tables;
-pub(crate) use entry::{fired_at, label_bytes};
+pub(crate) use entry::{fired_at, head_in};
 pub(crate) use fidelity::encode_row;
 pub use query::{Queries, Query};
 pub use runner::{Runner, View};
@@ -59,10 +63,11 @@ pub mod protocol {
     pub use super::comparison::{Divergence, Remedy, Standing};
     pub use super::digest::Fingerprint;
     pub use super::duties::{Activation, is_active};
-    pub use super::entry::{Control, FirstPart, Roster};
-    pub use super::format::Format;
+    pub use super::entry::{Control, FirstPart, Roster, ids_in, is_command, is_in_format_4};
+    pub use super::format::{Format, NEWEST_FORMAT_NUMBER};
     pub use super::group::{Founding, Phase};
     pub use super::image::Image;
+    pub use super::keys::{KeyRefusal, is_valid_key};
     pub use super::outside::{Stamp, rewrite_entry, rewrite_frame, without_panic};
     pub use super::query::{AnyQuery, decode_value, encode_value};
     pub use super::registry::{Directive, Directives, Registered, Registration, Registry};
@@ -108,6 +113,14 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// The [queries](Query) that other processes may ask. None by default.
     const QUERIES: Queries<Self> = &[];
+
+    /// The time for which the group remembers the key of a command, by its [clock](Context::time). A
+    /// repetition with `execute_with_key` gets the first response meanwhile. Ten minutes by default.
+    const KEY_RETENTION: Duration = Duration::from_secs(600);
+
+    /// The memory for those keys, on each node. A key counts as its own size, that of its response, and
+    /// 128 bytes. At the limit, commands with new keys are refused. 32 MiB by default.
+    const KEY_MEMORY_BYTES: u64 = 32 << 20;
 
     /// A command, which changes the state. A recursive type must limit its depth when it is
     /// decoded: a stack overflow cannot be caught, and would end the process on every node.

@@ -27,8 +27,8 @@ use bytes::Bytes;
 use kontiki_core::{Entry, Index, Payload, Term};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use frame::Head;
 pub use frame::{Frame, Request};
+pub(crate) use frame::{Head, Order};
 use responses::Responses;
 
 use crate::threshold::Threshold;
@@ -37,6 +37,8 @@ pub(crate) use secret::{SecretOpening, is_secret};
 
 /// The most responses that a session keeps. A caller must not have more commands in flight.
 pub const RESPONSES_MAX: u64 = 1024;
+/// The same limit for an `App` in format 4.
+const FORMAT_4_RESPONSES_MAX: u64 = 16_384;
 /// The most sessions. Opening another one ends the one that was not used for the longest time.
 const SESSIONS_MAX: Threshold = Threshold { usual: 65_536, shrunk: 10 };
 /// The interval at which expired sessions are removed. They are refused as soon as they expire.
@@ -147,6 +149,8 @@ pub enum Outcome {
     Foreign,
     /// This version is active after an activation.
     Active(u32),
+    /// Not executed now: the command that it must follow was not executed yet.
+    Early,
 }
 
 /// The records of a session table do not belong together.

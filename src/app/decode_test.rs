@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::protocol::Prepared;
-use kontiki_platform::{Boxed, JoinSet};
+use kontiki_platform::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::service::Service;
@@ -32,7 +32,7 @@ pub(super) struct DecodeTests {
 }
 
 impl DecodeTests {
-    fn is_accepted(&self, command: &Prepared, starts: u64) -> bool {
+    pub(super) fn is_accepted(&self, command: &Prepared, starts: u64) -> bool {
         let (since, fields) = &*self.accepted.read().unwrap_or_else(PoisonError::into_inner);
         let is_known =
             |id| *since >= starts && (fields.len() >= FIELDS_MAX || fields.contains(&id));
@@ -51,27 +51,18 @@ impl DecodeTests {
 
 impl Service {
     /// Fails if a member cannot read the command.
-    #[inline]
     pub(super) async fn test_decoding(
         &self,
         command: &Prepared,
         starts: u64,
         deadline: Instant,
-    ) -> Result<(), Box<NotExecuted>> {
+    ) -> Result<(), NotExecuted> {
         if self.decode_tests.is_accepted(command, starts) {
             return Ok(());
         }
-        Ok(self.test_until(command, starts, deadline).await?)
-    }
-
-    fn test_until<'a>(
-        &'a self,
-        command: &'a Prepared,
-        starts: u64,
-        deadline: Instant,
-    ) -> Boxed<'a, Result<(), NotExecuted>> {
-        let asking = timeout_at(deadline, self.ask_members(command, starts));
-        Box::pin(async { asking.await.map_err(|_| self.session.delay())? })
+        timeout_at(deadline, self.ask_members(command, starts))
+            .await
+            .map_err(|_| self.link.lag())?
     }
 
     async fn ask_members(&self, command: &Prepared, starts: u64) -> Result<(), NotExecuted> {

@@ -1,24 +1,29 @@
-//! Executes the commands of an [`App`]: checks and encodes them, and decodes their responses.
+//! The commands of a [`Node`], whose own replica is their destination.
 
-use bytes::Bytes;
+use std::sync::Arc;
+
+use futures_util::Stream;
 use kontiki_core::Index;
-use kontiki_driver::protocol::{Control, Format, Prepared, Response, is_active};
-use kontiki_driver::sessions::RESPONSES_MAX;
-use kontiki_driver::{App, Rejected};
+use kontiki_driver::App;
+use kontiki_driver::protocol::{Control, Prepared, is_active};
 use kontiki_platform::Boxed;
 use tokio::time::Instant;
 
 use super::Node;
+use super::calls::{self, Checking, Destination};
+use super::deployment::Deployment;
 use super::service::{Service, Serving};
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::{End, Many, response_of};
+use crate::handle::sessions::Batches;
 
 impl<A: App> Node<A> {
     /// Executes a command exactly once, and returns the response of [`App::apply`].
     ///
     /// The call waits for a leader, and retries automatically until the outcome is known or the
     /// call times out. Once it has returned, the effect survives the loss of any minority of the
-    /// voters. While 1024 commands of this node are in flight, the call waits.
+    /// voters. While this node has more commands in flight than `apply` takes in a sixteenth of the
+    /// call timeout, the call waits. It fails as [`Overloaded`](NotExecuted::Overloaded) if it could no
+    /// longer end in time.
     ///
     /// Commands of concurrent calls may be executed in any order. Dropping the future leaves open
     /// whether the command is executed.
@@ -26,34 +31,48 @@ impl<A: App> Node<A> {
     /// # Errors
     /// [`ExecuteError`] says whether the command was executed.
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
-        let service = &self.service;
-        let deadline = service.link.deadline();
-        let group = service.serving(deadline).await?;
-        let ticket = {
-            let mut prepared = Prepared::default();
-            service
-                .encode::<A>(command, &mut prepared, &group, deadline)
-                .await
-                .map_err(|reason| *reason)?;
-            service.session.batches.submit(prepared.encoded(), deadline)
-        };
-        let end = &ticket.ends().await[0];
-        let panicked = match service.decode::<A>(group.format, end, service.has_diverged()) {
-            Ok(outcome) => return outcome,
-            Err(panicked) => panicked,
-        };
-        Err(service.reject(panicked, deadline).await)
+        calls::execute::<A>(&*self.service, None, command).await
     }
 
-    /// Executes many commands, each exactly once, and returns their outcomes in the order of the
-    /// commands. This takes less CPU time than a call of [`execute`](Self::execute) for each.
+    /// Executes a command once for its key, however often and through whichever node or process it is
+    /// repeated. So every error can be retried, even [`Unknown`](ExecuteError::Unknown).
     ///
-    /// The commands are like concurrent calls: each has its own index and outcome, some may fail while
-    /// others are executed, and they may be executed in any order. Put changes that belong together
-    /// into one command.
+    /// The group remembers the key for [`App::KEY_RETENTION`] after the execution, and a repetition
+    /// gets the first response. A key has 1 to 128 bytes. All callers of the group share the keys, so
+    /// put the name of the user before a key that a user has chosen.
     ///
-    /// Up to 1024 commands are in flight at a time. One call timeout applies to all of them, and those
-    /// that have not begun by then are not executed. Dropping the future leaves the outcomes open.
+    /// # Errors
+    /// An error describes only this call, so an earlier one with the key may have been executed.
+    /// [`KeyReused`](NotExecuted::KeyReused) means that the key belongs to another command, and
+    /// [`KeysFull`](NotExecuted::KeysFull) that the keys have reached [`App::KEY_MEMORY_BYTES`].
+    ///
+    /// # Examples
+    /// ```
+    /// # async fn run<A: kontiki::App<Command = u64>>(node: kontiki::Node<A>) -> Result<(), kontiki::Error> {
+    /// let first = node.execute_with_key("deposit 7 of alice", 100).await?;
+    /// let same = node.execute_with_key("deposit 7 of alice", 100).await?; // has no effect
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn execute_with_key(
+        &self,
+        key: impl AsRef<[u8]>,
+        command: A::Command,
+    ) -> Result<A::Response, ExecuteError> {
+        calls::execute::<A>(&*self.service, Some(key.as_ref()), command).await
+    }
+
+    /// Executes many commands in their order, each exactly once, and returns their outcomes. This takes
+    /// less CPU time than a call of [`execute`](Self::execute) for each.
+    ///
+    /// Each command has its own index and outcome, and commands of other calls may come between them.
+    /// Some may fail while later ones are executed, but a command never overtakes an earlier one, even if
+    /// the outcome of that one is unknown. Put changes that belong together into one command.
+    ///
+    /// One call timeout applies to all commands, and those that have not begun by then are not executed.
+    /// For a long list, use [`execute_stream`](Self::execute_stream). Dropping the future leaves the
+    /// outcomes open. While a member runs Kontiki 0.1.3 or earlier, a change of the leader may reorder
+    /// the commands.
     ///
     /// # Examples
     /// ```
@@ -71,119 +90,105 @@ impl<A: App> Node<A> {
         commands: I,
     ) -> impl Future<Output = Vec<Result<A::Response, ExecuteError>>> + use<'_, A, I> {
         // An iterator with closures would often keep the future from being `Send`.
-        self.service.execute_many::<A>(Vec::from_iter(commands))
+        calls::execute_many::<A>(&*self.service, Vec::from_iter(commands))
+    }
+
+    /// Executes the commands of a stream in their order, each exactly once, and yields their outcomes.
+    ///
+    /// Up to 8,192 commands are in flight, and fewer if the group is slow. Each has its own call timeout.
+    /// The result takes commands only while it is polled.
+    ///
+    /// **A command is executed only after all earlier ones.** If one is not executed, or its outcome is
+    /// unknown, the result takes no further command. It yields an outcome for each that it has taken, and
+    /// ends. No command after one that was not executed is ever executed. Of the commands with unknown
+    /// outcomes, the first few may be executed, now or later. Only a command that
+    /// [panics](NotExecuted::Rejected) does not end the stream.
+    ///
+    /// Dropping the result leaves the remaining outcomes open, under the same rule. While a member runs
+    /// Kontiki 0.1.3 or earlier, only one command is in flight.
+    ///
+    /// # Examples
+    /// ```
+    /// use futures_util::{StreamExt, stream};
+    ///
+    /// # async fn run<A: kontiki::App<Command = u64>>(node: kontiki::Node<A>) -> Result<(), kontiki::Error> {
+    /// let mut outcomes = node.execute_stream(stream::iter(1..=1_000_000));
+    /// while let Some(outcome) = outcomes.next().await {
+    ///     outcome?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use = "a stream does nothing unless it is polled"]
+    pub fn execute_stream<S: Stream<Item = A::Command>>(
+        &self,
+        commands: S,
+    ) -> impl Stream<Item = Result<A::Response, ExecuteError>> + Unpin + use<'_, A, S> {
+        calls::execute_stream::<A, S>(&*self.service, commands)
     }
 }
 
-impl Service {
-    async fn execute_many<A: App>(
-        &self,
-        commands: Vec<A::Command>,
-    ) -> Vec<Result<A::Response, ExecuteError>> {
-        let deadline = self.link.deadline();
-        let mut outcomes = Vec::with_capacity(commands.len());
-        let mut commands = commands.into_iter();
-        while commands.len() > 0 {
-            let group = match self.serving(deadline).await {
-                Ok(group) if Instant::now() < deadline => group,
-                late => {
-                    let reason = late.err().unwrap_or_else(|| self.link.delay());
-                    outcomes.extend(commands.map(|_| Err(reason.clone().into())));
-                    break;
-                }
-            };
-            let mut many = Many::new(&self.session.batches, deadline);
-            let mut prepared = Prepared::default();
-            let count = commands.len().min(RESPONSES_MAX as usize);
-            let mut refusals = Vec::with_capacity(count);
-            for (following, command) in (0..count).rev().zip(&mut commands) {
-                let encoded = self.encode::<A>(command, &mut prepared, &group, deadline).await;
-                refusals.push(encoded.map(|()| many.push(prepared.encoded(), following)).err());
-            }
-            let mut ends = many.ends().await;
-            let has_diverged = self.has_diverged();
-            for refusal in refusals {
-                if let Some(reason) = refusal {
-                    outcomes.push(Err((*reason).into()));
-                    continue;
-                }
-                match self.decode::<A>(
-                    group.format,
-                    ends.next().expect("one for each"),
-                    has_diverged,
-                ) {
-                    Ok(outcome) => outcomes.push(outcome),
-                    Err(panicked) => outcomes.push(Err(self.reject(panicked, deadline).await)),
-                }
-            }
-        }
-        outcomes
+impl Destination for Service {
+    fn batches(&self) -> &Arc<Batches> {
+        &self.session.batches
     }
 
-    /// Encodes a command, if the group has activated its version and the members can read it. The error
-    /// is boxed, so that success is quick to pass on.
-    #[inline]
-    async fn encode<A: App>(
-        &self,
-        command: A::Command,
-        prepared: &mut Prepared,
-        group: &Serving,
-        deadline: Instant,
-    ) -> Result<(), Box<NotExecuted>> {
-        let needed = A::version_of(&command);
-        if !is_active(needed, group.active_version) {
-            self.check_active(needed, deadline).await?;
-        }
-        let decoded = prepared.encode::<A>(&command, group.format).map_err(NotExecuted::Encode)?;
-        drop(command); // Do not keep both while the call waits.
-        if let Err(error) = decoded {
-            tracing::warn!(%error, "rejected a command that cannot be decoded");
-            return Err(NotExecuted::Rejected(Rejected::Undecodable).into());
-        }
-        self.test_decoding(prepared, group.starts, deadline).await
+    fn deadline(&self) -> Instant {
+        self.link.deadline()
     }
 
-    #[inline]
-    fn decode<A: App>(&self, format: Format, end: &End, has_diverged: bool) -> Concluded<A> {
-        if has_diverged && end.is_ok() {
-            return Ok(Err(ExecuteError::Unknown)); // The group may have responded differently.
-        }
-        conclude::<A>(format, end)
+    fn known(&self) -> Option<Serving> {
+        let own = self.facts.borrow().serving()?.ok()?;
+        Some(self.with_root(own))
     }
 
-    fn reject(&self, panicked: Panicked, deadline: Instant) -> Boxed<'_, ExecuteError> {
+    fn learn(&self, deadline: Instant) -> Boxed<'_, Result<Serving, NotExecuted>> {
         Box::pin(async move {
-            if self.propose(&panicked.rejection(), deadline).await != Ok(true) {
-                return ExecuteError::Unknown;
+            let serving = self.serving(deadline).await?;
+            match &self.deployment {
+                Deployment::Hosted { root, .. } if !serving.has_format_4 => {
+                    root.wait_for_format(deadline).await;
+                    self.serving(deadline).await
+                }
+                _ => Ok(serving),
             }
-            NotExecuted::Rejected(self.look(|replica| replica.cause_of_panic(panicked.0)).await)
-                .into()
         })
     }
-}
 
-/// The outcome of a command, unless it has panicked.
-pub(crate) type Concluded<A> = Result<Result<<A as App>::Response, ExecuteError>, Panicked>;
-
-/// A command that has panicked at this index. Its caller may hear of that once the rejection is final.
-pub(crate) struct Panicked(pub(crate) Index);
-
-impl Panicked {
-    /// Returns the entry that makes the rejection final.
-    pub(crate) fn rejection(&self) -> Control {
-        Control::Reject { index: self.0.0 }
+    fn may_lag(&self) -> bool {
+        false
     }
-}
 
-/// Decodes the response in the end of a command that was encoded in this format.
-#[inline]
-pub(crate) fn conclude<A: App>(format: Format, end: &End) -> Concluded<A> {
-    let decode =
-        |response: &Bytes| Response::decode::<A>(format, response).map_err(ExecuteError::Executed);
-    Ok(match response_of(end).and_then(decode) {
-        Ok(Response::Executed(response)) => Ok(response),
-        Ok(Response::Rejected(reason)) => Err(NotExecuted::Rejected(reason).into()),
-        Ok(Response::Panicked(index)) => return Err(Panicked(index)),
-        Err(error) => Err(error),
-    })
+    #[inline]
+    fn check<'a>(
+        &'a self,
+        needed: u32,
+        command: &'a Prepared,
+        group: Serving,
+        deadline: Instant,
+    ) -> Option<Checking<'a>> {
+        let is_active = is_active(needed, group.active_version);
+        if is_active && self.decode_tests.is_accepted(command, group.starts) {
+            return None;
+        }
+        Some(Box::pin(async move {
+            if !is_active {
+                self.check_active(needed, deadline).await?;
+            }
+            self.test_decoding(command, group.starts, deadline).await
+        }))
+    }
+
+    fn has_diverged(&self) -> bool {
+        Service::has_diverged(self)
+    }
+
+    fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError> {
+        Box::pin(async move {
+            if self.propose(&Control::Reject { index: index.0 }, deadline).await != Ok(true) {
+                return ExecuteError::Unknown;
+            }
+            NotExecuted::Rejected(self.look(|replica| replica.cause_of_panic(index)).await).into()
+        })
+    }
 }

@@ -202,11 +202,15 @@ impl Service {
 
     /// Waits until this node leads, and `holds` returns true for the overview.
     async fn wait_as_leader(&self, holds: impl Fn(&Overview) -> bool) {
+        self.wait_for_facts_as_leader(|facts| holds(&facts.overview)).await;
+    }
+
+    async fn wait_for_facts_as_leader(&self, holds: impl Fn(&Facts) -> bool) {
         loop {
             if self.link.leadership().wait_for(|now| now.is_leader()).await.is_none() {
                 return std::future::pending().await;
             }
-            self.wait(&holds).await;
+            self.until(|facts| holds(facts).then_some(())).await;
             if self.link.fencing_token().is_some() {
                 return;
             }
@@ -246,7 +250,8 @@ impl Service {
     /// Proposes the state of this node as the first state of the group.
     async fn found(&self) -> Result<(), NotFounded> {
         let version = Box::pin(self.first_version()).await.ok_or(NotFounded::Stopped)?;
-        let format = Box::pin(self.first_format()).await;
+        let format_number = Box::pin(self.first_format()).await;
+        let format = Format::shared_with(format_number);
         let attempt = kontiki_platform::random();
         let founding =
             self.blocking(move |view| view.look(|it| it.founding(attempt, format))).await?;
@@ -256,7 +261,10 @@ impl Service {
             let next;
             (next, entries) = self.blocking(move |_| (entries.next(), entries)).await?;
             let Some(entry) = next.transpose()? else { return Ok(()) };
-            let is_accepted = self.propose(&entry, self.link.deadline()).await?;
+            let entry =
+                if format_number >= 4 { entry.encode_in_format_4() } else { entry.encode() };
+            let is_accepted =
+                self.session.propose(entry, self.link.deadline()).await? == Outcome::Ticked;
             if !is_accepted || self.link.fencing_token().is_none() {
                 return Ok(());
             }
@@ -326,12 +334,12 @@ impl Service {
     /// Moves the group to the next format once all members can read it.
     async fn convert(&self) {
         loop {
-            self.wait_as_leader(|it| self.conversion(it).is_some()).await;
-            let conversion = self.conversion(&self.facts.borrow().overview);
+            self.wait_for_facts_as_leader(|facts| self.conversion(facts).is_some()).await;
+            let conversion = self.conversion(&self.facts.borrow());
             if let Some((entry, format)) = conversion
-                && self.propose(&entry, self.link.deadline()).await == Ok(true)
+                && self.session.propose(entry, self.link.deadline()).await == Ok(Outcome::Ticked)
             {
-                tracing::info!(format = format as u8, "all members know a new format; using it");
+                tracing::info!(format, "all members know a new format; using it");
                 // Ignore the error: the next command causes a check too.
                 let _ = self.check(false).await;
             }
@@ -340,14 +348,20 @@ impl Service {
     }
 
     /// Returns the entry that begins the next format, if that is due. Any report shows that a member
-    /// knows format 2. A group of a host waits for its root, because other hosts may call it.
-    fn conversion(&self, it: &Overview) -> Option<(Control, Format)> {
-        let known = it.known_format?.min(self.root_format().unwrap_or(Format::NEWEST));
+    /// knows format 2. A group of a host waits for its root, because other hosts may call it. Its first
+    /// command in format 4 begins that format.
+    fn conversion(&self, facts: &Facts) -> Option<(Bytes, u8)> {
+        let it = &facts.overview;
+        let root_format = self.root_format();
+        let known = it.known_format?.min(root_format.unwrap_or(Format::NEWEST));
+        let is_format_4_due =
+            facts.members_know_format_4 && !facts.has_format_4 && root_format.is_none();
         let is_complete = || self.roster().members().all(|id| it.reporters.contains(&id));
         match it.format {
-            _ if known <= it.format || !is_complete() => None,
-            Format::One => Some((Control::Convert, Format::Two)),
-            Format::Two | Format::Three => Some((Control::BeginFormat3, Format::Three)),
+            _ if (known <= it.format && !is_format_4_due) || !is_complete() => None,
+            Format::One => Some((Control::Convert.encode(), 2)),
+            _ if is_format_4_due => Some((Control::BeginFormat3.encode_in_format_4(), 4)),
+            Format::Two | Format::Three => Some((Control::BeginFormat3.encode(), 3)),
         }
     }
 

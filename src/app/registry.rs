@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kontiki_driver::protocol::{Control, Format, Phase, Registration, Registry, Replica};
 use kontiki_driver::sessions::Answer;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::service::Service;
 use crate::engine::link::Link;
@@ -27,6 +27,21 @@ impl RootRegistry {
     /// Returns the format of the root, from format 2 on. All hosts can read it.
     pub(crate) fn format(&self) -> Format {
         self.0.facts.borrow().overview.format.max(Format::Two)
+    }
+
+    /// Returns whether the root is known to have format 4, which all groups may then use.
+    pub(crate) fn has_format_4(&self) -> bool {
+        self.0.facts.borrow().has_format_4
+    }
+
+    /// Waits until the root knows its format after a start. The groups must serve while the root has no
+    /// majority, so it gets one election timeout, in which it also replays its own log.
+    pub(crate) async fn wait_for_format(&self, deadline: Instant) {
+        let root = &self.0;
+        let known = root.until(|facts| (facts.has_format_4 || facts.has_joined).then_some(()));
+        let patience = root.link.election_timeout.min((deadline - Instant::now()) / 2);
+        // Ignore the error: the format of its log counts then.
+        _ = timeout(patience, known).await;
     }
 
     /// Returns the number of starts of hosts that the root has seen.

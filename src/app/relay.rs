@@ -6,20 +6,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_core::{Index, NodeId};
-use kontiki_driver::protocol::{Control, Format, Response, Stamp, is_active};
-use kontiki_driver::sessions::client::NoAnswer;
+use kontiki_driver::protocol::{Control, Format, Response, Stamp, is_command, is_in_format_4};
+use kontiki_driver::sessions::client::{NoAnswer, Retry};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::arrivals::Arrivals;
+use super::calls::Destination;
 use super::identity::AppId;
 use super::querying::{Queried, QueryCall};
 use super::service::Service;
+use crate::engine::link::deadline;
 use crate::error::NotExecuted;
-use crate::handle::sessions::Session;
+use crate::handle::sessions::{Proposal, Route, Session, Unanswered};
 
-/// The result of a proposal on behalf of another process.
+/// The result of a proposal on behalf of another process: an answer, or an [`Unanswered`] on the wire. It
+/// travels in bincode, so append variants.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Attempt {
     Answered(Answer),
@@ -40,9 +44,26 @@ pub(crate) enum Attempt {
     Down(String),
     /// The entry of a caller that is no member is not taken, for this reason.
     Refused(String),
+    /// The entry would not have ended in time. Releases before format 4 lack this and the later variants.
+    Overloaded,
+    Behind {
+        applied: u64,
+        committed: u64,
+    },
+    /// The replica cannot connect to its group, for this reason.
+    Unreachable(String),
 }
 
 impl Attempt {
+    /// Returns the closest result that a release before format 4 can read.
+    pub(crate) fn before_format_4(self) -> Self {
+        match self {
+            Self::Overloaded => Self::Failed(NoAnswer::Overloaded),
+            Self::Behind { .. } | Self::Unreachable(_) => Self::Failed(NoAnswer::NoLeader),
+            other => other,
+        }
+    }
+
     /// Returns the index of the command, if it has panicked.
     fn panicked_at(&self) -> Option<Index> {
         match self {
@@ -63,8 +84,29 @@ impl From<NotExecuted> for Attempt {
             NotExecuted::Refused(reason) => Self::Refused(reason),
             NotExecuted::ReplicaDown(down) => Self::Down(down.reason),
             NotExecuted::Stopped => Self::Failed(NoAnswer::Stopped),
-            // The replica has waited in vain for its group. The caller tries another one.
-            _ => Self::Failed(NoAnswer::NoLeader),
+            NotExecuted::TooLarge => Self::Failed(NoAnswer::TooLarge),
+            NotExecuted::Unavailable => Self::Failed(NoAnswer::NoLeader),
+            NotExecuted::Overloaded => Self::Overloaded,
+            NotExecuted::Behind { applied, committed } => {
+                Self::Behind { applied: applied.0, committed: committed.0 }
+            }
+            NotExecuted::Unreachable(reason) => Self::Unreachable(reason),
+            other => Self::Refused(other.to_string()),
+        }
+    }
+}
+
+impl From<Unanswered> for Attempt {
+    fn from(failure: Unanswered) -> Self {
+        match failure {
+            Unanswered::Unknown => Self::Failed(NoAnswer::Unknown),
+            Unanswered::Waiting => Self::Failed(NoAnswer::Overloaded),
+            Unanswered::NotExecuted(reason, Retry::Useful)
+                if *reason == NotExecuted::Unavailable =>
+            {
+                Self::Failed(NoAnswer::LeaderChanged)
+            }
+            Unanswered::NotExecuted(reason, _) => (*reason).into(),
         }
     }
 }
@@ -94,6 +136,8 @@ pub(crate) struct Relayed {
     pub(crate) entries: Vec<Bytes>,
     /// The time for which they may still wait for others.
     pub(crate) patience: Duration,
+    /// The time for which the sender waits, if it has named one.
+    pub(crate) time_left: Option<Duration>,
 }
 
 /// The entry to propose, or the reason why it is refused.
@@ -116,6 +160,11 @@ pub(crate) trait Relay: Any + Send + Sync {
         deadline: Instant,
     ) -> Boxed<'_, Vec<Admitted>>;
 
+    /// Returns the recent proposals, if entries can depend on each other.
+    fn arrivals(&self) -> Option<&Arrivals> {
+        None
+    }
+
     /// Corrects the results that the sender may not be told as they are.
     fn review<'a>(
         &'a self,
@@ -132,19 +181,27 @@ pub(crate) trait Relay: Any + Send + Sync {
 impl dyn Relay {
     /// Proposes the entries that pass their checks, once. Returns a result for each entry.
     pub(crate) async fn propose(&self, relayed: Relayed) -> Vec<Attempt> {
-        let Relayed { sender, app, entries, patience } = relayed;
+        let Relayed { sender, app, entries, patience, time_left } = relayed;
         if !sender.accepts(app, self.app_id()) {
             return vec![Attempt::OtherApp(self.rust_type().1.to_owned()); entries.len()];
         }
         let link = self.session().link();
-        let deadline = link.deadline();
+        let deadline = deadline(link.call_timeout.min(time_left.unwrap_or(Duration::MAX)));
         let mut admitted = self.admit_all(sender, entries, deadline).await;
-        let entries = admitted.iter_mut().flatten().map(std::mem::take).collect();
-        let mut results = link.propose_entries(entries, patience, deadline).await;
+        let entries: Vec<_> = admitted.iter_mut().flatten().map(std::mem::take).collect();
+        if let Some(arrivals) = self.arrivals() {
+            arrivals.wait_for_turn(&entries).await;
+        }
+        let last = self.arrivals().zip(entries.last().cloned());
+        let has_commands = entries.first().is_some_and(|entry| is_command(entry));
+        let proposing =
+            Route::propose(link, Proposal { entries, has_commands, patience, deadline });
+        let noting = async { last.inspect(|(arrivals, last)| arrivals.on_proposed(last)) };
+        let mut results = tokio::join!(biased; proposing, noting).0.into_iter();
         let attempts = admitted.into_iter().map(|admitted| match admitted {
             Ok(_) => match results.next().expect("each entry has a result") {
                 Ok(answer) => Attempt::Answered(answer),
-                Err(failure) => Attempt::Failed(failure),
+                Err(failure) => failure.into(),
             },
             Err(refusal) => refusal.into(),
         });
@@ -189,6 +246,10 @@ impl Relay for Service {
         Box::pin(join_all(entries.into_iter().map(|entry| self.admit(sender, entry, deadline))))
     }
 
+    fn arrivals(&self) -> Option<&Arrivals> {
+        Some(&self.arrivals)
+    }
+
     fn review<'a>(
         &'a self,
         sender: Sender,
@@ -229,6 +290,10 @@ impl Service {
                     "a member may run an earlier release of Kontiki; upgrade it, and retry";
                 return Err(NotExecuted::Refused(reason.to_owned()));
             }
+            // The caller has learnt of the format from another node.
+            Sender::Outside if !group.has_format_4 && is_in_format_4(&entry) => {
+                return Err(NotExecuted::Unavailable);
+            }
             Sender::Outside => {
                 let rewritten = self.app.rewrite(&entry, group.format, stamp(&self.session));
                 rewritten.map_err(|error| {
@@ -241,10 +306,9 @@ impl Service {
             }
         };
         let Some((needed, prepared)) = command else { return Ok(entry) };
-        if !is_active(needed, group.active_version) {
-            self.check_active(needed, deadline).await?;
+        if let Some(checking) = Destination::check(self, needed, &prepared, group, deadline) {
+            checking.await?;
         }
-        self.test_decoding(&prepared, group.starts, deadline).await.map_err(|reason| *reason)?;
         Ok(entry)
     }
 

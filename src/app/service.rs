@@ -48,12 +48,16 @@ pub(crate) struct Service {
     #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     pub(super) queries: Arc<Semaphore>,
     pub(super) deployment: Deployment,
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+    pub(super) arrivals: super::arrivals::Arrivals,
 }
 
 /// The state of the replica, shortly after it has changed.
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) overview: Overview,
+    pub(super) has_format_4: bool,
+    pub(super) members_know_format_4: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
     /// True once a call has waited for that.
@@ -62,10 +66,19 @@ pub(super) struct Facts {
 
 /// The facts that a command needs.
 #[derive(Clone, Copy)]
-pub(super) struct Serving {
+pub(crate) struct Serving {
     pub(super) format: Format,
+    pub(super) has_format_4: bool,
     pub(super) active_version: u32,
     pub(super) starts: u64,
+}
+
+impl Serving {
+    /// Returns the facts of a caller without a replica. The replica that it calls checks its commands.
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+    pub(crate) fn elsewhere(format: Format, has_format_4: bool) -> Self {
+        Self { format, has_format_4, active_version: 0, starts: 0 }
+    }
 }
 
 impl Facts {
@@ -74,7 +87,13 @@ impl Facts {
         let Overview { format, active_version, starts, ref standing, .. } = self.overview;
         match standing {
             Standing::Sound => {
-                self.has_joined.then_some(Ok(Serving { format, active_version, starts }))
+                let has_format_4 = self.has_format_4;
+                self.has_joined.then_some(Ok(Serving {
+                    format,
+                    has_format_4,
+                    active_version,
+                    starts,
+                }))
             }
             Standing::Disputed(_) => None,
             Standing::Diverged(reason) => Some(Err(reason.clone())),
@@ -122,6 +141,8 @@ impl Unstarted {
             decode_tests: DecodeTests::default(),
             queries: Arc::new(Semaphore::new(QUERIES_MAX.get())),
             deployment,
+            #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+            arrivals: Default::default(),
         });
         if has_tables {
             service.follow_tables();
@@ -167,6 +188,8 @@ impl Service {
         self.look(|replica| {
             self.facts.send_modify(|facts| {
                 facts.overview = replica.overview();
+                facts.has_format_4 = replica.has_format_4();
+                facts.members_know_format_4 = replica.members_know_format_4();
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;
                 let app = AppStatus {
@@ -204,13 +227,25 @@ impl Service {
                 self.wait_for_serving(deadline).await.map_err(|error| self.link.explain(error))?
             }
         };
-        let mut serving = serving.map_err(|reason| NotExecuted::Diverged(reason.to_string()))?;
+        Ok(self.with_root(serving.map_err(|reason| NotExecuted::Diverged(reason.to_string()))?))
+    }
+
+    /// Adds the facts of the host's root.
+    pub(super) fn with_root(&self, mut serving: Serving) -> Serving {
         if let Deployment::Hosted { root, .. } = &self.deployment {
             // The replicas of a host announce their starts late, but its root does at once.
             serving.starts += root.starts();
+            // The flag comes first, because format 3 has begun no later.
+            serving.has_format_4 |= root.has_format_4();
             serving.format = serving.format.max(root.format());
         }
-        Ok(serving)
+        serving
+    }
+
+    /// Returns whether the group has format 4, or `None` while this replica may not know.
+    pub(crate) fn has_format_4(&self) -> Option<bool> {
+        let facts = self.facts.borrow();
+        (facts.has_format_4 || facts.has_joined).then_some(facts.has_format_4)
     }
 
     /// Returns the format of the host's root, which all hosts can read.
@@ -228,7 +263,7 @@ impl Service {
         self.facts.send_if_modified(|facts| !mem::replace(&mut facts.is_wanted, true));
         let late = |_| match self.facts.borrow().doubt() {
             Some(reason) => NotExecuted::Diverged(reason),
-            None => self.session.delay(),
+            None => self.link.lag(),
         };
         Box::pin(async move {
             tokio::select! {

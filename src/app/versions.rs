@@ -6,7 +6,8 @@ use bytes::{Buf, Bytes};
 use kontiki_core::NodeId;
 use kontiki_driver::App;
 use kontiki_driver::protocol::{
-    Activation, Control, Format, Overview, Phase, Registration, Registry, is_active,
+    Activation, Control, Format, NEWEST_FORMAT_NUMBER, Overview, Phase, Registration, Registry,
+    is_active,
 };
 use kontiki_platform::{Boxed, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -43,7 +44,7 @@ impl<A: App> Node<A> {
 impl Service {
     /// Answers [`ReplicaQuestion::Version`].
     pub(super) fn answer_version(&self) -> Bytes {
-        [&self.version().to_le_bytes()[..], &[Format::NEWEST as u8]].concat().into()
+        [&self.version().to_le_bytes()[..], &[NEWEST_FORMAT_NUMBER]].concat().into()
     }
 
     fn activate_version(&self, version: u32) -> Boxed<'_, Result<(), ActivateError>> {
@@ -99,16 +100,17 @@ impl Service {
         Some(version.min(registry.register(first, of_kind).await?))
     }
 
-    /// Returns the format in which this leader founds its group.
-    pub(super) async fn first_format(&self) -> Format {
+    /// Returns the number of the format in which this leader founds its group. A hosted group needs no
+    /// entry of format 4 before its first command.
+    pub(super) async fn first_format(&self) -> u8 {
         match self.root_format() {
-            Some(format) => format,
+            Some(format) => format as u8,
             None => self.oldest_release().await.1,
         }
     }
 
-    /// Returns the lowest version and the oldest format among the members that answer in time.
-    async fn oldest_release(&self) -> (u32, Format) {
+    /// Returns the lowest version and the number of the oldest format among the members that answer in time.
+    async fn oldest_release(&self) -> (u32, u8) {
         let ask = |peer| {
             let link = self.link.clone();
             timeout(REPORTS_MAX, async move {
@@ -125,11 +127,11 @@ impl Service {
         };
         let mut answers: JoinSet<_> = self.peers().into_iter().map(ask).collect();
         let mut version = self.version();
-        let mut format = Format::NEWEST;
+        let mut format = NEWEST_FORMAT_NUMBER;
         while let Some(answer) = answers.join_next().await {
             if let Ok(Ok(Some(mut answer))) = answer {
                 version = version.min(answer.try_get_u32_le().unwrap_or(1));
-                format = format.min(answer.try_get_u8().map_or(Format::Two, Format::shared_with));
+                format = format.min(answer.try_get_u8().unwrap_or(Format::Two as u8));
             }
         }
         (version, format)
@@ -171,7 +173,7 @@ impl Service {
             let active = timeout_at(deadline, caught_up).await.unwrap_or(Err(ReadError::TimedOut));
             let active = active.map_err(|error| match error {
                 ReadError::Stopped => NotExecuted::Stopped,
-                _ => self.link.explain(self.session.delay()),
+                _ => self.link.explain(self.link.lag()),
             })?;
             is_active(needed, active).then_some(()).ok_or(NotExecuted::Inactive { needed, active })
         })

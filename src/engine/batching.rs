@@ -71,7 +71,7 @@ impl Size {
         Self { callers, requests: callers, bytes }
     }
 
-    /// Returns whether this is a whole batch. A session has no room for more requests.
+    /// Returns whether this is a whole batch. A replica of an earlier release takes no longer one.
     #[inline]
     pub(crate) fn is_enough(self) -> bool {
         self.callers >= ENOUGH_CALLERS

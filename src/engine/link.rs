@@ -10,6 +10,7 @@ use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::{Captured, ReadKind};
 use kontiki_platform::{Boxed, Platform};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
@@ -22,6 +23,7 @@ use crate::engine::proposing::Run;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::engine::removal;
 use crate::engine::sources::Sources;
+use crate::engine::window::Window;
 use crate::error::{
     ChangeMembershipError, InGroup, NamesMember, NotExecuted, ReadError, ReplicaDown,
     SnapshotError, StopReason, Symptom, TransferLeadershipError,
@@ -48,6 +50,7 @@ pub(crate) struct Shared<R> {
     pub(crate) budget: Arc<Semaphore>,
     /// The number of all those permits.
     pub(crate) budget_bytes: usize,
+    pub(super) window: Arc<Window>,
     pub(crate) callers: Callers,
     pub(crate) crowd: Crowd,
     /// A permit for each state that may still be fetched from another replica.
@@ -192,6 +195,29 @@ impl<R: Send + 'static> Link<R> {
         if blocks { NotExecuted::Unreachable(causes.join("; ")) } else { NotExecuted::Unavailable }
     }
 
+    /// Returns the reason why a command has waited behind others until its time was up. Commands also pile
+    /// up while there is no leader, or during a replay, and that is not overload.
+    pub(crate) fn obstacle(&self) -> NotExecuted {
+        let Status { applied, committed, leadership, replay_target, .. } = *lock(&self.status);
+        match leadership.leader {
+            _ if self.stopped.borrow().is_some() => NotExecuted::Stopped,
+            Some(_) if replay_target.is_some() => NotExecuted::Behind { applied, committed },
+            Some(_) => NotExecuted::Overloaded,
+            None => self.unavailable(),
+        }
+    }
+
+    /// Returns the reason why a command has waited in vain for this replica to catch up.
+    pub(crate) fn lag(&self) -> NotExecuted {
+        let Status { applied, committed, .. } = *lock(&self.status);
+        match self.obstacle() {
+            NotExecuted::Overloaded if applied < committed => {
+                NotExecuted::Behind { applied, committed }
+            }
+            obstacle => obstacle,
+        }
+    }
+
     /// Returns the reason why a read has timed out. A node that has applied its log waits for the leader.
     fn read_delay(&self) -> ReadError {
         let Status { applied, last, leadership, .. } = *lock(&self.status);
@@ -301,7 +327,17 @@ impl<R: Send + 'static> Link<R> {
         request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
         deadline: Instant,
     ) -> Result<T, NoAnswer> {
-        ask(&self.requests, &self.room, request, deadline).await
+        // A stopped node answers at once, and a loop of retries must let other tasks run.
+        consume_budget().await;
+        answer_of(self.submit(request, deadline).await?, deadline).await
+    }
+
+    pub(super) async fn submit<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
+        deadline: Instant,
+    ) -> Result<oneshot::Receiver<T>, NoAnswer> {
+        submit(&self.requests, &self.room, request, deadline).await
     }
 
     pub(crate) async fn request_shutdown(&self) {
@@ -390,14 +426,13 @@ pub(crate) fn deadline(call_timeout: Duration) -> Instant {
     now.checked_add(call_timeout).unwrap_or_else(|| now + FOREVER)
 }
 
-/// Sends a request to the driver, and waits for its answer. The driver answers every request; the
-/// deadline is for a node that is overloaded, or whose disk or state machine hangs.
-async fn ask<R, T>(
+/// Sends a request to the driver.
+async fn submit<R, T>(
     requests: &Mailbox<Request<R>>,
     room: &Semaphore,
     request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
     deadline: Instant,
-) -> Result<T, NoAnswer> {
+) -> Result<oneshot::Receiver<T>, NoAnswer> {
     let (answer, answered) = oneshot::channel();
     let place = match room.try_acquire() {
         Ok(place) => Ok(place),
@@ -406,6 +441,15 @@ async fn ask<R, T>(
     if !place.is_ok_and(|place| send(requests, place, request(answer))) {
         return Err(NoAnswer::Stopped);
     }
+    Ok(answered)
+}
+
+/// Waits for the answer to a request. The driver answers every request; the deadline is for a node that is
+/// overloaded, or whose disk or state machine hangs.
+pub(super) async fn answer_of<T>(
+    answered: oneshot::Receiver<T>,
+    deadline: Instant,
+) -> Result<T, NoAnswer> {
     let answered = timeout_at(deadline, answered).await.map_err(|_| NoAnswer::TimedOut)?;
     answered.map_err(|_| NoAnswer::Dropped)
 }
@@ -451,11 +495,12 @@ mod tests {
             (Mailbox::<Request<()>>::new(&Arc::default(), None), Semaphore::new(1));
         let read = |answer| Request::Read(ReadKind::Confirmed, answer);
         let now = Instant::now();
-        assert_eq!(ask(&requests, &room, read, now).await.err(), Some(NoAnswer::TimedOut));
-        assert_eq!(ask(&requests, &room, read, now).await.err(), Some(NoAnswer::NotSent));
+        let ask = async || answer_of(submit(&requests, &room, read, now).await?, now).await;
+        assert_eq!(ask().await.err(), Some(NoAnswer::TimedOut));
+        assert_eq!(ask().await.err(), Some(NoAnswer::NotSent));
         assert_eq!(requests.close().len(), 1, "one was sent");
         room.add_permits(1);
-        assert_eq!(ask(&requests, &room, read, now).await.err(), Some(NoAnswer::Stopped));
+        assert_eq!(ask().await.err(), Some(NoAnswer::Stopped));
         assert_eq!(room.available_permits(), 1);
     }
 

@@ -1,6 +1,7 @@
 //! Proposes a run of commands with one request, within the budget of pending bytes, and returns their
-//! results together.
+//! results together. The commands of sessions also wait for their places in the [window](super::window).
 
+use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::engine::batching::WAIT_MAX;
-use crate::engine::link::{Link, NoAnswer, Request};
+use crate::engine::link::{Link, NoAnswer, Request, answer_of};
+use crate::engine::window::Places;
 use crate::error::{ProposeError, Refused};
 
 pub(crate) type Proposed<R> = Result<Applied<R>, ProposeError>;
@@ -23,10 +25,17 @@ pub(crate) struct Run<R> {
     pub(super) caller: RunCaller<R>,
 }
 
-/// The caller of a run. It holds the permits for the run's bytes.
+/// The caller of a run. The engine keeps it, with its permits and places, until the run has ended.
 pub(super) struct RunCaller<R> {
     answer: oneshot::Sender<Vec<Proposed<R>>>,
     _permits: OwnedSemaphorePermit,
+    _places: Option<Places>,
+}
+
+/// A run that was passed to the engine, or could not be.
+struct SentRun<R> {
+    len: usize,
+    answer: Result<oneshot::Receiver<Vec<Proposed<R>>>, NoAnswer>,
 }
 
 /// The runs of a replica in which some command has no result yet.
@@ -57,18 +66,87 @@ impl<R: Send + 'static> Link<R> {
         patience: Duration,
         deadline: Instant,
     ) -> Vec<Proposed<R>> {
-        let count = commands.len();
-        if count == 0 {
+        if commands.is_empty() {
             return Vec::new();
         }
-        let results = async {
+        self.send_run(commands, None, patience, deadline).await.results(deadline).await
+    }
+
+    /// Proposes commands once, as they get places in the window. Returns the results of the first ones.
+    /// The others were not proposed, because they would not have ended by the deadline.
+    pub(crate) async fn propose_in_window(
+        &self,
+        mut commands: Vec<Bytes>,
+        patience: Duration,
+        deadline: Instant,
+    ) -> Vec<Proposed<R>> {
+        let free_turn = self.window.turn.try_lock().ok();
+        let mut has_waited = free_turn.is_none();
+        let turn = match free_turn {
+            Some(turn) => Some(turn),
+            None => timeout_at(deadline, self.window.turn.lock()).await.ok(),
+        };
+        let mut runs = Vec::new();
+        while turn.is_some()
+            && !commands.is_empty()
+            && let Some(places) = self.places(commands.len(), &mut has_waited, deadline).await
+        {
+            let rest = commands.split_off(places.len);
+            let first = mem::replace(&mut commands, rest);
+            runs.push(self.send_run(first, Some(places), patience, deadline).await);
+        }
+        drop(turn);
+        let mut runs = runs.into_iter();
+        let Some(first) = runs.next() else { return Vec::new() };
+        let mut results = first.results(deadline).await;
+        for run in runs {
+            results.extend(run.results(deadline).await);
+        }
+        results
+    }
+
+    /// Waits for up to `wanted` places. Returns `None` if the wait has left too little time.
+    async fn places(
+        &self,
+        wanted: usize,
+        has_waited: &mut bool,
+        deadline: Instant,
+    ) -> Option<Places> {
+        loop {
+            if *has_waited {
+                // The engine would keep the commands beyond their deadline, and their outcome would be unknown.
+                let mut leadership = self.leadership();
+                let elected = leadership.wait_for(|now| now.leader.is_some());
+                timeout_at(deadline, elected).await.ok()??;
+                if deadline - Instant::now() <= self.window.time_needed() {
+                    return None;
+                }
+            }
+            if let Some(places) = self.window.take(self.clock.now(), wanted) {
+                return Some(places);
+            }
+            *has_waited = true;
+            timeout_at(deadline, self.window.has_room.notified()).await.ok()?;
+        }
+    }
+
+    async fn send_run(
+        &self,
+        commands: Vec<Bytes>,
+        _places: Option<Places>,
+        patience: Duration,
+        deadline: Instant,
+    ) -> SentRun<R> {
+        let len = commands.len();
+        let answer = async {
             let _permits = self.reserve_bytes(&commands, deadline).await?;
             let request = |answer| {
-                Request::Propose(Run { commands, patience, caller: RunCaller { answer, _permits } })
+                let caller = RunCaller { answer, _permits, _places };
+                Request::Propose(Run { commands, patience, caller })
             };
-            self.ask(request, deadline).await
+            self.submit(request, deadline).await
         };
-        results.await.unwrap_or_else(|reason| (0..count).map(|_| Err(error_of(&reason))).collect())
+        SentRun { len, answer: answer.await }
     }
 
     /// A run above the whole budget passes alone. A command that is too large is never pending.
@@ -84,6 +162,13 @@ impl<R: Send + 'static> Link<R> {
         }
         let permits = timeout_at(deadline, self.budget.clone().acquire_many_owned(bytes)).await;
         permits.map_err(|_| NoAnswer::NotSent)?.map_err(|_| NoAnswer::Stopped)
+    }
+}
+
+impl<R> SentRun<R> {
+    async fn results(self, deadline: Instant) -> Vec<Proposed<R>> {
+        let results = async { answer_of(self.answer?, deadline).await }.await;
+        results.unwrap_or_else(|reason| (0..self.len).map(|_| Err(error_of(&reason))).collect())
     }
 }
 

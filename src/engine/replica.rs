@@ -32,6 +32,7 @@ use crate::engine::erased::AnyReader;
 use crate::engine::link::Request;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::proposing::OpenRuns;
+use crate::engine::window::Window;
 use crate::error::StopReason;
 use crate::peers::Peers;
 use crate::status::transfers::Transfers;
@@ -57,6 +58,9 @@ pub(crate) struct Replica<R> {
     jobs_ended: Option<oneshot::Receiver<Infallible>>,
     /// The number of tasks in the pool.
     queued: usize,
+    /// The time at which the first of them has begun.
+    busy_since: Instant,
+    window: Arc<Window>,
     runs: OpenRuns<R>,
     /// Decides when `proposed` and `forwarded` go to the driver.
     proposals: Batching,

@@ -62,7 +62,8 @@
 
 mod attempts;
 mod batches;
-mod many;
+mod chain;
+mod failure;
 mod route;
 mod timekeeping;
 
@@ -75,16 +76,16 @@ use tokio::time::Instant;
 
 use crate::engine::batching::Batching;
 use crate::engine::link::Link;
-use crate::error::{ExecuteError, NotExecuted};
+use crate::error::ExecuteError;
 use crate::handle::Handle;
-use crate::status::Status;
-use crate::sync::lock;
 pub(crate) use attempts::{End, response_of};
-pub(crate) use batches::Batches;
-pub(crate) use many::Many;
-pub(crate) use route::Route;
+pub(crate) use batches::{Batches, Ticket};
+pub(crate) use chain::Sender as ChainSender;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-pub(crate) use route::Unanswered;
+pub(crate) use failure::Unanswered;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub(crate) use route::Proposal;
+pub(crate) use route::Route;
 
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
@@ -134,7 +135,7 @@ impl Session {
 
     /// Executes a command exactly once, and returns the response of the state machine. The command
     /// is proposed again until there is a response or the call times out. While 1024 commands are
-    /// in flight, the call waits.
+    /// in flight, or as many as the state machine applies in a sixteenth of that time, the call waits.
     ///
     /// Commands of concurrent calls may be executed in any order. Dropping the future leaves open
     /// whether the command is executed.
@@ -148,16 +149,6 @@ impl Session {
     /// Proposes an entry until there is an answer. The state machine must tolerate duplicates.
     pub(crate) async fn propose(&self, entry: Bytes, deadline: Instant) -> End {
         self.batches.propose(entry, deadline).await
-    }
-
-    /// Returns the reason why a call has waited for this node's state until it timed out.
-    pub(crate) fn delay(&self) -> NotExecuted {
-        let Status { applied, committed, leadership, .. } = *lock(&self.link.status);
-        match leadership.leader {
-            Some(_) if applied < committed => NotExecuted::Behind { applied, committed },
-            Some(_) => NotExecuted::Overloaded,
-            None => self.link.unavailable(),
-        }
     }
 
     /// Returns the replicated clock on the leader, and an estimate of it on other members.

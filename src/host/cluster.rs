@@ -53,6 +53,9 @@ pub(super) enum NoReply {
     /// The error of the transport.
     #[error("{0}")]
     Connection(String),
+    /// The question was not delivered.
+    #[error("the question exceeds the host's limit; give all hosts the same entry_bytes_max")]
+    TooLarge,
     #[error(transparent)]
     Codec(#[from] CodecError),
 }
@@ -236,6 +239,7 @@ impl Cluster {
             Ok(Some(wire::Answer::Given(reply))) => Ok(decode(&reply)?),
             Ok(_) | Err(AskError::Unsupported(_)) => Ok(Refusal::NotAHost(host).into()),
             Err(AskError::Unreachable { reason, .. }) => Err(NoReply::Connection(reason)),
+            Err(AskError::TooLarge) => Err(NoReply::TooLarge),
             Err(error) => Err(NoReply::Connection(error.to_string())),
         }
     }

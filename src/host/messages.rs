@@ -132,16 +132,39 @@ pub(super) enum Reply {
     /// entries were proposed too, but their results are too large for one reply.
     ProposedRun(Vec<Attempt>, Option<NodeId>),
     Located(Option<ReplicaReport>),
+    /// Whether the root has format 4, or `None` if the node may not know yet.
+    Format(Option<bool>),
 }
 
 /// All that a process which is no member can ask. It travels in bincode, so append variants, and never
 /// change one.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
-    Propose { group: GroupId, app: AppId, entry: Bytes },
-    Query { group: GroupId, app: AppId, call: QueryCall },
+    Propose {
+        group: GroupId,
+        app: AppId,
+        entry: Bytes,
+    },
+    Query {
+        group: GroupId,
+        app: AppId,
+        call: QueryCall,
+    },
     Absence(GroupId),
-    ProposeRun { group: GroupId, app: AppId, run: PackedRun },
+    ProposeRun {
+        group: GroupId,
+        app: AppId,
+        run: PackedRun,
+    },
+    /// A run whose sender waits for so many milliseconds. Only for a root in format 4.
+    ProposeWithin {
+        group: GroupId,
+        app: AppId,
+        run: PackedRun,
+        time_left_ms: u32,
+    },
+    /// Asks for the format of the root.
+    Format,
 }
 
 /// The reason why no host that a caller reaches has a replica of a group.
@@ -207,35 +230,40 @@ impl Request {
     /// Returns the number of calls that an encoded request counts as, in the limits of callers.
     pub(super) fn count_calls(request: &[u8]) -> usize {
         match decode(request) {
-            Ok(Self::ProposeRun { run, .. }) => run.len().max(1),
+            Ok(Self::ProposeRun { run, .. } | Self::ProposeWithin { run, .. }) => run.len().max(1),
             _ => 1,
         }
     }
 
     pub(super) fn group(&self) -> GroupId {
-        let (Self::Propose { group, .. }
-        | Self::Query { group, .. }
-        | Self::Absence(group)
-        | Self::ProposeRun { group, .. }) = self;
-        *group
+        match self {
+            Self::Propose { group, .. }
+            | Self::Query { group, .. }
+            | Self::Absence(group)
+            | Self::ProposeRun { group, .. }
+            | Self::ProposeWithin { group, .. } => *group,
+            Self::Format => GroupId::ROOT,
+        }
+    }
+
+    pub(super) fn is_proposal(&self) -> bool {
+        matches!(self, Self::Propose { .. } | Self::ProposeRun { .. } | Self::ProposeWithin { .. })
     }
 
     /// Returns the size of the entries that the request proposes.
     pub(super) fn entry_bytes(&self) -> usize {
         match self {
             Self::Propose { entry, .. } => entry.len(),
-            Self::ProposeRun { run, .. } => run.size_bytes(),
-            Self::Query { .. } | Self::Absence(_) => 0,
+            Self::ProposeRun { run, .. } | Self::ProposeWithin { run, .. } => run.size_bytes(),
+            Self::Query { .. } | Self::Absence(_) | Self::Format => 0,
         }
     }
 
     pub(super) fn reply_if_down(&self, reason: String) -> Reply {
-        match self {
-            Self::Propose { .. } | Self::ProposeRun { .. } => {
-                Reply::Proposed(Attempt::Down(reason), None)
-            }
-            _ => Reply::Queried(Queried::Failed(format!("the replica is down: {reason}")), None),
+        if self.is_proposal() {
+            return Reply::Proposed(Attempt::Down(reason), None);
         }
+        Reply::Queried(Queried::Failed(format!("the replica is down: {reason}")), None)
     }
 }
 

@@ -17,19 +17,22 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use kontiki_core::{GroupId, NodeId};
-use kontiki_driver::protocol::{Format, Prepared};
-use kontiki_driver::sessions::{Outcome, RESPONSES_MAX};
+use futures_util::Stream;
+use kontiki_core::{GroupId, Index, NodeId};
+use kontiki_driver::protocol::{Control, Prepared};
+use kontiki_driver::sessions::Outcome;
 use kontiki_driver::{App, Rejected};
+use kontiki_platform::Boxed;
 use tokio::time::Instant;
 
 use super::messages::Absence;
-use crate::app::conclude;
+use crate::app::Serving;
+use crate::app::calls::{self, Checking, Destination};
 use crate::app::identity::AppId;
 use crate::engine::batching::Batching;
 use crate::engine::config::Callers;
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::{Batches, End, Many};
+use crate::handle::sessions::Batches;
 use crate::status::ids::current_id;
 use crate::sync::lock;
 pub use caller::{Caller, CallerBuilder, ConnectError};
@@ -59,10 +62,15 @@ struct RemoteCaller {
     /// True if no host could take the last entry. Calls then retry one at a time.
     is_unavailable: AtomicBool,
     retrying: tokio::sync::Mutex<()>,
-    /// The time at which the group has last answered an entry.
-    answered_at: Mutex<Option<Instant>>,
+    news: Mutex<News>,
     /// The host with a replica that another host has named last.
     elsewhere: Mutex<Option<NodeId>>,
+}
+
+/// The result of the last attempt.
+enum News {
+    Answered(Instant),
+    Postponed(NotExecuted),
 }
 
 impl<A> Remote<A> {
@@ -83,7 +91,7 @@ impl<A> Remote<A> {
             order,
             is_unavailable: AtomicBool::new(false),
             retrying: Default::default(),
-            answered_at: Mutex::default(),
+            news: News::Postponed(NotExecuted::Unavailable).into(),
             elsewhere: Mutex::default(),
         };
         let caller = Arc::new(caller);
@@ -119,16 +127,23 @@ impl<A: App> Remote<A> {
     /// [`Unavailable`](NotExecuted::Unavailable) also if the group exists, but no reachable host
     /// has a replica.
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
-        let deadline = self.caller.origin.deadline();
-        let mut prepared = Prepared::default();
-        let format = self.encode(command, &mut prepared)?;
-        let ticket = self.batches.submit(prepared.encoded(), deadline);
-        drop(prepared);
-        self.decode(format, &ticket.ends().await[0], deadline).await
+        calls::execute::<A>(self, None, command).await
     }
 
-    /// Executes many commands, each exactly once, like [`Node::execute_many`](crate::Node::execute_many).
-    /// Returns their outcomes in the order of the commands.
+    /// Executes a command once for its key, like [`Node::execute_with_key`](crate::Node::execute_with_key).
+    ///
+    /// # Errors
+    /// The same as that method.
+    pub async fn execute_with_key(
+        &self,
+        key: impl AsRef<[u8]>,
+        command: A::Command,
+    ) -> Result<A::Response, ExecuteError> {
+        calls::execute::<A>(self, Some(key.as_ref()), command).await
+    }
+
+    /// Executes many commands in their order, each exactly once, like
+    /// [`Node::execute_many`](crate::Node::execute_many).
     ///
     /// # Examples
     /// ```
@@ -143,70 +158,69 @@ impl<A: App> Remote<A> {
         commands: I,
     ) -> impl Future<Output = Vec<Result<A::Response, ExecuteError>>> + use<'_, A, I> {
         // An iterator with closures would often keep the future from being `Send`.
-        self.execute_all(Vec::from_iter(commands))
+        calls::execute_many::<A>(self, Vec::from_iter(commands))
     }
 
-    async fn execute_all(
+    /// Executes the commands of a stream in their order, each exactly once, like
+    /// [`Node::execute_stream`](crate::Node::execute_stream).
+    #[must_use = "a stream does nothing unless it is polled"]
+    pub fn execute_stream<S: Stream<Item = A::Command>>(
         &self,
-        commands: Vec<A::Command>,
-    ) -> Vec<Result<A::Response, ExecuteError>> {
-        let deadline = self.caller.origin.deadline();
-        let mut outcomes = Vec::with_capacity(commands.len());
-        let mut commands = commands.into_iter();
-        while commands.len() > 0 {
-            let mut many = Many::new(&self.batches, deadline);
-            let mut prepared = Prepared::default();
-            let mut formats = Vec::new();
-            let count = commands.len().min(RESPONSES_MAX as usize);
-            for (following, command) in (0..count).rev().zip(&mut commands) {
-                formats.push(
-                    self.encode(command, &mut prepared)
-                        .inspect(|_| many.push(prepared.encoded(), following)),
-                );
-            }
-            let mut ends = many.ends().await;
-            for format in formats {
-                outcomes.push(match format {
-                    Ok(format) => {
-                        self.decode(format, ends.next().expect("one for each"), deadline).await
-                    }
-                    Err(reason) => Err(reason.into()),
-                });
-            }
-        }
-        outcomes
+        commands: S,
+    ) -> impl Stream<Item = Result<A::Response, ExecuteError>> + Unpin + use<'_, A, S> {
+        calls::execute_stream::<A, S>(self, commands)
+    }
+}
+
+impl<A> Destination for Remote<A> {
+    fn batches(&self) -> &Arc<Batches> {
+        &self.batches
     }
 
-    fn encode(&self, command: A::Command, prepared: &mut Prepared) -> Result<Format, NotExecuted> {
-        // This host may lag behind the format of the root. A replica refuses what its group cannot read.
-        let decoded = prepared
-            .encode::<A>(&command, self.caller.origin.format())
-            .or_else(|_| prepared.encode::<A>(&command, Format::NEWEST))
-            .map_err(NotExecuted::Encode)?;
-        decoded
-            .map(|()| prepared.format())
-            .map_err(|_| NotExecuted::Rejected(Rejected::Undecodable))
+    fn deadline(&self) -> Instant {
+        self.caller.origin.deadline()
     }
 
-    async fn decode(
-        &self,
-        format: Format,
-        end: &End,
-        deadline: Instant,
-    ) -> Result<A::Response, ExecuteError> {
-        let panicked = match conclude::<A>(format, end) {
-            Ok(outcome) => return outcome,
-            Err(panicked) => panicked,
-        };
-        // A replica makes the rejection final before it answers a caller that is no member.
-        let is_final = matches!(self.caller.origin, Origin::Outside(_))
-            || self.batches.propose(panicked.rejection().encode(), deadline).await
-                == Ok(Outcome::Ticked);
-        if !is_final {
-            return Err(ExecuteError::Unknown);
-        }
-        let cause = Box::pin(self.caller.cause_of_panic(panicked.0, deadline)).await;
-        Err(NotExecuted::Rejected(cause.unwrap_or(Rejected::Panicked)).into())
+    fn known(&self) -> Option<Serving> {
+        Some(self.caller.origin.serving())
+    }
+
+    fn learn(&self, deadline: Instant) -> Boxed<'_, Result<Serving, NotExecuted>> {
+        let origin = &self.caller.origin;
+        Box::pin(async move { origin.wait_for_format(deadline).await.map(|()| origin.serving()) })
+    }
+
+    fn may_lag(&self) -> bool {
+        true
+    }
+
+    fn check<'a>(
+        &'a self,
+        _: u32,
+        _: &'a Prepared,
+        _: Serving,
+        _: Instant,
+    ) -> Option<Checking<'a>> {
+        None
+    }
+
+    fn has_diverged(&self) -> bool {
+        false
+    }
+
+    fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError> {
+        let Self { caller, batches, .. } = self;
+        Box::pin(async move {
+            let rejection = Control::Reject { index: index.0 }.encode();
+            // A replica makes the rejection final before it answers a caller that is no member.
+            let is_final = matches!(caller.origin, Origin::Outside(_))
+                || batches.propose(rejection, deadline).await == Ok(Outcome::Ticked);
+            if !is_final {
+                return ExecuteError::Unknown;
+            }
+            let cause = caller.cause_of_panic(index, deadline).await;
+            NotExecuted::Rejected(cause.unwrap_or(Rejected::Panicked)).into()
+        })
     }
 }
 
@@ -248,18 +262,6 @@ impl RemoteCaller {
             _ => *elsewhere = None,
         }
         absence
-    }
-
-    /// Returns the reason why a call has waited behind others until it timed out.
-    fn delay(&self) -> NotExecuted {
-        let is_recent = |at: Instant| at.elapsed() < 2 * self.origin.election_timeout();
-        if lock(&self.answered_at).is_some_and(is_recent) {
-            return NotExecuted::Overloaded;
-        }
-        let obstacle = lock(&self.elsewhere).and_then(|host| self.origin.obstacle(host));
-        obstacle
-            .or_else(|| self.origin.mismatch())
-            .map_or(NotExecuted::Unavailable, NotExecuted::Unreachable)
     }
 
     /// Spaces the retries of all calls, until one of them succeeds.

@@ -108,6 +108,7 @@ fn ask(
     Box::pin(async move {
         asking.await.map_err(|error| match error {
             QuestionError::Unsupported => AskError::Unsupported(peer),
+            QuestionError::TooLarge(_) => AskError::TooLarge,
             failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
         })
     })

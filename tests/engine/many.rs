@@ -14,7 +14,7 @@ use crate::kit::{simulate, world};
 
 /// The indexes at which each text was executed.
 #[derive(Default, Serialize, Deserialize)]
-struct Indexes(BTreeMap<String, Vec<u64>>);
+pub(crate) struct Indexes(pub(crate) BTreeMap<String, Vec<u64>>);
 
 impl App for Indexes {
     type Command = String;
@@ -27,7 +27,7 @@ impl App for Indexes {
     }
 }
 
-fn texts(numbers: std::ops::Range<u64>) -> impl Iterator<Item = String> {
+pub(crate) fn texts(numbers: std::ops::Range<u64>) -> impl Iterator<Item = String> {
     numbers.map(|number| number.to_string())
 }
 
@@ -68,12 +68,13 @@ fn commands_that_have_not_begun_by_the_call_timeout_are_not_executed() {
         let start = Instant::now();
         let outcomes = node.execute_many(texts(0..3000)).await;
         assert_eq!(start.elapsed(), TIMEOUT);
-        assert_eq!(outcomes[..1024], vec![Err(ExecuteError::Unknown); 1024]);
-        assert_eq!(outcomes[1024..], vec![Err(NotExecuted::Overloaded.into()); 1976]);
+        let begun = outcomes.iter().take_while(|it| **it == Err(ExecuteError::Unknown)).count();
+        assert!((512..=1024).contains(&begun), "{begun} commands are in the first window");
+        assert_eq!(outcomes[begun..], vec![Err(NotExecuted::Overloaded.into()); 3000 - begun]);
 
         world().machine(1).delay_disk(Duration::ZERO);
         sleep(5 * TIMEOUT).await;
-        assert_eq!(node.read(|it| it.0.len()).await, Ok(1025));
+        assert_eq!(node.read(|it| it.0.len()).await, Ok(1 + begun));
     });
 }
 

@@ -5,15 +5,17 @@ use kontiki_core::Index;
 
 use super::completeness::check_kept;
 use super::digest::{Digest, Rules, Summary, Survey};
-use super::entry::{Command, Contents, Label};
+use super::entry::{Command, Contents, Label, key_prefix};
 use super::fidelity::Original;
 use super::format::Format;
+use super::keys::CommandKey;
 use super::{App, Rejected};
 use crate::codec::{CodecError, Encoding, decode};
+use crate::sessions::Head;
 use crate::sessions::client::Commands;
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
-/// begin with the tag of their encoding.
+/// begin with the tag of their encoding, or are a [`KeyRefusal`](super::keys::KeyRefusal).
 const PANICKED: u8 = 0xff;
 /// The first byte of a response that would not come back as it was. The reason follows.
 const UNREADABLE: u8 = 0xfe;
@@ -29,6 +31,8 @@ pub struct Prepared {
     encoded: Commands,
     survey: Survey,
     pub(super) format: Format,
+    /// The bytes that precede the label. Empty unless the command has a key.
+    key: Vec<u8>,
 }
 
 impl Default for Prepared {
@@ -36,7 +40,7 @@ impl Default for Prepared {
     #[inline]
     fn default() -> Self {
         let survey = Survey::without_paths(Rules::Fields);
-        Self { encoded: Commands::default(), survey, format: Format::NEWEST }
+        Self { encoded: Commands::default(), survey, format: Format::NEWEST, key: Vec::new() }
     }
 }
 
@@ -80,6 +84,20 @@ impl Prepared {
         }
     }
 
+    /// Gives the command a [valid](super::keys::is_valid_key) key. Its group must have format 4.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the command.
+    pub fn set_key<A: App>(&mut self, key: &[u8], value: &A::Command) -> Result<(), CodecError> {
+        self.key = key_prefix(CommandKey::of::<A>(key, value)?);
+        Ok(())
+    }
+
+    /// Returns the entry of the command with this head.
+    pub(super) fn entry(&self, head: Head) -> Bytes {
+        [&self.key, self.label(), &head.encode(), self.command()].concat().into()
+    }
+
     /// Returns the bytes that precede the frame of the session in the entry. Format 1 has none.
     pub fn label(&self) -> &[u8] {
         self.encoded.first().0
@@ -104,6 +122,9 @@ impl Prepared {
     /// Returns the command, for its session to take.
     #[inline]
     pub fn encoded(&mut self) -> &mut Commands {
+        if !self.key.is_empty() {
+            self.encoded.prepend(&std::mem::take(&mut self.key));
+        }
         &mut self.encoded
     }
 

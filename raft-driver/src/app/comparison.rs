@@ -278,13 +278,12 @@ impl Comparison {
         check.roster.members().filter(|id| check.has_report(*id)).collect()
     }
 
-    /// Returns the newest format that all members know, if all have reported on the newest check.
-    pub(super) fn known_format(&self) -> Option<Format> {
+    /// Returns the number of the newest format that all members know, if all have reported on the newest
+    /// check.
+    pub(super) fn known_format(&self) -> Option<u8> {
         let check = self.checks.back()?;
-        let known = |id| {
-            let named = check.report(id)?.responses.named_format();
-            Some(named.map_or(Format::Two, Format::shared_with))
-        };
+        let known =
+            |id| Some(check.report(id)?.responses.named_format().unwrap_or(Format::Two as u8));
         check.roster.members().map(known).min().flatten()
     }
 }

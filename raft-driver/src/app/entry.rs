@@ -1,27 +1,34 @@
-//! The entries of an [`App`](crate::App), formats 2 and 3.
+//! The entries of an [`App`](crate::App), from format 2 on.
 //!
 //! ```text
 //!   f5 4b │ 1 │ encoding u8 │ version u32 │ shape u32 │ a frame of the sessions     a command
 //!   f5 4b │ 2 │ a `Control` in bincode
 //!   f5 4b │ the rest of a `SecretOpening`, from format 3 on
+//!   f5 4b │ 3 │ a `CommandKey` │ a command as above                                   from format 4 on
+//!   f5 4b │ 4 │ a `Control` in bincode                                                from format 4 on
 //!   Numbers are little-endian.
 //! ```
 //! In format 1 an entry is a bare frame of the sessions, with a command in bincode. Releases that
 //! know only format 1 ignore the entries above, so those have no effect on the state until the
 //! group is [converted](Control::Convert). Releases that know format 2 stop at a later entry.
+//! Any entry of format 4 begins that format.
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Entry, Index, Membership, Payload};
 use serde::{Deserialize, Serialize};
 
 use super::digest::Digest;
+use super::keys::CommandKey;
 use super::registry::Registration;
 use crate::codec::{CodecError, Encoding, decode, encode};
-use crate::sessions::{Frame, Head, SecretOpening};
+use crate::sessions::client::CommandId;
+use crate::sessions::{Frame, Head, Order, SecretOpening};
 
 const MAGIC: [u8; 2] = [0xf5, b'K'];
 const COMMAND: u8 = 1;
 const CONTROL: u8 = 2;
+const KEYED: u8 = 3;
+const CONTROL_IN_FORMAT_4: u8 = 4;
 
 /// The contents of an entry.
 pub(super) enum Contents<'a> {
@@ -37,6 +44,7 @@ pub(super) enum Contents<'a> {
 /// A command in a session.
 #[derive(Clone, Copy)]
 pub(super) struct Command<'a> {
+    pub(super) key: Option<CommandKey<'a>>,
     /// `None` in format 1.
     pub(super) label: Option<Label>,
     pub(super) head: Head,
@@ -111,10 +119,36 @@ pub struct Digests {
     pub(super) state: Digest,
 }
 
-/// Returns the length of the label with which an entry begins; zero if it has none.
+/// Returns the position of the head in the entry of a command, and that head.
 #[inline]
-pub(crate) fn label_bytes(entry: &[u8]) -> usize {
-    Label::decode(entry).map_or(0, |_| Label::BYTES)
+pub(crate) fn head_in(entry: &[u8]) -> Option<(usize, Head)> {
+    let Command { head, bytes, .. } = Command::decode(entry)?;
+    Some((entry.len() - bytes.len() - Head::BYTES, head))
+}
+
+/// Returns whether an entry is a command of a session.
+pub fn is_command(entry: &[u8]) -> bool {
+    Command::decode(entry).is_some()
+}
+
+/// Returns the id of the command in an entry of format 4, and the id of the command that it must follow.
+pub fn ids_in(entry: &[u8]) -> Option<(CommandId, Option<CommandId>)> {
+    let (_, head) = head_in(entry).filter(|(_, head)| head.order != Order::BeforeFormat4)?;
+    let id = |number| CommandId { session: head.session, number };
+    Some((id(head.number), head.predecessor().map(id)))
+}
+
+/// Returns whether a release before format 4 would stop at this entry.
+pub fn is_in_format_4(entry: &[u8]) -> bool {
+    match Command::decode(entry) {
+        Some(command) => command.key.is_some() || command.head.order != Order::BeforeFormat4,
+        None => entry.starts_with(&[MAGIC[0], MAGIC[1], CONTROL_IN_FORMAT_4]),
+    }
+}
+
+/// Returns the bytes that precede the label of a command with this key.
+pub(super) fn key_prefix(key: CommandKey<'_>) -> Vec<u8> {
+    [&MAGIC[..], &[KEYED], &key.encode()].concat()
 }
 
 /// Returns the time in an entry that fires a timer.
@@ -141,8 +175,17 @@ impl Roster {
 impl Control {
     /// Returns the entry.
     pub fn encode(&self) -> Bytes {
+        self.encode_as(CONTROL)
+    }
+
+    /// Returns an entry that also begins format 4.
+    pub fn encode_in_format_4(&self) -> Bytes {
+        self.encode_as(CONTROL_IN_FORMAT_4)
+    }
+
+    fn encode_as(&self, kind: u8) -> Bytes {
         let control = encode(self).expect("bincode encodes numbers and lists");
-        [&MAGIC[..], &[CONTROL], &control].concat().into()
+        [&MAGIC[..], &[kind], &control].concat().into()
     }
 }
 
@@ -186,11 +229,16 @@ impl<'a> Command<'a> {
     /// Decodes an entry if it is a command.
     #[inline]
     pub(super) fn decode(entry: &'a [u8]) -> Option<Self> {
-        let (label, frame) = match Label::decode(entry) {
-            Some(label) => (Some(label), &entry[Label::BYTES..]),
+        let (key, entry) = match entry.strip_prefix(&[MAGIC[0], MAGIC[1], KEYED]) {
+            Some(rest) => CommandKey::decode(rest).map(|(key, rest)| (Some(key), rest))?,
             None => (None, entry),
         };
-        Head::decode(frame).map(|(head, bytes)| Self { label, head, bytes })
+        let label = Label::decode(entry);
+        let (head, bytes) = match label {
+            Some(_) => Head::decode_of_app(&entry[Label::BYTES..])?,
+            None => Head::decode(entry).filter(|_| key.is_none())?,
+        };
+        Some(Self { key, label, head, bytes })
     }
 }
 
@@ -218,14 +266,18 @@ impl<'a> Contents<'a> {
         })
     }
 
-    /// Returns whether an entry is a command in format 2.
+    /// Returns whether an entry is a command in format 2 or a later one.
     pub(super) fn is_command(entry: &Entry) -> bool {
-        matches!(&entry.payload, Payload::Command(bytes) if Label::decode(bytes).is_some())
+        let Payload::Command(bytes) = &entry.payload else { return false };
+        matches!(bytes.strip_prefix(&MAGIC), Some([COMMAND | KEYED, ..]))
     }
 
     /// Decodes an entry if it is a control entry.
     #[inline]
     pub(super) fn control(bytes: &[u8]) -> Option<Control> {
-        decode(bytes.strip_prefix(&MAGIC)?.strip_prefix(&[CONTROL])?).ok()
+        let [CONTROL | CONTROL_IN_FORMAT_4, control @ ..] = bytes.strip_prefix(&MAGIC)? else {
+            return None;
+        };
+        decode(control).ok()
     }
 }

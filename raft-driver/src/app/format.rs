@@ -6,10 +6,16 @@
 //! | 2 | the app's encoding, but bincode for a value with `Some(None)` or the like | by fields |
 //! | 3 | the app's encoding | by fields, and as a whole |
 //!
+//! Format 4 has the values of format 3. It adds the order and the keys of commands, and more of them in
+//! flight. [`Format`] is released and exhaustive, so a group has a flag for format 4 beside it.
+//!
 //! A group moves to the next format when all of its members have reported that they know it.
 
 use super::digest::{Rules, Summary};
 use crate::codec::Encoding;
+
+/// The number of the newest format, which a member names in its reports.
+pub const NEWEST_FORMAT_NUMBER: u8 = 4;
 
 /// The format of the new entries and snapshots of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,4 @@
-//! The replicated state besides the app and the sessions: the format, the versions, the rejections.
+//! The replicated state besides the app and the sessions: the format, the versions, the rejections, the keys.
 //!
 //! ```text
 //!              Found
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::{Control, FirstPart, Label};
 use super::format::Format;
+use super::keys::Keys;
 use super::registry::Registry;
 use super::rejections::Rejections;
 
@@ -45,6 +46,8 @@ pub(super) struct Group {
     /// A snapshot has it in its first bytes.
     #[serde(skip)]
     pub(super) format: Format,
+    #[serde(skip)]
+    pub(super) has_format_4: bool,
     pub(super) active_version: u32,
     /// The index of the last entry that a later release may not be able to execute: a change of the
     /// phase or of the active version, or a command in format 1 after the conversion.
@@ -59,6 +62,8 @@ pub(super) struct Group {
     anchor: Option<Anchor>,
     #[serde(default, skip_serializing_if = "Registry::is_empty")]
     pub(super) registry: Registry,
+    #[serde(default, skip_serializing_if = "Keys::is_empty")]
+    pub(super) keys: Keys,
 }
 
 /// The replicated clock and the time of day at the last check.
@@ -79,6 +84,7 @@ impl Group {
         Self {
             phase: if format == Format::One { Phase::Unconverted } else { Phase::Founded },
             format,
+            has_format_4: false,
             active_version,
             changed_at,
             versions: BTreeMap::new(),
@@ -87,6 +93,15 @@ impl Group {
             other_shapes: 0,
             anchor: None,
             registry: Registry::default(),
+            keys: Keys::default(),
+        }
+    }
+
+    /// Begins format 4 after an entry of that format, which shows that all members can read it.
+    pub(super) fn begin_format_4(&mut self) {
+        if self.phase == Phase::Founded {
+            self.format = Format::Three;
+            self.has_format_4 = true;
         }
     }
 

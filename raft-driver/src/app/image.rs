@@ -1,7 +1,7 @@
 //! The snapshots of an [`App`].
 //!
 //! ```text
-//!   formats 2 and 3:   ff 4b │ format u8 │ length of the header u64, little-endian │ header │ state
+//!   formats 2 to 4:    ff 4b │ tag u8 │ length of the header u64, little-endian │ header │ state
 //!   format 1:          the sessions, then the state, both in bincode
 //! ```
 //! The header is in MessagePack, and names the encoding of the state. No value in bincode begins
@@ -32,6 +32,8 @@ use crate::tables::rows::Contents;
 use crate::tables::stream::{Destination, Incoming};
 
 const MAGIC: [u8; 2] = [0xff, b'K'];
+/// The tag of an earlier format is its number. A [snapshot with rows](crate::tables) has the tag 4.
+const FORMAT_4_TAG: u8 = 5;
 
 /// The contents of a snapshot.
 pub struct Image<A: ?Sized = dyn AnyApp> {
@@ -99,6 +101,7 @@ impl Capture {
     fn head(self, state: &dyn AnyApp) -> Result<(Vec<u8>, Written), CodecError> {
         let Self { sessions, group, first } = self;
         let format = group.format;
+        let tag = if group.has_format_4 { FORMAT_4_TAG } else { format as u8 };
         let mut survey = Survey::new(format.fields());
         let summary = state.add_to(&mut survey)?;
         let app = state.app_type();
@@ -113,7 +116,7 @@ impl Capture {
             let header = Header { version: app.version, encoding, sessions, group, fields, digest };
             let header = Encoding::MessagePack.encode(&header)?;
             let len = (header.len() as u64).to_le_bytes();
-            [&MAGIC[..], &[format as u8], &len, &header].concat()
+            [&MAGIC[..], &[tag], &len, &header].concat()
         };
         Ok((head, Written { app, encoding, survey, identity: summary.identity }))
     }
@@ -241,9 +244,10 @@ impl AppType {
     fn try_read(&self, from: &mut dyn Read) -> Result<Image, Unreadable> {
         let mut start = Vec::new();
         from.take(3).read_to_end(&mut start).map_err(CodecError::decoding)?;
-        let format = match start.strip_prefix(&MAGIC) {
-            Some([2]) => Format::Two,
-            Some([3]) => Format::Three,
+        let (format, has_format_4) = match start.strip_prefix(&MAGIC) {
+            Some([2]) => (Format::Two, false),
+            Some([3]) => (Format::Three, false),
+            Some([FORMAT_4_TAG]) => (Format::Three, true),
             _ if start.first() != Some(&MAGIC[0]) => {
                 return self.read_format_1(Cursor::new(start).chain(from));
             }
@@ -271,6 +275,7 @@ impl AppType {
             refuse(error.0, format!("start the release that wrote it{advice}"))
         })?;
         group.format = format;
+        group.has_format_4 = has_format_4;
         let image = Image::of(sessions, group, state)?;
         let survey = &image.survey;
         // Serde has given a default to a field that a later release has removed, with its data.

@@ -1,8 +1,8 @@
 //! Rewrites the entries of callers that are no members.
 //!
 //! Such an entry is never proposed as it came. The replica takes the numbers of the session and the
-//! decoded command from it, and encodes them with its own label and clock. So a caller can neither
-//! move the clock, nor propose a control entry, nor stop replicas with bytes that they cannot read.
+//! decoded command from it, and encodes them with its own label, clock and limits of keys. So a
+//! caller can neither move the clock, nor propose a control entry, nor stop replicas with bytes that they cannot read.
 //! Its sessions are [secret](SecretOpening), so it cannot use those of others either.
 
 use std::panic::{self, AssertUnwindSafe};
@@ -12,11 +12,11 @@ use bytes::Bytes;
 use super::App;
 use super::command::Prepared;
 use super::completeness::check_kept;
-use super::entry::Label;
+use super::entry::{Command, Label};
 use super::format::Format;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding};
-use crate::sessions::{Frame, Request, SecretOpening, is_secret};
+use crate::sessions::{Frame, Head, Request, SecretOpening, is_secret};
 
 /// The parts of an entry that come from the replica.
 #[derive(Clone, Copy, Debug)]
@@ -34,21 +34,20 @@ pub fn rewrite_entry<A: App>(
     format: Format,
     stamp: Stamp,
 ) -> Result<(Bytes, Option<(u32, Prepared)>), CodecError> {
-    let Some(label) = Label::decode(entry) else {
+    let Some(Command { key, label: Some(label), head, bytes }) = Command::decode(entry) else {
         return Ok((stamp.opening(entry).ok_or_else(unknown_format)?, None));
     };
-    let mut frame = stamp.command(&entry.slice(Label::BYTES..))?;
-    let Request::Execute { command, .. } = &mut frame.request else { return Err(unknown_format()) };
-    let (needed, prepared) = without_panic(|| prepare::<A>(label, command, format))?;
-    *command = Bytes::copy_from_slice(prepared.command());
-    Ok((frame.encode_after(prepared.label()), Some((needed, prepared))))
+    let head = stamp.head(head)?;
+    let key = key.map(|key| key.name);
+    let (needed, prepared) = without_panic(|| prepare::<A>(key, label, bytes, format))?;
+    Ok((prepared.entry(head), Some((needed, prepared))))
 }
 
 /// Returns the entry to propose to a state machine with sessions.
 pub fn rewrite_frame(frame: &Bytes, stamp: Stamp) -> Result<Bytes, CodecError> {
-    match stamp.opening(frame) {
-        Some(opening) => Ok(opening),
-        None => Ok(stamp.command(frame)?.encode()),
+    match Head::decode(frame) {
+        Some((head, command)) => Ok([&stamp.head(head)?.encode(), command].concat().into()),
+        None => stamp.opening(frame).ok_or_else(unknown_format),
     }
 }
 
@@ -59,28 +58,24 @@ impl Stamp {
         Some(SecretOpening { clock_ms: self.clock_ms, secret: (self.random)() }.encode())
     }
 
-    /// Fails unless the frame has a command in a secret session.
-    fn command(self, frame: &Bytes) -> Result<Frame, CodecError> {
-        match Frame::decode(frame).map(|it| it.request) {
-            Some(request @ Request::Execute { session, .. }) if is_secret(session) => {
-                Ok(Frame { clock_ms: self.clock_ms, request })
-            }
-            Some(Request::Execute { .. }) => {
-                Err(CodecError("it names the session of a member".into()))
-            }
-            _ => Err(unknown_format()),
+    /// Fails unless the command is in a secret session.
+    fn head(self, head: Head) -> Result<Head, CodecError> {
+        if !is_secret(head.session) {
+            return Err(CodecError("it names the session of a member".into()));
         }
+        Ok(Head { clock_ms: self.clock_ms, ..head })
     }
 }
 
 /// Fails unless this release reads the command as the caller has meant it.
 fn prepare<A: App>(
+    key: Option<&[u8]>,
     label: Label,
     sent: &[u8],
     format: Format,
 ) -> Result<(u32, Prepared), CodecError> {
     let command = label.encoding.decode(sent)?;
-    let prepared = Prepared::new::<A>(&command, format)??;
+    let mut prepared = Prepared::new::<A>(&command, format)??;
     let own = Label::decode(prepared.label()).ok_or_else(unknown_format)?;
     match label.encoding {
         Encoding::MessagePack if own.encoding == label.encoding => {
@@ -90,6 +85,9 @@ fn prepare<A: App>(
         // The bytes have no names, but the shape is a hash of them.
         Encoding::Bincode if own.shape == label.shape => {}
         Encoding::Bincode => return Err(CodecError("it has other fields or variants".into())),
+    }
+    if let Some(key) = key {
+        prepared.set_key::<A>(key, &command)?;
     }
     Ok((A::version_of(&command), prepared))
 }

@@ -18,8 +18,8 @@ use kontiki_core::{Entry, Index, Payload};
 use super::any::{AnyApp, AppType};
 use super::comparison::{Comparison, Naming, Standing};
 use super::digest::{Rules, Survey};
-use super::entry::{Command, Contents, Control};
-use super::format::Format;
+use super::entry::{Command, Contents, Control, is_in_format_4};
+use super::format::{Format, NEWEST_FORMAT_NUMBER};
 use super::group::{Group, Phase};
 use super::registry::Registry;
 use super::runner::Host;
@@ -150,6 +150,16 @@ impl<A: ?Sized> Replica<A> {
         self.group.phase
     }
 
+    /// Returns whether the group has begun format 4.
+    pub fn has_format_4(&self) -> bool {
+        self.group.has_format_4
+    }
+
+    /// Returns whether each member has named format 4 in its report on the last check.
+    pub fn members_know_format_4(&self) -> bool {
+        self.comparison.known_format() >= Some(4)
+    }
+
     /// Returns the registry, if the group is the root of hosts.
     pub fn registry(&self) -> &Registry {
         &self.group.registry
@@ -255,7 +265,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             confirmed,
             needs_check: self.needs_check(),
             reporters: self.comparison.reporters(),
-            known_format: self.comparison.known_format(),
+            known_format: self.comparison.known_format().map(Format::shared_with),
             unreported: self.comparison.unreported().map(|(check, _)| check),
             undigested: self.copies.front().map(|(check, ..)| *check),
             is_replay_verified: !self.replay.awaits_digest(&self.comparison),
@@ -271,6 +281,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         }
     }
 
+    /// Returns the approximate size of a snapshot without its rows.
+    fn image_bytes(&self) -> u64 {
+        self.app.state_bytes + self.group.keys.size_bytes()
+    }
+
     fn needs_check(&self) -> bool {
         self.app.changed_at.0.max(self.group.changed_at) > self.checked.0
     }
@@ -283,7 +298,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             return None;
         }
         let fields_max = bytes_max.saturating_sub(REPORT_BYTES) / FIELD_BYTES / 2;
-        digests.responses.name_format(Format::NEWEST as u8);
+        digests.responses.name_format(NEWEST_FORMAT_NUMBER);
         digests.state.truncate(fields_max);
         digests.responses.truncate(fields_max);
         let node = self.comparison.node()?;
@@ -294,7 +309,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// and no control entry, such as a check.
     pub(super) fn is_quick(&self, entries: &[Entry]) -> bool {
         let bytes = entries.iter().map(Entry::size_bytes).sum();
-        let is_small = self.app.state_bytes <= QUICK_STATE_BYTES_MAX.get();
+        let is_small = self.image_bytes() <= QUICK_STATE_BYTES_MAX.get();
         let is_light =
             || self.app.savepoint.has_room(bytes) && entries.iter().all(Contents::is_command);
         !self.has_tables()
@@ -368,6 +383,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let outcome = match contents {
             Contents::Command(Command { head, .. }) => {
                 self.found_in_format_1();
+                self.note_format(bytes);
                 return self.apply_run(head, entries, answers, weight_max);
             }
             Contents::Request(frame) => {
@@ -376,7 +392,9 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             Contents::Control(control) => {
                 self.is_news = true;
-                self.control(entry, control)?
+                let outcome = self.control(entry, control)?;
+                self.note_format(bytes);
+                outcome
             }
             Contents::Opening(opening) => self.sessions.open_secret(entry.index, opening),
             Contents::Foreign => Outcome::Foreign,
@@ -406,11 +424,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let mut result = Ok(());
         while let Some(entry @ Entry { payload: Payload::Command(bytes), .. }) =
             entries.get(ends.len())
-            && let Some(Command { label, head, bytes }) = Command::decode(bytes)
-            && run.includes(ends.len(), head)
+            && let Some(command) = Command::decode(bytes)
+            && run.includes(ends.len(), command.head)
         {
-            if let Err(error) = app.command(group, run.context(entry), label, bytes, &mut responses)
-            {
+            if let Err(error) = app.command(group, run.context(entry), command, &mut responses) {
                 result = Err(error);
                 break;
             }
@@ -428,6 +445,13 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             run.end(responses.into_boxed_slice().into(), ends, |answer| answers.push(answer));
         }
         result.map(|()| count)
+    }
+
+    fn note_format(&mut self, entry: &[u8]) {
+        if !self.group.has_format_4 && is_in_format_4(entry) {
+            self.group.begin_format_4();
+            self.is_news = true;
+        }
     }
 
     /// A group of format 1 has no entry that founds it, and begins with the request of a session.

@@ -2,6 +2,7 @@ mod crates;
 mod format;
 mod generated;
 mod group;
+mod order;
 mod releases;
 mod replicas;
 mod runs;

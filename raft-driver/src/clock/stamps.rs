@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use kontiki_core::{Entries, Entry, Payload};
 
-use crate::app::{fired_at, label_bytes};
+use crate::app::{fired_at, head_in};
 use crate::protocol::Control;
 use crate::sessions::{Frame, Head, Request, SecretOpening};
 
@@ -62,8 +62,7 @@ impl Timed {
     #[inline]
     fn decode(bytes: &Bytes) -> Option<Self> {
         if bytes.len() > REQUEST_BYTES_MAX {
-            let start = label_bytes(bytes);
-            return Head::decode(&bytes[start..]).map(|(head, _)| Self::Command(start, head));
+            return head_in(bytes).map(|(start, head)| Self::Command(start, head));
         }
         if let Some(clock_ms) = fired_at(bytes) {
             return Some(Self::Fire(clock_ms));

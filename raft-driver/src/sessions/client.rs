@@ -10,8 +10,12 @@
 //! A call has a batch of commands, which take a range of numbers. A new leader may keep only the
 //! beginning of their entries, so each command ends by itself. A retry repeats the entries of the open
 //! commands with the same session and numbers, so the table executes each once.
+//!
+//! The commands of a list or a stream keep their order, because each names the open command before it.
+//! Their calls form a [`Chain`].
 
 mod call;
+mod chain;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,19 +23,19 @@ use std::time::Duration;
 use kontiki_core::{Instant, Refusal};
 
 pub use super::commands::Commands;
-use super::frame::Head;
 use super::{Answer, Frame, Outcome, RESPONSES_MAX, Request};
 use crate::RequestResult;
-use call::Stage;
-pub use call::{Call, Failure, Next, Retry};
+pub use call::{Call, CommandId, Failure, Next, Retry, Sequence};
+use call::{Numbers, Stage};
+pub use chain::{Chain, Turn};
 
 /// The length of the label with which an [`App`](crate::App) describes a command.
 pub const LABEL_BYTES: usize = 12;
 
 /// The session of one node, and its estimate of the replicated clock.
 ///
-/// Invariant: the numbers from the first one in flight up to `next` are at most [`RESPONSES_MAX`],
-/// so the table can keep the responses to all of them.
+/// Invariant: the numbers from the first one in flight up to `next` are so few that the table can keep
+/// the responses to all of them.
 #[derive(Debug)]
 pub struct Client {
     lifetime: Duration,
@@ -41,6 +45,8 @@ pub struct Client {
     next: u64,
     /// The first number of each call in flight.
     in_flight: BTreeSet<u64>,
+    /// A lower limit of those numbers than the table's.
+    in_flight_max: u64,
     /// The replicated clock less this node's, in milliseconds: the largest difference seen.
     offset_ms: i128,
     /// The time of the last answer.
@@ -73,8 +79,21 @@ impl Client {
 
     /// Creates a client whose sessions expire when they are unused for `lifetime`.
     pub fn new(lifetime: Duration) -> Self {
-        let in_flight = BTreeSet::new();
-        Self { lifetime, session: None, next: 1, in_flight, offset_ms: i128::MIN, heard_at: None }
+        Self {
+            lifetime,
+            session: None,
+            next: 1,
+            in_flight: BTreeSet::new(),
+            in_flight_max: u64::MAX,
+            offset_ms: i128::MIN,
+            heard_at: None,
+        }
+    }
+
+    /// Keeps fewer commands in flight than the table allows, but no fewer than fit into one call.
+    #[must_use]
+    pub fn with_in_flight_max(self, commands: u64) -> Self {
+        Self { in_flight_max: commands.max(RESPONSES_MAX), ..self }
     }
 
     /// Prepares the next attempt of a call. Returns `false` if the call must wait until another one
@@ -88,12 +107,12 @@ impl Client {
         };
         let number = self.next;
         let answered = self.in_flight.first().copied().unwrap_or(number);
-        if number + call.len() as u64 - answered > RESPONSES_MAX {
+        if number + call.len() as u64 - answered > call.responses_max().min(self.in_flight_max) {
             return false;
         }
         self.next += call.len() as u64;
         self.in_flight.insert(number);
-        call.number(Head { clock_ms, session, number, answered });
+        call.number(Numbers { session, first: number, answered, clock_ms });
         true
     }
 
@@ -109,8 +128,7 @@ impl Client {
     ) -> Next<F> {
         if let Some(clock_ms) = results.iter().flatten().map(|answer| answer.clock_ms).max() {
             // The leader must copy each command whose estimate is ahead of its clock.
-            if matches!(call.stage(), Stage::Numbered { clock_ms: sent_ms, .. } if sent_ms > clock_ms)
-            {
+            if matches!(call.stage(), Stage::Numbered(sent) if sent.clock_ms > clock_ms) {
                 self.offset_ms = i128::MIN;
             }
             self.on_clock(now, clock_ms);
@@ -128,14 +146,19 @@ impl Client {
             };
         }
         let has_expired = results.iter().flatten().any(|answer| answer.outcome == Outcome::Expired);
+        let has_failed = results.iter().any(Result::is_err);
         call.on_results(results, time_left);
         match call.stage() {
-            Stage::Numbered { session, .. } if has_expired => {
-                self.session.take_if(|open| *open == session);
+            Stage::Numbered(Numbers { session, .. }) if has_expired => {
+                if self.session.take_if(|open| *open == session).is_some() {
+                    self.in_flight.clear(); // The next session keeps none of their responses.
+                }
                 self.end(call);
                 call.begin_again()
             }
-            _ => call.retry(),
+            _ if has_failed => call.retry(),
+            // Any open command was early, and its chain makes it wait.
+            _ => call.continue_after(Duration::ZERO),
         }
     }
 
@@ -146,8 +169,17 @@ impl Client {
 
     /// Releases the numbers of a call that has ended or was abandoned.
     pub fn end<F: Failure>(&mut self, call: &Call<F>) {
-        if let Stage::Numbered { first, .. } = call.stage() {
+        if let Stage::Numbered(Numbers { first, .. }) = call.stage() {
             self.in_flight.remove(&first);
+        }
+    }
+
+    /// Takes the numbers back from a call that must wait for an earlier one, which may need their room.
+    /// The call keeps them if one of its commands may be in the log.
+    pub fn withdraw<F: Failure>(&mut self, call: &mut Call<F>) {
+        if !call.is_in_doubt() {
+            self.end(call);
+            _ = call.begin_again();
         }
     }
 

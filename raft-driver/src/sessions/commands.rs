@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::frame::Head;
+use super::frame::{Head, Order};
 
 const LENGTHS_BYTES: usize = 5;
 /// The unused room that is not worth freeing.
@@ -62,6 +62,17 @@ impl Commands {
         record[..4].copy_from_slice(&length.to_le_bytes());
         self.len = 1;
         Ok(&record[start..])
+    }
+
+    /// Puts bytes before the label of the only command.
+    pub(crate) fn prepend(&mut self, prefix: &[u8]) {
+        let (entry, head) = record_at(&self.records, 0);
+        let label_bytes = prefix.len() + head - entry.start;
+        self.records[4] = label_bytes.try_into().expect("a label is short");
+        self.records.splice(entry.start..entry.start, prefix.iter().copied());
+        self.records.truncate(u32::MAX as usize);
+        let length = (self.records.len() - LENGTHS_BYTES) as u32;
+        self.records[..4].copy_from_slice(&length.to_le_bytes());
     }
 
     /// Moves the commands of `other` to the end.
@@ -122,13 +133,14 @@ impl Commands {
 }
 
 impl Records {
-    /// Numbers the commands, from the number in `head` on. Copies them if an earlier attempt still
-    /// shares the buffer.
-    pub(super) fn number(&mut self, mut head: Head) {
+    /// Numbers the commands, from the number in `head` on. `order_of` returns the order for each number.
+    /// Copies the commands if an earlier attempt still shares the buffer.
+    pub(super) fn number(&mut self, mut head: Head, mut order_of: impl FnMut(u64) -> Order) {
         let mut records = Vec::from(mem::take(&mut self.0));
         let mut start = 0;
         while start < records.len() {
             let (entry, at) = record_at(&records, start);
+            head.order = order_of(head.number);
             records[at..][..Head::BYTES].copy_from_slice(&head.encode());
             head.number += 1;
             start = entry.end;

@@ -4,14 +4,22 @@
 //!   kind u8 │ clock ms u64 │ 1 Open: lifetime ms u64
 //!           │              │ 2 Tick
 //!           │              │ 3 Execute: session u64, number u64, answered u64, then the command
+//!           │              │ 4 Execute: session u64, number u64, number - answered u32, follows u32,
+//!           │              │   then the command
 //!   All little-endian.
 //! ```
+//! Only an `App` has kind 4, from its format 4 on. Other state machines may use that byte themselves.
+
+use std::num::NonZeroU32;
 
 use bytes::{Buf, Bytes};
+
+use super::{FORMAT_4_RESPONSES_MAX, RESPONSES_MAX};
 
 const OPEN: u8 = 1;
 const TICK: u8 = 2;
 const EXECUTE: u8 = 3;
+const EXECUTE_IN_FORMAT_4: u8 = 4;
 
 /// One command of a state machine with sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,30 +60,83 @@ pub(crate) struct Head {
     pub(crate) session: u64,
     pub(crate) number: u64,
     pub(crate) answered: u64,
+    pub(crate) order: Order,
+}
+
+/// The place of a command among the others of its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// Any place, in a frame that every release reads.
+    BeforeFormat4,
+    Any,
+    /// After the command whose number is lower by this distance.
+    After(NonZeroU32),
+}
+
+impl Order {
+    pub(crate) const NEXT: Self = Self::After(NonZeroU32::MIN);
+
+    /// Returns the order of the command `number`, which must follow the command `earlier`.
+    pub(crate) fn after(earlier: Option<u64>, number: u64) -> Self {
+        let distance = earlier.and_then(|earlier| NonZeroU32::new((number - earlier) as u32));
+        distance.map_or(Self::Any, Self::After)
+    }
+
+    /// Returns the most responses that a session keeps for commands in this frame.
+    #[inline]
+    pub(crate) fn responses_max(self) -> u64 {
+        if self == Self::BeforeFormat4 { RESPONSES_MAX } else { FORMAT_4_RESPONSES_MAX }
+    }
 }
 
 impl Head {
     pub(crate) const BYTES: usize = 33;
 
+    /// Returns the number of the command that must be executed first.
+    #[inline]
+    pub(crate) fn predecessor(self) -> Option<u64> {
+        let Order::After(distance) = self.order else { return None };
+        Some(self.number.wrapping_sub(distance.get().into()))
+    }
+
     #[inline]
     pub(crate) fn encode(self) -> [u8; Self::BYTES] {
-        let numbers = [self.clock_ms, self.session, self.number, self.answered];
-        let mut bytes = [EXECUTE; Self::BYTES];
+        let unanswered = u64::from(self.number.wrapping_sub(self.answered) as u32);
+        let (kind, last) = match self.order {
+            Order::BeforeFormat4 => (EXECUTE, self.answered),
+            Order::Any => (EXECUTE_IN_FORMAT_4, unanswered),
+            Order::After(distance) => {
+                (EXECUTE_IN_FORMAT_4, unanswered | u64::from(distance.get()) << 32)
+            }
+        };
+        let numbers = [self.clock_ms, self.session, self.number, last];
+        let mut bytes = [kind; Self::BYTES];
         bytes[1..].copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
         bytes
     }
 
-    /// Decodes an `Execute` frame into its head and its command.
+    /// Decodes an `Execute` frame of any state machine into its head and its command.
     #[inline]
     pub(crate) fn decode(frame: &[u8]) -> Option<(Self, &[u8])> {
-        let ([EXECUTE, numbers @ ..], command) = frame.split_first_chunk::<{ Self::BYTES }>()?
-        else {
-            return None;
-        };
+        Self::decode_of_app(frame).filter(|(head, _)| head.order == Order::BeforeFormat4)
+    }
+
+    /// Decodes the frame that follows the label of an `App`.
+    #[inline]
+    pub(crate) fn decode_of_app(frame: &[u8]) -> Option<(Self, &[u8])> {
+        let ([kind, numbers @ ..], command) = frame.split_first_chunk::<{ Self::BYTES }>()?;
         let (numbers, _) = numbers.as_chunks();
-        let [clock_ms, session, number, answered] =
+        let [clock_ms, session, number, last] =
             std::array::from_fn(|at| u64::from_le_bytes(numbers[at]));
-        Some((Self { clock_ms, session, number, answered }, command))
+        let (answered, order) = match *kind {
+            EXECUTE => (last, Order::BeforeFormat4),
+            EXECUTE_IN_FORMAT_4 => (
+                number.wrapping_sub((last as u32).into()),
+                NonZeroU32::new((last >> 32) as u32).map_or(Order::Any, Order::After),
+            ),
+            _ => return None,
+        };
+        Some((Self { clock_ms, session, number, answered, order }, command))
     }
 }
 
@@ -95,7 +156,9 @@ impl Frame {
             }
             Request::Tick => [prefix, &[TICK], &clock].concat(),
             Request::Execute { session, number, answered, ref command } => {
-                [prefix, &Head { clock_ms, session, number, answered }.encode(), command].concat()
+                let head =
+                    Head { clock_ms, session, number, answered, order: Order::BeforeFormat4 };
+                [prefix, &head.encode(), command].concat()
             }
         };
         bytes.into()
@@ -109,7 +172,9 @@ impl Frame {
     /// Decodes the frame that follows a prefix of this length.
     pub(crate) fn decode_after(bytes: &Bytes, prefix_len: usize) -> Option<Self> {
         let mut rest = bytes.get(prefix_len..)?;
-        if let Some((Head { clock_ms, session, number, answered }, command)) = Head::decode(rest) {
+        if let Some((Head { clock_ms, session, number, answered, .. }, command)) =
+            Head::decode(rest)
+        {
             let command = bytes.slice_ref(command);
             return Some(Self {
                 clock_ms,

@@ -1,4 +1,4 @@
-//! The rule that executes a numbered command once.
+//! The rule that executes a numbered command once, and not before the command that it must follow.
 //!
 //! The commands of a batch follow each other in the log, and their heads differ only in the number. So
 //! their session is looked up once for such a *run*, and keeps their responses together. Each entry is
@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use kontiki_core::Entry;
 
-use super::frame::Head;
+use super::frame::{Head, Order};
 use super::responses::RunResponses;
 use super::version::VERSION_SESSION;
-use super::{Answer, Context, Key, Outcome, RESPONSES_MAX, Session, Sessions};
+use super::{Answer, Context, Key, Outcome, Session, Sessions};
 
 /// The decision about a command.
 pub(crate) enum Admission<'a> {
@@ -54,10 +54,14 @@ impl Sessions {
             changed.insert(Key::Session(id));
         }
         session.responses.remove_below(session.answered);
-        let room = RESPONSES_MAX.saturating_sub(session.responses.len());
+        let room = head.order.responses_max().saturating_sub(session.responses.len());
+        // A forgotten response proves nothing: its caller may have given the command up.
+        let is_early =
+            head.predecessor().is_some_and(|earlier| session.responses.get(earlier).is_none());
         match session.responses.get(head.number) {
             _ if head.number < session.answered => answered(Outcome::Forgotten),
             Some(response) => answered(Outcome::Executed(response)),
+            None if is_early => answered(Outcome::Early),
             None if room == 0 => answered(Outcome::Crowded),
             None => {
                 let len_max = room.min(session.responses.gap_at(head.number));
@@ -78,7 +82,15 @@ impl Run<'_> {
     #[inline]
     pub(crate) fn includes(&self, offset: usize, head: Head) -> bool {
         let offset = offset as u64;
-        offset < self.len_max && head == Head { number: self.first.number + offset, ..self.first }
+        let is_in_order = match head.order {
+            Order::After(_) if offset > 0 => {
+                head.order == Order::NEXT && self.first.order != Order::BeforeFormat4
+            }
+            order => order == self.first.order,
+        };
+        offset < self.len_max
+            && is_in_order
+            && head == Head { number: self.first.number + offset, order: head.order, ..self.first }
     }
 
     /// Returns the context of one of its commands.

@@ -3344,7 +3344,8 @@ pub mod lines_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The line of a member, with the handshake of raft.proto in its metadata.
+        /// The line of a member, with the handshake of raft.proto in its metadata. From revision 5 on, the first
+        /// reply is a greeting without an introduction.
         pub async fn of_peer(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::LineCall>,
@@ -3416,7 +3417,8 @@ pub mod lines_server {
             >
             + std::marker::Send
             + 'static;
-        /// The line of a member, with the handshake of raft.proto in its metadata.
+        /// The line of a member, with the handshake of raft.proto in its metadata. From revision 5 on, the first
+        /// reply is a greeting without an introduction.
         async fn of_peer(
             &self,
             request: tonic::Request<tonic::Streaming<super::LineCall>>,

@@ -18,6 +18,7 @@ use http::Uri;
 use kontiki_core::{Feature, Lane, NodeId};
 use kontiki_platform::Boxed;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 pub use self::serving::CallerLimits;
@@ -47,6 +48,9 @@ pub enum QuestionError {
     /// delivered.
     #[error("{0}")]
     Failed(String),
+    /// The question exceeds this limit of the peer or of this node, and was not delivered.
+    #[error("the question is too large: the limit is {0} bytes")]
+    TooLarge(usize),
 }
 
 pub(crate) type PeerFn = dyn Fn(NodeId, Bytes) -> Boxed<'static, Bytes> + Send + Sync;
@@ -85,6 +89,9 @@ impl Calls {
                 let bytes = question.len().clamp(CALL_BYTES_MIN, PENDING_BYTES_MAX);
                 let _in_flight = free_bytes.acquire_many(bytes as u32).await;
                 stream.call(question).await.map_err(|error| {
+                    if let CallError::TooLarge(limit) = error {
+                        return QuestionError::TooLarge(limit);
+                    }
                     let has_ended = matches!(error, CallError::NotSent | CallError::Lost);
                     let failure = stream.failure().filter(|_| has_ended);
                     QuestionError::Failed(failure.unwrap_or_else(|| error.to_string()))
@@ -129,12 +136,20 @@ impl Calls {
             return Ok(CallConnection::Unary(channel));
         }
         let bytes_max = handshaker.config().message_bytes_max.saturating_sub(OVERHEAD_BYTES);
-        let (stream, calls) = CallStream::new(bytes_max);
+        let (mut stream, calls) = CallStream::new(bytes_max);
         let request = handshaker.request(peer, STREAM, calls);
         let response = client(&channel).of_peer(request).await.map_err(error_of)?;
         handshaker.check_response(peer, &response).map_err(Failure::from)?;
 
         let mut replies = stream.replies(response.into_inner(), channel);
+        if !peer.lacks(Feature::CallLimit) {
+            // A larger call would end the stream, with all other calls on it.
+            let greeting =
+                timeout(handshaker.config().handshake_timeout, replies.next_greeting()).await;
+            let silent = || QuestionError::Failed("the peer has not named its limit".to_owned());
+            let limit = greeting.ok().flatten().ok_or_else(silent)?.call_bytes_max;
+            stream.call_bytes_max = bytes_max.min(limit.try_into().unwrap_or(usize::MAX));
+        }
         let reading = async move { while replies.next_greeting().await.is_some() {} };
         handshaker.dialer.runtime.spawn(reading);
         Ok(CallConnection::Stream(stream, Arc::new(Semaphore::new(PENDING_BYTES_MAX))))

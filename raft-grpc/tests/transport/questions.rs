@@ -27,11 +27,16 @@ async fn ask(node: &Node, question: impl Into<Bytes>) -> Result<Bytes, QuestionE
 }
 
 /// Starts node 1, and node 2, which answers. Returns their addresses too.
-async fn start([first, second]: [Config; 2]) -> (Node, Node, Serving, [SocketAddr; 2]) {
+async fn start(configs: [Config; 2]) -> (Node, Node, Serving, [SocketAddr; 2]) {
+    let started = start_silent(configs).await;
+    echo(&started.1);
+    started
+}
+
+async fn start_silent([first, second]: [Config; 2]) -> (Node, Node, Serving, [SocketAddr; 2]) {
     let ((one, one_address), (two, two_address)) = (listen().await, listen().await);
     let asking = Node::start(identity(1), first, &[(2, two_address)]);
     let answering = Node::start(identity(2), second, &[(1, one_address)]);
-    echo(&answering);
     asking.serve(one);
     let serving = answering.serve(two);
     asking.until(2, "connection", |peer| peer.connected).await;
@@ -75,12 +80,16 @@ async fn a_removed_node_gets_no_answer_on_its_open_connection() {
 }
 
 #[tokio::test]
-async fn rejects_a_question_over_the_size_limit() {
+async fn a_question_over_the_limit_of_the_receiver_spares_the_others_of_its_lane() {
     let small = Config { message_bytes_max: 600 << 10, ..Config::default() };
-    let (asking, _answering, ..) = start([Config::default(), small]).await;
+    let (asking, answering, ..) = start_silent([Config::default(), small]).await;
+    let (gate, mut holds) = hold(&answering);
+    let held = tokio::spawn(asking.transport.ask(id(2), "ab".into()));
+    timeout(TIMEOUT, holds.recv()).await.expect("the question in time");
     let error = ask(&asking, vec![0; 1 << 20]).await.expect_err("too large").to_string();
     assert!(error.contains("too large"), "{error}");
-    assert_eq!(ask(&asking, "?").await, Ok("1:?".into()));
+    gate.add_permits(1);
+    assert_eq!(held.await.expect("no panic"), Ok("a".into()));
 }
 
 #[tokio::test]
@@ -99,10 +108,15 @@ async fn questions_fail_while_the_peer_is_down_and_reach_its_next_process() {
     assert_eq!(ask(&asking, "c").await, Ok("1:c".into()));
 }
 
-/// Starts two nodes, of which the second returns each question. It holds back a large one until the semaphore
-/// has a permit, and reports that. It panics at an empty one.
 async fn start_holding() -> ([Node; 2], Arc<Semaphore>, mpsc::UnboundedReceiver<()>) {
     let (asking, answering) = pair(Config::default()).await;
+    let (gate, holds) = hold(&answering);
+    ([asking, answering], gate, holds)
+}
+
+/// Lets a node return the first byte of each question. It holds back a large one until the semaphore has a
+/// permit, and reports that. It panics at an empty one.
+fn hold(answering: &Node) -> (Arc<Semaphore>, mpsc::UnboundedReceiver<()>) {
     let gate = Arc::new(Semaphore::new(0));
     let (held, holds) = mpsc::unbounded_channel();
     let permits = Arc::clone(&gate);
@@ -117,7 +131,7 @@ async fn start_holding() -> ([Node; 2], Arc<Semaphore>, mpsc::UnboundedReceiver<
             question.slice(..1)
         }
     });
-    ([asking, answering], gate, holds)
+    (gate, holds)
 }
 
 #[tokio::test]

@@ -81,8 +81,14 @@ impl<R: Send + 'static> Replica<R> {
 
     /// Handles the output of a task of the state machine.
     fn on_done(&mut self, now: Instant, done: TaskOutput<AnswerOf<R>>) -> Option<StopReason> {
+        let ended_at = self.now(); // A quick task has run since the turn began.
+        let busy_for = ended_at.since(std::mem::replace(&mut self.busy_since, ended_at));
         let input = match done {
             TaskOutput::Applied { progress, answers } => {
+                let raft = self.driver.raft();
+                let entries = progress.applied.0.saturating_sub(raft.applied_index().0);
+                let backlog = raft.last().index.0.saturating_sub(progress.applied.0);
+                self.window.on_applied(now, entries, busy_for, backlog);
                 self.proposals.on_answered(answers.len());
                 for (caller, applied) in answers {
                     if let Caller::Propose(seat) = caller {

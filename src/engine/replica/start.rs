@@ -27,6 +27,7 @@ use crate::engine::pacer::Pacer;
 use crate::engine::proposing::OpenRuns;
 use crate::engine::slots::Slots;
 use crate::engine::sources::Sources;
+use crate::engine::window::Window;
 use crate::error::{StartError, StopReason};
 use crate::peers::{Peers, Questions, ReportReceiver};
 use crate::status::transfers::Transfers;
@@ -192,11 +193,13 @@ impl<R: Send + 'static> Replica<R> {
             _alive,
         });
         let weak = Arc::downgrade(&worker);
+        let window = Window::new(config.call_timeout);
         let link = Link::new(Shared {
             requests: Arc::clone(&requests),
             room: Arc::clone(&facilities.room),
             budget: Arc::clone(&facilities.budget),
             budget_bytes: config.proposing_bytes_max,
+            window: Arc::clone(&window),
             callers: config.callers,
             crowd: facilities.crowd.clone(),
             fetching: Arc::clone(&facilities.fetching),
@@ -242,6 +245,8 @@ impl<R: Send + 'static> Replica<R> {
             jobs_ended: Some(jobs_ended),
             has_room: true,
             queued: 0,
+            busy_since: clock.now(),
+            window,
             runs: OpenRuns::new(),
             proposals: Batching::new(config.callers),
             proposed: Vec::new(),

@@ -60,6 +60,9 @@ impl<R: Send + 'static> Replica<R> {
             let mut tasks = VecDeque::from(std::mem::take(&mut self.work.tasks));
             while let Some(task) = tasks.pop_front_if(|_| self.queued < self.facilities.queued_max)
             {
+                if self.queued == 0 {
+                    self.busy_since = self.now();
+                }
                 let applier = &self.worker.applier;
                 let done =
                     if self.queued == 0 { applier.try_perform_inline(task) } else { Err(task) };

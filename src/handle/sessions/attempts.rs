@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::sessions::Outcome;
-use kontiki_driver::sessions::client::{Call, Client, NoAnswer};
+use kontiki_driver::sessions::client::{Call, Client, CommandId, Next, Turn};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::route::{Route, Unanswered};
+use super::chain::Place;
+use super::failure::Unanswered;
+use super::route::{Proposal, Route};
 use crate::error::ExecuteError;
 use crate::sync::lock;
 
@@ -40,11 +42,17 @@ pub(super) struct Attempts {
 struct Running<'a> {
     session: &'a Attempts,
     call: Call<Unanswered>,
+    /// Held while the call opens the session.
+    entrance: Option<tokio::sync::MutexGuard<'a, ()>>,
+    /// The end of the time in which the call may wait for others.
+    due_at: kontiki_core::Instant,
+    deadline: Instant,
 }
 
 impl Attempts {
     pub(super) fn new(route: Arc<dyn Route>) -> Self {
-        let client = Mutex::new(Client::new(Client::LIFETIME));
+        let client =
+            Mutex::new(Client::new(Client::LIFETIME).with_in_flight_max(route.commands_max()));
         Self { route, client, entrance: tokio::sync::Mutex::new(()), has_room: Notify::new() }
     }
 
@@ -62,20 +70,15 @@ impl Attempts {
     pub(super) async fn run(
         &self,
         call: Call<Unanswered>,
+        place: Option<Place>,
         due_at: kontiki_core::Instant,
         deadline: Instant,
     ) -> Vec<End> {
-        let route = &*self.route;
-        let mut running = Running { session: self, call };
-        let call = &mut running.call;
-        let mut turn = None;
+        let mut running = Running { session: self, call, entrance: None, due_at, deadline };
         let ends = loop {
-            let next = if self.prepare(call, &mut turn, deadline).await {
-                let results =
-                    route.propose(call.entries(), due_at.since(route.now()), deadline).await;
-                lock(&self.client).on_attempt(call, route.now(), results, deadline - Instant::now())
-            } else {
-                call.on_failure(NoAnswer::Overloaded.into(), Duration::ZERO)
+            let next = match &place {
+                Some(place) => running.attempt_in_chain(place).await,
+                None => running.attempt().await,
             };
             match next {
                 Break(ends) => break ends,
@@ -83,30 +86,81 @@ impl Attempts {
                 Continue(pause) => sleep(pause).await,
             }
         };
-        ends.into_iter().map(|end| end.map_err(|failure| route.error_of(failure))).collect()
+        drop(running);
+        if let Some(place) = place {
+            place.end(ends.iter().filter_map(|end| end.as_ref().err())).await;
+        }
+        ends.into_iter().map(|end| end.map_err(|failure| self.route.error_of(failure))).collect()
+    }
+}
+
+impl Running<'_> {
+    async fn attempt(&mut self) -> Next<Unanswered> {
+        if !self.prepare().await {
+            return self.call.on_failure(Unanswered::Waiting, Duration::ZERO);
+        }
+        self.propose(None).await
     }
 
-    /// Prepares the next attempt. Keeps the entrance in `turn` while the call opens the session.
-    /// Returns false if the commands have no numbers at the deadline.
-    async fn prepare<'a>(
-        &'a self,
-        call: &mut Call<Unanswered>,
-        turn: &mut Option<tokio::sync::MutexGuard<'a, ()>>,
-        deadline: Instant,
-    ) -> bool {
+    async fn attempt_in_chain(&mut self, place: &Place) -> Next<Unanswered> {
+        self.entrance = None; // An earlier call of the chain may need it.
+        let turn = match timeout_at(self.deadline, place.turn()).await {
+            Ok(Some(turn)) if self.prepare().await && Instant::now() < self.deadline => turn,
+            Ok(None) => return self.call.on_failure(place.interruption(), Duration::ZERO),
+            Ok(Some(_)) | Err(_) => {
+                return self.call.on_failure(Unanswered::Waiting, Duration::ZERO);
+            }
+        };
+        let next = match self.call.follow(turn.earlier) {
+            // No later call may follow one that is broken.
+            Some(_) if self.call.is_broken() => self.propose(None).await,
+            Some(last) => self.propose(Some((place, turn, last))).await,
+            None if self.call.is_waiting() => self.propose(None).await,
+            None => {
+                lock(&self.session.client).withdraw(&mut self.call);
+                Continue(Duration::ZERO)
+            }
+        };
+        let pause = next?;
+        place.on_failed(turn);
+        self.call.end_after_break(&place.interruption(), pause)
+    }
+
+    /// Proposes the entries of the call. Tells its chain as soon as they have left.
+    async fn propose(&mut self, chained: Option<(&Place, Turn, CommandId)>) -> Next<Unanswered> {
+        let Self { session, call, due_at, deadline, .. } = self;
+        let route = &*session.route;
+        let proposal = Proposal {
+            entries: call.entries(),
+            has_commands: call.is_numbered(),
+            patience: due_at.since(route.now()),
+            deadline: *deadline,
+        };
+        let leaving = async {
+            if let Some((place, turn, last)) = chained {
+                place.on_left(turn, last);
+            }
+        };
+        let (results, ()) = tokio::join!(biased; route.propose(proposal), leaving);
+        lock(&session.client).on_attempt(call, route.now(), results, *deadline - Instant::now())
+    }
+
+    /// Prepares the next attempt. Returns false if the commands have no numbers at the deadline.
+    async fn prepare(&mut self) -> bool {
+        let Self { session, call, entrance, deadline, .. } = self;
         if !call.is_waiting() {
             return true;
         }
         let preparing = async {
-            if turn.is_none() {
-                *turn = Some(self.entrance.lock().await);
+            if entrance.is_none() {
+                *entrance = Some(session.entrance.lock().await);
             }
-            while !self.client().prepare(call, self.route.now()) {
-                self.has_room.notified().await;
+            while !session.client().prepare(call, session.route.now()) {
+                session.has_room.notified().await;
             }
-            turn.take_if(|_| !call.is_waiting());
+            entrance.take_if(|_| !call.is_waiting());
         };
-        timeout_at(deadline, preparing).await.is_ok() && Instant::now() < deadline
+        timeout_at(*deadline, preparing).await.is_ok() && Instant::now() < *deadline
     }
 }
 

@@ -1,36 +1,37 @@
 //! Gathers the commands of all callers of a session into batches.
 //!
 //! ```text
-//!   execute ───────┐                     ┌─ its own task: one deadline, one range of numbers,
-//!   execute_many ──┼─▶ the open batch ──▶│  one request and one attempt at a time
-//!   a `Remote` ────┘                     └─▶ the ends of all its commands ──▶ each caller reads its own
+//!   execute ──▶ the open batch ──┬─▶ its own task: one deadline, one range of numbers,
+//!   a piece of a list or stream ─┘   one request and one attempt at a time
+//!                                    └─▶ the ends of all its commands ──▶ each caller reads its own
 //! ```
 //! A command pays only for a copy of its bytes, and for the wake-up of its caller. [`Batching`] decides
 //! when the open batch leaves. A batch is given up when all of its callers have stopped waiting, so
-//! each batch in memory has a caller.
+//! each batch in memory has a caller. No batch waits for a caller to be polled.
 
 use std::convert::Infallible;
 use std::mem;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki_driver::sessions::RESPONSES_MAX;
-use kontiki_driver::sessions::client::{Call, Client, Commands, NoAnswer};
+use kontiki_driver::sessions::client::{Call, Client, Commands, Sequence};
 use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::task::yield_now;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::attempts::{Attempts, End, response_of};
+use super::chain::{self, Place};
+use super::failure::Unanswered;
 use super::route::Route;
 use crate::engine::batching::{Batching, ENOUGH_BYTES, Size, WAIT_MAX};
-use crate::error::ExecuteError;
+use crate::error::{ExecuteError, NotExecuted};
 use crate::sync::lock;
 
-/// The longest wait for callers that were answered and have not run yet, because the runtime is busy. It
-/// is also the most time that a call loses to the deadline of its batch.
-const RETURN_MAX: Duration = Duration::from_millis(10);
+/// The most time that a call loses to the deadline of its batch.
+const DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(10);
+/// The time after its deadline in which a batch tells its callers on other runtimes how it has ended.
+const REPORT_MAX: Duration = Duration::from_millis(50);
 
 /// The calls of one session.
 pub(crate) struct Batches {
@@ -43,7 +44,10 @@ pub(crate) struct Batches {
 /// The place of some commands in a batch.
 pub(crate) struct Ticket {
     ends: Arc<Ends>,
-    positions: Range<usize>,
+    first: usize,
+    deadline: Instant,
+    /// The runtime of the batch's task.
+    runtime: tokio::runtime::Id,
 }
 
 /// Invariant: an open batch has a watcher.
@@ -53,8 +57,6 @@ struct Gathering {
     watcher: Watcher,
     /// The size of the last batch, within a limit. The next is probably as large.
     expected_bytes: usize,
-    /// Closes when the callers of the batch that has ended last have all run. They may have called again.
-    returning: Option<Gone>,
 }
 
 /// Closes when the last ticket of a batch is dropped.
@@ -70,13 +72,15 @@ enum Watcher {
 
 /// The reason why the open batch is not due.
 enum Wait {
-    Answered(Gone),
     OtherTasks,
     Release { time_left: Duration },
 }
 
 struct Batch {
     commands: Commands,
+    has_format_4: bool,
+    /// Set for a piece of a list or a stream, which was not gathered.
+    place: Option<Place>,
     /// The earliest deadline of its calls.
     deadline: Instant,
     /// The end of the time in which it may wait for other commands.
@@ -94,10 +98,10 @@ struct Ends {
 struct Departure {
     batches: Arc<Batches>,
     callers: Weak<Ends>,
-    gone: Option<Gone>,
+    is_gathered: bool,
     len: usize,
     /// The ends, or the failure of all commands if the task is dropped now.
-    ends: Result<Vec<End>, NoAnswer>,
+    ends: Result<Vec<End>, Unanswered>,
 }
 
 /// The duty to close the open batch. If it is dropped with its runtime, that batch ends.
@@ -105,33 +109,44 @@ struct Watch(Option<Arc<Batches>>);
 
 /// Returns the size of the commands of one caller.
 #[inline]
-pub(super) fn call_size(commands: &Commands) -> Size {
+fn call_size(commands: &Commands) -> Size {
     Size { callers: 1, requests: commands.len(), bytes: commands.size_bytes() }
 }
 
 impl Batches {
+    pub(crate) const ENOUGH_BYTES: usize = ENOUGH_BYTES;
+
     pub(crate) fn new(route: Arc<dyn Route>, batching: Batching) -> Arc<Self> {
-        let gathering = Gathering {
-            open: None,
-            batching,
-            watcher: Watcher::Absent,
-            expected_bytes: 0,
-            returning: None,
-        };
+        let gathering =
+            Gathering { open: None, batching, watcher: Watcher::Absent, expected_bytes: 0 };
         let gathering = Mutex::new(gathering);
         Arc::new(Self { attempts: Attempts::new(route), gathering, released: Notify::new() })
     }
 
-    /// Moves the commands of one caller to the open batch. They are at most [`RESPONSES_MAX`].
-    pub(crate) fn submit(self: &Arc<Self>, commands: &mut Commands, deadline: Instant) -> Ticket {
+    /// Returns whether these commands are a batch by themselves.
+    #[inline]
+    pub(crate) fn is_enough(commands: &Commands) -> bool {
+        call_size(commands).is_enough()
+    }
+
+    /// Moves one command to the open batch.
+    pub(crate) fn submit(
+        self: &Arc<Self>,
+        commands: &mut Commands,
+        has_format_4: bool,
+        deadline: Instant,
+    ) -> Ticket {
         let mut gathering = lock(&self.gathering);
-        let is_displaced =
-            gathering.open.as_ref().is_some_and(|open| !open.takes(commands, deadline));
+        let is_displaced = gathering
+            .open
+            .as_ref()
+            .is_some_and(|open| !open.takes(commands, has_format_4, deadline));
         let displaced = if is_displaced { gathering.close() } else { None };
         let Gathering { open, batching, expected_bytes, .. } = &mut *gathering;
-        let open = open.get_or_insert_with(|| Batch::new(self.attempts.route.now(), deadline));
+        let open = open.get_or_insert_with(|| self.new_batch(has_format_4, deadline));
         batching.on_arrived(open.due_at, call_size(commands));
-        let ticket = open.add(commands, deadline, *expected_bytes);
+        let ticket = self.ticket(open);
+        open.add(commands, deadline, *expected_bytes);
         let full = if batching.is_full() { gathering.close() } else { None };
         let needs_watcher = gathering.open.is_some() && gathering.watcher == Watcher::Absent;
         if needs_watcher {
@@ -148,15 +163,37 @@ impl Batches {
         ticket
     }
 
+    /// Sends the next piece of a list or a stream as a batch of its own.
+    pub(crate) fn submit_piece(
+        self: &Arc<Self>,
+        commands: Commands,
+        chain: &mut chain::Sender,
+        has_format_4: bool,
+        deadline: Instant,
+    ) -> Ticket {
+        let mut batch = self.new_batch(has_format_4, deadline);
+        let ticket = self.ticket(&batch);
+        batch.commands = commands;
+        batch.place = Some(chain.next_place());
+        self.attempts.route.spawn(Box::pin(Arc::clone(self).depart(batch)));
+        ticket
+    }
+
+    /// Returns the reason why earlier commands have not ended.
+    pub(crate) fn obstacle(&self) -> NotExecuted {
+        self.attempts.route.explain(self.attempts.route.obstacle())
+    }
+
     /// Executes the command of a state machine with sessions, and returns its response.
     pub(crate) async fn execute(
         self: &Arc<Self>,
         command: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, ExecuteError> {
-        let ticket = self.submit(&mut Commands::one(&[], &command), deadline);
+        let ticket = self.submit(&mut Commands::one(&[], &command), false, deadline);
         drop(command); // Do not keep both while the call waits.
-        response_of(&ticket.ends().await[0]).cloned()
+        ticket.wait().await;
+        response_of(ticket.end(0)).cloned()
     }
 
     /// Proposes an entry until there is an answer. The state machine must tolerate duplicates. The
@@ -164,13 +201,39 @@ impl Batches {
     pub(crate) async fn propose(&self, entry: Bytes, deadline: Instant) -> End {
         let due_at = self.attempts.route.now() + WAIT_MAX;
         // Boxed, because every replica keeps a task that has many of these calls.
-        let mut ends = Box::pin(self.attempts.run(Call::of_entry(entry), due_at, deadline)).await;
+        let mut ends =
+            Box::pin(self.attempts.run(Call::of_entry(entry), None, due_at, deadline)).await;
         ends.pop().expect("the entry has an end")
     }
 
     /// Returns the client that keeps the time.
     pub(super) fn client(&self) -> MutexGuard<'_, Client> {
         self.attempts.client()
+    }
+
+    fn new_batch(&self, has_format_4: bool, deadline: Instant) -> Batch {
+        let (_wanted, gone) = oneshot::channel();
+        let ends = Arc::new(Ends { all: SetOnce::new(), _wanted });
+        let due_at = self.attempts.route.now() + WAIT_MAX;
+        Batch {
+            commands: Commands::default(),
+            has_format_4,
+            place: None,
+            deadline,
+            due_at,
+            ends,
+            gone,
+        }
+    }
+
+    /// Returns the ticket for the commands that are added to the batch next.
+    fn ticket(&self, batch: &Batch) -> Ticket {
+        Ticket {
+            ends: Arc::clone(&batch.ends),
+            first: batch.commands.len(),
+            deadline: batch.deadline,
+            runtime: self.attempts.route.runtime().id(),
+        }
     }
 
     fn wake_if_released(&self, mut gathering: MutexGuard<'_, Gathering>) {
@@ -193,10 +256,9 @@ impl Batches {
                 };
                 wait
             };
-            // Ignore the errors: the batch is then due.
             match wait {
-                Wait::Answered(callers) => _ = timeout(RETURN_MAX, callers).await,
                 Wait::OtherTasks => yield_now().await,
+                // Ignore the error: the batch is then due.
                 Wait::Release { time_left } => {
                     _ = timeout(time_left, self.released.notified()).await
                 }
@@ -206,34 +268,47 @@ impl Batches {
 
     /// Returns the future that runs a closed batch to its end.
     fn depart(self: Arc<Self>, batch: Batch) -> impl Future<Output = ()> + Send {
-        let Batch { commands, deadline, due_at, ends, gone } = batch;
-        let callers = Arc::downgrade(&ends);
-        let len = commands.len();
+        let Batch { commands, has_format_4, place, deadline, due_at, ends, gone } = batch;
         let mut departure = Departure {
             batches: self,
-            callers,
-            gone: Some(gone),
-            len,
-            ends: Err(NoAnswer::Stopped),
+            callers: Arc::downgrade(&ends),
+            is_gathered: place.is_none(),
+            len: commands.len(),
+            ends: Err(Unanswered::refused(NotExecuted::Stopped)),
         };
+        let sequence = place.as_ref().map_or(Sequence::Independent, |place| place.sequence);
         async move {
             let departure = &mut departure;
-            departure.ends = Err(NoAnswer::Unknown);
+            departure.ends = Err(Unanswered::Unknown);
             let attempts = &departure.batches.attempts;
-            let gone = departure.gone.as_mut().expect("only the end takes it");
+            let call = Call::of_commands(commands).in_sequence(sequence, has_format_4);
             departure.ends = tokio::select! {
                 biased;
                 _ = gone => return,
-                ends = attempts.run(Call::of_commands(commands), due_at, deadline) => Ok(ends),
+                ends = attempts.run(call, place, due_at, deadline) => Ok(ends),
             };
         }
     }
 }
 
 impl Ticket {
-    /// Waits until the batch has ended, and returns the ends of the ticket's commands.
-    pub(crate) async fn ends(&self) -> &[End] {
-        &self.ends.all.wait().await[self.positions.clone()]
+    /// Waits until the batch has ended. Its task keeps the deadline, unless its runtime is blocked. So a
+    /// caller on another runtime has a timer of its own.
+    pub(crate) async fn wait(&self) {
+        let ended = self.ends.all.wait();
+        if tokio::runtime::Handle::try_current().is_ok_and(|own| own.id() != self.runtime) {
+            // Ignore the error: the ends are then unknown.
+            _ = Box::pin(timeout_at(self.deadline + REPORT_MAX, ended)).await;
+        } else {
+            ended.await;
+        }
+    }
+
+    /// Returns the end of one of the ticket's commands, after the [wait](Self::wait).
+    #[inline]
+    pub(crate) fn end(&self, offset: usize) -> &End {
+        static UNKNOWN: End = Err(ExecuteError::Unknown);
+        self.ends.all.get().map_or(&UNKNOWN, |ends| &ends[self.first + offset])
     }
 }
 
@@ -242,9 +317,6 @@ impl Gathering {
     fn next_wait(&mut self, now: kontiki_core::Instant) -> Option<Wait> {
         self.watcher = Watcher::Awake;
         let due_at = self.batching.deadline()?;
-        if let Some(callers) = self.returning.take_if(|_| now < due_at) {
-            return Some(Wait::Answered(callers));
-        }
         if self.batching.is_due(now) {
             return None;
         }
@@ -268,28 +340,21 @@ impl Gathering {
 }
 
 impl Batch {
-    fn new(now: kontiki_core::Instant, deadline: Instant) -> Self {
-        let (_wanted, gone) = oneshot::channel();
-        let ends = Arc::new(Ends { all: SetOnce::new(), _wanted });
-        Self { commands: Commands::default(), deadline, due_at: now + WAIT_MAX, ends, gone }
-    }
-
-    /// Returns whether commands may join. Those that are a batch by themselves are not copied.
-    fn takes(&self, commands: &Commands, deadline: Instant) -> bool {
+    /// Returns whether a command may join. One that is a batch by itself is not copied.
+    fn takes(&self, command: &Commands, has_format_4: bool, deadline: Instant) -> bool {
         let distance = deadline.max(self.deadline) - deadline.min(self.deadline);
-        let len = (self.commands.len() + commands.len()) as u64;
-        distance < RETURN_MAX && len <= RESPONSES_MAX && !call_size(commands).is_enough()
+        distance < DEADLINE_SPREAD_MAX
+            && has_format_4 == self.has_format_4
+            && !Batches::is_enough(command)
     }
 
-    fn add(&mut self, commands: &mut Commands, deadline: Instant, expected_bytes: usize) -> Ticket {
-        let first = self.commands.len();
-        if first > 0 {
+    fn add(&mut self, command: &mut Commands, deadline: Instant, expected_bytes: usize) {
+        if !self.commands.is_empty() {
             // Growing step by step would copy the batch once more.
             self.commands.reserve(expected_bytes.saturating_sub(self.commands.size_bytes()));
         }
-        self.commands.append(commands);
+        self.commands.append(command);
         self.deadline = self.deadline.min(deadline);
-        Ticket { ends: Arc::clone(&self.ends), positions: first..self.commands.len() }
     }
 }
 
@@ -316,18 +381,17 @@ impl Drop for Watch {
 
 impl Drop for Departure {
     fn drop(&mut self) {
-        let callers = self.callers.upgrade();
-        let mut gathering = lock(&self.batches.gathering);
-        gathering.batching.on_answered(self.len);
-        gathering.returning = self.gone.take().filter(|_| callers.is_some());
-        if gathering.watcher == Watcher::Absent {
-            gathering.batching.begin_turn();
+        if self.is_gathered {
+            let mut gathering = lock(&self.batches.gathering);
+            gathering.batching.on_answered(self.len);
+            if gathering.watcher == Watcher::Absent {
+                gathering.batching.begin_turn();
+            }
+            self.batches.wake_if_released(gathering);
         }
-        self.batches.wake_if_released(gathering);
-
-        let Some(callers) = callers else { return };
+        let Some(callers) = self.callers.upgrade() else { return };
         let ends = mem::replace(&mut self.ends, Ok(Vec::new())).unwrap_or_else(|failure| {
-            vec![Err(self.batches.attempts.route.error_of(failure.into())); self.len]
+            vec![Err(self.batches.attempts.route.error_of(failure)); self.len]
         });
         drop(callers.all.set(ends)); // Nothing else sets it.
     }

@@ -26,7 +26,10 @@ impl PackedRun {
         Self {
             patience_micros: patience.as_micros() as u32,
             lengths: entries.iter().map(|entry| entry.len() as u32).collect(),
-            bytes: entries.concat().into(),
+            bytes: match entries {
+                [only] => only.clone(),
+                _ => entries.concat().into(),
+            },
         }
     }
 

@@ -186,15 +186,17 @@ impl CallerBuilder {
             }
             sleep(Duration::from_millis(2)).await;
         }
-        let outside = Outside {
+        let outside = Arc::new(Outside {
             transport,
             platform: Platform::current(),
             runtime: tokio::runtime::Handle::current(),
             clock: Clock::start(),
             call_timeout,
             election_timeout,
-        };
-        Ok(Caller { outside: Arc::new(outside), groups: Arc::default() })
+            has_format_4: Mutex::default(),
+        });
+        outside.platform.spawn(Outside::learn_format(Arc::downgrade(&outside)));
+        Ok(Caller { outside, groups: Arc::default() })
     }
 }
 

@@ -9,17 +9,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use kontiki_core::{NodeId, ReplicaId};
+use kontiki_core::{Index, NodeId, ReplicaId};
 use kontiki_driver::sessions::client::{Failure, NoAnswer, Retry};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::transfer::time_on_slow_link;
+use kontiki_grpc::CallerLimits;
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, timeout_at};
 
-use super::RemoteCaller;
+use super::{News, RemoteCaller};
 use crate::app::relay::Attempt;
-use crate::error::{ExecuteError, NotExecuted, ReplicaDown};
-use crate::handle::sessions::{Route, Unanswered};
+use crate::error::{NotExecuted, ReplicaDown};
+use crate::handle::sessions::{Proposal, Route, Unanswered};
+use crate::host::cluster::NoReply;
 use crate::host::messages::run::PackedRun;
 use crate::host::messages::{Absence, Reply, Request};
 use crate::status::GivenId;
@@ -43,6 +45,8 @@ struct Journey<'a> {
 struct Passes {
     /// Set if a replica may take them later.
     has_replica: bool,
+    /// The reason why such a replica has not taken them now, if it has named one.
+    delay: Option<NotExecuted>,
     /// The reason why a replica cannot serve.
     unfit: Option<NotExecuted>,
 }
@@ -56,23 +60,36 @@ impl Route for RemoteCaller {
         self.origin.host().map(|host| host.root().clock_ms())
     }
 
+    fn runtime(&self) -> &tokio::runtime::Handle {
+        self.origin.runtime()
+    }
+
     fn spawn(&self, task: Boxed<'static, ()>) {
         self.origin.spawn(task);
     }
 
     fn propose(
         &self,
-        entries: Vec<Bytes>,
-        patience: Duration,
-        deadline: Instant,
+        Proposal { entries, patience, deadline, .. }: Proposal,
     ) -> Boxed<'_, Results> {
         let journey =
             Journey { caller: self, entries, patience, deadline, asked: Mutex::default() };
         Box::pin(async move { journey.run().await })
     }
 
-    fn error_of(&self, failure: Unanswered) -> ExecuteError {
-        failure.into_error(|| self.delay())
+    fn commands_max(&self) -> u64 {
+        // A node refuses the calls beyond its limit, and queries must find room too.
+        self.origin.host().map_or(CallerLimits::default().calls as u64 / 2, |_| u64::MAX)
+    }
+
+    fn obstacle(&self) -> NotExecuted {
+        let is_recent = |at: Instant| at.elapsed() < 2 * self.origin.election_timeout();
+        match &*lock(&self.news) {
+            _ if self.origin.has_stopped() => NotExecuted::Stopped,
+            News::Answered(at) if is_recent(*at) => NotExecuted::Overloaded,
+            News::Answered(_) => NotExecuted::Unavailable,
+            News::Postponed(reason) => reason.clone(),
+        }
     }
 }
 
@@ -141,7 +158,7 @@ impl Journey<'_> {
         }
         if results.iter().any(|result| matches!(result, Some(Ok(_)))) {
             caller.is_unavailable.store(false, Relaxed);
-            *lock(&caller.answered_at) = Some(Instant::now());
+            *lock(&caller.news) = News::Answered(Instant::now());
         }
         if results.iter().any(Option::is_none) {
             let failure = Box::pin(self.failure_after(passes)).await;
@@ -164,6 +181,16 @@ impl Journey<'_> {
                 passes.has_replica = true;
                 return None;
             }
+            Attempt::Behind { applied, committed } => {
+                let behind =
+                    NotExecuted::Behind { applied: Index(applied), committed: Index(committed) };
+                return passes.on_delayed(behind);
+            }
+            Attempt::Unreachable(reason) => {
+                return passes
+                    .on_delayed(NotExecuted::Unreachable(format!("on host {host:#}, {reason}")));
+            }
+            Attempt::Overloaded => Unanswered::refused(NotExecuted::Overloaded),
             Attempt::Diverged(reason) => {
                 passes.unfit = Some(NotExecuted::Diverged(format!("on host {host:#}, {reason}")));
                 return None;
@@ -190,7 +217,7 @@ impl Journey<'_> {
     }
 
     /// Returns the failure of the entries that no host has taken.
-    async fn failure_after(&self, Passes { has_replica, unfit }: Passes) -> Unanswered {
+    async fn failure_after(&self, Passes { has_replica, delay, unfit }: Passes) -> Unanswered {
         let RemoteCaller { origin, group, .. } = self.caller;
         let mut obstacle = origin
             .refusal()
@@ -214,7 +241,8 @@ impl Journey<'_> {
         if let Some(refusal) = refusal {
             return Unanswered::refused(refusal);
         }
-        let reason = obstacle.unwrap_or(NotExecuted::Unavailable);
+        let reason = obstacle.or(delay).unwrap_or(NotExecuted::Unavailable);
+        *lock(&self.caller.news) = News::Postponed(reason.clone());
         // Either outcome ends the wait.
         let _ = timeout_at(self.deadline, self.caller.wait_for_retry()).await;
         Unanswered::postponed(reason) // A replica may be starting or moving, so retry.
@@ -225,12 +253,12 @@ impl Journey<'_> {
     /// The entries go one by one if the host has not taken them together: it may run an earlier release,
     /// or have limits that only some of them exceed.
     async fn propose_at(&self, host: NodeId, entries: Vec<Bytes>) -> Vec<Option<Attempt>> {
-        let RemoteCaller { origin, group, app, .. } = self.caller;
+        let origin = &self.caller.origin;
         let mut attempts = Vec::new();
         let mut is_proposed = false;
         if entries.len() > 1 && !origin.is_too_large(entries.iter().map(Bytes::len).sum()) {
-            let run = PackedRun::new(&entries, self.patience);
-            match self.ask(host, Request::ProposeRun { group: *group, app: *app, run }).await {
+            match self.ask(host, self.request(&entries)).await {
+                Reply::Proposed(Attempt::Failed(NoAnswer::TooLarge), _) => {}
                 Reply::Proposed(attempt, _) => return vec![Some(attempt); entries.len()],
                 Reply::ProposedRun(first, _) => {
                     attempts.extend(first.into_iter().take(entries.len()).map(Some));
@@ -247,12 +275,27 @@ impl Journey<'_> {
     }
 
     async fn propose_one_at(&self, host: NodeId, entry: Bytes) -> Option<Attempt> {
-        let RemoteCaller { group, app, .. } = *self.caller;
-        match self.ask(host, Request::Propose { group, app, entry }).await {
+        match self.ask(host, self.request(&[entry])).await {
             Reply::Proposed(attempt, _) => Some(attempt),
+            Reply::ProposedRun(mut attempts, _) => attempts.pop(),
             Reply::Busy => Some(Attempt::Failed(NoAnswer::Overloaded)),
             Reply::Invalid(reason) => Some(Attempt::Refused(reason)),
             _ => None,
+        }
+    }
+
+    fn request(&self, entries: &[Bytes]) -> Request {
+        let RemoteCaller { group, app, ref origin, .. } = *self.caller;
+        let run = || PackedRun::new(entries, self.patience);
+        if origin.has_format_4() {
+            // The replica gives up a little earlier, so that its reason arrives in time.
+            let time_left = (self.deadline - Instant::now()) / 32 * 31;
+            let time_left_ms = time_left.as_millis().try_into().unwrap_or(u32::MAX);
+            return Request::ProposeWithin { group, app, run: run(), time_left_ms };
+        }
+        match entries {
+            [entry] => Request::Propose { group, app, entry: entry.clone() },
+            _ => Request::ProposeRun { group, app, run: run() },
         }
     }
 
@@ -266,6 +309,7 @@ impl Journey<'_> {
         };
         let reply = match timeout_at(deadline, caller.origin.ask(host, request)).await {
             Ok(Ok(reply)) => reply,
+            Ok(Err(NoReply::TooLarge)) => failed(NoAnswer::TooLarge),
             Ok(Err(_)) | Err(_) => failed(NoAnswer::Unknown),
         };
         let (attempts, leader) = match &reply {
@@ -274,7 +318,8 @@ impl Journey<'_> {
             _ => return reply,
         };
         let is_failure = |attempt: &Attempt| {
-            matches!(attempt, Attempt::Failed(_) | Attempt::Diverged(_) | Attempt::Down(_))
+            use Attempt::{Behind, Diverged, Down, Failed, Unreachable};
+            matches!(attempt, Failed(_) | Diverged(_) | Down(_) | Behind { .. } | Unreachable(_))
         };
         if attempts.iter().all(is_failure) {
             caller.try_last(host);
@@ -285,10 +330,18 @@ impl Journey<'_> {
     }
 }
 
+impl Passes {
+    fn on_delayed<T>(&mut self, reason: NotExecuted) -> Option<T> {
+        self.has_replica = true;
+        self.delay = Some(reason);
+        None
+    }
+}
+
 /// Returns whether an answer holds for all copies of an entry. Another copy may have been executed before
-/// the session expired.
+/// the session expired, or may come after the command that it follows.
 fn covers_copies(answer: &Answer) -> bool {
-    answer.outcome != Outcome::Expired
+    !matches!(answer.outcome, Outcome::Expired | Outcome::Early)
 }
 
 /// Returns the result of an entry whose first copy was proposed, but did not fit into the reply.

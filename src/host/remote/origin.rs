@@ -1,6 +1,6 @@
 //! The process in which a [`Remote`](super::Remote) lives, and its way to the replicas.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use kontiki_core::{GroupId, Membership, NodeId};
@@ -9,16 +9,22 @@ use kontiki_driver::protocol::Format;
 use kontiki_grpc::internal::calls::{CallError, CallerTransport};
 use kontiki_platform::{Boxed, Platform};
 use tokio::time::error::Elapsed;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::serving;
 use super::shares::{Permit, Shares};
+use crate::app::Serving;
 use crate::clock::Clock;
 use crate::engine::link::deadline;
+use crate::error::NotExecuted;
 use crate::handle::sessions::Route;
 use crate::host::cluster::{Cluster, NoReply};
 use crate::host::messages::{Absence, Question, Reply, Request};
 use crate::host::replicas::LocalHost;
+use crate::sync::lock;
+
+/// The pause between two looks at the format of the root, while it is unknown.
+const FORMAT_PAUSE: Duration = Duration::from_millis(2);
 
 pub(in crate::host) enum Origin {
     Host(Arc<OnHost>),
@@ -45,6 +51,8 @@ pub(in crate::host) struct Outside {
     pub(super) clock: Clock,
     pub(super) call_timeout: Duration,
     pub(super) election_timeout: Duration,
+    /// Whether the root has format 4. `None` until a node has answered that.
+    pub(super) has_format_4: Mutex<Option<bool>>,
 }
 
 impl Origin {
@@ -57,6 +65,13 @@ impl Origin {
         match self {
             Self::Host(host) => host.local.cluster.root().link().clock.now(),
             Self::Outside(outside) => outside.clock.now(),
+        }
+    }
+
+    pub(super) fn runtime(&self) -> &tokio::runtime::Handle {
+        match self {
+            Self::Host(host) => &host.local.cluster.root().link().runtime,
+            Self::Outside(outside) => &outside.runtime,
         }
     }
 
@@ -93,8 +108,42 @@ impl Origin {
         sleep(self.election_timeout() / 50).await;
     }
 
-    pub(super) fn format(&self) -> Format {
-        self.host().map_or(Format::NEWEST, |host| host.registry().format())
+    /// Returns the format of the root, as far as it is known here.
+    pub(super) fn serving(&self) -> Serving {
+        let has_format_4 = self.has_format_4();
+        let format = self.host().map_or(Format::NEWEST, |host| host.registry().format());
+        Serving::elsewhere(format, has_format_4)
+    }
+
+    /// Returns whether the root is known to have format 4.
+    pub(super) fn has_format_4(&self) -> bool {
+        match self {
+            Self::Host(host) => host.local.cluster.registry().has_format_4(),
+            Self::Outside(outside) => *lock(&outside.has_format_4) == Some(true),
+        }
+    }
+
+    /// Waits until the format of the root is known.
+    pub(super) async fn wait_for_format(&self, deadline: Instant) -> Result<(), NotExecuted> {
+        let outside = match self {
+            Self::Host(host) => {
+                host.local.cluster.registry().wait_for_format(deadline).await;
+                return Ok(());
+            }
+            Self::Outside(outside) => outside,
+        };
+        while lock(&outside.has_format_4).is_none() {
+            if let Some(reason) = self.refusal() {
+                return Err(NotExecuted::Refused(reason));
+            }
+            if Instant::now() >= deadline {
+                return Err(self
+                    .mismatch()
+                    .map_or(NotExecuted::Unavailable, NotExecuted::Unreachable));
+            }
+            sleep(FORMAT_PAUSE).await;
+        }
+        Ok(())
     }
 
     pub(super) fn has_stopped(&self) -> bool {
@@ -169,9 +218,8 @@ impl Origin {
             return timeout_at(deadline, serving::absence(cluster, group)).await.ok()?;
         }
         // A node that is cut off from the root cannot tell, so each attempt asks any one, briefly.
-        let members = self.members();
-        let nodes = members.members().iter().map(|it| it.id).filter(|id| self.is_reachable(*id));
-        let node = nodes.min_by_key(|_| kontiki_platform::random())?;
+        let Self::Outside(outside) = self else { return None };
+        let node = outside.any_node()?;
         let deadline = deadline.min(Instant::now() + self.election_timeout());
         match timeout_at(deadline, self.ask(node, Request::Absence(group))).await {
             Ok(Ok(Reply::Absence(absence))) => absence,
@@ -181,6 +229,35 @@ impl Origin {
 }
 
 impl Outside {
+    /// Asks for the format of the root, until that is format 4 or the caller is dropped.
+    pub(super) async fn learn_format(caller: Weak<Self>) {
+        while let Some(this) = caller.upgrade() {
+            let asking = async { this.ask(this.any_node()?, &Request::Format).await.ok() };
+            let answer = match timeout(this.election_timeout, asking).await {
+                Ok(Some(Reply::Format(answer))) => answer,
+                Ok(Some(Reply::Invalid(_))) => Some(false), // The request came with format 4.
+                _ => None,
+            };
+            let known = answer.max(*lock(&this.has_format_4));
+            *lock(&this.has_format_4) = known;
+            let pause = match known {
+                Some(true) => return,
+                Some(false) => this.election_timeout,
+                None => this.election_timeout / 50,
+            };
+            drop(this);
+            sleep(pause).await;
+        }
+    }
+
+    fn any_node(&self) -> Option<NodeId> {
+        let members = self.transport.members();
+        let nodes = members.members().iter().map(|member| member.id);
+        nodes
+            .filter(|id| self.transport.is_reachable(*id))
+            .min_by_key(|_| kontiki_platform::random())
+    }
+
     async fn ask(&self, node: NodeId, request: &Request) -> Result<Reply, NoReply> {
         match self.transport.call(node, request.encode()).await {
             Ok(reply) => Ok(decode(&reply)?),

@@ -90,6 +90,8 @@ impl<A: App> Remote<A> {
         Q: Serialize + DeserializeOwned,
         R: Serialize + DeserializeOwned,
     {
+        // A stopped host fails at once, and a loop of retries must let other tasks run.
+        tokio::task::coop::consume_budget().await;
         let call = QueryCall {
             name: query.name().to_owned(),
             argument: encode_value(&argument).map_err(QueryError::Codec)?.into(),

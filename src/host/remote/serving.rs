@@ -2,6 +2,7 @@
 
 use std::future::ready;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::GroupId;
@@ -70,6 +71,9 @@ impl CallerService {
     async fn answer(&self, request: Request) -> Option<Reply> {
         let Served { root, host } = self.node.get()?;
         Some(match (request.group(), host) {
+            _ if matches!(request, Request::Format) => {
+                Reply::Format(root.upgrade()?.has_format_4())
+            }
             (GroupId::ROOT, _) => answer_with(&*root.upgrade()?, Sender::Outside, request).await,
             (_, Some(host)) => answer_on_host(&*host.upgrade()?, Sender::Outside, request).await,
             (_, None) => Reply::Absence(Some(Absence::NoGroup)),
@@ -113,22 +117,29 @@ async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> R
     if is_leaderless {
         link.requests.ring(); // A replica with a caller does not wait for its turn to wake.
     }
+    let propose = async |app, (entries, patience), time_left| {
+        replica.propose(Relayed { sender, app, entries, patience, time_left }).await
+    };
+    let invalid = || Reply::Invalid("the lengths of its commands are wrong".to_owned());
     match request {
-        Request::Propose { .. } | Request::ProposeRun { .. } if is_leaderless => {
+        _ if request.is_proposal() && is_leaderless => {
             Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None)
         }
         Request::Propose { app, entry, .. } => {
-            let relayed = Relayed { sender, app, entries: vec![entry], patience: WAIT_MAX };
-            let attempt = replica.propose(relayed).await.pop().expect("the entry has a result");
-            Reply::Proposed(attempt, leader())
+            let mut attempts = propose(app, (vec![entry], WAIT_MAX), None).await;
+            let attempt = attempts.pop().expect("the entry has a result");
+            Reply::Proposed(attempt.before_format_4(), leader())
         }
-        Request::ProposeRun { app, run, .. } => match run.unpack() {
-            Some((entries, patience)) => {
-                let attempts = replica.propose(Relayed { sender, app, entries, patience }).await;
-                Reply::ProposedRun(run::fitting(attempts), leader())
-            }
-            None => Reply::Invalid("the lengths of its commands are wrong".to_owned()),
-        },
+        Request::ProposeRun { app, run, .. } => {
+            let Some(run) = run.unpack() else { return invalid() };
+            let attempts = propose(app, run, None).await.into_iter().map(Attempt::before_format_4);
+            Reply::ProposedRun(run::fitting(attempts.collect()), leader())
+        }
+        Request::ProposeWithin { app, run, time_left_ms, .. } => {
+            let Some(run) = run.unpack() else { return invalid() };
+            let time_left = Some(Duration::from_millis(time_left_ms.into()));
+            Reply::ProposedRun(run::fitting(propose(app, run, time_left).await), leader())
+        }
         Request::Query { call, .. }
             if is_leaderless && !matches!(call.consistency, Consistency::Stale { .. }) =>
         {
@@ -138,6 +149,7 @@ async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> R
             Reply::Queried(replica.query(sender, app, call).await, leader())
         }
         Request::Absence(_) => Reply::Absence(None),
+        Request::Format => Reply::Format(None),
     }
 }
 

@@ -13,8 +13,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use kontiki::host::HostError;
-use kontiki::{Caller, CallerLimits, GroupId, Host, Placement};
+use kontiki::{Caller, CallerLimits, GroupId, Host, NotExecuted, Placement};
 
 use self::bank::{Bank, Deposits};
 use self::served::Echo;
@@ -177,4 +178,46 @@ async fn a_node_of_a_release_without_batches_executes_each_command_of_a_list_onc
     counts.sort_unstable();
     assert!(commands.into_iter().eq(1..=1500) && counts.into_iter().eq(1..=1500));
     assert_eq!(old.ask("count"), "1500");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds an earlier release"]
+async fn keys_wait_for_the_last_node_without_format_4_while_lists_and_streams_work() {
+    let (program, site) = (build_old_release("55c627f", "bank"), Site::new(2));
+    let [first, mut second] = [1, 2].map(|number| Old::start(&program, &site, number));
+    second.ask("deposit Anna 1");
+    drop(first);
+    let upgrade = async |number, call_timeout| {
+        let builder = site.founder(number).call_timeout(call_timeout);
+        builder.start(Bank::default()).await.expect("starts")
+    };
+    let deposit = |amount| Deposits::Deposit { name: "Anna".into(), amount };
+    let one = upgrade(1, Duration::from_secs(10)).await;
+    second.ask("deposit Anna 1");
+
+    let amounts = || (1..=100).map(Ok).collect::<Vec<_>>();
+    assert_eq!(one.execute_many((1..=100).map(deposit)).await, amounts());
+    let outcomes = one.execute_stream(stream::iter(1..=100).map(deposit));
+    assert_eq!(outcomes.collect::<Vec<_>>().await, amounts());
+    let refused = one.execute_with_key("key", deposit(7)).await;
+    assert_eq!(refused, Err(NotExecuted::NotUpgraded.into()));
+    assert_eq!(second.ask("read"), r#"{"balances": {"Anna": 10102}}"#);
+
+    drop(second);
+    let two = upgrade(2, LIMIT).await;
+    for node in [&two, &one] {
+        assert_eq!(node.execute_with_key("key", deposit(7)).await, Ok(7));
+    }
+    assert_eq!(two.read(|bank| bank.balances["Anna"]).await, Ok(10_109));
+    two.shutdown().await;
+
+    // The old release refuses to start, or stops.
+    let mut old = Old::command(&program, &site, 2);
+    old.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut old = old.spawn().expect("starts");
+    drop(writeln!(old.stdin.take().expect("piped"), "stopped"));
+    let ran = old.wait_with_output().expect("ends");
+    let said = String::from_utf8([ran.stdout, ran.stderr].concat()).expect("text");
+    assert!(said.contains("upgrade"), "{said}");
+    one.shutdown().await;
 }

@@ -73,6 +73,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         if self.group.phase == Phase::Founded {
             let clock_ms = self.group.clock_at_check(entry.term, self.sessions.clock_ms(), unix_ms);
             self.sessions.advance(clock_ms);
+            self.group.keys.expire(self.sessions.clock_ms());
         }
         self.group.versions.retain(|node, _| roster.members().any(|member| member == *node));
         self.checked = entry.index;

@@ -11,7 +11,7 @@ use crate::app::Rejected;
 use crate::app::any::{AnyApp, Call, Execution, Step};
 use crate::app::command::panic_response;
 use crate::app::digest::{Rules, Survey};
-use crate::app::entry::Label;
+use crate::app::entry::{Command, Label};
 use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
 use crate::app::image::CONVERT_FIRST;
@@ -49,7 +49,7 @@ pub(super) struct Executor<A: ?Sized> {
 }
 
 impl<A: AnyApp + ?Sized> Executor<A> {
-    /// Executes a command, and appends the encoded response to `responses`.
+    /// Executes a command unless its key is known, and appends the encoded response to `responses`.
     ///
     /// # Errors
     /// This release cannot decode the command, which the other nodes may have executed.
@@ -58,10 +58,14 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         &mut self,
         group: &mut Group,
         context: Context,
-        label: Option<Label>,
-        bytes: &[u8],
+        Command { key, label, bytes, .. }: Command<'_>,
         responses: &mut Vec<u8>,
     ) -> Result<(), CodecError> {
+        let clock_ms = || context.time.as_millis() as u64;
+        if let Some(known) = key.and_then(|key| group.keys.response(key, clock_ms())) {
+            responses.extend_from_slice(known);
+            return Ok(());
+        }
         let context = &context.with_version(group.active_version);
         let encoding = label.map_or(Encoding::Bincode, |label| label.encoding);
         let is_new = |it: &Label| !self.complete_shapes.contains(&(it.version, it.shape));
@@ -79,6 +83,9 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 }
                 if let Some(label) = unchecked.filter(|_| self.complete_shapes.len() < SHAPES_MAX) {
                     self.complete_shapes.insert((label.version, label.shape));
+                }
+                if let Some(key) = key {
+                    group.keys.insert(key, clock_ms(), &responses[start..]);
                 }
                 self.record(Step::Command(encoding), context, bytes);
                 return Ok(());

@@ -271,7 +271,7 @@ impl<A: AnyApp + ?Sized> Saveable for Saver<A> {
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns the image if the state may replace the log, like a [snapshot](Self::snapshot).
     fn image_to_save(&self, weight: usize, bytes_max: usize) -> Option<Box<dyn Read + Send>> {
-        let bytes = self.app.state_bytes;
+        let bytes = self.image_bytes();
         let is_long = weight > REPLAY_WEIGHT_MAX.get();
         let is_due = is_long || (self.is_verified() && bytes <= bytes_max as u64);
         if !is_due || !self.is_complete() || *self.standing() != Standing::Sound {

@@ -58,6 +58,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     ) -> Result<Box<dyn Read + Send>, CodecError> {
         let mut group = self.group.clone();
         group.format = format;
+        group.has_format_4 &= format == Format::Three;
         let capture =
             Capture { sessions: self.sessions.clone(), group, first: self.first.fields.clone() };
         capture.snapshot(self.app.state.erased(), threads)

@@ -1,4 +1,4 @@
-//! Entries and a snapshot of each format from 2 on, as they were first written. Every release must read them.
+//! Entries and a snapshot of formats 2 and 3, as they were first written. Every release must read them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,13 +55,19 @@ fn recorded_entries_and_their_snapshot_give_the_recorded_state() {
     check_recording(FORMAT_3, Format::Three);
 }
 
-fn check_recording(recorded: &str, format: Format) {
+/// Returns the entries and the snapshot of a recording.
+pub(super) fn read(recorded: &str) -> (Vec<Bytes>, Bytes) {
     let unhex = |line: &str| -> Bytes {
         let byte = |at| u8::from_str_radix(&line[at..at + 2], 16).expect("hexadecimal");
         (0..line.len()).step_by(2).map(byte).collect()
     };
     let mut lines: Vec<Bytes> = recorded.lines().map(unhex).collect();
     let snapshot = lines.pop().expect("not empty");
+    (lines, snapshot)
+}
+
+fn check_recording(recorded: &str, format: Format) {
+    let (lines, snapshot) = read(recorded);
     let mut log = Log::founded(Notes::default());
     log.entries.clear();
     for entry in lines {

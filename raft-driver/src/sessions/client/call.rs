@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::NoAnswer;
 use crate::sessions::commands::{Commands, Records};
-use crate::sessions::frame::Head;
+use crate::sessions::frame::{Head, Order};
 use crate::sessions::{Answer, Frame, Outcome, RESPONSES_MAX, Request};
 
 /// The pause before entries are proposed again.
@@ -37,12 +37,33 @@ pub enum Retry {
     Never,
 }
 
+/// The dependence of the commands in a call on each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Sequence {
+    /// The commands may be executed in any order.
+    Independent,
+    /// The commands are executed in order. One that is certainly not executed is skipped.
+    List,
+    /// A command is executed only after all earlier ones.
+    Stream,
+}
+
+/// The session and the number of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommandId {
+    pub(crate) session: u64,
+    pub(crate) number: u64,
+}
+
 /// A batch of commands, or one other entry. Pass it to [`Client::end`](super::Client::end) at last.
 #[derive(Debug)]
 pub struct Call<F = NoAnswer> {
     contents: Contents,
     stage: Stage,
     commands: Vec<Progress<F>>,
+    sequence: Sequence,
+    has_format_4: bool,
 }
 
 #[derive(Debug)]
@@ -57,10 +78,19 @@ pub(super) enum Stage {
     New,
     /// The call opens a session for its commands.
     Opening { clock_ms: u64, lifetime_ms: u64 },
-    /// The commands are in flight, with the numbers from `first` on.
-    Numbered { session: u64, first: u64, clock_ms: u64 },
+    /// The commands are in flight.
+    Numbered(Numbers),
     /// The call is an entry that the state machine tolerates twice.
     Entry,
+}
+
+/// The contents of the heads of a call, whose commands have the numbers from `first` on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Numbers {
+    pub(super) session: u64,
+    pub(super) first: u64,
+    pub(super) answered: u64,
+    pub(super) clock_ms: u64,
 }
 
 /// The state of one command.
@@ -94,7 +124,15 @@ impl<F: Failure> Call<F> {
             commands: vec![Progress::Open; commands.len()],
             contents: Contents::Commands(commands.into_records()),
             stage: Stage::New,
+            sequence: Sequence::Independent,
+            has_format_4: false,
         }
+    }
+
+    /// Sets the dependence of the commands. Before format 4, the table does not enforce their order.
+    #[must_use]
+    pub fn in_sequence(self, sequence: Sequence, has_format_4: bool) -> Self {
+        Self { sequence, has_format_4, ..self }
     }
 
     /// Creates the call of an entry that the state machine tolerates twice.
@@ -103,12 +141,60 @@ impl<F: Failure> Call<F> {
             contents: Contents::Entry(entry),
             stage: Stage::Entry,
             commands: vec![Progress::Open],
+            sequence: Sequence::Independent,
+            has_format_4: false,
         }
     }
 
     /// Returns whether the call has commands that still need a session or numbers.
     pub fn is_waiting(&self) -> bool {
         matches!(self.stage, Stage::New | Stage::Opening { .. })
+    }
+
+    /// Returns whether the next attempt has commands, and not another entry.
+    pub fn is_numbered(&self) -> bool {
+        matches!(self.stage, Stage::Numbered(_))
+    }
+
+    /// Lets each open command of a numbered list or stream follow the open one before it, and the first one
+    /// follow `earlier`. Returns the last one, or `None` if the call must wait for the end of `earlier`.
+    pub fn follow(&mut self, earlier: Option<CommandId>) -> Option<CommandId> {
+        let Stage::Numbered(numbers @ Numbers { session, first, .. }) = self.stage else {
+            return None;
+        };
+        let can_name = |earlier: CommandId| earlier.session == session && earlier.number < first;
+        if earlier.is_some_and(|earlier| !self.has_format_4 || !can_name(earlier)) {
+            return None;
+        }
+        let last = self.commands.iter().rposition(Progress::is_open)? as u64;
+        let Contents::Commands(records) = &mut self.contents else { return None };
+        let mut earlier = earlier.map(|earlier| earlier.number);
+        records.number(numbers.head(), |number| {
+            if !self.has_format_4 {
+                return Order::BeforeFormat4;
+            }
+            let order = Order::after(earlier, number);
+            if self.commands[(number - first) as usize].is_open() {
+                earlier = Some(number);
+            }
+            order
+        });
+        Some(CommandId { session, number: first + last })
+    }
+
+    /// Returns whether a command has ended so that no later one of its sequence may be executed.
+    pub fn is_broken(&self) -> bool {
+        self.first_break().is_some()
+    }
+
+    /// Ends the commands after such a command with `failure`, and continues the earlier ones.
+    pub fn end_after_break(&mut self, failure: &F, pause: Duration) -> Next<F> {
+        let stage = self.stage;
+        let intact = self.first_break().unwrap_or(self.len());
+        for command in self.commands[intact..].iter_mut().filter(|command| command.is_open()) {
+            command.on_failure(failure.clone(), stage, Duration::ZERO);
+        }
+        self.continue_after(pause)
     }
 
     /// Returns the entries of the next attempt.
@@ -121,7 +207,7 @@ impl<F: Failure> Call<F> {
             (_, Stage::Opening { clock_ms, lifetime_ms }) => {
                 vec![Frame { clock_ms, request: Request::Open { lifetime_ms } }.encode()]
             }
-            (Contents::Commands(records), Stage::Numbered { .. }) => {
+            (Contents::Commands(records), Stage::Numbered(_)) => {
                 let mut entries = Vec::with_capacity(self.len());
                 let all = records.entries().zip(&self.commands);
                 entries
@@ -142,6 +228,14 @@ impl<F: Failure> Call<F> {
         self.commands.len()
     }
 
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.commands.iter().any(Progress::is_in_doubt)
+    }
+
+    pub(super) fn responses_max(&self) -> u64 {
+        self.free_order().responses_max()
+    }
+
     pub(super) fn stage(&self) -> Stage {
         self.stage
     }
@@ -150,12 +244,15 @@ impl<F: Failure> Call<F> {
         self.stage = Stage::Opening { clock_ms, lifetime_ms };
     }
 
-    pub(super) fn number(&mut self, head: Head) {
-        if let Contents::Commands(records) = &mut self.contents {
-            records.number(head);
-            let Head { session, number: first, clock_ms, .. } = head;
-            self.stage = Stage::Numbered { session, first, clock_ms };
+    /// The heads of a list or a stream are written for each attempt, by [`follow`](Self::follow).
+    pub(super) fn number(&mut self, numbers: Numbers) {
+        let order = self.free_order();
+        if let (Contents::Commands(records), Sequence::Independent) =
+            (&mut self.contents, self.sequence)
+        {
+            records.number(numbers.head(), |_| order);
         }
+        self.stage = Stage::Numbered(numbers);
     }
 
     /// Passes each result to the next open command.
@@ -167,7 +264,7 @@ impl<F: Failure> Call<F> {
                 (Stage::Entry, Ok(outcome)) | (_, Ok(outcome @ Outcome::Executed(_))) => {
                     *command = Progress::Ended(Ok(outcome));
                 }
-                (_, Ok(Outcome::Expired)) => {}
+                (_, Ok(Outcome::Expired | Outcome::Early)) => {}
                 (_, Ok(_)) => *command = Progress::unknown(),
                 (_, Err(failure)) => command.on_failure(failure, stage, time_left),
             }
@@ -191,7 +288,18 @@ impl<F: Failure> Call<F> {
         self.continue_after(Duration::ZERO)
     }
 
-    fn continue_after(&mut self, pause: Duration) -> Next<F> {
+    fn first_break(&self) -> Option<usize> {
+        self.commands.iter().position(|command| match command {
+            Progress::Ended(Err(failure)) => self.sequence.is_broken_by(failure),
+            _ => false,
+        })
+    }
+
+    fn free_order(&self) -> Order {
+        if self.has_format_4 { Order::Any } else { Order::BeforeFormat4 }
+    }
+
+    pub(super) fn continue_after(&mut self, pause: Duration) -> Next<F> {
         if self.commands.iter().any(Progress::is_open) {
             return Continue(pause);
         }
@@ -200,6 +308,25 @@ impl<F: Failure> Call<F> {
             Progress::Open | Progress::InDoubt => unreachable!("no command is open"),
         };
         Break(mem::take(&mut self.commands).into_iter().map(end).collect())
+    }
+}
+
+impl Sequence {
+    /// Returns whether no command may be executed after one that has ended in this way. A command with an
+    /// unknown outcome may still be executed.
+    pub fn is_broken_by(self, failure: &impl Failure) -> bool {
+        match self {
+            Self::Independent => false,
+            Self::List => failure.retry() == Retry::Needed,
+            Self::Stream => true,
+        }
+    }
+}
+
+impl Numbers {
+    fn head(self) -> Head {
+        let Self { session, first, answered, clock_ms } = self;
+        Head { clock_ms, session, number: first, answered, order: Order::Any }
     }
 }
 
@@ -231,7 +358,7 @@ impl<F: Failure> Progress<F> {
                     Self::Open
                 }
             }
-            Stage::Numbered { .. } | Stage::Entry if is_in_doubt => Self::unknown(),
+            Stage::Numbered(_) | Stage::Entry if is_in_doubt => Self::unknown(),
             // Only the session is in doubt.
             _ if is_in_doubt && may_retry => Self::Ended(Err(NoAnswer::Overloaded.into())),
             _ => Self::Ended(Err(failure)),

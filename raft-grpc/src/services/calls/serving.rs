@@ -103,7 +103,7 @@ struct Service {
 /// The other end of a stream.
 enum Party {
     Peer { hello: Hello, peer: Arc<Peer> },
-    Caller { greeting: Greeting, _permit: OwnedSemaphorePermit },
+    Caller { _permit: OwnedSemaphorePermit },
 }
 
 #[tonic::async_trait]
@@ -118,8 +118,9 @@ impl Lines for Calls {
         let (hello, peer) = self.handshaker.accept(&request).await?;
         let answer = Arc::clone(self.peer_function()?);
         let id = peer.id;
+        let call_bytes = self.handshaker.config().message_bytes_max.saturating_sub(OVERHEAD_BYTES);
         let service = Service {
-            limits: CallerLimits { calls: usize::MAX, ..CallerLimits::default() },
+            limits: CallerLimits { calls: usize::MAX, call_bytes, ..CallerLimits::default() },
             count: |_| 1,
             answer: Arc::new(move |question| {
                 let answer = Arc::clone(&answer);
@@ -157,7 +158,7 @@ impl Lines for Calls {
                 "this node has {max} connections of callers; raise CallerLimits::connections"
             )));
         };
-        let party = Party::Caller { greeting: Greeting::default(), _permit };
+        let party = Party::Caller { _permit };
         serve(&self.handshaker, service.clone(), party, request.into_inner()).map(Response::new)
     }
 }
@@ -175,6 +176,7 @@ fn serve(
         handshaker: Arc::clone(handshaker),
         service,
         party,
+        greeting: Greeting::default(),
         answers: FuturesUnordered::new(),
         running: BTreeMap::new(),
         running_calls: 0,
@@ -202,6 +204,8 @@ struct ServedStream {
     handshaker: Arc<Handshaker>,
     service: Service,
     party: Party,
+    /// The last greeting that was sent.
+    greeting: Greeting,
     answers: FuturesUnordered<Abortable<Boxed<'static, Answered>>>,
     /// Each payload in flight with the number of its calls, and the sum of those numbers.
     running: BTreeMap<u64, (AbortHandle, usize)>,
@@ -249,14 +253,14 @@ impl ServedStream {
         }
     }
 
-    /// Returns a greeting if a caller does not know the present members.
+    /// Returns a greeting if the other end does not know the limit, or a caller the present members.
     fn greet(&mut self) -> Option<Reply> {
-        let Party::Caller { greeting, .. } = &mut self.party else { return None };
-        let new = Greeting {
-            introduction: Some(self.handshaker.introduction().ok()?),
-            call_bytes_max: self.service.limits.call_bytes as u64,
+        let introduction = match self.party {
+            Party::Peer { .. } => None,
+            Party::Caller { .. } => Some(self.handshaker.introduction().ok()?),
         };
-        let is_news = mem::replace(greeting, new.clone()) != new;
+        let new = Greeting { introduction, call_bytes_max: self.service.limits.call_bytes as u64 };
+        let is_news = mem::replace(&mut self.greeting, new.clone()) != new;
         is_news.then_some((LineReply { id: 0, body: Some(Body::Greeting(new)) }, None))
     }
 

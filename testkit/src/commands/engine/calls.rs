@@ -1,8 +1,12 @@
 //! Executes commands and reads, and records them in the [ledger](super::checks::Ledger).
 
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
 use kontiki::host::{QueryError, Remote};
 use kontiki::{App, Consistency, ExecuteError, GroupId, NotExecuted};
 use kontiki_testkit::world::Machine;
+use tokio::time::sleep;
 
 use super::cluster::{Cluster, OUTSIDE, root};
 use super::plan::Need;
@@ -16,6 +20,36 @@ pub(super) enum Via {
     /// A `Remote` of a host. The root has none, so its calls go to the replica.
     Remote(Machine),
     Outside,
+}
+
+/// The method that executes some commands.
+#[derive(Clone, Debug)]
+pub(super) enum Method {
+    /// `execute` for one command, and `execute_many` for more.
+    List,
+    /// `execute_stream`, with this pause before every fifth command.
+    Stream(Duration),
+    /// `execute_with_key`, for one command.
+    Key(String),
+}
+
+/// Calls a method of a `Node` or of a `Remote`.
+macro_rules! call {
+    ($target:ident, $method:ident, $commands:ident) => {
+        match $method {
+            Method::List if $commands.len() == 1 => {
+                vec![$target.execute($commands.remove(0)).await]
+            }
+            Method::List => $target.execute_many($commands).await,
+            Method::Stream(pause) => {
+                let commands = stream::iter($commands)
+                    .enumerate()
+                    .then(move |(at, command)| after(at, pause, command));
+                $target.execute_stream(commands).collect().await
+            }
+            Method::Key(key) => vec![$target.execute_with_key(key, $commands.remove(0)).await],
+        }
+    };
 }
 
 impl From<&Machine> for Via {
@@ -70,43 +104,37 @@ impl Cluster {
         group: GroupId,
         command: Command,
     ) -> Outcome {
-        self.execute_many(via.into(), group, vec![command]).await.remove(0)
+        self.execute_all(via.into(), group, Method::List, vec![command]).await.remove(0)
     }
 
-    /// Calls `execute` for one command, and `execute_many` for more.
-    pub(super) async fn execute_many(
+    /// Executes commands with one call. Those that a stream has not taken count as interrupted.
+    pub(super) async fn execute_all(
         &self,
         via: Via,
         group: GroupId,
+        method: Method,
         mut commands: Vec<Command>,
     ) -> Vec<Outcome> {
         let count = commands.len();
         let Some(client) = client_of(&via) else {
             return vec![Err(NotExecuted::Stopped.into()); count];
         };
-        // Each `Remote` of a host has a session of its own.
-        let session = match (&via, group) {
-            (Via::Outside, _) | (_, GroupId::ROOT) => client,
-            _ => self.below(u64::MAX),
-        };
-        self.facts().ledger.sessions.entry(group).or_default().insert(session);
+        let is_stream = matches!(method, Method::Stream(_));
+        // The response to a repetition is older than its call.
+        let recorded = if let Method::Key(_) = method { &[][..] } else { &commands };
         let begin = |command| self.facts().ledger.begin(client, group, command);
-        let calls: Vec<_> = commands.iter().map(begin).collect();
-        let outcomes = through!(
-            self,
-            via,
-            group,
-            |node| match count {
-                1 => vec![node.execute(commands.remove(0)).await],
-                _ => node.execute_many(commands).await,
-            },
-            |remote| match count {
-                1 => vec![remote.execute(commands.remove(0)).await],
-                _ => remote.execute_many(commands).await,
-            }
-        );
-        let outcomes = outcomes.unwrap_or_else(|| vec![Err(ExecuteError::Unknown); count]);
+        let calls: Vec<_> = recorded.iter().map(begin).collect();
+        let outcomes =
+            through!(self, via, group, |node| call!(node, method, commands), |remote| call!(
+                remote, method, commands
+            ));
+        let mut outcomes = outcomes.unwrap_or_else(|| vec![Err(ExecuteError::Unknown); count]);
+        if is_stream && outcomes.iter().any(Result::is_err) {
+            outcomes.resize(count.max(outcomes.len()), Err(NotExecuted::Interrupted.into()));
+        }
         assert_eq!(outcomes.len(), count, "each command has an outcome");
+        let indexes = Vec::from_iter(outcomes.iter().flatten().map(|response| response.index));
+        assert!(indexes.is_sorted(), "the commands of one call are executed out of order");
         let mut facts = self.facts();
         for (call, outcome) in calls.into_iter().zip(&outcomes) {
             if let Err(ExecuteError::NotExecuted(NotExecuted::Refused(reason))) = outcome {
@@ -157,4 +185,11 @@ fn client_of(via: &Via) -> Option<u64> {
         Via::Replica(machine) | Via::Remote(machine) => root(machine).map(|_| machine.id()),
         Via::Outside => Some(OUTSIDE),
     }
+}
+
+async fn after(position: usize, pause: Duration, command: Command) -> Command {
+    if position.is_multiple_of(5) && !pause.is_zero() {
+        sleep(pause).await;
+    }
+    command
 }

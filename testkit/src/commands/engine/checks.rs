@@ -8,7 +8,7 @@ mod traces;
 use kontiki::{ExecuteError, GroupId, NotExecuted};
 use kontiki_testkit::world::{Machine, World};
 
-use super::calls::Via;
+use super::calls::{Method, Via};
 use super::cluster::{Cluster, EVERYWHERE, retry};
 use super::plan::Need;
 use super::service::{Command, Contents, attempt, on};
@@ -38,7 +38,7 @@ async fn check_batch(cluster: &Cluster, group: GroupId) {
     let machine = cluster.members(group).await.remove(0).machine;
     let before = contents(&machine, group).await;
     let commands = (0..20).map(Command::Echo).chain([Command::Panic(0)]).collect();
-    let mut outcomes = cluster.execute_many(Via::Outside, group, commands).await;
+    let mut outcomes = cluster.execute_all(Via::Outside, group, Method::List, commands).await;
     let last = outcomes.pop();
     let is_rejected =
         matches!(last, Some(Err(ExecuteError::NotExecuted(NotExecuted::Rejected(_)))));

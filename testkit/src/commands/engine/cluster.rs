@@ -26,7 +26,7 @@ pub(super) const EVERYWHERE: GroupId = GroupId(1000);
 /// The pause between two looks at a condition.
 pub(super) const POLL: Duration = Duration::from_millis(20);
 /// The time that each step may take once all faults have ended.
-const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Clones share the machines and the facts.
 #[derive(Clone)]
@@ -56,6 +56,8 @@ pub(super) struct Facts {
     pub(super) has_glitched: bool,
     /// The size that commands have added with `Fill`.
     pub(super) filled_bytes: u64,
+    /// The time that the commands of this episode take, if the replicas can measure it.
+    pub(super) command_time: Option<Duration>,
     /// The calls and operations that have begun in this episode.
     pending: Vec<JoinHandle<()>>,
 }

@@ -15,6 +15,7 @@ use super::plan::{CRAWLING, Need, PACED, Plan, SECOND};
 
 mod advice;
 mod beginnings;
+mod calls;
 mod disks;
 mod duties;
 mod faults;
@@ -110,7 +111,10 @@ pub(super) const KINDS: &[Kind] = kinds! {
     beginnings::lose_log [Peers],
     runs::cut_batches [Peers, Unpaced],
     runs::crowd [],
-    runs::overload [Usual, LongCalls],
+    calls::keep_order [Peers],
+    calls::repeat_keys [Usual],
+    calls::overload [Usual, LongCalls],
+    calls::abandon [Usual, OldRelease],
     tables::harm_tables [Peers, Tables],
     tables::lose_tables [Peers, Tables],
     tables::cut_merges [Tables, Unpaced],

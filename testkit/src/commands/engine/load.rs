@@ -8,7 +8,7 @@ use kontiki_platform::JoinSet;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::calls::Via;
+use super::calls::{Method, Via};
 use super::cluster::Cluster;
 use super::plan::SECOND;
 use super::service::{Command, EMPTY_LIST, KEYS};
@@ -81,7 +81,8 @@ impl Cluster {
     /// Executes commands with one call, or with a caller for each, of which some give up.
     pub(super) async fn call_together(&self, via: Via, group: GroupId, commands: Vec<Command>) {
         if self.chance(500) {
-            return drop(self.execute_many(via, group, commands).await);
+            let method = self.pick([Method::List, Method::Stream(Duration::ZERO)]);
+            return drop(self.execute_all(via, group, method, commands).await);
         }
         let mut callers = JoinSet::new();
         for command in commands {

@@ -34,7 +34,7 @@ impl Cluster {
         checks::at_rest(self).await;
         let mut facts = self.facts();
         facts.casualties.clear();
-        facts.ledger.sessions.clear();
+        facts.command_time = None;
         facts.leaving = None;
     }
 

@@ -21,6 +21,7 @@ pub(super) const KIND: &str = "lists";
 pub(super) const KEYS: [u8; 2] = [0, 1];
 pub(super) const EMPTY_LIST: u8 = 2;
 pub(super) const TABLES: &str = "/raft/tables.db";
+pub(super) const KEY_RETENTION: Duration = Duration::from_secs(300);
 
 pub(super) type Outcome = Result<Response, ExecuteError>;
 
@@ -35,6 +36,8 @@ pub(super) struct Lists<const RELEASE: u32> {
     tables: Option<Tables>,
     timers: Timers<Command>,
     ballast: String,
+    /// The positions of the executed steps of each sequence.
+    steps: BTreeMap<u64, Vec<u64>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -51,6 +54,7 @@ pub(crate) struct Response {
     pub(super) numbers: Vec<u64>,
     pub(super) time: Duration,
     pub(super) term: u64,
+    pub(super) index: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,6 +67,15 @@ pub(crate) enum Command {
     /// Responds with its number.
     Echo(u64),
     Compute(Duration),
+    /// Notes its position in its sequence. The text gives the entry its size.
+    Step {
+        sequence: u64,
+        position: u64,
+        padding: String,
+    },
+    /// Responds with the positions that were noted for a sequence.
+    Steps(u64),
+    ClearSteps,
     Schedule {
         count: u16,
         after: Duration,
@@ -91,13 +104,20 @@ impl Command {
 impl<const RELEASE: u32> App for Lists<RELEASE> {
     const VERSION: u32 = RELEASE;
     const IS_QUICK: bool = RELEASE == 2;
+    const KEY_RETENTION: Duration = KEY_RETENTION;
+    const KEY_MEMORY_BYTES: u64 = 16 << 10;
 
     const QUERIES: Queries<Self> = &[&Self::LIST, &Self::LONGER];
     type Command = Command;
     type Response = Response;
 
     fn apply(&mut self, context: &Context, command: Command) -> Response {
-        let respond = |numbers| Response { numbers, time: context.time, term: context.term.0 };
+        let respond = |numbers| Response {
+            numbers,
+            time: context.time,
+            term: context.term.0,
+            index: context.index.0,
+        };
         let Contents { pending_timers, mark, scattered_steps, .. } = &mut self.contents;
         match command {
             Command::Append(key, number) => return respond(vec![self.append(key, number)]),
@@ -108,6 +128,13 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
                 panic!("as requested");
             }
             Command::Compute(time) => drop(compute(time)),
+            Command::Step { sequence, position, .. } => {
+                self.steps.entry(sequence).or_default().push(position)
+            }
+            Command::Steps(sequence) => {
+                return respond(self.steps.get(&sequence).cloned().unwrap_or_default());
+            }
+            Command::ClearSteps => self.steps.clear(),
             Command::Schedule { count, after } => {
                 *pending_timers += i64::from(count);
                 for _ in 0..count {

@@ -16,8 +16,9 @@ use crate::commands::engine::service::{TABLES, scattered};
 
 /// The room for the pages that a flush copies. The manual's figure is for far larger flushes.
 const FLUSH_BYTES: u64 = 1 << 20;
-/// The number of commands that a session has in flight.
-const WINDOW: u64 = 1024;
+/// The number of commands that a member proposes of a new load, and of any load.
+const FIRST_WINDOW: u64 = 1024;
+const WINDOW_MAX: u64 = 65_536;
 /// The room in a backlog for the entries that the nodes propose themselves.
 const CONTROL_ENTRIES: u64 = 64;
 
@@ -58,10 +59,12 @@ fn check_backlog(cluster: &Cluster, statuses: &[(GroupId, Status)]) {
         *committed = status.committed.0.max(*committed);
         *applied = status.applied.0.max(*applied);
     }
-    for (group, sessions) in &cluster.facts().ledger.sessions {
-        let Some((committed, applied)) = progress.get(group) else { continue };
-        let backlog = committed.saturating_sub(*applied);
-        let backlog_max = sessions.len() as u64 * WINDOW + CONTROL_ENTRIES;
+    let in_time = |each| (cluster.plan.call_time() / 16).div_duration_f64(each) as u64;
+    let window =
+        cluster.facts().command_time.map_or(WINDOW_MAX, |each| FIRST_WINDOW.max(in_time(each)));
+    let backlog_max = cluster.world.machines().len() as u64 * window + CONTROL_ENTRIES;
+    for (group, (committed, applied)) in progress {
+        let backlog = committed.saturating_sub(applied);
         assert!(backlog <= backlog_max, "group {group} has {backlog} entries to apply");
     }
 }

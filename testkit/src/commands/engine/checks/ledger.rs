@@ -1,7 +1,7 @@
 //! Records all calls. Checks that each got its own response, that their history is linearizable, and
 //! that the replicated clock never runs faster than the real one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki::{ExecuteError, GroupId};
@@ -25,8 +25,6 @@ pub(crate) struct Ledger {
     pub(crate) events: u64,
     /// The number of calls that have succeeded.
     pub(crate) answers: u64,
-    /// The sessions that have sent commands to each group in this episode.
-    pub(crate) sessions: BTreeMap<GroupId, BTreeSet<u64>>,
     /// The events at which the append of each number began, and succeeded.
     appends: BTreeMap<u64, (u64, Option<u64>)>,
     readings: BTreeMap<GroupId, Vec<Reading>>,
@@ -46,6 +44,8 @@ enum Expected {
     List(CallId),
     Numbers(Vec<u64>),
     Rejection,
+    /// Numbers that the episode checks.
+    Any,
 }
 
 /// The replicated time of a command, and the real times of its call.
@@ -64,6 +64,7 @@ impl Ledger {
             Command::Read(key) => Expected::List(self.begin_read(client, group, key)),
             Command::Echo(number) => Expected::Numbers(vec![number]),
             Command::Panic(_) => Expected::Rejection,
+            Command::Steps(_) => Expected::Any,
             _ => Expected::Numbers(Vec::new()),
         };
         Call { group, began: Instant::now(), expected }
@@ -84,6 +85,7 @@ impl Ledger {
             (Expected::Length(call, number), [length]) => self.end_append(call, number, *length),
             (Expected::List(call), list) => self.end_read(call, Some(list.to_vec())),
             (Expected::Numbers(own), numbers) if own == numbers => self.answers += 1,
+            (Expected::Any, _) => {}
             _ => panic!("a command gets the response of another: {response:?}"),
         }
     }

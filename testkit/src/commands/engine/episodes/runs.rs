@@ -59,20 +59,3 @@ pub(super) async fn crowd(episode: &Episode) {
     };
     tokio::join!(biased; calling, episode.suffer());
 }
-
-/// Offers more commands than `apply` can execute in seconds. Their callers wait, so all must succeed.
-pub(super) async fn overload(episode: &Episode) {
-    let via = episode.any_way();
-    let group = episode.pick(episode.groups());
-    // Each may have a session of its own, and all must fit into a shrunk table.
-    for _ in 0..6 {
-        let cluster = episode.cluster.clone();
-        let via = via.clone();
-        episode.begin(async move {
-            let commands = vec![Command::Compute(SECOND / 2000); 1000];
-            let outcomes = cluster.execute_many(via, group, commands).await;
-            let failure = outcomes.into_iter().find_map(Result::err);
-            assert_eq!(failure, None, "a command fails although its timeout suffices");
-        });
-    }
-}

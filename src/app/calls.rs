@@ -1,0 +1,167 @@
+//! Executes the commands of an [`App`], in the same way for a node, a remote and a caller: checks and encodes
+//! them, and decodes their responses.
+
+mod feed;
+mod pace;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::Index;
+use kontiki_driver::protocol::{Format, KeyRefusal, Prepared, Response, is_valid_key};
+use kontiki_driver::{App, Rejected};
+use kontiki_platform::Boxed;
+use tokio::task::coop::consume_budget;
+use tokio::time::{Instant, sleep};
+
+use super::service::Serving;
+use crate::error::{ExecuteError, NotExecuted};
+use crate::handle::sessions::{Batches, End, response_of};
+pub(crate) use feed::{execute_many, execute_stream};
+
+/// The pause between two looks at the format of a group.
+const UPGRADE_PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) type Outcome<A> = Result<<A as App>::Response, ExecuteError>;
+pub(crate) type Checking<'a> = Boxed<'a, Result<(), NotExecuted>>;
+
+/// A group, as one of its callers sees it.
+pub(crate) trait Destination: Sync {
+    fn batches(&self) -> &Arc<Batches>;
+
+    /// Returns when a call that begins now ends at the latest.
+    fn deadline(&self) -> Instant;
+
+    /// Returns the facts that a command needs, if it may leave at once. They may lack format 4 in error.
+    fn known(&self) -> Option<Serving>;
+
+    /// Waits until those facts are certain.
+    fn learn(&self, deadline: Instant) -> Boxed<'_, Result<Serving, NotExecuted>>;
+
+    /// Returns true if the group may have a later format, and refuses what it cannot read.
+    fn may_lag(&self) -> bool;
+
+    /// Returns the check that the group has this version, and can read the command. `None` if it has passed.
+    fn check<'a>(
+        &'a self,
+        needed: u32,
+        command: &'a Prepared,
+        group: Serving,
+        deadline: Instant,
+    ) -> Option<Checking<'a>>;
+
+    /// Returns true if the group may have responded differently.
+    fn has_diverged(&self) -> bool;
+
+    /// Makes the rejection of the command that has panicked at this index final, and returns its error.
+    fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError>;
+}
+
+/// Executes one command, with a key if there is one.
+pub(crate) async fn execute<A: App>(
+    to: &dyn Destination,
+    key: Option<&[u8]>,
+    command: A::Command,
+) -> Outcome<A> {
+    let outcome = attempt::<A>(to, key, command).await;
+    if outcome.is_err() {
+        // A call may fail at once, and a loop of retries must let other tasks run.
+        consume_budget().await;
+    }
+    outcome
+}
+
+async fn attempt<A: App>(
+    to: &dyn Destination,
+    key: Option<&[u8]>,
+    command: A::Command,
+) -> Outcome<A> {
+    let deadline = to.deadline();
+    let group = match (key, to.known()) {
+        (Some(key), _) if !is_valid_key(key) => return Err(NotExecuted::InvalidKey.into()),
+        (Some(_), _) => Box::pin(wait_for_keys(to, deadline)).await?,
+        (None, Some(group)) => group,
+        (None, None) => to.learn(deadline).await?,
+    };
+    let ticket = {
+        let mut prepared = Prepared::default();
+        let needed =
+            encode::<A>(to, key, command, &mut prepared, group.format).map_err(|reason| *reason)?;
+        if let Some(checking) = to.check(needed, &prepared, group, deadline) {
+            checking.await?;
+        }
+        to.batches().submit(prepared.encoded(), group.has_format_4, deadline)
+    };
+    ticket.wait().await;
+    let panicked = match decode::<A>(group.format, ticket.end(0), to.has_diverged()) {
+        Ok(outcome) => return outcome,
+        Err(panicked) => panicked,
+    };
+    Err(to.reject(panicked, deadline).await)
+}
+
+/// Returns the facts for a command that needs format 4 if the group has it.
+async fn certain_facts(to: &dyn Destination, deadline: Instant) -> Result<Serving, NotExecuted> {
+    match to.known().filter(|group| group.has_format_4) {
+        Some(group) => Ok(group),
+        None => to.learn(deadline).await,
+    }
+}
+
+/// Waits for format 4, which a group begins shortly after an upgrade or a restore.
+async fn wait_for_keys(to: &dyn Destination, deadline: Instant) -> Result<Serving, NotExecuted> {
+    loop {
+        let group = certain_facts(to, deadline).await?;
+        if group.has_format_4 {
+            return Ok(group);
+        }
+        if deadline - Instant::now() < 2 * UPGRADE_PAUSE {
+            return Err(NotExecuted::NotUpgraded);
+        }
+        sleep(UPGRADE_PAUSE).await;
+    }
+}
+
+/// Encodes a command, and returns the version that it needs. The error is boxed, so that success is quick
+/// to pass on.
+#[inline]
+fn encode<A: App>(
+    to: &dyn Destination,
+    key: Option<&[u8]>,
+    command: A::Command,
+    prepared: &mut Prepared,
+    format: Format,
+) -> Result<u32, Box<NotExecuted>> {
+    let decoded = match prepared.encode::<A>(&command, format) {
+        Err(_) if to.may_lag() => prepared.encode::<A>(&command, Format::NEWEST),
+        decoded => decoded,
+    };
+    if let Err(error) = decoded.map_err(NotExecuted::Encode)? {
+        tracing::warn!(%error, "rejected a command that cannot be decoded");
+        return Err(NotExecuted::Rejected(Rejected::Undecodable).into());
+    }
+    if let Some(key) = key {
+        prepared.set_key::<A>(key, &command).map_err(NotExecuted::Encode)?;
+    }
+    Ok(A::version_of(&command))
+}
+
+/// Returns the outcome of a command that was encoded in this format, or the index at which it has panicked.
+#[inline]
+fn decode<A: App>(format: Format, end: &End, has_diverged: bool) -> Result<Outcome<A>, Index> {
+    if has_diverged && end.is_ok() {
+        return Ok(Err(ExecuteError::Unknown));
+    }
+    let decode = |response: &Bytes| match KeyRefusal::in_response(response) {
+        Some(KeyRefusal::Reused) => Err(NotExecuted::KeyReused.into()),
+        Some(_) => Err(NotExecuted::KeysFull.into()),
+        None => Response::decode::<A>(format, response).map_err(ExecuteError::Executed),
+    };
+    Ok(match response_of(end).and_then(decode) {
+        Ok(Response::Executed(response)) => Ok(response),
+        Ok(Response::Rejected(reason)) => Err(NotExecuted::Rejected(reason).into()),
+        Ok(Response::Panicked(index)) => return Err(index),
+        Err(error) => Err(error),
+    })
+}

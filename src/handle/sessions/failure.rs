@@ -1,0 +1,71 @@
+//! The reason why an entry has no answer. It is made where the cause is known, and reaches the caller as
+//! it is, also through other hosts.
+
+use kontiki_driver::sessions::client::{Failure, NoAnswer, Retry};
+
+use crate::error::{NotExecuted, ProposeError, Refused};
+
+#[derive(Clone, Debug)]
+pub(crate) enum Unanswered {
+    /// The entry may be applied, now or later.
+    Unknown,
+    /// The entry waits behind others. If its time runs out, it fails with their
+    /// [obstacle](super::Route::obstacle).
+    Waiting,
+    /// The entry was not applied. This is the reason unless another attempt succeeds.
+    NotExecuted(Box<NotExecuted>, Retry),
+}
+
+impl Unanswered {
+    /// Returns a failure that another attempt would not change.
+    pub(crate) fn refused(reason: NotExecuted) -> Self {
+        Self::NotExecuted(Box::new(reason), Retry::Never)
+    }
+
+    /// Returns a failure after which another attempt may succeed.
+    pub(crate) fn postponed(reason: NotExecuted) -> Self {
+        Self::NotExecuted(Box::new(reason), Retry::Useful)
+    }
+}
+
+impl Failure for Unanswered {
+    fn retry(&self) -> Retry {
+        match self {
+            Self::Unknown => Retry::Needed,
+            Self::Waiting => Retry::Useful,
+            Self::NotExecuted(_, retry) => *retry,
+        }
+    }
+}
+
+impl From<NoAnswer> for Unanswered {
+    fn from(failure: NoAnswer) -> Self {
+        let reason = match failure {
+            NoAnswer::Unknown => return Self::Unknown,
+            NoAnswer::Overloaded => return Self::Waiting,
+            NoAnswer::NoLeader | NoAnswer::LeaderChanged => NotExecuted::Unavailable,
+            NoAnswer::TooLarge => NotExecuted::TooLarge,
+            NoAnswer::Stopped => NotExecuted::Stopped,
+        };
+        Self::NotExecuted(Box::new(reason), failure.retry())
+    }
+}
+
+impl From<ProposeError> for Unanswered {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::Unknown => Self::Unknown,
+            // The driver has waited for a leader already.
+            ProposeError::NotLeader { .. } => {
+                Self::NotExecuted(Box::new(NotExecuted::Unavailable), Retry::IfInDoubt)
+            }
+            ProposeError::Refused(Refused::Superseded | Refused::Transferring) => {
+                Self::postponed(NotExecuted::Unavailable)
+            }
+            ProposeError::Refused(Refused::Overloaded) => Self::Waiting,
+            ProposeError::Refused(Refused::TooLarge) => Self::refused(NotExecuted::TooLarge),
+            ProposeError::Stopped => Self::refused(NotExecuted::Stopped),
+            ProposeError::ReplicaDown(down) => Self::refused(NotExecuted::ReplicaDown(down)),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Commands with keys.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use kontiki::{App, Caller, CallerLimits, Context, ExecuteError, NotExecuted, Rejected};
+use kontiki_testkit::world::World;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::kit::site::Site;
+use crate::kit::{simulate, world};
+
+/// Counts its commands. It has room for three short keys.
+#[derive(Default, Serialize, Deserialize)]
+struct Counter(u64);
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Command {
+    Plain,
+    Other,
+    Panic,
+    List(Vec<u64>),
+    Hashed(HashMap<u64, u64>, HashSet<u64>),
+}
+
+impl App for Counter {
+    const KEY_RETENTION: Duration = Duration::from_secs(60);
+    const KEY_MEMORY_BYTES: u64 = 3 * 130;
+    type Command = Command;
+    type Response = u64;
+
+    fn apply(&mut self, _: &Context, command: Command) -> u64 {
+        assert!(!matches!(command, Command::Panic));
+        self.0 += 1;
+        self.0
+    }
+}
+
+fn refused(reason: NotExecuted) -> Result<u64, ExecuteError> {
+    Err(reason.into())
+}
+
+#[test]
+fn a_repetition_through_any_process_gets_the_first_response_also_after_a_restart() {
+    World::run(0, async |world| {
+        let program = |builder: kontiki::Builder| {
+            builder.serve_callers(CallerLimits::default()).start(Counter::default())
+        };
+        let nodes = world.start(3, program).await;
+        assert_eq!(nodes.get(1).await.execute_with_key("a", Command::Plain).await, Ok(1));
+        for id in 1..=3 {
+            let node = nodes.get(id).await;
+            assert_eq!(node.execute_with_key("a", Command::Plain).await, Ok(1));
+            node.snapshot().await.expect("written");
+        }
+        world.machines().iter().for_each(|machine| machine.cut_power());
+        world.settle().await;
+        let connecting = world.machine(9).spawn(Caller::connect([world.machine(1).address()]));
+        let remote = connecting.await.expect("runs").expect("connects").root::<Counter>();
+        assert_eq!(remote.execute_with_key("a", Command::Plain).await, Ok(1));
+        assert_eq!(
+            remote.execute_with_key("a", Command::Other).await,
+            refused(NotExecuted::KeyReused)
+        );
+        assert_eq!(remote.execute_with_key("b", Command::Other).await, Ok(2));
+        assert_eq!(nodes.get(2).await.execute_with_key("b", Command::Other).await, Ok(2));
+    });
+}
+
+#[test]
+fn an_unknown_outcome_can_be_retried() {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    simulate(async {
+        let node =
+            Site::new(1).node(1).call_timeout(TIMEOUT).start(Counter(0)).await.expect("starts");
+        assert_eq!(node.execute(Command::Plain).await, Ok(1));
+        world().machine(1).delay_disk(2 * TIMEOUT);
+        assert_eq!(node.execute_with_key("a", Command::Plain).await, Err(ExecuteError::Unknown));
+        world().machine(1).delay_disk(Duration::ZERO);
+        sleep(5 * TIMEOUT).await;
+        assert_eq!(node.execute_with_key("a", Command::Plain).await, Ok(2));
+        assert_eq!(node.read(|counter| counter.0).await, Ok(2));
+    });
+}
+
+#[test]
+fn a_full_table_refuses_new_keys_and_keeps_the_others_for_their_time() {
+    simulate(async {
+        let node = Site::new(1).node(1).start(Counter(0)).await.expect("starts");
+        let call = |key: &'static str| node.execute_with_key(key, Command::Plain);
+        let rejected = refused(NotExecuted::Rejected(Rejected::Panicked));
+        assert_eq!(node.execute_with_key("a", Command::Panic).await, rejected);
+        assert_eq!([call("a").await, call("b").await, call("c").await], [Ok(1), Ok(2), Ok(3)]);
+        sleep(Duration::from_secs(59)).await;
+        assert_eq!([call("d").await, call("a").await], [refused(NotExecuted::KeysFull), Ok(1)]);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!([call("d").await, call("a").await], [Ok(4), Ok(5)]);
+        for len in [0, 129] {
+            let outcome = node.execute_with_key(vec![7; len], Command::Plain).await;
+            assert_eq!(outcome, refused(NotExecuted::InvalidKey));
+        }
+        assert_eq!(node.execute_with_key([7; 128], Command::Plain).await, Ok(6));
+    });
+}
+
+#[test]
+fn the_order_of_a_list_tells_commands_apart_and_that_of_a_hash_table_does_not() {
+    simulate(async {
+        let node = Site::new(1).node(1).start(Counter(0)).await.expect("starts");
+        let hashed = || Command::Hashed((0..50).zip(1..).collect(), (0..50).collect());
+        for _ in 0..3 {
+            assert_eq!(node.execute_with_key("a", hashed()).await, Ok(1));
+        }
+        assert_eq!(node.execute_with_key("b", Command::List(vec![0, 1, 2])).await, Ok(2));
+        for other in [vec![0, 2, 1], vec![0, 1, 2, 0], vec![1, 2], vec![]] {
+            let outcome = node.execute_with_key("b", Command::List(other)).await;
+            assert_eq!(outcome, refused(NotExecuted::KeyReused));
+        }
+    });
+}

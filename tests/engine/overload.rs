@@ -1,0 +1,150 @@
+//! Overload ends with its load, and no caller depends on another.
+
+use std::sync::mpsc;
+use std::task::{self, Waker};
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use kontiki::{App, Context, ExecuteError, Node, NotExecuted, ReadError};
+use kontiki_testkit::world::{World, compute};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::kit::simulate;
+use crate::kit::site::Site;
+
+const SECOND: Duration = Duration::from_secs(1);
+const COMMAND_TIME: Duration = Duration::from_millis(2);
+
+/// Counts its commands, each of which names the time that it takes.
+#[derive(Default, Serialize, Deserialize)]
+struct Worker(u64);
+
+impl App for Worker {
+    type Command = Duration;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, time: Duration) {
+        compute(time);
+        self.0 += 1;
+    }
+}
+
+/// Begins six times as many calls as `apply` can take, for three seconds.
+async fn burst(
+    node: &Node<Worker>,
+    patience: Duration,
+) -> JoinSet<Option<Result<(), ExecuteError>>> {
+    let mut calls = JoinSet::new();
+    for _ in 0..30 {
+        for node in vec![node.clone(); 300] {
+            calls.spawn(async move { timeout(patience, node.execute(COMMAND_TIME)).await.ok() });
+        }
+        sleep(SECOND / 10).await;
+    }
+    calls
+}
+
+#[test]
+fn all_nodes_serve_within_a_second_after_a_burst_of_callers_that_give_up() {
+    World::run(0, async |world| {
+        let nodes = world.start(3, |builder| builder.start(Worker(0))).await;
+        world.settle().await;
+        let _calls = burst(&nodes.get(1).await, SECOND / 5).await;
+        let ended = Instant::now();
+        for id in 1..=3 {
+            nodes.get(id).await.execute(Duration::ZERO).await.expect("executed");
+        }
+        assert!(ended.elapsed() < SECOND, "{:?} of simulated time", ended.elapsed());
+    });
+}
+
+#[test]
+fn callers_that_wait_in_an_overload_are_answered_or_refused_and_none_is_left_in_doubt() {
+    World::run(0, async |world| {
+        let nodes = world.start(3, |builder| builder.start(Worker(0))).await;
+        world.settle().await;
+        let start = Instant::now();
+        let calls = burst(&nodes.get(1).await, Duration::MAX).await;
+        let ended = Instant::now();
+        nodes.get(2).await.read(|_| ()).await.expect("another node serves");
+        assert!(ended.elapsed() < SECOND, "{:?} of simulated time", ended.elapsed());
+        let outcomes = calls.join_all().await;
+        let count = |outcome| {
+            outcomes.iter().filter(|other| **other == Some(Result::clone(&outcome))).count()
+        };
+        let executed = count(Ok(()));
+        assert_eq!(count(Err(NotExecuted::Overloaded.into())), outcomes.len() - executed);
+        assert!(
+            COMMAND_TIME * executed as u32 >= start.elapsed() * 8 / 10,
+            "{executed} were executed"
+        );
+        assert_eq!(nodes.get(1).await.read(|worker| worker.0).await, Ok(executed as u64));
+    });
+}
+
+#[test]
+fn a_stream_does_not_overload_a_slow_state_machine() {
+    World::run(0, async |world| {
+        let node = world.start(1, |builder| builder.start(Worker(0))).await.get(1).await;
+        let outcomes: Vec<_> =
+            node.execute_stream(stream::repeat(SECOND / 4).take(200)).collect().await;
+        assert_eq!(outcomes, vec![Ok(()); 200]);
+    });
+}
+
+#[test]
+fn calls_and_streams_that_are_not_polled_delay_no_other_call() {
+    simulate(async {
+        let node = Site::new(1).node(1).start(Worker(0)).await.expect("starts");
+        let context = &mut task::Context::from_waker(Waker::noop());
+        node.execute(Duration::ZERO).await.expect("the session is open");
+        let mut stream = node.execute_stream(stream::repeat(Duration::ZERO));
+        assert!(stream.poll_next_unpin(context).is_pending());
+        for _ in 0..5 {
+            let mut unpolled = Box::pin(node.execute(Duration::ZERO));
+            assert!(unpolled.as_mut().poll(context).is_pending());
+            sleep(SECOND / 10).await;
+            let start = Instant::now();
+            node.execute(Duration::ZERO).await.expect("executed");
+            assert!(start.elapsed() < SECOND / 200, "{:?} of simulated time", start.elapsed());
+        }
+    });
+}
+
+#[test]
+fn retries_on_a_stopped_node_let_other_tasks_run() {
+    simulate(async {
+        let node = Site::new(1).node(1).start(Worker(0)).await.expect("starts");
+        node.shutdown().await;
+        let other = tokio::spawn(async {});
+        for _ in 0..1000 {
+            assert_eq!(node.read(|_| ()).await, Err(ReadError::Stopped));
+        }
+        assert!(other.is_finished());
+    });
+}
+
+#[test]
+fn a_call_ends_at_its_timeout_although_the_runtime_of_the_node_is_blocked() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let runtime = |workers| {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        builder.worker_threads(workers).enable_all().build().expect("a runtime")
+    };
+    let (of_node, of_caller) = (runtime(1), runtime(1));
+    let builder = Node::builder(1).data_dir(dir.path()).call_timeout(SECOND / 2);
+    let node = of_node.block_on(builder.start(Worker(0))).expect("starts");
+    while of_caller.block_on(node.execute(Duration::ZERO)).is_err() {}
+
+    let (_release, released) = mpsc::channel::<()>();
+    let (report, blocked) = mpsc::channel();
+    of_node.spawn(async move { report.send(()).ok().and(released.recv().ok()) });
+    blocked.recv().expect("the task runs");
+    let calls = async {
+        tokio::join!(node.execute(Duration::ZERO), node.execute_many([Duration::ZERO; 2]))
+    };
+    let outcomes = of_caller.block_on(async { timeout(60 * SECOND, calls).await });
+    assert_eq!(outcomes, Ok((Err(ExecuteError::Unknown), vec![Err(ExecuteError::Unknown); 2])));
+}
