@@ -1,7 +1,5 @@
 //! Format 4: commands that follow each other, and commands with keys.
 
-use std::fmt::Write;
-
 use super::group::{Log, Node};
 use super::*;
 use crate::protocol::{Control, Format, Prepared, Replica, Response};
@@ -82,27 +80,12 @@ fn recording() -> Log {
     log
 }
 
-/// `KONTIKI_RECORD=FILE` writes the recording of a new format.
 #[test]
 fn the_recorded_entries_and_their_snapshot_give_the_recorded_state() {
     let mut log = recording();
-    if let Some(file) = std::env::var_os("KONTIKI_RECORD") {
-        let mut node = Node::new(1, Numbers::default());
-        node.follow(&log);
-        let mut text = String::new();
-        let entries = log.entries.iter().map(|entry| match &entry.payload {
-            Payload::Command(bytes) => bytes.to_vec(),
-            _ => unreachable!("the log has only commands"),
-        });
-        for line in entries.chain([node.snapshot().expect("written").1]) {
-            line.iter().for_each(|byte| write!(text, "{byte:02x}").expect("a string"));
-            text.push('\n');
-        }
-        std::fs::write(file, text).expect("written");
-    }
     let (entries, snapshot) = format::read(FORMAT_4);
-    log.entries.clear();
-    entries.into_iter().for_each(|entry| _ = log.push(entry));
+    let written = Vec::from_iter(log.entries.iter().map(|entry| entry.payload.clone()));
+    assert_eq!(written, Vec::from_iter(entries.into_iter().map(Payload::Command)));
     let mut replayed = Node::new(1, Numbers::default());
     replayed.follow(&log);
     let mut restored = Node::new(1, Numbers::default());

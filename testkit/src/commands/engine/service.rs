@@ -21,7 +21,7 @@ pub(super) const KIND: &str = "lists";
 pub(super) const KEYS: [u8; 2] = [0, 1];
 pub(super) const EMPTY_LIST: u8 = 2;
 pub(super) const TABLES: &str = "/raft/tables.db";
-pub(super) const KEY_RETENTION: Duration = Duration::from_secs(300);
+pub(super) const KEY_RETENTION: Duration = Duration::from_secs(90);
 
 pub(super) type Outcome = Result<Response, ExecuteError>;
 

@@ -20,7 +20,7 @@ pub(crate) async fn check(cluster: &Cluster) {
     })
     .await;
     assert!(status.unavailable.is_empty() && status.lost.is_empty(), "{status:?}");
-    let members = cluster.configurations().await;
+    let mut members = cluster.configurations().await;
     check_balance(&status);
     for (group, members) in &members {
         match *group {
@@ -34,7 +34,11 @@ pub(crate) async fn check(cluster: &Cluster) {
     assert_eq!(status.at_risk, at_risk, "the groups at risk are wrong in {status:?}");
 
     sleep(Duration::from_secs(3)).await;
-    assert_eq!(cluster.configurations().await, members, "placement does not rest");
+    let mut later = cluster.configurations().await;
+    // That group follows the hosts by itself.
+    later.remove(&EVERYWHERE);
+    members.remove(&EVERYWHERE);
+    assert_eq!(later, members, "placement does not rest");
 }
 
 fn check_balance(status: &PlacementStatus) {

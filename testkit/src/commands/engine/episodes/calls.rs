@@ -22,9 +22,11 @@ pub(super) async fn keep_order(episode: &Episode) {
         let cluster = episode.cluster.clone();
         sending.spawn(async move {
             cluster.pause(4000).await;
-            let pause = Duration::from_millis(cluster.pick([0, 2, 30]));
+            let pause_ms = cluster.pick([0, 2, 30, 250]);
+            let pause = Duration::from_millis(pause_ms);
             let method = cluster.pick([Method::List, Method::Stream(pause), Method::Stream(pause)]);
             let (count, bytes) = cluster.pick([(20, 60_000), (300, 0), (300, 2000), (1200, 0)]);
+            let count = u64::min(count, 8000 / pause_ms.max(1));
             let steps = (0..count).map(|position| step(sequence, position, bytes)).collect();
             let outcomes =
                 cluster.execute_all(cluster.any_way(), group, method.clone(), steps).await;
@@ -40,12 +42,26 @@ pub(super) async fn keep_order(episode: &Episode) {
             drop(timeout(SECOND, leading).await);
         }
     };
-    tokio::join!(biased; transferring, episode.suffer());
+    if episode.chance(400) {
+        interrupt(episode).await;
+    } else {
+        tokio::join!(biased; transferring, episode.suffer());
+    }
     while let Some(sent) = sending.join_next().await {
         let (sequence, method, outcomes) = sent.expect("a panic ends the run");
         check_order(&method, &outcomes, &executed(episode, group, sequence).await);
     }
     call(episode, group, Method::List, Command::ClearSteps).await;
+}
+
+/// Stops the group for about a call timeout, so that early commands fail while later ones still have time.
+async fn interrupt(episode: &Episode) {
+    let network = episode.world.network();
+    episode.pause(4000).await;
+    episode.world.machines().iter().for_each(|machine| network.isolate(machine.id()));
+    sleep(episode.plan.call_time().saturating_sub(2 * episode.plan.election_timeout)).await;
+    episode.pause(2000).await;
+    network.heal();
 }
 
 fn check_order(method: &Method, outcomes: &[Outcome], executed: &[u64]) {
