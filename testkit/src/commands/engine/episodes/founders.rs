@@ -87,6 +87,12 @@ fn begin_again(episode: &Episode, backup: Option<Vec<u8>>) -> Vec<Machine> {
     let machines = episode.shuffled(episode.world.machines());
     machines.iter().for_each(Machine::lose_disk);
     episode.end_cluster();
+    // A new group has the version of its first leader, so no founder may be older.
+    let releases = episode.facts().deployment.releases.clone();
+    let newest = machines.iter().map(|machine| releases[&machine.id()]).max().unwrap_or(1);
+    for machine in machines.iter().filter(|machine| releases[&machine.id()] < newest) {
+        episode.install(machine, newest);
+    }
     let mut facts = episode.facts();
     std::mem::take(&mut facts.ledger).check();
     facts.deployment.backup = backup;
