@@ -185,7 +185,7 @@ fn founders(settings: &Settings, id: NodeId) -> Result<Membership, String> {
                 "this node, {id:#}, has no address among the members; give it one"
             ));
         }
-        if member != id && !address.is_empty() && !is_address(address, settings.tls.is_some()) {
+        if member != id && !is_address(address, settings.tls.is_some()) {
             return Err(format!(
                 "member {member:#} has the invalid address {address:?}; write it as host:port, and \
                  use https only with certificates"
@@ -200,6 +200,12 @@ fn founders(settings: &Settings, id: NodeId) -> Result<Membership, String> {
     }
     if !addresses.is_empty() && !settings.join.is_empty() {
         return Err("both members and join were given; a node does only one of them".into());
+    }
+    if let Some(address) = settings.join.iter().find(|it| !is_address(it, settings.tls.is_some())) {
+        return Err(format!(
+            "cannot join through the invalid address {address:?}; write it as host:port, and use \
+             https only with certificates"
+        ));
     }
     if !settings.join.is_empty() {
         check_reachable(settings)?;

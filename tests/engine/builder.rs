@@ -39,6 +39,16 @@ async fn rejects_invalid_settings_with_the_reason() {
             "members 1 and 2 have the same address, \"a:1\"; give each its own",
         ),
         (
+            base(1).members([(1, "a:1"), (2, "")]),
+            "member 2 has the invalid address \"\"; write it as host:port, and use https only with \
+             certificates",
+        ),
+        (
+            base(1).join(["a:1x"]),
+            "cannot join through the invalid address \"a:1x\"; write it as host:port, and use https \
+             only with certificates",
+        ),
+        (
             base(1).heartbeat_interval(Duration::ZERO),
             "the heartbeat interval is zero; set it to 100 ms, for example",
         ),
