@@ -229,8 +229,8 @@ pub enum NotExecuted {
     KeysFull,
     /// The call needs a feature that a member lacks. Upgrade Kontiki on all members.
     #[error(
-        "the command was not executed: keys need Kontiki 0.1.4 on all members; upgrade or remove the \
-         others, and retry"
+        "the command was not executed: keys need Kontiki 0.1.4 on all members; start, upgrade or \
+         remove the others, and retry"
     )]
     NotUpgraded,
 }

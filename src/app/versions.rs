@@ -110,6 +110,7 @@ impl Service {
     }
 
     /// Returns the lowest version and the number of the oldest format among the members that answer in time.
+    /// Format 4 needs the answers of all.
     async fn oldest_release(&self) -> (u32, u8) {
         let ask = |peer| {
             let link = self.link.clone();
@@ -132,6 +133,8 @@ impl Service {
             if let Ok(Ok(Some(mut answer))) = answer {
                 version = version.min(answer.try_get_u32_le().unwrap_or(1));
                 format = format.min(answer.try_get_u8().unwrap_or(Format::Two as u8));
+            } else {
+                format = format.min(Format::Three as u8);
             }
         }
         (version, format)

@@ -43,6 +43,8 @@ struct Sizing {
     /// The duration and the length of recent batches. Each counts half as much as the next one.
     seconds: f64,
     entries: f64,
+    /// The seconds for each entry in the last two batches.
+    last_paces: [f64; 2],
     /// The entries of all members that the state machine had before it after its last batch.
     backlog: u64,
 }
@@ -56,6 +58,7 @@ impl Window {
             needed_at: Instant(0),
             seconds: 0.0,
             entries: 1.0,
+            last_paces: [0.0; 2],
             backlog: 0,
         };
         Arc::new(Self { sizing: sizing.into(), turn: Default::default(), has_room: Notify::new() })
@@ -76,7 +79,9 @@ impl Window {
     pub(super) fn time_needed(&self) -> Duration {
         let sizing = lock(&self.sizing);
         let entries = sizing.backlog as f64 + sizing.size() as f64;
-        let needed = Duration::try_from_secs_f64(1.25 * entries * sizing.seconds_per_entry());
+        // One slow batch says nothing about the commands after it.
+        let pace = sizing.last_paces.into_iter().fold(sizing.seconds_per_entry(), f64::min);
+        let needed = Duration::try_from_secs_f64(1.25 * entries * pace);
         needed.unwrap_or(Duration::MAX).min(sizing.call_timeout / 4 * 3)
     }
 
@@ -85,6 +90,7 @@ impl Window {
         let mut sizing = lock(&self.sizing);
         sizing.seconds = sizing.seconds / 2.0 + time.as_secs_f64();
         sizing.entries = sizing.entries / 2.0 + entries.max(1) as f64;
+        sizing.last_paces = [sizing.last_paces[1], time.as_secs_f64() / entries.max(1) as f64];
         sizing.backlog = backlog;
         if 2 * sizing.taken > sizing.grown {
             sizing.grown = (sizing.grown + entries as usize).min(2 * sizing.taken);
@@ -151,7 +157,7 @@ mod tests {
     fn forgets_one_long_command_within_a_few_rounds() {
         let window = Window::new(TIMEOUT);
         window.on_applied(Instant(0), 1, 4 * TIMEOUT, 0);
-        assert_eq!(window.time_needed(), TIMEOUT / 4 * 3);
+        assert_eq!(window.time_needed(), Duration::ZERO);
         let sizes = [(); 12].map(|()| round(&window, Instant(0), Duration::ZERO));
         assert!(sizes[0] == 1 && sizes[11] >= 1024, "{sizes:?}");
     }

@@ -1,6 +1,6 @@
 //! Commands with keys.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use kontiki::{App, Caller, CallerLimits, Context, ExecuteError, NotExecuted, Rejected};
@@ -22,6 +22,7 @@ enum Command {
     Panic,
     List(Vec<u64>),
     Hashed(HashMap<u64, u64>, HashSet<u64>),
+    Pairs(BTreeSet<(u64, u64)>),
 }
 
 impl App for Counter {
@@ -117,5 +118,8 @@ fn the_order_of_a_list_tells_commands_apart_and_that_of_a_hash_table_does_not() 
             let outcome = node.execute_with_key("b", Command::List(other)).await;
             assert_eq!(outcome, refused(NotExecuted::KeyReused));
         }
+        let pairs = |one, other| Command::Pairs([(1, one), (2, other)].into());
+        assert_eq!(node.execute_with_key("c", pairs(3, 4)).await, Ok(3));
+        assert_eq!(node.execute_with_key("c", pairs(4, 3)).await, refused(NotExecuted::KeyReused));
     });
 }

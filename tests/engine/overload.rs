@@ -148,3 +148,18 @@ fn a_call_ends_at_its_timeout_although_the_runtime_of_the_node_is_blocked() {
     let outcomes = of_caller.block_on(async { timeout(60 * SECOND, calls).await });
     assert_eq!(outcomes, Ok((Err(ExecuteError::Unknown), vec![Err(ExecuteError::Unknown); 2])));
 }
+
+#[test]
+fn one_slow_command_does_not_fail_the_quick_ones_that_wait_behind_it() {
+    World::run(0, async |world| {
+        let nodes = world.start(1, |builder| builder.start(Worker(0))).await;
+        let node = nodes.get(1).await;
+        node.execute(Duration::ZERO).await.expect("the session is open");
+        let quick = async {
+            sleep(SECOND / 10).await;
+            node.execute_many([Duration::ZERO; 2000]).await
+        };
+        let (slow, quick) = tokio::join!(node.execute(3 * SECOND), quick);
+        assert_eq!((slow, quick.into_iter().find_map(Result::err)), (Ok(()), None));
+    });
+}

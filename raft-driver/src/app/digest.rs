@@ -121,7 +121,7 @@ pub(super) struct Survey {
     /// The hash of the values as a whole.
     pub(super) whole: u64,
     /// The sum of the hashed paths of all parts.
-    structure: u64,
+    pub(super) structure: u64,
     /// The approximate size of the values in a compact encoding.
     pub(super) bytes: u64,
 }

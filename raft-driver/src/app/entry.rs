@@ -236,9 +236,10 @@ impl<'a> Command<'a> {
         let label = Label::decode(entry);
         let (head, bytes) = match label {
             Some(_) => Head::decode_of_app(&entry[Label::BYTES..])?,
-            None => Head::decode(entry).filter(|_| key.is_none())?,
+            None => Head::decode(entry)?,
         };
-        Some(Self { key, label, head, bytes })
+        let is_valid = key.is_none() || head.order != Order::BeforeFormat4;
+        is_valid.then_some(Self { key, label, head, bytes })
     }
 }
 

@@ -22,13 +22,12 @@ const OVERHEAD_BYTES: usize = 128;
 /// The key in the entry of a command.
 ///
 /// ```text
-///   length u8 │ name │ fingerprint u64 │ retention ms u64 │ memory bytes u64        little-endian
+///   length u8 │ name │ fingerprint 3 × u64 │ retention ms u64 │ memory bytes u64        little-endian
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CommandKey<'a> {
     pub(super) name: &'a [u8],
-    /// A hash of the command, which ignores the order of hash maps, and fields without data.
-    fingerprint: u64,
+    fingerprint: Fingerprint,
     retention_ms: u64,
     memory_bytes: u64,
 }
@@ -56,7 +55,17 @@ struct Record(Expiry, Fingerprint, Bytes);
 
 /// The last millisecond in which a key is remembered.
 type Expiry = u64;
-type Fingerprint = u64;
+
+/// The [hashes](super::digest) of a command: the sum of its fields, its structure, and the whole.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Fingerprint(u64, u64, u64);
+
+impl Fingerprint {
+    /// A release may have added an empty field since the first call. Only the sum is then comparable.
+    fn matches(self, Self(total, structure, whole): Self) -> bool {
+        self.0 == total && (self.1 != structure || self.2 == whole)
+    }
+}
 
 /// Returns whether a key has from 1 to 128 bytes. An empty one is most likely a missing one.
 pub fn is_valid_key(name: &[u8]) -> bool {
@@ -66,16 +75,18 @@ pub fn is_valid_key(name: &[u8]) -> bool {
 impl<'a> CommandKey<'a> {
     /// `name` must be [valid](is_valid_key).
     pub(super) fn of<A: App>(name: &'a [u8], command: &A::Command) -> Result<Self, CodecError> {
+        let survey = Survey::of(command, Rules::Comparison { version: 0 })?;
         Ok(Self {
             name,
-            fingerprint: Survey::of(command, Rules::Comparison { version: 0 })?.total,
+            fingerprint: Fingerprint(survey.total, survey.structure, survey.whole),
             retention_ms: A::KEY_RETENTION.as_millis().try_into().unwrap_or(u64::MAX),
             memory_bytes: A::KEY_MEMORY_BYTES,
         })
     }
 
     pub(super) fn encode(self) -> Vec<u8> {
-        let numbers = [self.fingerprint, self.retention_ms, self.memory_bytes];
+        let Fingerprint(total, structure, whole) = self.fingerprint;
+        let numbers = [total, structure, whole, self.retention_ms, self.memory_bytes];
         [&[self.name.len() as u8], self.name, numbers.map(u64::to_le_bytes).as_flattened()].concat()
     }
 
@@ -83,9 +94,10 @@ impl<'a> CommandKey<'a> {
     pub(super) fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (len, rest) = bytes.split_first()?;
         let (name, mut rest) = rest.split_at_checked((*len).into())?;
-        let fingerprint = rest.try_get_u64_le().ok()?;
-        let retention_ms = rest.try_get_u64_le().ok()?;
-        let memory_bytes = rest.try_get_u64_le().ok()?;
+        let mut next = || rest.try_get_u64_le().ok();
+        let fingerprint = Fingerprint(next()?, next()?, next()?);
+        let retention_ms = next()?;
+        let memory_bytes = next()?;
         is_valid_key(name).then_some((Self { name, fingerprint, retention_ms, memory_bytes }, rest))
     }
 }
@@ -111,7 +123,7 @@ impl Keys {
     pub(super) fn response(&mut self, key: CommandKey<'_>, clock_ms: u64) -> Option<&[u8]> {
         self.expire(clock_ms);
         match self.records.get(key.name) {
-            Some(Record(_, first, response)) if *first == key.fingerprint => Some(response),
+            Some(Record(_, first, response)) if first.matches(key.fingerprint) => Some(response),
             Some(_) => Some(&[KeyRefusal::Reused as u8]),
             None if self.size_bytes >= key.memory_bytes => Some(&[KeyRefusal::Full as u8]),
             None => None,

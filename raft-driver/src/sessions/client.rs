@@ -47,6 +47,8 @@ pub struct Client {
     in_flight: BTreeSet<u64>,
     /// A lower limit of those numbers than the table's.
     in_flight_max: u64,
+    /// The end of the numbers of the last call before format 4, which needs room in the smaller table.
+    narrow_end: u64,
     /// The replicated clock less this node's, in milliseconds: the largest difference seen.
     offset_ms: i128,
     /// The time of the last answer.
@@ -85,6 +87,7 @@ impl Client {
             next: 1,
             in_flight: BTreeSet::new(),
             in_flight_max: u64::MAX,
+            narrow_end: 0,
             offset_ms: i128::MIN,
             heard_at: None,
         }
@@ -107,10 +110,14 @@ impl Client {
         };
         let number = self.next;
         let answered = self.in_flight.first().copied().unwrap_or(number);
-        if number + call.len() as u64 - answered > call.responses_max().min(self.in_flight_max) {
+        let room = if answered < self.narrow_end { RESPONSES_MAX } else { call.responses_max() };
+        if number + call.len() as u64 - answered > room.min(self.in_flight_max) {
             return false;
         }
         self.next += call.len() as u64;
+        if call.responses_max() == RESPONSES_MAX {
+            self.narrow_end = self.next;
+        }
         self.in_flight.insert(number);
         call.number(Numbers { session, first: number, answered, clock_ms });
         true

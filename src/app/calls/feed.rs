@@ -34,7 +34,8 @@ struct Feed<'a, A, S> {
     input: Option<Pin<Box<S>>>,
     limit: Limit,
     chain: ChainSender,
-    has_format_4: bool,
+    /// `None` before the first piece, which alone waits until the format is certain.
+    has_format_4: Option<bool>,
     pieces: VecDeque<Piece>,
     /// The commands in those pieces, and their size.
     len: usize,
@@ -110,7 +111,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
             input: Some(Box::pin(input)),
             limit,
             chain: ChainSender::new(sequence),
-            has_format_4: false,
+            has_format_4: None,
             pieces: VecDeque::new(),
             len: 0,
             size_bytes: 0,
@@ -140,10 +141,11 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
 
     /// Returns the number of commands that the next piece may have.
     fn room(&self) -> usize {
+        let is_ordered = self.has_format_4 == Some(true);
         let commands_max = match &self.limit {
             _ if self.pieces.len() >= PIECES_MAX || self.size_bytes >= BYTES_MAX.get() => 0,
-            Limit::List(_) if !self.has_format_4 && !self.pieces.is_empty() => 0,
-            Limit::Stream(_) if !self.has_format_4 => 1,
+            Limit::List(_) if !is_ordered && !self.pieces.is_empty() => 0,
+            Limit::Stream(_) if !is_ordered => 1,
             Limit::List(_) => COMMANDS_MAX.get(),
             Limit::Stream(pace) => pace.limit().min(COMMANDS_MAX.get()),
         };
@@ -162,7 +164,11 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
         consume_budget().await;
         let to = self.to;
         let deadline = self.deadline();
-        let group = match certain_facts(to, deadline).await {
+        let facts = match self.has_format_4.and(to.known()) {
+            Some(group) => Ok(group),
+            None => certain_facts(to, deadline).await,
+        };
+        let group = match facts {
             Ok(group) if Instant::now() < deadline => group,
             late => {
                 let mut piece = Piece::new(Format::NEWEST);
@@ -171,7 +177,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
                 return self.add(piece);
             }
         };
-        self.has_format_4 = group.has_format_4;
+        self.has_format_4 = Some(group.has_format_4);
         let mut piece = Piece::new(group.format);
         let mut commands = Commands::default();
         let mut prepared = Prepared::default();

@@ -147,3 +147,13 @@ fn the_clock_is_learnt_at_the_start_and_advanced_by_an_idle_leader() {
     assert!(client.tick(NOW + Client::TICK, false).is_none());
     assert!(client.tick(NOW + Client::TICK, true).is_some());
 }
+
+#[test]
+fn a_call_before_format_4_keeps_its_room_in_the_table() {
+    let (mut client, earlier) = in_flight(1);
+    let mut later = batch(1024).in_sequence(Sequence::Independent, true);
+    assert!(!client.prepare(&mut later, Instant(0)));
+    client.end(&earlier);
+    assert!(client.prepare(&mut later, Instant(0)));
+    assert!(client.prepare(&mut batch(1024).in_sequence(Sequence::Independent, true), Instant(0)));
+}
