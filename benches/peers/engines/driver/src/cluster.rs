@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::Error;
 use crate::plan::{Call, Language, Setup, System, Workload};
 use crate::process::{Node, POLL, Process};
-use crate::programs::command;
+use crate::programs::{command, with_slow_syncs};
 
 /// The longest wait for anything but the load itself.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -89,6 +89,9 @@ impl Cluster {
             let data = dir.path().join(id.to_string());
             fs::create_dir(&data)?;
             let mut command = command(system, programs, &buffers.path().join(id.to_string()));
+            if workload.setup == Setup::Slow {
+                command = with_slow_syncs(&command);
+            }
             command.args([variant, &id.to_string(), &workload.groups().to_string()]);
             Node::start(command.arg(data).args(&addresses))
         };

@@ -38,7 +38,7 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// tables of the medians, and draws a picture. Progress goes to the standard error.
 ///
 /// The defaults take about 25 minutes after the build, and need an idle machine. For a first look,
-/// pass --systems execute --workloads disk/16/64 --rounds 1. Needs Linux, Go for dragonboat and
+/// pass --systems execute --workloads disk/16/64 --rounds 1. Needs Linux, strace, Go for dragonboat and
 /// hashicorp/raft, and Java with Maven for SOFAJRaft and Aeron.
 #[derive(Parser)]
 #[command(name = "compare", bin_name = "compare", after_help = plan::help())]
@@ -46,15 +46,15 @@ struct Options {
     /// The systems to compare, separated by commas
     #[arg(long, value_delimiter = ',')]
     #[arg(
-        default_value = "execute,many,tables,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
+        default_value = "execute,many,stream,tables,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
     )]
     systems: Vec<System>,
     /// Workloads or sets of them, separated by commas; see below
     #[arg(long, value_delimiter = ',', value_parser = Workload::parse_set)]
-    #[arg(default_value = "disk,rate,follower,memory,groups")]
+    #[arg(default_value = "disk,slow,rate,follower,memory,groups")]
     workloads: Vec<std::vec::Vec<Workload>>, // The full path makes clap parse a `Vec` as one value.
     /// The commit of the systems earlier and earlier-many, from 0e990a9 on
-    #[arg(long, value_name = "COMMIT", default_value = "0e990a9")]
+    #[arg(long, value_name = "COMMIT", default_value = "55c627f")]
     earlier: String,
     /// The number of runs of each system and workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]

@@ -8,8 +8,9 @@ use clap::ValueEnum;
 pub const PEAK_CALLERS: u64 = 1024;
 
 /// The sets of workloads, by their names.
-const SETS: [(&str, &str); 6] = [
+const SETS: [(&str, &str); 7] = [
     ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
+    ("slow", "slow/16/8192"),
     ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
     ("follower", "disk/16/1024 follower/16/1024 remote/16/1024 outside/16/1024"),
     ("memory", "memory/16/1 memory/16/1024"),
@@ -23,6 +24,7 @@ pub fn help() -> String {
     format!(
         "Workloads:
   disk/BYTES/CALLERS     one group in three processes, with TCP and synced logs
+  slow/BYTES/CALLERS     like disk, with syncs that strace delays by 10 ms
   rate/BYTES/RATE        like disk, with so many calls per second that begin independently
   follower/BYTES/CALLERS like disk, with the callers on a follower
   remote/BYTES/CALLERS   like follower, with callers that use Host::remote
@@ -47,6 +49,8 @@ pub enum System {
     Execute,
     /// The same with execute_many: writes of disk
     Many,
+    /// The same with execute_stream in one task: writes of disk and slow
+    Stream,
     /// The same with its rows in tables: rows
     Tables,
     /// Like execute, at the commit of --earlier
@@ -75,6 +79,7 @@ impl System {
         match self {
             Self::Execute => "execute",
             Self::Many => "execute_many",
+            Self::Stream => "execute_stream",
             Self::Tables => "Tables",
             Self::Earlier => "earlier execute",
             Self::EarlierMany => "earlier execute_many",
@@ -92,6 +97,7 @@ impl System {
     pub fn program(self) -> &'static str {
         match self {
             Self::Execute | Self::Many | Self::Tables | Self::Propose => "node-kontiki",
+            Self::Stream => "node-stream",
             Self::Earlier | Self::EarlierMany => "node-earlier",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp",
@@ -112,7 +118,7 @@ impl System {
     }
 
     pub fn is_kontiki(self) -> bool {
-        matches!(self, Self::Execute | Self::Many | Self::Tables | Self::Propose)
+        matches!(self, Self::Execute | Self::Many | Self::Stream | Self::Tables | Self::Propose)
     }
 }
 
@@ -130,7 +136,9 @@ pub enum Language {
 pub enum Setup {
     /// One group in three processes, with TCP and synced logs.
     Disk,
-    /// The same, with calls that begin independently.
+    /// The same, with delayed syncs.
+    Slow,
+    /// Like `Disk`, with calls that begin independently.
     Rate,
     /// The same, with the callers on node 2.
     Follower,
@@ -178,6 +186,7 @@ impl Workload {
         };
         let (setup, call, callers) = match text.split('/').collect::<Vec<_>>()[..] {
             ["disk", bytes, callers] => (Setup::Disk, call(bytes)?, callers),
+            ["slow", bytes, callers] => (Setup::Slow, call(bytes)?, callers),
             ["rate", bytes, rate] => (Setup::Rate, call(bytes)?, rate),
             ["follower", bytes, callers] => (Setup::Follower, call(bytes)?, callers),
             ["remote", bytes, callers] => (Setup::Remote, call(bytes)?, callers),
@@ -228,13 +237,15 @@ impl Workload {
     /// Returns the variant of the node program, or `None` if `system` does not run this workload.
     pub fn variant(self, system: System) -> Option<&'static str> {
         let is_plain = self.call != Call::Read && !self.is_overload();
-        match (self.setup, system) {
+        let setup = if self.setup == Setup::Slow { Setup::Disk } else { self.setup };
+        match (setup, system) {
             (_, System::Earlier) => self.variant(System::Execute),
             (_, System::EarlierMany) => self.variant(System::Many),
             (Setup::Remote, System::Execute) if is_plain => Some("remote"),
             (Setup::Outside, System::Execute) if is_plain => Some("outside"),
             (Setup::Disk | Setup::Rate | Setup::Follower, System::Execute) => Some("execute"),
             (Setup::Disk, System::Many) if is_plain => Some("many"),
+            (Setup::Disk, System::Stream) if is_plain => Some("only"),
             (Setup::Disk, System::Propose) => Some("propose"),
             (Setup::Disk | Setup::Rate, System::Hashicorp) => Some("wal"),
             (Setup::Disk, System::Jraft | System::Aeron | System::Limit) if is_plain => {
@@ -263,6 +274,7 @@ impl fmt::Display for Workload {
         };
         match self.setup {
             Setup::Disk => write!(f, "disk/{call}/{}", self.callers),
+            Setup::Slow => write!(f, "slow/{call}/{}", self.callers),
             Setup::Rate => write!(f, "rate/{call}/{}", self.callers),
             Setup::Follower => write!(f, "follower/{call}/{}", self.callers),
             Setup::Remote => write!(f, "remote/{call}/{}", self.callers),

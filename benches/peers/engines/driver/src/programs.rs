@@ -65,6 +65,24 @@ pub fn command(system: System, dir: &Path, buffers: &Path) -> Command {
     command
 }
 
+/// Returns a command that runs another with each sync delayed by 10 ms. The node stays the direct child.
+pub fn with_slow_syncs(node: &Command) -> Command {
+    let mut command = Command::new("strace");
+    command.args([
+        "-D",
+        "-f",
+        "-qq",
+        "--seccomp-bpf",
+        "-o",
+        "/dev/null",
+        "-e",
+        "trace=fdatasync,fsync",
+    ]);
+    command.args(["-e", "inject=fdatasync,fsync:delay_exit=10000"]);
+    command.arg(node.get_program()).args(node.get_args());
+    command
+}
+
 pub fn build(systems: &BTreeSet<System>, output: &Path, earlier: &str) -> Result<(), Error> {
     for language in [Language::Go, Language::Java, Language::EarlierRust, Language::Rust] {
         let chosen = systems.iter().filter(|it| it.language() == language);

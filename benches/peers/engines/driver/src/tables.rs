@@ -4,14 +4,25 @@ use std::fmt;
 
 use crate::plan::System::{
     Aeron, Dragonboat, Earlier, EarlierMany, Execute, Hashicorp, Jraft, Limit, Many, Openraft,
-    Propose, Tables,
+    Propose, Stream, Tables,
 };
 use crate::plan::{Call, PEAK_CALLERS, Setup, System, Workload};
 use crate::results::{Figure, P50, P99, Results, THROUGHPUT, grouped, number};
 
 const CPU: Figure = |sample| sample.cpu_micros;
-const COLUMNS: [System; 10] =
-    [Execute, Many, Earlier, EarlierMany, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Limit];
+const COLUMNS: [System; 11] = [
+    Execute,
+    Many,
+    Stream,
+    Earlier,
+    EarlierMany,
+    Propose,
+    Dragonboat,
+    Hashicorp,
+    Jraft,
+    Aeron,
+    Limit,
+];
 
 pub struct Table {
     /// The first cell names the table: it is how the table is found in the page.
@@ -54,7 +65,9 @@ fn cpu(results: &Results) -> Table {
 
 fn arrangements(results: &Results) -> Table {
     let systems = [Execute, Earlier, Propose, Dragonboat, Openraft];
-    let is_other = |it: &Workload| !matches!(it.setup, Setup::Disk | Setup::Rate | Setup::Rows(_));
+    let is_other = |it: &Workload| {
+        !matches!(it.setup, Setup::Disk | Setup::Slow | Setup::Rate | Setup::Rows(_))
+    };
     grid(results, "other arrangements, calls per second", &systems, is_other, THROUGHPUT)
 }
 
@@ -129,7 +142,7 @@ fn overload(results: &Results) -> Table {
 
 /// Returns whether a workload belongs to the first tables.
 fn is_ordinary(workload: &Workload) -> bool {
-    workload.setup == Setup::Disk && !workload.is_overload()
+    matches!(workload.setup, Setup::Disk | Setup::Slow) && !workload.is_overload()
 }
 
 fn label(workload: Workload) -> String {
@@ -144,6 +157,7 @@ fn label(workload: Workload) -> String {
     let callers = count(workload.callers, "caller");
     match workload.setup {
         Setup::Disk | Setup::Groups(_) | Setup::Rows(_) => format!("{work}, {callers}"),
+        Setup::Slow => format!("{work}, {callers}, syncs of 10 ms"),
         Setup::Rate => format!("{work}, {} per second", grouped(workload.callers)),
         Setup::Follower => format!("{work}, {callers} on a follower"),
         Setup::Remote => format!("{work}, {callers} through `remote`"),
@@ -237,7 +251,8 @@ mod tests {
             ("disk/16/64", Dragonboat, &[1000.0, 3000.0]),
             ("disk/16/64", Hashicorp, &[2400.0]),
         ]);
-        let row = ["16 bytes, 64 callers", "6,000", "–", "3,000", "–", "failed", "2,000", "2,400"];
+        let row =
+            ["16 bytes, 64 callers", "6,000", "–", "–", "3,000", "–", "failed", "2,000", "2,400"];
         assert_eq!(throughput(&results).rows, [[&row[..], &["–"; 3]].concat()]);
     }
 

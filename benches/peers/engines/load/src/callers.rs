@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::runtime::Runtime;
 
-use crate::Member;
 use crate::tally::Tally;
+use crate::{Error, Member};
 
 /// A caller pauses after a failed call, twice as long after each further one. Otherwise a library
 /// that refuses calls under overload would lose its CPU time to their retries.
@@ -71,6 +71,13 @@ impl Load {
         };
         match self.pace {
             Pace::InFlight(calls) => {
+                let feed = Feed {
+                    commands: caller(0, calls.min(1024)).commands,
+                    tally: Arc::clone(tally),
+                };
+                if let Some(stream) = members[0].write_stream(feed, calls) {
+                    return drop(runtime.spawn(stream));
+                }
                 for first in (0..calls).step_by(M::BATCH_MAX) {
                     runtime.spawn(caller(first, M::BATCH_MAX.min(calls - first)).repeat());
                 }
@@ -79,6 +86,31 @@ impl Load {
                 let caller = Arc::new(caller(0, 1));
                 runtime.spawn_blocking(move || caller.arrive(rate));
             }
+        }
+    }
+}
+
+/// The commands of a stream, and the count of their outcomes.
+pub struct Feed {
+    commands: Vec<Bytes>,
+    tally: Arc<Tally>,
+}
+
+impl Feed {
+    /// Returns the command with this number, unless the load is over.
+    pub fn command(&self, number: usize) -> Option<Bytes> {
+        (!self.tally.is_over.load(Relaxed))
+            .then(|| self.commands[number % self.commands.len()].clone())
+    }
+
+    /// Counts a command that has taken this long.
+    pub fn record(&self, outcome: Result<(), Error>, time: Duration) {
+        if let Err(error) = outcome {
+            return self.tally.record_failure(&error, 1);
+        }
+        self.tally.all_succeeded.fetch_add(1, Relaxed);
+        if self.tally.is_measuring.load(Relaxed) {
+            self.tally.record(time, 1);
         }
     }
 }
@@ -134,9 +166,7 @@ impl<M: Member> Caller<M> {
             false => member.write_many(commands).await,
         };
         match &result {
-            Ok(()) if tally.is_measuring.load(Relaxed) => {
-                tally.record(start.elapsed(), count)
-            }
+            Ok(()) if tally.is_measuring.load(Relaxed) => tally.record(start.elapsed(), count),
             Ok(()) => {}
             Err(error) => tally.record_failure(error, count),
         }

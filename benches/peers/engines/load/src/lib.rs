@@ -17,12 +17,14 @@ mod callers;
 mod tally;
 
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Runtime;
 
+pub use crate::callers::Feed;
 use crate::callers::{Load, Pace};
 
 /// The error of a call or of a program.
@@ -49,6 +51,15 @@ pub trait Member: Clone + Send + Sync + 'static {
     fn write_many(&self, commands: &[Bytes]) -> impl Future<Output = Result<(), Error>> + Send {
         assert_eq!(commands.len(), 1, "a member with batches replaces this method");
         self.write(commands[0].clone())
+    }
+    /// Replicates the commands of one task in order, with so many in flight, until the feed has no more.
+    /// Returns `None` if the member has no such call.
+    fn write_stream(
+        &self,
+        _: Feed,
+        _in_flight: usize,
+    ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        None
     }
     /// Replicates a command, and returns once it is applied here.
     fn write(&self, command: Bytes) -> impl Future<Output = Result<(), Error>> + Send;
