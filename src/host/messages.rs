@@ -132,7 +132,7 @@ pub(super) enum Reply {
     /// entries were proposed too, but their results are too large for one reply.
     ProposedRun(Vec<Attempt>, Option<NodeId>),
     Located(Option<ReplicaReport>),
-    /// Whether the root has format 4, or `None` if the node may not know yet.
+    /// True if the root has format 4. `None` if the node may not know yet.
     Format(Option<bool>),
 }
 

@@ -8,7 +8,7 @@
 //!           │              │   then the command
 //!   All little-endian.
 //! ```
-//! Only an `App` has kind 4, from its format 4 on. Other state machines may use that byte themselves.
+//! Kind 4 is read only for an `App`, because other state machines may use that byte themselves.
 
 use std::num::NonZeroU32;
 

@@ -51,7 +51,7 @@ pub(in crate::host) struct Outside {
     pub(super) clock: Clock,
     pub(super) call_timeout: Duration,
     pub(super) election_timeout: Duration,
-    /// Whether the root has format 4. `None` until a node has answered that.
+    /// True if the root has format 4. `None` until a node has answered.
     pub(super) has_format_4: Mutex<Option<bool>>,
 }
 
