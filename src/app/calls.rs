@@ -4,6 +4,7 @@
 mod feed;
 mod pace;
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::service::Serving;
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::{Batches, End, response_of};
+use crate::handle::sessions::{Batches, End, Ticket, response_of};
 pub(crate) use feed::{execute_many, execute_stream};
 
 /// The pause between two looks at the format of a group.
@@ -58,47 +59,97 @@ pub(crate) trait Destination: Sync {
     fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError>;
 }
 
-/// Executes one command, with a key if there is one.
-pub(crate) async fn execute<A: App>(
-    to: &dyn Destination,
-    key: Option<&[u8]>,
-    command: A::Command,
-) -> Outcome<A> {
-    let outcome = attempt::<A>(to, key, command).await;
-    if outcome.is_err() {
-        // A call may fail at once, and a loop of retries must let other tasks run.
-        consume_budget().await;
-    }
-    outcome
+/// The state of one command. It is small, because the task of each caller is seldom in the CPU's cache.
+enum Progress<F> {
+    /// The command cannot join a batch at once.
+    Held(Pin<Box<F>>),
+    Sent(Sent),
 }
 
-async fn attempt<A: App>(
+/// A command in a batch.
+struct Sent {
+    ticket: Ticket,
+    format: Format,
+}
+
+/// Begins to execute one command, with a key if there is one.
+#[inline]
+pub(crate) fn execute<'a, A: App>(
+    to: &'a dyn Destination,
+    key: Option<&'a [u8]>,
+    command: A::Command,
+) -> impl Future<Output = Outcome<A>> + use<'a, A> {
+    let deadline = to.deadline();
+    let sent = if key.is_none() { send_at_once::<A>(to, &command, deadline) } else { None };
+    let mut progress = match sent {
+        Some(sent) => Progress::Sent(sent),
+        None => Progress::Held(Box::pin(send::<A>(to, key, command, deadline))),
+    };
+    async move {
+        let error = loop {
+            let Sent { ticket, format } = match &mut progress {
+                Progress::Sent(sent) => &*sent,
+                Progress::Held(sending) => {
+                    match sending.await {
+                        Ok(sent) => progress = Progress::Sent(sent),
+                        Err(reason) => break reason.into(),
+                    }
+                    continue;
+                }
+            };
+            ticket.wait().await;
+            let panicked = match decode::<A>(*format, ticket.end(0), to.has_diverged()) {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(error)) => break error,
+                Err(panicked) => panicked,
+            };
+            break to.reject(panicked, ticket.deadline()).await;
+        };
+        // A call may fail at once, and a loop of retries must let other tasks run.
+        consume_budget().await;
+        Err(error)
+    }
+}
+
+/// Adds a command to the open batch, unless it must wait or fails.
+#[inline]
+fn send_at_once<A: App>(
+    to: &dyn Destination,
+    command: &A::Command,
+    deadline: Instant,
+) -> Option<Sent> {
+    let group = to.known()?;
+    let mut prepared = Prepared::default();
+    prepared.encode::<A>(command, group.format).ok()?.ok()?;
+    let is_checked = to.check(A::version_of(command), &prepared, group, deadline).is_none();
+    is_checked.then(|| submit(to, &mut prepared, group, deadline))
+}
+
+async fn send<A: App>(
     to: &dyn Destination,
     key: Option<&[u8]>,
     command: A::Command,
-) -> Outcome<A> {
-    let deadline = to.deadline();
+    deadline: Instant,
+) -> Result<Sent, NotExecuted> {
     let group = match (key, to.known()) {
-        (Some(key), _) if !is_valid_key(key) => return Err(NotExecuted::InvalidKey.into()),
-        (Some(_), _) => Box::pin(wait_for_keys(to, deadline)).await?,
+        (Some(key), _) if !is_valid_key(key) => return Err(NotExecuted::InvalidKey),
+        (Some(_), _) => wait_for_keys(to, deadline).await?,
         (None, Some(group)) => group,
         (None, None) => to.learn(deadline).await?,
     };
-    let ticket = {
-        let mut prepared = Prepared::default();
-        let needed =
-            encode::<A>(to, key, command, &mut prepared, group.format).map_err(|reason| *reason)?;
-        if let Some(checking) = to.check(needed, &prepared, group, deadline) {
-            checking.await?;
-        }
-        to.batches().submit(prepared.encoded(), group.has_format_4, deadline)
-    };
-    ticket.wait().await;
-    let panicked = match decode::<A>(group.format, ticket.end(0), to.has_diverged()) {
-        Ok(outcome) => return outcome,
-        Err(panicked) => panicked,
-    };
-    Err(to.reject(panicked, deadline).await)
+    let mut prepared = Prepared::default();
+    let needed =
+        encode::<A>(to, key, command, &mut prepared, group.format).map_err(|reason| *reason)?;
+    if let Some(checking) = to.check(needed, &prepared, group, deadline) {
+        checking.await?;
+    }
+    Ok(submit(to, &mut prepared, group, deadline))
+}
+
+#[inline]
+fn submit(to: &dyn Destination, command: &mut Prepared, group: Serving, deadline: Instant) -> Sent {
+    let ticket = to.batches().submit(command.encoded(), group.has_format_4, deadline);
+    Sent { ticket, format: group.format }
 }
 
 /// Returns the facts for a command that needs format 4 if the group has it.

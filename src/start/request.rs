@@ -15,6 +15,7 @@ use super::servers::Servers;
 use super::settings::JoinAs;
 use crate::admission::asking::ask;
 use crate::error::{StartError, StartErrorKind as Kind, advice};
+use crate::host::CallerService;
 
 /// The requests of one start.
 pub(super) struct Requester<'a> {
@@ -171,6 +172,10 @@ impl Applicant {
         let open = listeners.iter().filter(|listener| !listener.is_encrypted);
         transport.limit_plaintext(open.map(|listener| listener.address.clone()).collect());
         transport.wait_for_peers();
+        // Without this, callers would hear that the node never serves them, and give up.
+        if let Some(limits) = plan.settings.caller_limits {
+            CallerService::new(limits).serve_on(&transport);
+        }
         plan.settings.port.iter().for_each(|port| transport.mount(port));
         let servers = Servers::start(&transport, listeners);
         Ok(Self { transport, servers })

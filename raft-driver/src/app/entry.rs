@@ -227,7 +227,7 @@ impl Encoding {
 
 impl<'a> Command<'a> {
     /// Decodes an entry if it is a command.
-    #[inline]
+    #[inline(always)] // Returning the whole through memory takes longer than decoding it.
     pub(super) fn decode(entry: &'a [u8]) -> Option<Self> {
         let (key, entry) = match entry.strip_prefix(&[MAGIC[0], MAGIC[1], KEYED]) {
             Some(rest) => CommandKey::decode(rest).map(|(key, rest)| (Some(key), rest))?,

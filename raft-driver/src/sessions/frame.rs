@@ -4,10 +4,11 @@
 //!   kind u8 │ clock ms u64 │ 1 Open: lifetime ms u64
 //!           │              │ 2 Tick
 //!           │              │ 3 Execute: session u64, number u64, answered u64, then the command
-//!           │              │ 4 Execute: session u64, number u64, number - answered u32, follows u32,
-//!           │              │   then the command
+//!           │              │ 4 Execute: session u64, number u64, the low half of answered u32,
+//!           │              │   follows u32, then the command
 //!   All little-endian.
 //! ```
+//! The frames of a batch differ only in the number, so the log stores the rest once.
 //! Kind 4 is read only for an `App`, because other state machines may use that byte themselves.
 
 use std::num::NonZeroU32;
@@ -101,12 +102,12 @@ impl Head {
 
     #[inline]
     pub(crate) fn encode(self) -> [u8; Self::BYTES] {
-        let unanswered = u64::from(self.number.wrapping_sub(self.answered) as u32);
+        let low_half = u64::from(self.answered as u32);
         let (kind, last) = match self.order {
             Order::BeforeFormat4 => (EXECUTE, self.answered),
-            Order::Any => (EXECUTE_IN_FORMAT_4, unanswered),
+            Order::Any => (EXECUTE_IN_FORMAT_4, low_half),
             Order::After(distance) => {
-                (EXECUTE_IN_FORMAT_4, unanswered | u64::from(distance.get()) << 32)
+                (EXECUTE_IN_FORMAT_4, low_half | u64::from(distance.get()) << 32)
             }
         };
         let numbers = [self.clock_ms, self.session, self.number, last];
@@ -122,7 +123,7 @@ impl Head {
     }
 
     /// Decodes the frame that follows the label of an `App`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn decode_of_app(frame: &[u8]) -> Option<(Self, &[u8])> {
         let ([kind, numbers @ ..], command) = frame.split_first_chunk::<{ Self::BYTES }>()?;
         let (numbers, _) = numbers.as_chunks();
@@ -131,7 +132,7 @@ impl Head {
         let (answered, order) = match *kind {
             EXECUTE => (last, Order::BeforeFormat4),
             EXECUTE_IN_FORMAT_4 => (
-                number.wrapping_sub((last as u32).into()),
+                number.wrapping_sub((number as u32).wrapping_sub(last as u32).into()),
                 NonZeroU32::new((last >> 32) as u32).map_or(Order::Any, Order::After),
             ),
             _ => return None,

@@ -40,6 +40,8 @@ struct Feed<'a, A, S> {
     /// The commands in those pieces, and their size.
     len: usize,
     size_bytes: usize,
+    /// The length of the piece that has ended last. The next is probably as long.
+    last_len: usize,
     app: PhantomData<fn(A)>,
 }
 
@@ -115,6 +117,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
             pieces: VecDeque::new(),
             len: 0,
             size_bytes: 0,
+            last_len: 0,
             app: PhantomData,
         }
     }
@@ -215,8 +218,9 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
 
     /// Estimates the size of the rest of a piece from one of its commands.
     fn expected_bytes(&self, command: &Commands, room: usize) -> usize {
-        let following = self.input.as_ref().map_or(0, |input| input.size_hint().0);
-        ((1 + following.min(room)) * command.size_bytes()).min(Batches::ENOUGH_BYTES)
+        let announced = self.input.as_ref().map_or(0, |input| input.size_hint().0);
+        let following = announced.max(self.last_len).min(room);
+        ((1 + following) * command.size_bytes()).min(Batches::ENOUGH_BYTES)
     }
 
     fn ready_command(&mut self) -> Option<A::Command> {
@@ -245,6 +249,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
     async fn conclude_oldest(&mut self, outcomes: &mut Vec<Outcome<A>>) {
         let mut piece = self.pieces.pop_front().expect("it has ended");
         self.len -= piece.len;
+        self.last_len = piece.len;
         self.size_bytes -= piece.size_bytes;
         if let Limit::Stream(pace) = &mut self.limit {
             pace.on_ended(piece.in_flight, piece.left_at.elapsed());

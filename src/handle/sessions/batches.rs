@@ -45,9 +45,6 @@ pub(crate) struct Batches {
 pub(crate) struct Ticket {
     ends: Arc<Ends>,
     first: usize,
-    deadline: Instant,
-    /// The runtime of the batch's task.
-    runtime: tokio::runtime::Id,
 }
 
 /// Invariant: an open batch has a watcher.
@@ -91,6 +88,10 @@ struct Batch {
 
 struct Ends {
     all: SetOnce<Vec<End>>,
+    /// The deadline of the batch's first call.
+    deadline: Instant,
+    /// The runtime of the batch's task.
+    runtime: tokio::runtime::Id,
     _wanted: oneshot::Sender<Infallible>,
 }
 
@@ -145,7 +146,7 @@ impl Batches {
         let Gathering { open, batching, expected_bytes, .. } = &mut *gathering;
         let open = open.get_or_insert_with(|| self.new_batch(has_format_4, deadline));
         batching.on_arrived(open.due_at, call_size(commands));
-        let ticket = self.ticket(open);
+        let ticket = open.ticket();
         open.add(commands, deadline, *expected_bytes);
         let full = if batching.is_full() { gathering.close() } else { None };
         let needs_watcher = gathering.open.is_some() && gathering.watcher == Watcher::Absent;
@@ -172,7 +173,7 @@ impl Batches {
         deadline: Instant,
     ) -> Ticket {
         let mut batch = self.new_batch(has_format_4, deadline);
-        let ticket = self.ticket(&batch);
+        let ticket = batch.ticket();
         batch.commands = commands;
         batch.place = Some(chain.next_place());
         self.attempts.route.spawn(Box::pin(Arc::clone(self).depart(batch)));
@@ -213,7 +214,8 @@ impl Batches {
 
     fn new_batch(&self, has_format_4: bool, deadline: Instant) -> Batch {
         let (_wanted, gone) = oneshot::channel();
-        let ends = Arc::new(Ends { all: SetOnce::new(), _wanted });
+        let runtime = self.attempts.route.runtime().id();
+        let ends = Arc::new(Ends { all: SetOnce::new(), deadline, runtime, _wanted });
         let due_at = self.attempts.route.now() + WAIT_MAX;
         Batch {
             commands: Commands::default(),
@@ -226,16 +228,7 @@ impl Batches {
         }
     }
 
-    /// Returns the ticket for the commands that are added to the batch next.
-    fn ticket(&self, batch: &Batch) -> Ticket {
-        Ticket {
-            ends: Arc::clone(&batch.ends),
-            first: batch.commands.len(),
-            deadline: batch.deadline,
-            runtime: self.attempts.route.runtime().id(),
-        }
-    }
-
+    #[inline]
     fn wake_if_released(&self, mut gathering: MutexGuard<'_, Gathering>) {
         if gathering.watcher == Watcher::Asleep && gathering.batching.is_released() {
             gathering.watcher = Watcher::Awake;
@@ -295,13 +288,17 @@ impl Ticket {
     /// Waits until the batch has ended. Its task keeps the deadline, unless its runtime is blocked. So a
     /// caller on another runtime has a timer of its own.
     pub(crate) async fn wait(&self) {
-        let ended = self.ends.all.wait();
-        if tokio::runtime::Handle::try_current().is_ok_and(|own| own.id() != self.runtime) {
+        if tokio::runtime::Handle::try_current().is_ok_and(|own| own.id() != self.ends.runtime) {
             // Ignore the error: the ends are then unknown.
-            _ = Box::pin(timeout_at(self.deadline + REPORT_MAX, ended)).await;
+            _ = Box::pin(timeout_at(self.deadline() + REPORT_MAX, self.ends.all.wait())).await;
         } else {
-            ended.await;
+            self.ends.all.wait().await;
         }
+    }
+
+    #[inline]
+    pub(crate) fn deadline(&self) -> Instant {
+        self.ends.deadline
     }
 
     /// Returns the end of one of the ticket's commands, after the [wait](Self::wait).
@@ -340,6 +337,11 @@ impl Gathering {
 }
 
 impl Batch {
+    /// Returns the ticket for the commands that are added next.
+    fn ticket(&self) -> Ticket {
+        Ticket { ends: Arc::clone(&self.ends), first: self.commands.len() }
+    }
+
     /// Returns whether a command may join. One that is a batch by itself is not copied.
     fn takes(&self, command: &Commands, has_format_4: bool, deadline: Instant) -> bool {
         let distance = deadline.max(self.deadline) - deadline.min(self.deadline);

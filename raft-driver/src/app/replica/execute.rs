@@ -53,7 +53,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     ///
     /// # Errors
     /// This release cannot decode the command, which the other nodes may have executed.
-    #[inline]
+    #[inline(always)]
     pub(super) fn command(
         &mut self,
         group: &mut Group,
@@ -183,7 +183,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         Ok(Run::Panicked)
     }
 
-    #[inline]
+    #[inline(always)]
     fn record(&mut self, step: Step, context: &Context, command: &[u8]) {
         self.changed_at = context.index;
         self.savepoint.add(step, context, command);

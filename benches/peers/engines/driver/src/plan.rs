@@ -96,8 +96,9 @@ impl System {
     /// Returns the file name of the node program. Those of `Language::Rust` are also packages.
     pub fn program(self) -> &'static str {
         match self {
-            Self::Execute | Self::Many | Self::Tables | Self::Propose => "node-kontiki",
-            Self::Stream => "node-stream",
+            Self::Execute | Self::Many | Self::Stream | Self::Tables | Self::Propose => {
+                "node-kontiki"
+            }
             Self::Earlier | Self::EarlierMany => "node-earlier",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp",
@@ -245,7 +246,7 @@ impl Workload {
             (Setup::Outside, System::Execute) if is_plain => Some("outside"),
             (Setup::Disk | Setup::Rate | Setup::Follower, System::Execute) => Some("execute"),
             (Setup::Disk, System::Many) if is_plain => Some("many"),
-            (Setup::Disk, System::Stream) if is_plain => Some("only"),
+            (Setup::Disk, System::Stream) if is_plain => Some("stream"),
             (Setup::Disk, System::Propose) => Some("propose"),
             (Setup::Disk | Setup::Rate, System::Hashicorp) => Some("wal"),
             (Setup::Disk, System::Jraft | System::Aeron | System::Limit) if is_plain => {

@@ -92,7 +92,7 @@ pub fn build(systems: &BTreeSet<System>, output: &Path, earlier: &str) -> Result
             Language::Go => build_go(&programs, output)?,
             Language::Java => build_java(&programs, output)?,
             Language::EarlierRust => build_earlier(earlier, output)?,
-            Language::Rust => build_rust(&workspace(), &programs, output)?,
+            Language::Rust => build_rust(&workspace(), &programs, &[], output)?,
         }
     }
     Ok(())
@@ -154,7 +154,7 @@ fn build_earlier(commit: &str, output: &Path) -> Result<(), Error> {
         fs::copy(workspace().join(file), peers.join(file))?;
     }
     let program = System::Execute.program();
-    build_rust(&peers, &[program], output)?;
+    build_rust(&peers, &[program], &["--no-default-features"], output)?;
     fs::copy(output.join(program), output.join(System::Earlier.program()))?;
     Ok(())
 }
@@ -171,11 +171,16 @@ fn resolve(commit: &str) -> Result<String, Error> {
     Ok(String::from_utf8(found.stdout)?.trim().to_owned())
 }
 
-fn build_rust(workspace: &Path, programs: &[&str], output: &Path) -> Result<(), Error> {
+fn build_rust(
+    workspace: &Path,
+    programs: &[&str],
+    flags: &[&str],
+    output: &Path,
+) -> Result<(), Error> {
     // The packages are always the same, so that the features of their dependencies are too.
     let mut command = Command::new("cargo");
     command.args(["build", "--profile", "engines", "--workspace", "--exclude", "kontiki-peers"]);
-    command.args(programs.iter().flat_map(|program| ["--bin", program]));
+    command.args(programs.iter().flat_map(|program| ["--bin", program])).args(flags);
     // `cargo run` has set these for the driver. A change of them would rebuild `ring`.
     for (name, _) in std::env::vars_os() {
         let has = |prefix: &str| name.as_encoded_bytes().starts_with(prefix.as_bytes());

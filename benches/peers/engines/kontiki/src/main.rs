@@ -1,14 +1,18 @@
-//! A node of Kontiki, with the default settings. Variants: `execute` and `many` run an `App`, `host` runs one
-//! in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
+//! A node of Kontiki, with the default settings. Variants: `execute`, `many` and `stream` run an `App`, `host`
+//! runs one in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
 //! without disk and network. `tables:ROWS` and `map:ROWS` keep so many rows. `remote` calls through
 //! `Host::remote`, and `outside` through a `Caller`.
 //!
-//! The driver also builds this program with an earlier release, so it uses no later API.
+//! The driver also builds this program with an earlier release, so later API needs the feature `streams`.
 
 mod memory;
 mod rows;
+#[cfg(feature = "streams")]
+mod stream;
 
 use std::io::{self, Cursor, Read};
+#[cfg(feature = "streams")]
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -23,6 +27,10 @@ use serde::{Deserialize, Serialize};
 
 /// The longest wait for the other nodes.
 const START_MAX: Duration = Duration::from_secs(30);
+/// The most commands in a call of `execute_many`.
+const LIST_MAX: usize = 256;
+/// The size of lists that stands for one stream.
+const ENDLESS: usize = usize::MAX;
 
 fn main() -> Result<(), Error> {
     let program = Program::start()?;
@@ -37,7 +45,12 @@ fn main() -> Result<(), Error> {
     }
     match program.variant.as_str() {
         "execute" => program.serve(&[Executing::<1>(runtime.block_on(builder.start(Counter(0)))?)]),
-        "many" => program.serve(&[Executing::<256>(runtime.block_on(builder.start(Counter(0)))?)]),
+        "many" => {
+            program.serve(&[Executing::<LIST_MAX>(runtime.block_on(builder.start(Counter(0)))?)])
+        }
+        "stream" => {
+            program.serve(&[Executing::<ENDLESS>(runtime.block_on(builder.start(Counter(0)))?)])
+        }
         "host" => {
             let host = builder.start_host(Counter(0), |group| group.start(Counter(0)));
             let host = runtime.block_on(host)?;
@@ -124,6 +137,15 @@ impl<const BATCH_MAX: usize, A: Counting> Member for Executing<BATCH_MAX, A> {
         }
         let outcomes = self.0.execute_many(commands.to_vec()).await;
         Ok(outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?)
+    }
+
+    #[cfg(feature = "streams")]
+    fn write_stream(
+        &self,
+        feed: engines_load::Feed,
+        in_flight: usize,
+    ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        (BATCH_MAX == ENDLESS).then(|| Box::pin(stream::run(self.0.clone(), feed, in_flight)) as _)
     }
 
     async fn write(&self, command: Bytes) -> Result<(), Error> {

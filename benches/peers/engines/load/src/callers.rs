@@ -103,15 +103,16 @@ impl Feed {
             .then(|| self.commands[number % self.commands.len()].clone())
     }
 
-    /// Counts a command that has taken this long.
-    pub fn record(&self, outcome: Result<(), Error>, time: Duration) {
-        if let Err(error) = outcome {
-            return self.tally.record_failure(&error, 1);
-        }
-        self.tally.all_succeeded.fetch_add(1, Relaxed);
+    /// Counts commands that have succeeded within this time.
+    pub fn record(&self, count: u64, time: Duration) {
+        self.tally.all_succeeded.fetch_add(count, Relaxed);
         if self.tally.is_measuring.load(Relaxed) {
-            self.tally.record(time, 1);
+            self.tally.record(time, count);
         }
+    }
+
+    pub fn record_failure(&self, error: &Error) {
+        self.tally.record_failure(error, 1);
     }
 }
 
